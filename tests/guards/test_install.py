@@ -56,3 +56,8 @@ def test_a_function_that_returned_something_else_is_installed() -> None:
         cursor.execute("CREATE FUNCTION fencewatch.duration_limits() RETURNS int LANGUAGE sql AS 'SELECT 1'")
     assert install.install(again=True)
     assert drift.differences() == ()
+
+
+def test_the_rules_are_installed_without_a_right_that_postgresql_16_does_not_have(superuser: Any) -> None:
+    superuser.execute("REVOKE MAINTAIN ON ALL TABLES IN SCHEMA fencewatch FROM fencewatch_owner")
+    assert install.install(again=True)

@@ -10,7 +10,9 @@ LOCK TABLE fencewatch.work_item;
 SET LOCAL lock_timeout = '300ms';
 DO $lock$
 BEGIN
-    EXECUTE (SELECT coalesce('LOCK TABLE ' || string_agg(c.oid::regclass::text, ', ' ORDER BY c.relname), 'SELECT')
+    -- This only locks them. For LOCK TABLE, PostgreSQL 16 wants a right to write, which the owner gave up for some.
+    EXECUTE (SELECT coalesce(string_agg(format('ALTER TABLE %s OWNER TO fencewatch_owner', c.oid::regclass), '; '
+                                        ORDER BY c.relname), 'SELECT')
                FROM pg_class c
               WHERE c.relkind IN ('r', 'p')
                 AND pg_get_userbyid(c.relowner) = 'fencewatch_owner'
