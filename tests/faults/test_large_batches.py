@@ -11,7 +11,7 @@ import pytest
 from django.db import connections
 
 from fencewatch.workitems import protocol
-from fencewatch.workitems.operations import batches
+from fencewatch.workitems.operations.tasks import carry_out
 from fencewatch.workitems.protocol import Verb
 from fencewatch.workitems.protocol.enqueue import NewItem
 from tests.factories.batches import preview, standing, start
@@ -60,7 +60,7 @@ def test_each_item_is_changed_once_or_not_at_all_however_often_the_keeper_dies(
     digests = enqueue(tenants[0], number)
     superuser.execute("ANALYZE")
     batch = preview(ada, "abandon", digests)
-    batches.carry_out(seconds=600)  # examines the others
+    carry_out(seconds=600)  # examines the others
     start(ada, batch, speed=10_000, first=1)
 
     over = Event()

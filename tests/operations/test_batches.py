@@ -11,6 +11,7 @@ from fencewatch.dashboard.people.access import operator_context
 from fencewatch.workitems import protocol
 from fencewatch.workitems.models import Batch
 from fencewatch.workitems.operations import batches
+from fencewatch.workitems.operations.tasks import carry_out
 from fencewatch.workitems.states import State
 from tests.factories import reconciles
 from tests.factories.actions import WHY, act, answer_check, answer_waiting_run, seen
@@ -257,7 +258,7 @@ def test_two_keepers_never_have_the_same_batch(ada: Any, tenants: tuple[str, str
     start(ada, batch, speed=10_000, **UNRESOLVED)
 
     def keep() -> None:
-        batches.carry_out(seconds=20, stop=lambda: standing(superuser, batch)[0] == "ended")
+        carry_out(seconds=20, stop=lambda: standing(superuser, batch)[0] == "ended")
         connections["keeper"].close()
 
     keepers = [Thread(target=keep) for _ in range(2)]

@@ -1,20 +1,15 @@
 """Batches: one verb for many items. The database freezes the items, and a keeper carries the batch out.
 
-Call these functions inside a signed context that may write, except `carry_out`, which the keeper calls.
-See docs/batches.md.
+Call these functions inside a signed context that may write. See docs/batches.md.
 """
 
 import json
-import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 from uuid import UUID
 
 from django.db import connections
 
-from fencewatch import __version__
-from fencewatch.workitems.jobs.tasks import publish, publish_check, publish_reconcile
-from fencewatch.workitems.jobs.worker import never
 from fencewatch.workitems.operations.actions import Acted, press
 
 MOST = 100_000  # items of one batch
@@ -86,20 +81,3 @@ def decide(
     evidence = inputs.pop("evidence", None)
     inputs |= {"batch": batch, "hash": items_hash}
     return press(verb, given=inputs, reason=reason, evidence=evidence, token=token, using=using)
-
-
-def carry_out(*, seconds: float, stop: Callable[[], bool] = never, using: str = "keeper") -> int:
-    """Carry out the batches that are due, for so many seconds. Returns how many items had their turn."""
-    ends_at, turns = time.monotonic() + seconds, 0
-    while not stop():
-        with connections[using].cursor() as cursor:
-            cursor.execute("SELECT acted, pause FROM fencewatch.run_batch(%s)", [__version__])
-            acted, pause = cursor.fetchone()
-        if acted:
-            turns += acted
-            for wake in (publish, publish_reconcile, publish_check):  # most verbs ask a question first
-                wake()
-        if pause is None or time.monotonic() + max(pause, 0) > ends_at:
-            break
-        time.sleep(max(pause, 0 if acted is not None else 0.5))  # another keeper may have the batch that is due
-    return turns

@@ -1,12 +1,15 @@
 """The keeper's task for batches. It carries no data. If it is lost, the next beat replaces it; two may run at once."""
 
 import logging
+import time
+from collections.abc import Callable
 
 from django.db import connections
 
+from fencewatch import __version__
 from fencewatch.workitems import options
 from fencewatch.workitems.jobs import tasks
-from fencewatch.workitems.operations.batches import carry_out
+from fencewatch.workitems.jobs.worker import never
 
 log = logging.getLogger(__name__)
 
@@ -20,3 +23,24 @@ def batches() -> None:
             log.info("batches: %d items had their turn", turns)
     except Exception as error:
         log.error("the batches ended early", exc_info=error)
+
+
+def carry_out(*, seconds: float, stop: Callable[[], bool] = never, using: str = "keeper") -> int:
+    """Carry out the batches that are due, for so many seconds. Returns how many items had their turn."""
+    ends_at, turns = time.monotonic() + seconds, 0
+    while not stop():
+        with connections[using].cursor() as cursor:
+            cursor.execute("SELECT acted, pause FROM fencewatch.run_batch(%s)", [__version__])
+            acted, pause = cursor.fetchone()
+        if acted:
+            turns += acted
+            for wake in (
+                tasks.publish,
+                tasks.publish_reconcile,
+                tasks.publish_check,
+            ):  # most verbs ask a question first
+                wake()
+        if pause is None or time.monotonic() + max(pause, 0) > ends_at:
+            break
+        time.sleep(max(pause, 0 if acted is not None else 0.5))  # another keeper may have the batch that is due
+    return turns
