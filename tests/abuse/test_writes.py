@@ -122,7 +122,7 @@ MAY_CALL: dict[str, set[str]] = {
         *("act", "offers", "refused_everywhere", "revealed", "revealed_payload"),
         *("open_report", "keep_report_part", "key_columns", "compare_report"),
         *("open_batch", "add_to_batch", "examine_batch", "batches_to_decide"),
-        *("drilled_at", "definition_to_drill", "cut_overs", "shadow_clean_since"),
+        *("drilled_at", "drill_results", "cut_overs", "shadow_clean_since"),
         *("bars_from_deciding", "is_as_asked", "places_of", "next_asks", "requests_to_decide", "evidence_for"),
     },
     "accounts": set(),
@@ -168,7 +168,7 @@ MAY_CALL: dict[str, set[str]] = {
             "scoped_tenants",
             "worker_tenants",
         ),
-        *("scoped_roles", "take_checks", "keep_checks", "definition_to_drill"),
+        *("scoped_roles", "take_checks", "keep_checks", "drill_results"),
         "begin_probe",  # nothing that it makes can be committed
     },
     "reconciler": {

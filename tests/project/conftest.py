@@ -2,7 +2,7 @@
 
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
@@ -10,7 +10,7 @@ import pytest
 from fencewatch.demo import servers
 from tests.factories.payment_provider import Provider, provider
 from tests.fixtures.processes import ROOT, WAIT_SECONDS
-from tests.project.shop import UV, Server, install
+from tests.project.shop import UV, Server, Shop, install
 
 
 @pytest.fixture
@@ -54,3 +54,26 @@ def oldest(tmp_path_factory: pytest.TempPathFactory, wheel: Path) -> Path:
     """The programs of an environment with Django 5.2, and nothing that only the pages need."""
     requirements = ROOT / "requirements/project.txt"
     return install(tmp_path_factory.mktemp("oldest") / "venv", wheel=wheel, requirements=requirements)
+
+
+@pytest.fixture
+def start() -> Iterator[Callable[..., subprocess.Popen[bytes]]]:
+    """Start a command of the page in the shop's folder. It ends with the test."""
+    started = []
+
+    def run(shop: Shop, command: str, **more: str) -> subprocess.Popen[bytes]:
+        with (shop.folder / f"{len(started)}.log").open("wb") as log:
+            process = subprocess.Popen(
+                command.split(),
+                cwd=shop.folder,
+                env={**shop.environment, **more},
+                stdout=log,
+                stderr=subprocess.STDOUT,
+                start_new_session=True,
+            )
+        started.append(process)
+        return process
+
+    yield run
+    for process in reversed(started):
+        servers.end(process, seconds=20)

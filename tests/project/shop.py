@@ -64,7 +64,7 @@ class Shop:
     server: Server
     environment: dict[str, str]
 
-    def run(self, *command: str | Path, **more: str) -> str:
+    def run(self, *command: str | Path, status: int = 0, **more: str) -> str:
         """Run a command in the project's folder. Returns what it printed, errors included."""
         done = subprocess.run(
             command,
@@ -77,7 +77,7 @@ class Shop:
             check=False,
             timeout=WAIT_SECONDS,
         )
-        assert done.returncode == 0, done.stdout
+        assert done.returncode == status, done.stdout
         return done.stdout
 
     def set_up(self, command: str) -> str:

@@ -1,11 +1,12 @@
 """The page `docs/your-project.md`, followed word by word by a shop: from the wheel to refunds that nothing doubles."""
 
+import json
 import os
 import re
 import signal
 import subprocess
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
@@ -14,6 +15,7 @@ import httpx
 import pytest
 
 from fencewatch.demo import servers
+from fencewatch.workitems.readiness.controls import CHECKS
 from tests.factories.items import let_leases_run_out
 from tests.factories.payment_provider import Provider, act_and_hang_up, reply
 from tests.fixtures.processes import WAIT_SECONDS, wait_until
@@ -25,29 +27,19 @@ pytestmark = [
 ]
 
 (INSTALL, SET_UP), (WORKER, WEB) = commands_of(YOUR_PROJECT)
+EACH_DUTY = """
+from fencewatch.workitems.project import environment_file, host
 
+environment_file.load(process="worker")
+host.join("shop.settings")
 
-@pytest.fixture
-def start() -> Iterator[Callable[..., subprocess.Popen[bytes]]]:
-    """Start a command of the page in the shop's folder. It ends with the test."""
-    started = []
+from fencewatch.workitems.jobs import registry
+from fencewatch.workitems.management import duties
 
-    def run(shop: Shop, command: str, **more: str) -> subprocess.Popen[bytes]:
-        with (shop.folder / f"{len(started)}.log").open("wb") as log:
-            process = subprocess.Popen(
-                command.split(),
-                cwd=shop.folder,
-                env={**shop.environment, **more},
-                stdout=log,
-                stderr=subprocess.STDOUT,
-                start_new_session=True,
-            )
-        started.append(process)
-        return process
-
-    yield run
-    for process in reversed(started):
-        servers.end(process, seconds=20)
+registry.load(host.job_modules())
+for duty in duties.OF_WORKERS:
+    duties.function_of(duty)()
+"""
 
 
 @pytest.fixture(params=["oldest", "newest"])
@@ -101,13 +93,26 @@ def test_nothing_can_double_a_refund(
 
         # The answer to the second refund is lost.
         bank.answers += [found, act_and_hang_up, found]
-        start(shop, WORKER)
+        worker = start(shop, WORKER)
         wait_until(lambda: states(connection) == {"succeeded": 2}, what="the first refund is done")
         assert click(2) == "enqueued"
         wait_until(lambda: states(connection) == {"succeeded": 4}, what="both refunds are done")
         refunded = connection.execute("SELECT count(*) FROM public.billing_invoice WHERE status = 'refunded'")
         assert refunded.fetchone() == (2,)
     assert (len(bank.effects), bank.repeats) == (2, 0)
+
+    # A worker can do each of its duties inside the project, which has neither our models nor the packages of the pages.
+    servers.end(worker, seconds=20)
+    with shop.server.connect("shop") as connection:
+        connection.execute("TRUNCATE fencewatch.control_check, fencewatch.check_round")
+        assert "ended early" not in shop.run("python", "-c", EACH_DUTY)
+        checked = connection.execute("DELETE FROM fencewatch.control_check WHERE passed RETURNING code")
+        assert {code for (code,) in checked} == set(CHECKS)
+
+    # So can the command. Without a drill and statements, it is still a no-go.
+    (board,) = json.loads(shop.run("fencewatch", "readiness", "--json", "billing.refund_invoice", status=1))
+    evidence = [one for control in board["controls"] for one in control["evidence"]]
+    assert {one["code"] for one in evidence if one["standing"] == "holds"} == set(CHECKS), evidence
 
     # The page shows it. Its environment is the same for both, so one look is enough.
     if "oldest" not in str(shop.environment["PATH"]):

@@ -96,6 +96,25 @@ def test_only_the_newest_drill_of_a_job_type_counts_and_only_if_it_tried_everyth
     assert not counts()
 
 
+def answers(superuser: Any) -> tuple[bool, bool]:
+    """Whether the board says go, and whether the drill counts for a cut-over."""
+    return only().is_go, superuser.execute("SELECT drilled_at(%s) IS NOT NULL", [JOB_TYPE]).fetchone()[0]
+
+
+def test_a_drill_without_a_failover_does_not_hide_that_the_last_one_failed(shown: Any) -> None:
+    drilled(shown, faults=(*ALWAYS_DRILLED, "failover"), failed="failover")
+    drilled(shown)
+    assert answers(shown) == (False, False)
+    assert "--failover" in only().steps[0]
+    drilled(shown, faults=(*ALWAYS_DRILLED, "failover"))
+    assert answers(shown) == (True, True)
+
+
+def test_the_drill_of_a_definition_counts_again_after_a_later_one_was_taken_back(shown: Any) -> None:
+    drilled(shown, of="taken back", failed="kill")
+    assert answers(shown) == (True, True)
+
+
 @pytest.mark.usefixtures("database")
 def test_harmless_work_needs_no_drill_but_an_owner() -> None:
     add_job_type(target="E", side_effect="idempotent")

@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import pytest
-from django.core.management import call_command
+from django.core.management import CommandError, call_command
 from django.db import connections
 from django.test import override_settings
 
@@ -18,7 +18,7 @@ from fencewatch.workitems.readiness.controls import CHECKS
 from fencewatch.workitems.readiness.result import Result, fails, holds, unclear
 from fencewatch.workitems.readiness.tasks import prove
 from tests.factories.items import add_job_type, enqueue
-from tests.factories.jobs import define_and_sync
+from tests.factories.jobs import define, define_and_sync
 
 pytestmark = pytest.mark.usefixtures("own_job_types", "database")
 NAME = "billing.refund"
@@ -299,3 +299,20 @@ def test_the_command_prints_the_board_and_exits_with_1_on_a_no_go(
         call_command("readiness", NAME, json=True, stdout=output)
     (found,) = json.loads(output.getvalue())
     assert (found["job_type"], found["go"], len(found["controls"])) == (NAME, False, 9)
+
+
+def test_the_command_answers_only_about_the_code_that_it_has_checked(system: System) -> None:
+    add_job_type("retired.job")
+    output = io.StringIO()
+    with pytest.raises(SystemExit):
+        call_command("readiness", json=True, stdout=output)
+    assert [found["job_type"] for found in json.loads(output.getvalue())] == [NAME]
+    with pytest.raises(CommandError, match=f"The code has {NAME}"):
+        call_command("readiness", "retired.job")
+
+    define(Target.A, name="billing.new")
+    with pytest.raises(CommandError, match=r"billing\.new is not in the job_type table.*sync_job_types"):
+        call_command("readiness")
+    add_job_type("billing.new", fingerprint="of other code")
+    with pytest.raises(CommandError, match=r"billing\.new differs"):
+        call_command("readiness")

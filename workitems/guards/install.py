@@ -10,6 +10,7 @@ from psycopg import ProgrammingError
 from psycopg.errors import DeadlockDetected, LockNotAvailable
 
 from fencewatch.workitems.guards import rights, sql
+from fencewatch.workitems.guards.drift import MANIFEST
 from fencewatch.workitems.guards.page_rights import page_rights
 from fencewatch.workitems.verbs.rules import verb_functions_rights, verbs_function
 
@@ -85,7 +86,9 @@ def make_schema(*, using: str) -> None:
 
 def fingerprint() -> str:
     """A hash that differs between versions of the files."""
-    texts = [verbs_function(), *(sql(name) for name in FILES), verb_functions_rights(), page_rights()]
+    # The manifest has the rights of the pages. They come from our models, which workers in other projects do not load.
+    manifest = MANIFEST.read_text(encoding="utf-8")
+    texts = [verbs_function(), *(sql(name) for name in FILES), verb_functions_rights(), manifest]
     return hashlib.sha256("\0".join(texts).encode()).hexdigest()
 
 

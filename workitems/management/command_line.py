@@ -21,7 +21,7 @@ from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.project import environment_file, host
 
 # Commands that run the code of the project in the current folder.
-OF_PROJECT = ("worker", "sync_job_types", "drill")
+OF_PROJECT = ("worker", "sync_job_types", "readiness", "drill")
 HELP = f"""Fencewatch {__version__} runs background work that must not happen twice.
 
   fencewatch setup     prepare the database of the project in this folder
@@ -30,6 +30,8 @@ HELP = f"""Fencewatch {__version__} runs background work that must not happen tw
   fencewatch doctor    say what is wrong, and the next step
   fencewatch tenant, member, team, right
                        customers, people, and what they may do
+  fencewatch readiness say whether each job is safe to run
+  fencewatch drill     try faults against a job, in staging
   fencewatch shadow    watch an existing Celery application: what runs twice?
   fencewatch demo      show a small company with real faults
 

@@ -1,19 +1,17 @@
 """The board: for each job type, whether it is safe to run (go) or not (no-go), and which evidence shows it.
 
-Everything is read from the database, in four queries. The page and `fencewatch readiness` show the same.
+The page and `fencewatch readiness` show the same. The command runs inside other projects, which do not load our models,
+so this module reads by plain SQL.
 """
 
 import datetime
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from enum import StrEnum
+from types import SimpleNamespace
 
-from django.db import DEFAULT_DB_ALIAS
-from django.db.models import Func, TextField
+from django.db import DEFAULT_DB_ALIAS, connections
 
-from fencewatch.workitems.models import ControlCheck, Drill, JobType, Statement
-from fencewatch.workitems.queries.job_facts import JobFacts, facts_of
-from fencewatch.workitems.querysets import DatabaseClock
 from fencewatch.workitems.readiness.controls import (
     ALWAYS_DRILLED,
     CHECKS,
@@ -23,7 +21,7 @@ from fencewatch.workitems.readiness.controls import (
     STATEMENTS,
     Control,
 )
-from fencewatch.workitems.states import LEGACY, SideEffect, Target
+from fencewatch.workitems.states import SideEffect, Target
 
 MEANS = (
     "Go means: the known ways in which this work could act twice without anybody noticing were looked for, and are"
@@ -35,6 +33,26 @@ MEANS_NOT = (
 )
 STATE_IT = "{who} can state it on the page “Go or no-go”, or by `fencewatch job_type confirm`."
 CHECK_COUNTS = datetime.timedelta(days=1)
+ORDER = (SideEffect.IRREVERSIBLE, SideEffect.IDEMPOTENT, SideEffect.REVERSIBLE)
+
+_JOB_TYPES = """
+SELECT t.name, t.target, t.side_effect, t.owner, clock_timestamp() AS clock,
+       EXISTS (SELECT FROM fencewatch.drill d WHERE d.job_type = t.name) AS was_drilled
+  FROM fencewatch.job_type t
+ WHERE t.name = coalesce(%s, t.name) AND t.name <> 'legacy' AND t.name NOT LIKE '%% (drill)'
+"""
+_CHECKS = (
+    "SELECT job_type, code, passed, says, looked_at, since FROM fencewatch.control_check WHERE job_type = ANY (%s)"
+)
+_STATEMENTS = """
+SELECT DISTINCT ON (job_type, kind) job_type, kind, says, made_by, made_at, expires_on
+  FROM fencewatch.statement
+ WHERE job_type = ANY (%s)
+ ORDER BY job_type, kind, statement_id DESC
+"""
+_FAULTS = "SELECT d.* FROM unnest(%s::text[]) t (name), fencewatch.drill_results(t.name) d"
+
+type _Rows = Mapping[tuple[str, str], SimpleNamespace]  # by job type and code
 
 
 class Standing(StrEnum):
@@ -89,7 +107,9 @@ class Cell:
 class Readiness:
     """All controls of one job type."""
 
-    facts: JobFacts
+    name: str
+    side_effect: SideEffect
+    owner: str
     cells: tuple[Cell, ...]
 
     @property
@@ -119,53 +139,33 @@ def board(*, job_type: str | None = None, using: str = DEFAULT_DB_ALIAS) -> tupl
 
     Rows without a job type (`legacy`) are left out: no code says what they do, so nothing about them can be shown.
     """
-    wanted = {} if job_type is None else {"job_type": job_type}
-    rows = JobType.objects.using(using).exclude(name=LEGACY).annotate(clock=DatabaseClock(), to_drill=_ToDrill("name"))
-    rows = rows if job_type is None else rows.filter(name=job_type)
-    checks = {
-        (check.job_type, check.code): check for check in ControlCheck.objects.using(using).filter(**wanted).iterator()
-    }
-    statements = {
-        (statement.job_type, statement.kind): statement
-        for statement in Statement.objects.using(using).filter(**wanted).order_by("statement_id")  # the newest wins
-    }
-    drills: dict[str, list[Drill]] = {}
-    for drill in Drill.objects.using(using).filter(**wanted).order_by("-ended_at", "drill_id"):
-        drills.setdefault(drill.job_type, []).append(drill)
-    found = [
-        _Reading(row, checks=checks, statements=statements, drills=drills.get(row.name, [])).readiness() for row in rows
-    ]
-    order = (SideEffect.IRREVERSIBLE, SideEffect.IDEMPOTENT, SideEffect.REVERSIBLE)
-    return tuple(sorted(found, key=lambda one: (order.index(SideEffect(one.facts.side_effect)), one.facts.name)))
+    rows = _read(_JOB_TYPES, job_type, using=using)
+    names = [row.name for row in rows]
+    checks = {(one.job_type, one.code): one for one in _read(_CHECKS, names, using=using)}
+    statements = {(one.job_type, one.kind): one for one in _read(_STATEMENTS, names, using=using)}
+    faults = {(one.job_type, one.fault): one for one in _read(_FAULTS, names, using=using)}
+    found = [_Reading(row, checks=checks, statements=statements, faults=faults).readiness() for row in rows]
+    return tuple(sorted(found, key=lambda one: (ORDER.index(one.side_effect), one.name)))
 
 
-class _ToDrill(Func):
-    """The fingerprint of the definition that drills of a job type are about."""
-
-    function = "fencewatch.definition_to_drill"
-    output_field = TextField()
+def _read(statement: str, about: str | list[str] | None, *, using: str) -> list[SimpleNamespace]:
+    with connections[using].cursor() as cursor:
+        cursor.execute(statement, [about])
+        names = [column.name for column in cursor.description or ()]
+        return [SimpleNamespace(**dict(zip(names, row, strict=True))) for row in cursor.fetchall()]
 
 
 class _Reading:
     """What the rows say about one job type."""
 
-    def __init__(
-        self,
-        row: JobType,
-        *,
-        checks: Mapping[tuple[str, str], ControlCheck],
-        statements: Mapping[tuple[str, str], Statement],
-        drills: Iterable[Drill],
-    ) -> None:
-        self._row, self._checks, self._statements = row, checks, statements
-        self._clock: datetime.datetime = row.clock  # type: ignore[attr-defined]
-        self._drills = list(drills)
-        mine = [drill for drill in self._drills if drill.fingerprint == row.to_drill]  # type: ignore[attr-defined]
-        self._newest = {drill.fault: drill for drill in mine if drill.drill_id == mine[0].drill_id}
+    def __init__(self, row: SimpleNamespace, *, checks: _Rows, statements: _Rows, faults: _Rows) -> None:
+        self._row, self._checks, self._statements, self._faults = row, checks, statements, faults
+        self._clock: datetime.datetime = row.clock
 
     def readiness(self) -> Readiness:
+        row = self._row
         cells = tuple(Cell(control=control, evidence=tuple(self._evidence(control))) for control in CONTROLS)
-        return Readiness(facts=facts_of(self._row.name, self._row), cells=cells)
+        return Readiness(name=row.name, side_effect=SideEffect(row.side_effect), owner=row.owner, cells=cells)
 
     def _evidence(self, control: Control) -> Iterator[Evidence]:
         for code in control.checks:
@@ -174,7 +174,7 @@ class _Reading:
             yield self._statement(kind)
         if self._row.target != Target.E:  # a repeat does no harm, so there is nothing to try
             for fault in control.faults:
-                if fault in ALWAYS_DRILLED or fault in self._newest:
+                if fault in ALWAYS_DRILLED or (self._row.name, fault) in self._faults:
                     yield self._fault(fault)
 
     def _check(self, code: str) -> Evidence:
@@ -225,14 +225,15 @@ class _Reading:
         )
 
     def _fault(self, fault: str) -> Evidence:
-        drill = self._newest.get(fault)
+        drill = self._faults.get((self._row.name, fault))
         if drill is not None:
             standing, says = Standing.HOLDS if drill.passed else Standing.FAILS, drill.says
-        elif any(other.fault == fault for other in self._drills):
+        elif self._row.was_drilled:
             standing, says = Standing.NOT_SHOWN, "It has changed since the last drill."
         else:
             standing, says = Standing.NOT_SHOWN, "It was not drilled yet."
-        step = f"Run `fencewatch drill {self._row.name}` where nothing real can happen."
+        more = "" if fault in ALWAYS_DRILLED else " --failover COMMAND"
+        step = f"Run `fencewatch drill {self._row.name} --place staging{more}` where nothing real can happen."
         return Evidence(
             kind="fault",
             code=fault,

@@ -7,11 +7,10 @@ from dataclasses import dataclass
 from fencewatch.workitems.models import Drill, JobType
 from fencewatch.workitems.queries.job_facts import JobFacts, facts_of
 from fencewatch.workitems.queries.rows import spell
-from fencewatch.workitems.readiness.board import MEANS, MEANS_NOT, Readiness, board
+from fencewatch.workitems.readiness.board import MEANS, MEANS_NOT, ORDER, Readiness, board
 from fencewatch.workitems.spreadsheets import csv_lines
 from fencewatch.workitems.states import LEGACY, SideEffect
 
-ORDER = (SideEffect.IRREVERSIBLE, SideEffect.IDEMPOTENT, SideEffect.REVERSIBLE)
 HEADINGS = (
     *("effect", "job type", "go or no-go", "what is missing", "duplicate risk", "target"),
     *("owner", "producer team", "system owner", "attempts", "most attempts", "lease", "last drill", "drilled in"),
@@ -44,7 +43,7 @@ class Listed:
 
 def inventory() -> tuple[Listed, ...]:
     """All job types, by side effect and name."""
-    known = {one.facts.name: one for one in board()}
+    known = {one.name: one for one in board()}
     drills = _last_drills()
     listed = [
         Listed(facts=facts_of(row.name, row), readiness=known.get(row.name), drill=drills.get(row.name))

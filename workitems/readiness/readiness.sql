@@ -10,19 +10,26 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
      WHERE t.name = of_type
 $$;
 
--- When this definition last passed every fault that a drill always tries. Null: it never did, or its newest drill
--- failed, or the definition has changed since.
+-- The results that count: those of the newest drill of this definition. Not every drill tries a failover, so the result
+-- of the last one stays. Otherwise a drill without it would hide that it failed.
+CREATE OR REPLACE FUNCTION fencewatch.drill_results(of_type text) RETURNS SETOF fencewatch.drill
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    WITH tried AS (
+        SELECT d.* FROM fencewatch.drill d
+         WHERE d.job_type = of_type AND d.fingerprint = (SELECT fencewatch.definition_to_drill(of_type)))
+    SELECT DISTINCT ON (t.fault) t.*
+      FROM tried t
+     WHERE t.fault = 'failover' OR t.drill_id = (SELECT n.drill_id FROM tried n ORDER BY n.ended_at DESC LIMIT 1)
+     ORDER BY t.fault, t.ended_at DESC
+$$;
+
+-- When this definition last passed its drill. Null: a fault failed, or one was not tried that every drill must try.
 CREATE OR REPLACE FUNCTION fencewatch.drilled_at(of_type text) RETURNS timestamptz
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT CASE WHEN bool_and(d.passed)
                      AND array_agg(d.fault) @> '{pause,kill,late,same_key,two_tenants}'
                 THEN max(d.ended_at) END
-      FROM fencewatch.drill d
-     WHERE d.fingerprint = fencewatch.definition_to_drill(of_type)
-       AND d.drill_id = (SELECT n.drill_id FROM fencewatch.drill n
-                          WHERE n.job_type = of_type
-                          ORDER BY n.ended_at DESC
-                          LIMIT 1)
+      FROM fencewatch.drill_results(of_type) d
 $$;
 
 -- Begin to try the rules of the database: with two tenants and a job type that exist only in this transaction, which
@@ -135,7 +142,8 @@ BEGIN
 END $$;
 
 GRANT EXECUTE ON FUNCTION fencewatch.drilled_at TO fencewatch_web, fencewatch_actions;
-GRANT EXECUTE ON FUNCTION fencewatch.definition_to_drill TO fencewatch_web, fencewatch_actions, fencewatch_worker;
+GRANT EXECUTE ON FUNCTION fencewatch.definition_to_drill TO fencewatch_actions;
+GRANT EXECUTE ON FUNCTION fencewatch.drill_results TO fencewatch_web, fencewatch_worker;
 GRANT EXECUTE ON FUNCTION fencewatch.begin_probe, fencewatch.take_checks, fencewatch.keep_checks TO fencewatch_worker;
 GRANT EXECUTE ON FUNCTION fencewatch.ask_for_checks TO fencewatch_actions;
 -- `fencewatch readiness` shows the board where workers run.

@@ -8,9 +8,10 @@ from typing import Any
 
 from django.core.management.base import BaseCommand, CommandError
 
-from fencewatch.workitems.errors import BadJobType
+from fencewatch.workitems.errors import BadJobType, JobTypesDiffer
 from fencewatch.workitems.guards import install
 from fencewatch.workitems.jobs import job_type_table, registry
+from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.project.host import NO_JOBS, job_modules
 from fencewatch.workitems.readiness.board import MEANS, MEANS_NOT, Readiness, board
 from fencewatch.workitems.readiness.checks import check
@@ -30,15 +31,9 @@ class Command(BaseCommand):
     def handle(self, *args: Any, job_type: str | None, **options: Any) -> None:
         if not install.is_current(using="worker"):
             raise CommandError("this database belongs to another version. Run `fencewatch migrate` first.")
-        try:
-            known = job_type_table.matching(registry.load(job_modules()), using="worker")
-        except BadJobType as error:
-            raise CommandError(str(error)) from None
-        check([job for name, job in known.items() if job_type in (None, name)])
-        found = board(job_type=job_type, using="worker")
-        if not found:
-            unknown = "there is no such job type. `fencewatch sync_job_types` adds those of the code."
-            raise CommandError(unknown if job_type else NO_JOBS)
+        jobs = _jobs(job_type)
+        check(jobs.values())
+        found = [one for one in board(job_type=job_type, using="worker") if one.name in jobs]
         if options["json"]:
             self.stdout.write(json.dumps(as_json(found), indent=2, default=str))
         else:
@@ -48,11 +43,27 @@ class Command(BaseCommand):
             sys.exit(1)
 
 
+def _jobs(name: str | None) -> dict[str, JobType]:
+    """The definitions in force of all job types of this code, or of one. Raises: CommandError."""
+    try:
+        jobs = registry.load(job_modules())
+    except BadJobType as error:
+        raise CommandError(str(error)) from None
+    if not jobs:
+        raise CommandError(NO_JOBS)
+    if name is not None and name not in jobs:
+        raise CommandError(f"there is no such job type. The code has {', '.join(jobs)}.")
+    try:
+        return {job.name: job_type_table.require(job) for job in jobs.values() if name in (None, job.name)}
+    except JobTypesDiffer as error:  # the evidence would be about other code
+        raise CommandError(str(error)) from None
+
+
 def as_json(found: Sequence[Readiness]) -> list[dict[str, Any]]:
     """The whole board as plain values."""
     return [
         {
-            "job_type": one.facts.name,
+            "job_type": one.name,
             "go": one.is_go,
             "controls": [
                 {
@@ -70,7 +81,7 @@ def as_json(found: Sequence[Readiness]) -> list[dict[str, Any]]:
 
 def _lines(found: Sequence[Readiness]) -> Iterator[str]:
     for one in found:
-        yield f"{'GO   ' if one.is_go else 'NO-GO'}  {one.facts.name}"
+        yield f"{'GO   ' if one.is_go else 'NO-GO'}  {one.name}"
         steps: dict[str, None] = {}  # each once, although several controls may need it
         for cell in one.open:
             yield f"  {cell.control.number}. {cell.control.title}"
