@@ -146,6 +146,14 @@ def test_applications_of_two_brokers_are_watched_apart(record: Record, other: Re
     assert rows(superuser, "watcher IS NULL", "shadow_application") == [(False,)]
 
 
+def test_a_finding_counts_although_its_broker_is_not_watched_any_more(other: Record, superuser: Any) -> None:
+    found_at = dict(rows(superuser, "task, last_finding_at", "shadow_task", of=OTHER))["shop.invoice"]
+    superuser.execute(
+        "UPDATE shadow_period SET watched_until = watched_until - interval '61 s' WHERE application = %s", [OTHER]
+    )
+    assert clean_since(superuser, "shop.invoice") == found_at
+
+
 def test_time_in_which_the_watcher_is_behind_does_not_count(record: Record, superuser: Any) -> None:
     until = "SELECT watched_until FROM shadow_period ORDER BY began_at"
     before = superuser.execute(until).fetchall()

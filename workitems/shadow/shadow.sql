@@ -2,10 +2,12 @@
 
 -- Since when a task has been watched without a gap, and without an operation that ran twice or was lost. Null: it is
 -- not watched now, or it has not run since the last gap. A pause of the watcher below a minute is no gap. If
--- applications of several brokers have a task of this name, all of them count.
+-- applications of several brokers have a task of this name, a finding in any of them counts, also if nobody
+-- watches that one any more.
 CREATE OR REPLACE FUNCTION fencewatch.shadow_clean_since(of_task text) RETURNS timestamptz
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT max(greatest(t.watched_since, t.last_finding_at))
+    SELECT max(greatest(t.watched_since,
+                        (SELECT max(f.last_finding_at) FROM fencewatch.shadow_task f WHERE f.task = of_task)))
       FROM fencewatch.shadow_task t
       JOIN fencewatch.shadow_period p USING (application)
      WHERE t.task = of_task
