@@ -1,11 +1,14 @@
 """The checks name a wrong target, a store that takes late writes, and a reconciler that lies."""
 
+import urllib.parse
+import urllib.request
 from collections.abc import Iterator
 from datetime import UTC, date, datetime, timedelta
 from typing import Any
 
 import httpx
 import pytest
+from django.core.mail import send_mail
 
 from fencewatch.workitems.errors import OwnershipLost
 from fencewatch.workitems.jobs import Answer, Api, KeyRecord, Target, Work, cannot_tell, did_not_happen, happened
@@ -96,6 +99,18 @@ def test_a_handler_for_this_database_that_calls_another_system_is_named() -> Non
     assert passed(Target.A, name="b", handler=by_own_import)[0] is None
     assert passed(Target.A, name="c", handler=count)[0]
     assert passed(Target.A, name="d", api=Api("https://payments.example"))[0] is False
+
+
+def test_mail_and_other_usual_ways_out_of_the_database_are_named() -> None:
+    payments = Api("https://payments.example")
+
+    def refund(work: Work) -> str:
+        payments.client.post("/refunds")
+        send_mail("Refunded", "", None, ["ann@shop.example"])
+        return str(urllib.request.urlopen("https://shop.example"))
+
+    assert "uses an Api, django.core.mail, urllib.request." in checked(Target.A, handler=refund)["target_refuses"].says
+    assert passed(Target.A, name="b", handler=lambda work: urllib.parse.quote(work.operation_id))[0]
 
 
 def test_a_key_record_counts_as_long_as_somebody_vouches_for_it() -> None:

@@ -13,6 +13,7 @@ from datetime import datetime
 from typing import Any
 
 from fencewatch.workitems.errors import OwnershipLost
+from fencewatch.workitems.jobs.api import Api
 from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.jobs.reconcile import Answer
 from fencewatch.workitems.jobs.stores import PostgresPayloads
@@ -29,6 +30,7 @@ REACH_OUT = frozenset(
     (
         *("aiohttp", "boto3", "botocore", "ftplib", "grpc", "httpx", "paramiko", "pika", "redis"),
         *("requests", "smtplib", "socket", "urllib3", "websockets"),
+        *("django.core.mail", "http.client", "urllib.request", "stripe", "twilio"),
     )
 )
 
@@ -76,12 +78,20 @@ def _reached(function: Any, seen: set[Any] | None = None) -> Iterator[str]:
     seen.add(function)
     for step in dis.get_instructions(function):
         if step.opname == "IMPORT_NAME":
-            yield from REACH_OUT & {step.argval.partition(".")[0]}
+            yield from _reaching_out(step.argval)
     for value in _taken_from_outside(function):
         if inspect.isfunction(value) and value.__module__ == function.__module__:
             yield from _reached(value, seen)
+        elif isinstance(value, Api):
+            yield "an Api"
         else:
-            yield from REACH_OUT & {_home(value).partition(".")[0]}
+            yield from _reaching_out(_home(value))
+            if inspect.ismodule(value):  # a part of it, as in `urllib.request.urlopen(…)`
+                yield from REACH_OUT & {f"{value.__name__}.{name}" for name in function.__code__.co_names}
+
+
+def _reaching_out(module: str) -> set[str]:
+    return {name for name in REACH_OUT if f"{module}.".startswith(f"{name}.")}
 
 
 def _taken_from_outside(function: Any) -> Iterator[Any]:
@@ -102,7 +112,8 @@ def _key_record(job: JobType, clock: datetime) -> Result:
     key = job.key
     if key is None or not key.verified_by or key.expires_on is None:
         return unclear(
-            "Nobody has checked yet how long the provider remembers a key. Say so in the job type's key record."
+            "Nobody has checked yet how long the provider remembers a key. Say who did, as in"
+            " Api(checked=KeyRecord(…)): see docs/readiness.md."
         )
     if key.expires_on <= clock.date():
         return fails(f"The record of what the provider promises about keys expired on {key.expires_on}.")
