@@ -131,6 +131,12 @@ def test_a_drill_wants_to_know_that_this_is_not_production(place: str) -> None:
         call_command("drill", "drill.pay", place=place, yes=True)
 
 
+@pytest.mark.parametrize("name", ["", "no such folder/result.json"])
+def test_a_drill_whose_result_cannot_be_written_does_not_begin(tmp_path: Path, name: str) -> None:
+    with pytest.raises(CommandError, match="cannot be written, so nothing happened"):
+        call_command("drill", "drill.pay", place="tests", yes=True, output=tmp_path / name)
+
+
 def test_without_a_sample_the_command_says_what_to_write(own_job_types: None, database: Any) -> None:
     define(Target.A)
     with pytest.raises(CommandError, match=re.escape("@drill(...), see docs/drills.md")):

@@ -76,7 +76,9 @@ def _fault_in(fault: str, trial: Trial, job: JobType) -> str | None:
         if state is None:
             return "An item is gone. Nobody may lose an acknowledged one: replicate synchronously (docs/failover.md)."
         if state not in _right_states(fault, job):
-            return f"An item ended as {state} ({code or 'no outcome'}). Its page in the log of the workers says why."
+            return (
+                f"An item ended as {state} ({code or 'no outcome'}). Check the handler and the arguments of the drill."
+            )
     if counted is None:
         return None if repeats_are_harmless else NOBODY_COUNTS
     if min(counted) < 1:

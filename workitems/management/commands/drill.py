@@ -1,5 +1,6 @@
 """`fencewatch drill`: try faults against a job type in staging, and put the result on record in production."""
 
+import os
 import signal
 import sys
 from argparse import SUPPRESS, ArgumentParser
@@ -66,6 +67,8 @@ class Command(BaseCommand):
                 "A drill has real effects at the target, and makes faults on purpose. Run it in staging, and say so:"
                 " --place staging."
             )
+        if given["output"] and not _can_be_written(given["output"]):
+            raise CommandError(f"{given['output']} cannot be written, so nothing happened. Name another file.")
         signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # so that nothing of the drill is left
         if given["test_database"]:
             _use(given["test_database"])
@@ -85,8 +88,11 @@ class Command(BaseCommand):
             f"This drills {job.name} in {place}, with the database {database['NAME']} at {database['HOST']}. About six"
             f" operations of two test tenants act at {job.system}. These effects are real, and stay there."
         )
-        if not is_agreed and input(f"Write {place} to go on: ").strip() != place:
-            raise CommandError("Nothing happened.")
+        try:
+            if not is_agreed and input(f"Write {place} to go on: ").strip() != place:
+                raise CommandError("Nothing happened.")
+        except EOFError:
+            raise CommandError("Nobody answered, so nothing happened. In a script, add --yes.") from None
 
     def _drill(self, sample: Sample, *, failover: str) -> list[Result]:
         with stand_in(sample.definition) as made:
@@ -115,6 +121,12 @@ class Command(BaseCommand):
         except evidence_files.BadEvidence as error:
             raise CommandError(str(error)) from None
         self.stdout.write(f"The drill of {found.job_type} in {found.place} is on record.")
+
+
+def _can_be_written(file: Path) -> bool:
+    if file.exists():
+        return not file.is_dir() and os.access(file, os.W_OK)
+    return file.parent.is_dir() and os.access(file.parent, os.W_OK)
 
 
 def _use(test_database: str) -> None:
