@@ -1,10 +1,12 @@
 """The page `docs/drills.md`, followed word by word by the shop of `docs/your-project.md`."""
 
+import re
 import shlex
 from pathlib import Path
 
 import pytest
 
+from fencewatch.workitems.readiness.controls import STATEMENTS
 from tests.factories.payment_provider import Provider
 from tests.fixtures.processes import ROOT
 from tests.project.shop import YOUR_PROJECT, Server, commands_of, make_shop
@@ -25,6 +27,7 @@ def test_a_refund_is_drilled_in_staging_and_in_tests(
     shop.write_files(YOUR_PROJECT, payments=bank.url)
     shop.write_files(PAGE, payments=bank.url)
 
+    assert "In a script, add --yes" in shop.run(*IN_STAGING.split(), status=1)
     said = shop.run(*IN_STAGING.split(), "--yes")
     assert said.count("\npassed ") == 5, said
     with server.connect("shop") as connection:
@@ -38,3 +41,30 @@ def test_a_refund_is_drilled_in_staging_and_in_tests(
     settings = shop.folder / "shop/settings.py"
     settings.write_text(settings.read_text() + 'INSTALLED_APPS += ["fencewatch"]\n')
     assert "3 passed, 2 skipped" in shop.run(*run_tests, **project)
+
+
+@pytest.mark.long
+def test_a_job_of_the_shop_becomes_a_go_until_a_rule_is_dropped(
+    server: Server, oldest: Path, bank: Provider, tmp_path: Path
+) -> None:
+    shop = make_shop(tmp_path / "shop", server=server, programs=oldest)
+    shop.run("python", "manage.py", "migrate", "--verbosity", "0")
+    shop.set_up("fencewatch setup --admin-url postgresql://…")
+    shop.write_files(YOUR_PROJECT, payments=bank.url)
+    shop.write_files(PAGE, payments=bank.url)
+    readiness = ("fencewatch", "readiness", "billing.pay_back")
+    assert "fencewatch sync_job_types" in shop.run(*readiness, status=1)
+    shop.run("fencewatch", "sync_job_types")
+    assert "checked=KeyRecord" in shop.run(*readiness, status=1)
+
+    (api,) = re.findall(r"```python\n(.*?)```", (ROOT / "docs/readiness.md").read_text(), re.DOTALL)
+    jobs = shop.folder / "billing/jobs.py"
+    jobs.write_text(jobs.read_text().replace("@job", api.replace("https://payments.example", bank.url) + "@job", 1))
+    shop.run("fencewatch", "sync_job_types")
+    shop.run(*IN_STAGING.split(), "--yes")
+    shop.run("fencewatch", "job_type", "confirm", *(f"--{kind.replace('_', '-')}=Ann" for kind in STATEMENTS))
+    assert shop.run(*readiness).startswith("GO ")
+
+    with server.connect("shop") as connection:
+        connection.execute("DROP POLICY web_by_context ON fencewatch.work_item")
+    assert "policy web_by_context on work_item (missing)" in shop.run(*readiness, status=1)
