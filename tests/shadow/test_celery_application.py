@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from tests.fixtures.brokers import Valkey
 from tests.fixtures.processes import wait_until
 
 type Start = Callable[..., Any]
@@ -66,3 +67,41 @@ def test_a_killed_worker_loses_a_task_or_lets_it_run_again(
     assert found()[lost][0] == "t"
     assert found()[again][0] == "f"
     assert "The worker of the first run ended in the middle" in found()[again][1]
+
+
+@pytest.mark.long
+def test_a_killed_process_of_a_worker_loses_a_task_or_lets_it_run_again(
+    shop: Any, start_shop: Start, watch: Start, superuser: Any
+) -> None:
+    start_shop("a", "--concurrency=2", patience=3600)
+    watcher, log = watch()
+    knows = "SELECT FROM shadow_application WHERE facts -> 'acked_late' ? 'shop.convert'"
+    wait_until(lambda: superuser.execute(knows).rowcount, what=f"it knows the settings (see {log})", process=watcher)
+    lost, again = shop.resize.delay().id, shop.convert.delay().id
+
+    def found() -> dict[str, bool]:
+        return dict(superuser.execute("SELECT label, lost FROM shadow_finding").fetchall())
+
+    wait_until(lambda: len(found()) == 2, what=f"both were named (see {log})", process=watcher)
+    assert found() == {lost: True, again: False}
+
+
+@pytest.mark.long
+def test_the_watcher_goes_on_after_the_broker_was_away(
+    shop: Any, start_shop: Start, watch: Start, valkey: Valkey, superuser: Any
+) -> None:
+    start_shop("a", "--concurrency=1")
+    watcher, log = watch()
+    wait_until(lambda: "Watching 1 worker" in log.read_text(), what=f"it found the worker (see {log})", process=watcher)
+    valkey.kill()
+    wait_until(lambda: log.read_text().count("does not answer") > 1, what=f"it tried again ({log})", process=watcher)
+    valkey.start()
+    wait_until(
+        lambda: shop.price.delay(1) and superuser.execute("SELECT FROM shadow_task").rowcount,
+        what=f"it sees tasks again (see {log})",
+        process=watcher,
+    )
+
+    valkey.kill()
+    watcher.send_signal(signal.SIGTERM)
+    assert watcher.wait(60) == 0, log.read_text()

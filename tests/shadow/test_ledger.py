@@ -103,9 +103,24 @@ def test_a_worker_that_was_only_silent_takes_its_loss_back(teller: Teller) -> No
     assert counts["shop.invoice"].lost == -1
 
 
-def test_a_process_that_celery_gave_up_is_a_loss(teller: Teller) -> None:
-    teller.tell(*teller.run("x", 0), teller.event("failed", "x", 5, exception="WorkerLostError('signal 9')"))
+@pytest.mark.parametrize(
+    "told",
+    [
+        {"exception": "WorkerLostError('signal 9')"},
+        {"exception": "ExceptionWithTraceback()", "traceback": "…\nbilliard.exceptions.WorkerLostError: signal 9\n"},
+    ],
+)
+def test_a_process_that_celery_gave_up_is_a_loss(teller: Teller, told: dict[str, str]) -> None:
+    teller.tell(*teller.run("x", 0), teller.event("failed", "x", 5, **told))
     assert teller.found(40)[1]["x"].what == ("lost",)
+
+
+def test_a_message_that_celery_put_back_after_a_killed_process_runs_twice(teller: Teller) -> None:
+    teller.ledger.put_back = {"shop.invoice"}
+    teller.tell(*teller.run("x", 0), teller.event("rejected", "x", 5, requeue=True))
+    assert teller.found(8)[1] == {}
+    teller.tell(*teller.run("x", 10, 15))
+    assert teller.found(40)[1]["x"].what == ("ran_twice",)
 
 
 def test_a_run_that_began_before_the_watcher_is_compared_too(teller: Teller) -> None:

@@ -14,6 +14,8 @@ def because(finding: Finding, facts: Facts) -> str:
     first, second = finding.runs[:2]
     if finding.sent > 1:
         return "sent_again"
+    if first.outcome is Outcome.PUT_BACK:
+        return "put_back"
     arrived, arrived_again = first.times[RECEIVED], second.times[RECEIVED]
     limit = (facts.redelivery_seconds or float("inf")) * ALMOST
     if arrived is not None and arrived_again is not None and arrived_again - arrived >= limit:

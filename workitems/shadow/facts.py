@@ -13,12 +13,13 @@ class Facts:
     """What is known of an application. It is stored as it is, so it holds no secret.
 
     `redelivery_seconds`: after this time the broker delivers again what no worker has acknowledged; None: never, or not
-    known. `acked_late`: the tasks that are acknowledged after their end. `silent_tasks` send no events. `tells_sent`:
-    whether it tells when it sends a task.
+    known. `acked_late`: the tasks that are acknowledged after their end. `put_back`: those that Celery delivers again if
+    their process is killed. `silent_tasks` send no events. `tells_sent`: whether it tells when it sends a task.
     """
 
     redelivery_seconds: float | None = None
     acked_late: tuple[str, ...] = ()
+    put_back: tuple[str, ...] = ()
     silent_tasks: tuple[str, ...] = ()
     tells_sent: bool = False
     workers: int = 0
@@ -48,6 +49,10 @@ BECAUSE = {
     "worker_ended": (
         "The worker of the first run ended in the middle, and the broker delivered the task again, since it is"
         " acknowledged late (task_acks_late)."
+    ),
+    "put_back": (
+        "The process of the first run was killed, and Celery put the task back (reject_on_worker_lost). It looks the same"
+        " if your code raises Reject. Look in the log of the worker, and at its memory."
     ),
     "sent_again": "Your code sent this id {sent} times. Give each operation an id of its own, or send it once.",
     "after_the_end": (

@@ -33,10 +33,11 @@ class Count:
 
 
 class Ledger:
-    """Operations by their task id. `acked_late` are the tasks that Celery acknowledges after their end."""
+    """Operations by their task id. `acked_late` and `put_back` name tasks, as in `Facts`."""
 
     def __init__(self) -> None:
         self.acked_late: Collection[str] = ()
+        self.put_back: Collection[str] = ()
         self._open: OrderedDict[str, Operation] = OrderedDict()
         self._short: OrderedDict[str, Operation] = OrderedDict()
         self._long: OrderedDict[str, Operation] = OrderedDict()
@@ -129,7 +130,10 @@ class Ledger:
         run.outcome = ENDS[event["type"]]
         if run.outcome is Outcome.GIVEN_BACK and not event.get("requeue"):
             run.outcome = Outcome.FAILED
-        elif run.outcome is Outcome.FAILED and str(event.get("exception")).startswith("WorkerLostError"):
+        elif run.outcome is Outcome.GIVEN_BACK and run.task in self.put_back:  # the event is the same for both
+            run.outcome = Outcome.PUT_BACK
+            self._suspects.add(task_id)
+        elif run.outcome is Outcome.FAILED and _process_died(event):
             run.outcome = Outcome.GONE
             self._suspects.add(task_id)
         elif run.outcome is Outcome.SUCCEEDED and runtime is None and _has_succeeded(operation.runs, run):
@@ -244,6 +248,13 @@ def _message(event: Mapping[str, Any]) -> int:
     """
     content = ("name", "retries", "root_id", "parent_id", "eta", "args", "kwargs")
     return hash(tuple(str(event.get(part)) for part in content))
+
+
+def _process_died(event: Mapping[str, Any]) -> bool:
+    """Some versions of Celery name the error only in the last line of the traceback."""
+    last_line = str(event.get("traceback")).rstrip().rpartition("\n")[2]
+    names = ("WorkerLostError", "billiard.exceptions.WorkerLostError")
+    return str(event.get("exception")).startswith(names) or last_line.startswith(names)
 
 
 def _has_succeeded(runs: list[Run], than: Run) -> bool:

@@ -19,6 +19,7 @@ ENDS = {
     "stopped": "was stopped",
     "unseen": "ended without a word",
     "gone": "its worker ended in the middle",
+    "put_back": "Celery put it back",
     None: "no end seen",
 }
 

@@ -5,12 +5,14 @@ import logging
 import re
 import time
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from queue import SimpleQueue
 from threading import Event, Thread
 from typing import Any
 
 from celery import Celery
 from kombu import Connection
+from kombu.exceptions import OperationalError
 
 from fencewatch.workitems.shadow.facts import Facts
 
@@ -61,7 +63,8 @@ class Questions(Thread):
         self._wakes.set()
         self.join(10)
         if self.switched_on:
-            with self._app.connection_for_write(self._url) as connection:
+            with suppress(OperationalError), self._app.connection_for_write(self._url) as connection:
+                connection.ensure_connection(max_retries=0)  # if the broker is away, they stay on
                 self._app.control.broadcast(
                     "disable_events", destination=sorted(self.switched_on), connection=connection
                 )
@@ -104,7 +107,7 @@ class Questions(Thread):
 def registered(inspect: Any) -> dict[str, dict[str, str]]:
     """Settings of the tasks, by their names."""
     tasks = {}
-    for listed in (inspect.registered("acks_late", "send_events") or {}).values():
+    for listed in (inspect.registered("acks_late", "reject_on_worker_lost", "send_events") or {}).values():
         for match in filter(None, map(_TASK.fullmatch, listed)):
             tasks[match[1]] = dict(part.partition("=")[::2] for part in match[2].split())
     return tasks
@@ -114,8 +117,12 @@ def facts_of(url: str, settings: Answers, tasks: dict[str, dict[str, str]]) -> F
     """What matters of the workers' settings; None if no worker answered. Everything else is dropped here."""
     if not settings:
         return None
-    of_workers = [{str(name).lower(): value for name, value in found.items()} for found in settings.values()]
-    options = [found.get("broker_transport_options") or {} for found in of_workers]
+
+    def values(setting: str) -> list[Any]:
+        """Of each worker. A namespace may stand before the name, such as CELERY_ in Django projects."""
+        return [value for one in settings.values() for name, value in one.items() if name.lower().endswith(setting)]
+
+    options = [found for found in values("broker_transport_options") if isinstance(found, dict)]
     limits = [float(found["visibility_timeout"]) for found in options if "visibility_timeout" in found]
 
     def named(setting: str, value: str) -> tuple[str, ...]:
@@ -124,8 +131,9 @@ def facts_of(url: str, settings: Answers, tasks: dict[str, dict[str, str]]) -> F
     return Facts(
         redelivery_seconds=min(limits, default=REDELIVERY_SECONDS.get(url.partition(":")[0])),
         acked_late=named("acks_late", "True"),
+        put_back=named("reject_on_worker_lost", "True"),
         silent_tasks=named("send_events", "False"),
-        tells_sent=any(bool(found.get("task_send_sent_event")) for found in of_workers),
+        tells_sent=any(values("task_send_sent_event")),
     )
 
 

@@ -15,6 +15,7 @@ class Outcome(StrEnum):
     FAILED = "failed"
     RETRIED = "retried"  # Celery sent a new message, which counts one retry more
     GIVEN_BACK = "given_back"  # the code rejected the message, so that it comes again
+    PUT_BACK = "put_back"  # its process was killed, and Celery put the message back
     STOPPED = "stopped"  # revoked, expired or cancelled
     SKIPPED = "skipped"  # Celery knew that it had succeeded before, and did not run the code
     UNSEEN = "unseen"  # its worker does not have it any more, and told no end

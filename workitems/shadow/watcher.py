@@ -9,6 +9,7 @@ from celery import Celery
 from celery.events import EventReceiver
 from django.db import Error as DatabaseError
 from django.db import connections
+from kombu.exceptions import OperationalError
 
 from fencewatch.workitems.shadow import questions
 from fencewatch.workitems.shadow.facts import Facts
@@ -84,7 +85,7 @@ class Watcher:
     def _receive(self) -> None:
         """Receive until the end, or until the connection breaks."""
         with self._app.connection_for_read(self._url) as connection:
-            errors = (*connection.connection_errors, *connection.channel_errors)
+            errors: Any = (OperationalError, *connection.connection_errors, *connection.channel_errors)
             try:
                 connection.ensure_connection(max_retries=1, timeout=5)
                 self._receiver = Receiver(connection, app=self._app, accept={"json"}, take=self._take, turn=self._turn)
@@ -95,7 +96,9 @@ class Watcher:
                     pass
             except errors as error:
                 self._receiver = None
-                self._say(f"The broker does not answer ({type(error).__name__}). Trying again.")
+                self._say(
+                    f"The broker does not answer ({type(error).__name__}), or its address is wrong. Trying again."
+                )
                 time.sleep(1)
 
     # -- events -------------------------------------------------------------------------------------------------------
@@ -165,6 +168,7 @@ class Watcher:
         elif kind == "facts":
             self._facts = answer
             self._ledger.acked_late = frozenset(answer.acked_late)
+            self._ledger.put_back = frozenset(answer.put_back)
             self._workers.counts_events = not answer.silent_tasks
         elif kind == "ended":
             process, task_ids = answer
