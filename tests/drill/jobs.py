@@ -1,6 +1,7 @@
 """Job types that deserve to pass a drill, and some that do not. PROVIDER_URL is where they act."""
 
 import os
+from datetime import timedelta
 from typing import Any
 from urllib.parse import quote
 
@@ -21,7 +22,7 @@ def payments(operation: Any) -> int:
     return int(httpx.get(f"{URL}/count/{operation.identity_key}").json())
 
 
-@job(api=bank, owner="billing")
+@job(api=bank, owner="billing", hold_twins=timedelta(hours=1))  # the operations of its drill are twins
 def pay(work: Any, amount: str) -> None:
     work.post("/payments", json={"amount": amount})
 

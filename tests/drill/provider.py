@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from threading import Thread
+from urllib.parse import unquote
 
 
 class Bank(ThreadingHTTPServer):
@@ -31,7 +32,7 @@ class Desk(BaseHTTPRequestHandler):
         self._answer(201, {"id": "re_1"})
 
     def do_GET(self) -> None:
-        times = self.server.paid[self.path.rpartition("/")[2]]
+        times = self.server.paid[unquote(self.path.rpartition("/")[2])]
         if self.path.startswith("/count"):
             self._answer(200, times)
         else:

@@ -107,6 +107,7 @@ def stand_in(job: JobType) -> Iterator[StandIn]:
         settle=0,
         foreign_claims=False,
         approve_first_run=False,
+        hold_twins=None,
         publish_outcomes=False,
         former=None,  # the drill is about the job itself, also while a Celery task still runs in its place
     )

@@ -28,7 +28,10 @@ _TWICE = {
 _OF_TARGET = {
     Target.A: "Write only by the connection of the work, `work.using`, and through Django.",
     Target.B: "Write inside `with work.effect():`, with a condition on `work.fence`, as `conditional_put` does.",
-    Target.C: "Call inside `with work.effect():`, and send `work.identity_key` as the idempotency key.",
+    Target.C: (
+        "The provider has to drop repeats of a key. `work.post` sends one; other calls send `work.identity_key`, inside"
+        " `with work.effect():`."
+    ),
     Target.D: "One claim makes one call: make it inside `with work.effect():`, and let the client repeat nothing by itself.",
 }
 
