@@ -3,6 +3,7 @@
 from collections.abc import Callable
 
 import pytest
+from celery import Celery
 from playwright.sync_api import Page, expect
 
 from fencewatch import job
@@ -18,7 +19,8 @@ pytestmark = pytest.mark.browser
 
 @pytest.mark.usefixtures("own_job_types")
 def test_a_person_insists_and_the_job_is_cut_over(new_page: Callable[..., Page], pages: Pages) -> None:
-    job(owner="billing", name="shop.refund", instead_of="shop.tasks.refund")(lambda work: None)
+    task = Celery(set_as_current=False).task(name="shop.tasks.refund", shared=False)(lambda: None)
+    job(owner="billing", name="shop.refund", instead_of=task)(lambda work: None)
     sync(job_types())
     add_person("ada", None)
     page = new_page(viewport={"width": 390, "height": 844})

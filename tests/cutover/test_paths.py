@@ -9,11 +9,13 @@ import pytest
 from django.core.management import CommandError, call_command
 from kombu import Connection
 
+from fencewatch import job
 from fencewatch.workitems import protocol
 from fencewatch.workitems.errors import BadJobType, OwnershipLost
 from fencewatch.workitems.jobs import Job, job_type_table, reconciler
 from fencewatch.workitems.jobs.registry import isolated
 from fencewatch.workitems.jobs.worker import Ended, run_one
+from fencewatch.workitems.management.commands import sync_job_types
 from fencewatch.workitems.operations.cut_over import replacing, switch_by_command
 from tests.cutover import shop
 from tests.factories.actions import act_on, age_items
@@ -204,10 +206,14 @@ def test_new_code_changes_both_paths_and_switches_neither(refund: Job, superuser
             assert target() == before
 
 
-def test_code_without_the_task_changes_nothing_before_the_cut_over(refund: Job) -> None:
+def test_code_without_the_task_changes_nothing_before_the_cut_over(
+    refund: Job, monkeypatch: pytest.MonkeyPatch
+) -> None:
     alone = replace(refund.definition, former=None)
 
-    job_type_table.sync({"shop.refund": alone})
+    monkeypatch.setattr(sync_job_types, "load", lambda modules: {"shop.refund": alone})
+    with pytest.raises(CommandError, match="still runs as a Celery task"):
+        call_command("sync_job_types")
     assert [one.is_cut_over for one in replacing(using="owner")] == [False]
 
     switch(to_old=False)
@@ -217,10 +223,10 @@ def test_code_without_the_task_changes_nothing_before_the_cut_over(refund: Job) 
 
 
 def test_the_command_refuses_until_everything_is_ready_and_enters_who_insists(refund: Job, superuser: Any) -> None:
-    with pytest.raises(CommandError, match="The shadow has not been clean for 7 days"):
+    with pytest.raises(CommandError, match=r"The shadow has not been clean for 7 days.*--anyway"):
         call_command("job_type", "cut-over", "shop.refund", "--reason", "we hurry")
     call_command("job_type", "cut-over", "shop.refund", "--reason", "we hurry", "--anyway")
-    with pytest.raises(CommandError, match="It changed"):
+    with pytest.raises(CommandError, match="is cut over already"):
         call_command("job_type", "cut-over", "shop.refund", "--reason", "again", "--anyway")
     call_command("job_type", "switch-back", "shop.refund", "--reason", "it fails")
 
@@ -275,12 +281,39 @@ def test_a_switch_is_about_one_job_as_somebody_saw_it(refund: Job, superuser: An
 
 
 def test_a_task_that_takes_other_arguments_is_refused_at_the_start() -> None:
-    from fencewatch import job
-
     with isolated(), pytest.raises(BadJobType, match=r"does not take the same arguments: .*amount"):
 
         @job(owner="billing", instead_of=shop.refund)
         def pay_back(work: Any, invoice_id: int, amount: str) -> None: ...
+
+
+@pytest.mark.parametrize(
+    "task", ["shop.task.refund", shop.app.signature("shop.task.refund")], ids=["text", "signature"]
+)
+def test_a_task_that_celery_does_not_know_is_refused_at_the_start(task: object) -> None:
+    """Celery would drop each operation that is handed over."""
+    with isolated(), pytest.raises(BadJobType, match="Import the task"):
+        job(owner="billing", name="shop.refund", instead_of=task)(lambda work, invoice_id: None)
+
+
+def test_what_needs_an_approval_is_not_handed_over_without_one(tenants: tuple[str, str], own_job_types: None) -> None:
+    large = job(owner="billing", name="shop.large", instead_of=shop.refund, approve_first_run=True)(
+        lambda work, invoice_id: None
+    )
+    job_type_table.sync({"shop.large": large.definition})
+    assert enqueue(large, tenants[0]) == "enqueued"
+    assert run(large) is None
+
+
+def test_the_task_still_decides_whether_its_result_is_stored(
+    tenants: tuple[str, str], refund: Job, sent: Sent, broker: Broker, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with Connection(broker.url) as connection, connection.SimpleQueue("celery", no_ack=True) as queue:
+        for number, is_ignored in enumerate((True, False)):
+            monkeypatch.setattr(shop.refund, "ignore_result", is_ignored)
+            enqueue(refund, tenants[0], number)
+            run(refund)
+            assert queue.get_nowait().headers["ignore_result"] is is_ignored
 
 
 def former(job: Job) -> Any:

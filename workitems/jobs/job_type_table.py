@@ -4,7 +4,7 @@ import json
 import logging
 import time
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime
 from threading import Lock
 
@@ -16,6 +16,7 @@ from fencewatch.workitems.jobs.stores import run
 log = logging.getLogger(__name__)
 
 CACHE_SECONDS = 5.0
+STILL_A_TASK = "%s still runs as a Celery task. Cut it over before you remove `instead_of`."
 
 _cache: dict[str, tuple[float, Mapping[str, str]]] = {}
 _cache_lock = Lock()
@@ -29,6 +30,7 @@ class Difference:
     changed: Sequence[str]
     unchanged: Sequence[str]
     gone: Sequence[str]  # rows without code; they stay, since items and history refer to them
+    refused: Sequence[str] = ()  # by `sync`: see STILL_A_TASK
 
     @property
     def is_none(self) -> bool:
@@ -55,6 +57,7 @@ def sync(job_types: Mapping[str, JobType], *, reason: str = "", using: str = "ow
     A hold stays, and so do rows without code. Workers notice the change within seconds. A job that replaces a Celery
     task stays on its path, because only people switch it.
     """
+    refused = []
     with audit_context(reason=reason, using=using):
         found = difference(job_types, using=using)
         for name in sorted((*found.added, *found.changed)):  # workers write in this order too
@@ -62,9 +65,9 @@ def sync(job_types: Mapping[str, JobType], *, reason: str = "", using: str = "ow
             former = job.former and _definition(job.former)
             with run("put_job_type", {"definition": _definition(job), "former": former}, using=using) as cursor:
                 if cursor.fetchone()[0] is None:
-                    log.error("%s still runs as a Celery task. Cut it over before you remove `instead_of`.", name)
+                    refused.append(name)
     forget()
-    return found
+    return replace(found, changed=[name for name in found.changed if name not in refused], refused=refused)
 
 
 def _definition(job: JobType) -> str:

@@ -77,7 +77,7 @@ def job_type(
     `publish_outcomes`: the relay tells other systems how each item ended.
     `runbook`: the address of a page that says what to do if its work goes wrong. Pages and notices link to it.
     `api`: for `work.post`, which `job` offers; see `api.Api`.
-    `instead_of`: the Celery task that this job replaces, or its name. Until its cut-over, each operation is handed over
+    `instead_of`: the Celery task that this job replaces. Until its cut-over, each operation is handed over
     to that task; see docs/cutover.md.
 
     The handler gets a `Work` and returns an outcome code.

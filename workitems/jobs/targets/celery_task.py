@@ -40,12 +40,12 @@ class BrokerAway(FencewatchError):
 def in_place_of(job: JobType, task: object) -> dict[str, Any]:
     """What differs in the definition that hands the operations of a job over to a Celery task.
 
-    `task`: the task, a signature of it with options such as a queue, or its name.
+    `task`: the task, or a signature of it with options such as a queue.
     Raises: BadJobType if it is none of these, or takes other arguments.
     """
     name = _name_of(task)
     if name is None:
-        raise BadJobType(f"{job.name}: instead_of must be a Celery task, its signature from `.s()`, or its name.")
+        raise BadJobType(f"{job.name}: instead_of is no task of Celery. Import the task, and give it or its `.s()`.")
     for schema in job.schema.values():
         _check_arguments(job.name, task, schema)
     return {
@@ -63,24 +63,24 @@ def in_place_of(job: JobType, task: object) -> dict[str, Any]:
         "key": None,
         "together": False,
         "foreign_claims": False,
-        "approve_first_run": False,
         "publish_outcomes": False,  # nobody knows here how the task ends
     }
 
 
-def _name_of(task: object) -> str | None:
-    if isinstance(task, str):
-        return task or None
-    of_signature = getattr(task, "task", None)
-    name = of_signature if isinstance(task, dict) and not task.get("immutable") else getattr(task, "name", None)
-    return name if isinstance(name, str) and hasattr(task, "apply_async") else None
+def _name_of(task: Any) -> str | None:
+    """None: it is no task that Celery knows. Celery drops messages with a wrong name, so a name alone is not enough."""
+    if not hasattr(task, "apply_async"):
+        return None
+    if task.name not in task.app.tasks or (isinstance(task, dict) and task.get("immutable")):
+        return None
+    return str(task.name)
 
 
 def _check_arguments(name: str, task: Any, schema: JsonSchema) -> None:
-    """Refuse a task that cannot be called with the arguments of the job. Of a name alone, nobody knows."""
-    run = getattr(getattr(task, "type", task), "run", None)
-    if run is None or "properties" not in schema:
+    """Refuse a task that cannot be called with the arguments of the job."""
+    if "properties" not in schema:
         return
+    run = getattr(task, "type", task).run
     given: dict[str, Any] = task if isinstance(task, dict) else {"args": (), "kwargs": {}}
     for names in (schema["properties"], schema.get("required", ())):
         arguments = {**given["kwargs"], **{name: None for name in names if name != "version"}}
@@ -98,14 +98,14 @@ def _hand_over(task: Any, work: Work) -> str:
     with _lines_of(signature.app).one() as producer:
         try:
             with work.effect():
-                # With `ignore_result` Celery does not wait for a result here. The header lets its worker store one.
+                # With `ignore_result` Celery does not wait for a result here. Its worker follows the header.
                 signature.apply_async(
                     kwargs=arguments,
                     task_id=task_id,
                     producer=producer,
                     retry=False,
                     ignore_result=True,
-                    headers={"ignore_result": False},
+                    headers={"ignore_result": signature.options.get("ignore_result", signature.type.ignore_result)},
                     add_to_parent=False,
                 )
         except Exception:
@@ -116,14 +116,10 @@ def _hand_over(task: Any, work: Work) -> str:
 
 
 def _signature(task: Any) -> Any:
-    if isinstance(task, str):
-        from celery import current_app
-
-        task = current_app.signature(task)
     signature: Any = task if isinstance(task, dict) else task.s()
     if "fencewatch.wake" in signature.app.tasks:
         raise BrokerAway(
-            "instead_of leads to the Celery application of Fencewatch itself; give the task, not its name."
+            "instead_of leads to the Celery application of Fencewatch itself; use `@app.task` of your own."
         )
     return signature
 

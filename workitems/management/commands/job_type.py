@@ -83,6 +83,8 @@ class Command(BaseCommand):
     def _switch(self, verb: str, name: str, reason: str, *, anyway: bool) -> None:
         is_back = verb == "switch-back"
         because = switch_by_command(name, to_old=is_back, anyway=anyway, reason=reason)
+        if because == "changed_meanwhile":
+            raise CommandError(f"{name} {'runs as the Celery task' if is_back else 'is cut over'} already.")
         if because is not None:
-            raise CommandError(why(because))
+            raise CommandError(why(because) + ("" if because == "replaces_no_task" else " To insist, add --anyway."))
         self.stdout.write("The Celery task runs again." if is_back else "The job runs instead of the Celery task.")

@@ -4,7 +4,7 @@ from typing import Any
 from django.core.management.base import BaseCommand, CommandError
 
 from fencewatch.workitems.errors import BadJobType
-from fencewatch.workitems.jobs.job_type_table import Difference, difference, sync
+from fencewatch.workitems.jobs.job_type_table import STILL_A_TASK, Difference, difference, sync
 from fencewatch.workitems.jobs.registry import load
 from fencewatch.workitems.project.host import NO_JOBS, job_modules
 
@@ -24,6 +24,8 @@ class Command(BaseCommand):
             raise CommandError(str(error)) from error
         found = difference(job_types, using=database) if check else sync(job_types, reason=reason, using=database)
         self._report(found, done=not check)
+        if found.refused:
+            raise CommandError(" ".join(STILL_A_TASK % name for name in found.refused))
         if check and not found.is_none:
             raise CommandError("The code and the job_type table differ. Run `fencewatch sync_job_types`.")
 
@@ -36,5 +38,5 @@ class Command(BaseCommand):
             self.stdout.write(f"unchanged: {name}")
         for name in found.gone:
             self.stdout.write(f"not in the code, kept: {name}")
-        if not (found.added or found.changed or found.unchanged or found.gone):
+        if not (found.added or found.changed or found.unchanged or found.gone or found.refused):
             self.stdout.write(NO_JOBS)

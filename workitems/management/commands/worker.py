@@ -17,7 +17,7 @@ from fencewatch.workitems.guards.safe_roles import require_safe_roles
 from fencewatch.workitems.jobs import registry
 from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.jobs.engine import Engine
-from fencewatch.workitems.jobs.job_type_table import sync
+from fencewatch.workitems.jobs.job_type_table import STILL_A_TASK, sync
 from fencewatch.workitems.jobs.presence import Presence
 from fencewatch.workitems.jobs.watchdog import watchdog
 from fencewatch.workitems.jobs.worker import end_rescuers, rescue, start_rescuer, worker_name
@@ -110,6 +110,8 @@ class Command(BaseCommand):
         found = sync(job_types, reason="a worker with this code started")
         for name in (*found.added, *found.changed):
             self.stdout.write(f"The database now knows this version of {name}.")
+        for name in found.refused:
+            self.stderr.write(STILL_A_TASK % name)
         connections["owner"].close()
         del connections["owner"], connections.settings["owner"]
         os.environ.pop("FENCEWATCH_OWNER_DATABASE_URL", None)
