@@ -59,9 +59,7 @@ class Programs:
 def programs(addresses: Addresses, *, keys: Keys, records: Records) -> Programs:
     """Every program of the demo."""
     shared = _shared(addresses)
-    servers = {
-        f"FENCEWATCH_DEMO_{name.upper()}_URL": f"http://127.0.0.1:{port}" for name, port in addresses.world.items()
-    }
+    servers = _world(addresses)
     broker = {"FENCEWATCH_BROKER_URL": addresses.broker}
     roles = ("FENCEWATCH_WORKER_DATABASE_URL", "FENCEWATCH_RECONCILER_DATABASE_URL", "FENCEWATCH_KEEPER_DATABASE_URL")
     worker = shared | servers | broker | _audit(addresses) | _databases(addresses, keys, *roles)
@@ -150,12 +148,18 @@ def shell_exports(addresses: Addresses, *, keys: Keys) -> str:
         "FENCEWATCH_INSECURE_HTTP": "1",
         **{variable: addresses.database_url(variable, keys=keys) for variable in VARIABLES.values()},
         "FENCEWATCH_BROKER_URL": addresses.broker,
-        "FENCEWATCH_DEMO_PAYMENTS_URL": f"http://127.0.0.1:{addresses.world['payments']}",
+        **_world(addresses),
+        "FENCEWATCH_DEMO_DIR": str(addresses.folder),
+        "FENCEWATCH_JOB_MODULES": "fencewatch.demo.drills",
     }
     for username, shell_name in SHELL_NAMES.items():
         exported[f"FENCEWATCH_DEMO_{shell_name}_USER"] = username
         exported[f"FENCEWATCH_DEMO_{shell_name}_PASSWORD"] = keys.people[username]
     return "".join(f"export {name}={shlex.quote(value)}\n" for name, value in exported.items())
+
+
+def _world(addresses: Addresses) -> dict[str, str]:
+    return {f"FENCEWATCH_DEMO_{name.upper()}_URL": f"http://127.0.0.1:{port}" for name, port in addresses.world.items()}
 
 
 def _shared(addresses: Addresses) -> dict[str, str]:

@@ -4,6 +4,7 @@ import re
 import signal
 import socket
 import subprocess
+import sys
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -84,6 +85,22 @@ def test_the_demo_fills_the_pages_and_leaves_nothing_behind(demo: Demo) -> None:
     left = [pid for pid in started if pid in all_processes()]
     assert left == []
     assert not (demo.folder / "env").exists()
+
+
+@pytest.mark.long
+def test_one_job_type_is_a_go_and_another_becomes_one_by_the_step_that_the_board_names(demo: Demo) -> None:
+    environment = command(folder=demo.folder, port=demo.port)[1] | demo.exports
+
+    def run(line: str) -> subprocess.CompletedProcess[str]:
+        words = [sys.executable, "-m", *line.split()]
+        return subprocess.run(words, cwd=ROOT, env=environment, stdout=subprocess.PIPE, text=True, check=False)
+
+    wait_until(lambda: run("fencewatch readiness ledger.post").returncode == 0, what="the demo has drilled it")
+    refunds = run("fencewatch readiness billing.refund")
+    assert (refunds.returncode, refunds.stdout.split()[0]) == (1, "NO-GO")
+    (step,) = re.findall(r"Run `(.*?)`", refunds.stdout)
+    assert run(f"{step} --yes").stdout.count("\npassed ") == 5
+    assert run("fencewatch readiness billing.refund").returncode == 0
 
 
 @pytest.mark.long
