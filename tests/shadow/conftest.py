@@ -21,7 +21,10 @@ def shop(valkey: Valkey, monkeypatch: pytest.MonkeyPatch) -> Any:
     """The application's own module, as its producers use it."""
     monkeypatch.setenv("SHOP_BROKER", valkey.url)
     monkeypatch.delitem(sys.modules, "tests.shadow.shop", raising=False)
-    return import_module("tests.shadow.shop")
+    module = import_module("tests.shadow.shop")
+    # A result that Python removes during a later test would otherwise wait there for this broker, which is gone.
+    module.app.backend.remove_pending_result = lambda result: None
+    return module
 
 
 @pytest.fixture

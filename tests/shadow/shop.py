@@ -13,6 +13,7 @@ OPTIONS = {
     "visibility_timeout": int(os.environ.get("SHOP_PATIENCE", "1")),
     "unacked_restore_interval": 0.1,
     "unacked_restore_throttle": 1,
+    "unacked_mutex_expire": 5,  # a worker that is killed may hold it, and nothing is delivered again until then
 }
 app.config_from_object({"CELERY_BROKER_TRANSPORT_OPTIONS": OPTIONS}, namespace="CELERY")  # as Django projects name it
 app.conf.result_chord_retry_interval = 0.1

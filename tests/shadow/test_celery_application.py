@@ -97,7 +97,9 @@ def test_the_watcher_goes_on_after_the_broker_was_away(
     wait_until(lambda: log.read_text().count("does not answer") > 1, what=f"it tried again ({log})", process=watcher)
     valkey.start()
     wait_until(
-        lambda: shop.price.delay(1) and superuser.execute("SELECT FROM shadow_task").rowcount,
+        lambda: (
+            shop.price.apply_async([1], ignore_result=True) and superuser.execute("SELECT FROM shadow_task").rowcount
+        ),
         what=f"it sees tasks again (see {log})",
         process=watcher,
     )
