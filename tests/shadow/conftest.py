@@ -34,9 +34,11 @@ def start_shop(start_process: StartProcess, valkey: Valkey, database: Database) 
     `patience`: after how many seconds the broker delivers a task again.
     """
 
-    def start(name: str, *arguments: str, patience: int = 1) -> tuple[subprocess.Popen[bytes], Path]:
+    def start(
+        name: str, *arguments: str, patience: int = 1, broker: str = valkey.url
+    ) -> tuple[subprocess.Popen[bytes], Path]:
         return start_process(
-            *("-m", "celery", "--app", "tests.shadow.shop", "worker", "--hostname", f"{name}@shop"),
+            *("-m", "celery", "--broker", broker, "--app", "tests.shadow.shop", "worker", "--hostname", f"{name}@shop"),
             *("--loglevel", "INFO", "--without-mingle", "--without-gossip", *arguments),
             **{name: None for name in database.environment if name.startswith(("FENCEWATCH_", "DJANGO_"))},
             SHOP_BROKER=valkey.url,

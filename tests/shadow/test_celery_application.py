@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from tests.fixtures.brokers import Valkey
-from tests.fixtures.processes import wait_until
+from tests.fixtures.brokers import RabbitMQ, Valkey
+from tests.fixtures.processes import StartProcess, wait_until
 
 type Start = Callable[..., Any]
 
@@ -94,7 +94,7 @@ def test_the_watcher_goes_on_after_the_broker_was_away(
     watcher, log = watch()
     wait_until(lambda: "Watching 1 worker" in log.read_text(), what=f"it found the worker (see {log})", process=watcher)
     valkey.kill()
-    wait_until(lambda: log.read_text().count("does not answer") > 1, what=f"it tried again ({log})", process=watcher)
+    wait_until(lambda: "(OperationalError)" in log.read_text(), what=f"it tried again ({log})", process=watcher)
     valkey.start()
     wait_until(
         lambda: (
@@ -107,3 +107,22 @@ def test_the_watcher_goes_on_after_the_broker_was_away(
     valkey.kill()
     watcher.send_signal(signal.SIGTERM)
     assert watcher.wait(60) == 0, log.read_text()
+
+
+@pytest.mark.long
+def test_what_rabbitmq_gives_a_new_worker_before_it_sends_events_is_named(
+    shop: Any, start_shop: Start, start_process: StartProcess, rabbitmq: RabbitMQ, superuser: Any
+) -> None:
+    shop.app.conf.broker_url = rabbitmq.url
+    killed, _ = start_shop("a", "--concurrency=1", broker=rabbitmq.url)
+    watcher, log = start_process("-m", "fencewatch", "shadow", rabbitmq.url)
+    wait_until(lambda: "Watching 1 worker" in log.read_text(), what=f"it found the worker (see {log})", process=watcher)
+    again = shop.invoice.delay(15).id
+    for _ in range(2):  # a worker sends its events some moments later
+        wait_until(lambda: (shop.app.control.inspect().active() or {}).get("a@shop"), what="it runs", process=killed)
+    os.killpg(killed.pid, signal.SIGKILL)
+    start_shop("b", "--concurrency=1", broker=rabbitmq.url)
+
+    found = "SELECT label, lost, overlapped FROM shadow_finding"
+    wait_until(lambda: superuser.execute(found).rowcount, what=f"it was named (see {log})", process=watcher)
+    assert superuser.execute(found).fetchall() == [(again, False, False)]

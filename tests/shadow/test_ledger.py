@@ -129,11 +129,25 @@ def test_a_run_that_began_before_the_watcher_is_compared_too(teller: Teller) -> 
     assert teller.found(70)[1]["x"].what == ("ran_twice", "overlapped", "ended_late")
 
 
+def test_a_second_run_is_named_although_its_new_worker_told_only_the_end(teller: Teller) -> None:
+    teller.ledger.acked_late = {"shop.invoice"}
+    teller.tell(*teller.run("x", 0), *teller.run("retried", 0, 1, end="retried"))
+    teller.tell(*(teller.event("succeeded", task_id, 15, "b", runtime=9.0) for task_id in ("x", "retried")))
+    teller.ledger.process_ended("a", at=3)
+    assert {task_id: found.what for task_id, found in teller.found(40)[1].items()} == {"x": ("ran_twice",)}
+
+
+def test_a_task_that_is_acknowledged_at_its_begin_is_held_until_then(teller: Teller) -> None:
+    teller.tell(teller.event("received", "x", 0, name="shop.mail"), teller.event("started", "x", 11))
+    teller.tell(teller.event("succeeded", "x", 100, runtime=89.0))
+    assert teller.found(101)[0]["shop.mail"].longest_held == 11
+
+
 def test_a_missing_end_is_looked_up_and_is_no_loss(teller: Teller) -> None:
     teller.tell(*teller.run("x", 0))
     assert teller.ledger.running_since(1) == {"a": ["x"]}
     teller.ledger.end_unseen({"x"}, process="a", at=100)
-    assert teller.found(101)[1] == {}
+    assert teller.found(101) == ({"shop.invoice": ledger.Count(runs=1)}, {})  # and nobody knows how long it took
     assert teller.ledger.running_since(1000) == {}
 
 

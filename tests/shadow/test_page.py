@@ -36,6 +36,7 @@ def record(database: Any) -> Record:
 def write(record: Record) -> None:
     """An operation that ran twice, one with an id of the application's own that was lost, and a clean task."""
     teller, now = Teller(), time.monotonic()
+    teller.ledger.acked_late = FACTS.acked_late
     teller.tell(
         *teller.run(ID, now - 100, now - 55, "a@shop"),
         *teller.run(ID, now - 80, now - 35, "b@shop"),

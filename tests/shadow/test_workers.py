@@ -48,3 +48,11 @@ def test_events_that_got_lost_are_noticed_by_the_heartbeats() -> None:
     assert workers.missing(now=5) == 0  # they may still arrive
     assert workers.missing(now=20) == 8
     assert workers.missing(now=30) == 0
+
+
+def test_the_time_in_which_the_watcher_was_away_neither_ends_a_worker_nor_revives_it() -> None:
+    workers = Workers()
+    worker = workers.of(heartbeat(0.0), now=0)
+    workers.heard_nothing(since=50)
+    assert (workers.ended(now=60), workers.heard()(worker.process)) == ([], 0)
+    assert workers.ended(now=90) == [worker]

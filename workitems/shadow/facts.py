@@ -72,10 +72,10 @@ BECAUSE = {
 """Why something went wrong and which setting to change, by its code."""
 
 
-def warning(facts: Facts, *, task: str, longest_held: float) -> str:
+def warning(facts: Facts, *, longest_held: float) -> str:
     """What will go wrong if a task takes only a little longer; empty if nothing is near."""
     limit = facts.redelivery_seconds
-    if limit is None or task not in facts.acked_late or longest_held < limit * NEAR:
+    if limit is None or longest_held < limit * NEAR:
         return ""
     return (
         f"A worker had one for {spell(longest_held)}, and after {spell(limit)} the broker delivers it again. Raise"

@@ -59,6 +59,18 @@ class Operation:
     ends_told: tuple[Outcome | None, ...] = ()
 
 
+def recognise(runs: Sequence[Run]) -> None:
+    """Find the message of runs whose arrival was not seen, as in the first moment of a new worker.
+
+    If another run of the same id ended without sending a new message, they had the same one.
+    """
+    ends = (Outcome.SUCCEEDED, Outcome.FAILED, Outcome.GONE, Outcome.PUT_BACK)
+    known = [run for run in runs if run.message is not None and run.ran and run.outcome in ends]
+    for run in runs:
+        if known and run.message is None and run.ran and (not known[-1].retries or _began(known[-1]) < _began(run)):
+            run.message, run.task = known[-1].message, known[-1].task
+
+
 def repeated(runs: Sequence[Run], *, now: float) -> list[Run]:
     """The runs of a message that ran more than once. Retries are messages of their own, so they are not among them."""
     of_message: dict[int, list[Run]] = defaultdict(list)

@@ -6,7 +6,16 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from fencewatch.workitems.shadow.findings import Finding, Heard, Operation, is_undecided, lost, overlap, repeated
+from fencewatch.workitems.shadow.findings import (
+    Finding,
+    Heard,
+    Operation,
+    is_undecided,
+    lost,
+    overlap,
+    recognise,
+    repeated,
+)
 from fencewatch.workitems.shadow.runs import BEGAN, ENDED, ENDS, RECEIVED, Outcome, Run, run_of
 
 REMEMBERED = 100_000
@@ -66,7 +75,7 @@ class Ledger:
             self._of(task_id).sent.append(int(event.get("retries") or 0))
 
     def found_running(self, task_id: str, task: str, *, process: str, began_at: float) -> None:
-        """Take a run that began before the watcher did. Its message is not known, so no run is compared with it."""
+        """Take a run that began before its worker sent events. Its message is not known."""
         operation = self._of(task_id)
         if not any(run.process == process for run in operation.runs):
             run = Run(process=process, task=self._name(task))
@@ -117,7 +126,8 @@ class Ledger:
             run.message = _message(event)
             if not run.retries:  # an earlier run of the same id cannot have had another message
                 for other in self._open[task_id].runs:
-                    other.message = run.message if other.message is None else other.message
+                    if other.message is None:
+                        other.message, other.task = run.message, other.task or run.task
 
     def _ended(self, task_id: str, event: Mapping[str, Any], *, process: str, at: float) -> None:
         runtime = event.get("runtime")
@@ -126,6 +136,8 @@ class Ledger:
         if run is None:
             return
         operation = self._open[task_id]
+        if run.times[BEGAN] is None:
+            run.times[BEGAN] = began_at
         was_closed = run.has_ended
         run.outcome = ENDS[event["type"]]
         if run.outcome is Outcome.GIVEN_BACK and not event.get("requeue"):
@@ -203,13 +215,19 @@ class Ledger:
             self._put_away(task_id, self._open[task_id])
 
     def _count(self, run: Run) -> None:
-        if run.task and run.times[BEGAN] is not None:
-            count = self._counts.setdefault(run.task, Count())
-            count.runs += 1
-            count.longest_run = max(count.longest_run, run.seconds or 0.0)
-            count.longest_held = max(count.longest_held, run.held_seconds or 0.0)
+        if not run.task or run.times[BEGAN] is None:
+            return
+        count = self._counts.setdefault(run.task, Count())
+        count.runs += 1
+        if run.outcome is Outcome.UNSEEN:  # nobody knows when it ended
+            return
+        ran, held = run.seconds or 0.0, run.held_seconds or 0.0
+        count.longest_run = max(count.longest_run, ran)
+        # Other tasks are acknowledged at their begin, for which they may wait long too, as with a countdown.
+        count.longest_held = max(count.longest_held, held if run.task in self.acked_late else held - ran)
 
     def _judge(self, task_id: str, operation: Operation, *, now: float, heard: Heard) -> None:
+        recognise(operation.runs)
         runs = repeated(operation.runs, now=now)
         if is_undecided(runs, heard=heard):
             return

@@ -39,7 +39,7 @@ class Lines:
         self._runs += sum(count.runs for count in counts.values())
         self._wrong += sum(count.ran_twice + count.lost for count in counts.values())
         for task, count in counts.items():
-            said = warning(facts, task=task, longest_held=count.longest_held)
+            said = warning(facts, longest_held=count.longest_held)
             if said and task not in self._warned and not count.ran_twice:
                 self._warned.add(task)
                 self._say(f"{task}: {said}")

@@ -112,7 +112,7 @@ def _task(seen: ShadowTask, *, facts: Facts, watched_since: datetime.datetime | 
     return Task(
         seen=seen,
         clean_since=max(seen.watched_since, seen.last_finding_at or seen.watched_since) if is_watched else None,
-        warning="" if happened else warning(facts, task=seen.task, longest_held=seen.longest_held),
+        warning="" if happened else warning(facts, longest_held=seen.longest_held),
         happened=tuple(map(_happened, happened)),
     )
 

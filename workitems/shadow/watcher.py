@@ -65,6 +65,7 @@ class Watcher:
         self._lag = 0.0
         self._missing = 0
         self._ends = False
+        self._failure = ""  # the last one that was told
         self._unwritten: tuple[dict[str, Count], list[Finding]] | None = None
 
     def run(self) -> None:
@@ -96,9 +97,12 @@ class Watcher:
                     pass
             except errors as error:
                 self._receiver = None
-                self._say(
-                    f"The broker does not answer ({type(error).__name__}), or its address is wrong. Trying again."
-                )
+                if self._failure != type(error).__name__:
+                    self._failure = type(error).__name__
+                    self._say(
+                        f"No connection to the broker ({self._failure}). Check that it runs, and its address and"
+                        " password. Trying again until it works."
+                    )
                 time.sleep(1)
 
     # -- events -------------------------------------------------------------------------------------------------------
@@ -125,6 +129,7 @@ class Watcher:
         now = time.monotonic()
         if now < self._report_at:
             return
+        self._failure = ""
         self._report_at = now + REPORT_SECONDS
         questions.each(self._questions.found, self._use)
         is_behind = self._lag > BEHIND_SECONDS

@@ -62,6 +62,7 @@ class Workers:
     def __init__(self) -> None:
         self._workers: dict[tuple[str, int], Worker] = {}
         self._starts = 0
+        self._listens_since = float("-inf")
         self.lag = 0.0
         self.counts_events = False
         """Whether every task sends events. Otherwise nobody can say whether events are missing."""
@@ -123,14 +124,13 @@ class Workers:
 
     def heard_nothing(self, *, since: float) -> None:
         """The watcher itself was away until now, so that silence before says nothing."""
-        for worker in self._workers.values():
-            worker.heard_at = max(worker.heard_at, since)
+        self._listens_since = since
 
     def ended(self, *, now: float) -> list[Worker]:
         """The workers that have ended since the last call. One that was only silent may come back later."""
         found = []
         for key, worker in list(self._workers.items()):
-            silent = now - worker.heard_at
+            silent = now - max(worker.heard_at, self._listens_since)
             if silent > FORGOTTEN_SECONDS:
                 del self._workers[key]
             elif not worker.is_gone and silent > (GOODBYE_SECONDS if worker.said_goodbye else SILENT_SECONDS):
