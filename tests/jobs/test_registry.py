@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from fencewatch import Api
 from fencewatch.workitems.errors import BadJobType
 from fencewatch.workitems.jobs import Target, Work, job_type
 from fencewatch.workitems.jobs.registry import isolated, job_types, load
@@ -150,6 +151,14 @@ def test_the_fingerprint_does_not_depend_on_the_handlers_code() -> None:
 )
 def test_every_argument_changes_the_fingerprint(overrides: dict[str, Any]) -> None:
     assert _fingerprint(**overrides) != _fingerprint()
+
+
+def test_the_way_to_call_an_api_changes_the_fingerprint_and_its_address_does_not() -> None:
+    """A drill in staging counts for the same fingerprint only."""
+    drilled = _fingerprint(api=Api("https://sandbox.example"))
+    assert _fingerprint(api=Api("https://live.example")) == drilled
+    assert _fingerprint(api=Api("https://sandbox.example", key_header="X-Wrong")) != drilled
+    assert _fingerprint(api=Api("https://sandbox.example", look_up="/wrong/{key}")) != drilled
 
 
 def test_a_missing_module_is_named_in_the_error() -> None:

@@ -61,7 +61,7 @@ def test_a_job_of_the_shop_becomes_a_go_until_a_rule_is_dropped(
     jobs = shop.folder / "billing/jobs.py"
     jobs.write_text(jobs.read_text().replace("@job", api.replace("https://payments.example", bank.url) + "@job", 1))
     shop.run("fencewatch", "sync_job_types")
-    shop.run(*IN_STAGING.split(), "--yes")
+    assert f"act at {bank.url.removeprefix('http://')}." in shop.run(*IN_STAGING.split(), "--yes")
     shop.run("fencewatch", "job_type", "confirm", *(f"--{kind.replace('_', '-')}=Ann" for kind in STATEMENTS))
     assert shop.run(*readiness).startswith("GO ")
 

@@ -89,6 +89,8 @@ class Api:
         if look_up is not None and "{key}" not in look_up:
             raise BadJobType("Api: look_up must contain {key}, as in /refunds/by-key/{key}.")
         self.key = checked or KeyRecord(window=remembers_keys, source=base_url)
+        # A part of the definition of its jobs. The address is left out, since staging may have another one.
+        self.usage = {"key_header": key_header, "look_up": look_up, "final": sorted(final)}
         self._call: dict[str, Any] = {"header": key_header, "final": final}
         self._of_client: dict[str, Any] = {"base_url": base_url, "timeout": timeout, **of_client}
         self.reconcile = None if look_up is None else partial(self._ask, look_up, read)

@@ -105,7 +105,7 @@ class JobType:
     @cached_property
     def fingerprint(self) -> str:
         """SHA-256 of the definition as canonical JSON. The code of the handler is no part of it."""
-        definition = self.row
+        definition = {**self.row, **(self.api.usage if self.api else {})}
         canonical = json.dumps(
             definition, sort_keys=True, separators=(",", ":"), ensure_ascii=True, default=date.isoformat
         )

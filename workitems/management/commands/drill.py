@@ -84,9 +84,10 @@ class Command(BaseCommand):
 
     def _confirm(self, job: JobType, *, place: str, is_agreed: bool) -> None:
         database = connections["worker"].settings_dict
+        where = f"at {job.api.client.base_url.netloc.decode()}" if job.api else "wherever its code acts"
         self.stdout.write(
             f"This drills {job.name} in {place}, with the database {database['NAME']} at {database['HOST']}. About six"
-            f" operations of two test tenants act at {job.system}. These effects are real, and stay there."
+            f" operations of two test tenants act {where}. These effects are real, and stay there."
         )
         try:
             if not is_agreed and input(f"Write {place} to go on: ").strip() != place:
