@@ -219,3 +219,14 @@ def test_the_numbers_of_many_items_are_read_along_indexes(tenants: tuple[str, st
     for state in (State.UNKNOWN, State.QUARANTINED):
         items = superuser.execute("SELECT count(*) FROM work_item WHERE state = %s", [state]).fetchone()
         assert (found[of_job(f"{state}_items")],) == items
+
+
+def test_the_hold_by_a_failed_check_is_a_trouble_and_silences_no_alert(superuser: Any) -> None:
+    add_job_type()
+    superuser.execute(
+        "INSERT INTO control_check (job_type, code, passed, says, since)"
+        " VALUES ('test.job', 'reconciler_answers', false, 'It lies.', now() - interval '1 minute')"
+    )
+    superuser.execute("SELECT hold_by_checks('test.job', true)")
+    found = numbers()
+    assert (found[of_job("held")], found[of_job("job_trouble", kind="check_failed")]) == (0, 1)

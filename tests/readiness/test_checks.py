@@ -12,6 +12,7 @@ from django.test import override_settings
 
 from fencewatch.workitems import protocol
 from fencewatch.workitems.jobs import Answer, Target, Work, cannot_tell, did_not_happen, happened
+from fencewatch.workitems.notices.troubles import troubles_for_notices
 from fencewatch.workitems.readiness import checks, database_rules
 from fencewatch.workitems.readiness.board import Standing, board
 from fencewatch.workitems.readiness.controls import CHECKS
@@ -316,3 +317,8 @@ def test_the_command_answers_only_about_the_code_that_it_has_checked(system: Sys
     add_job_type("billing.new", fingerprint="of other code")
     with pytest.raises(CommandError, match=r"billing\.new differs"):
         call_command("readiness")
+
+
+def test_people_are_told_that_a_check_has_stopped_work(stopped: System) -> None:
+    (told,) = (trouble for trouble in troubles_for_notices([], using="keeper") if trouble.job_type)
+    assert told.title == f"A failed check has stopped {NAME}"

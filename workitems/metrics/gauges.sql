@@ -98,7 +98,10 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = o
       FROM (SELECT w.job_type FROM fencewatch.twin w WHERE w.at > clock - interval '1 hour' LIMIT 10000) t
      GROUP BY t.job_type
     UNION ALL
-    SELECT 'held', j.name, '', coalesce(j.held_until > clock, false)::int FROM fencewatch.job_type j
+    -- Alerts are silent during such a hold. Nobody has decided the hold by a check, so it does not count.
+    SELECT 'held', j.name, '',
+           coalesce(j.held_until > clock AND NOT starts_with(j.held_reason, 'A check failed: '), false)::int
+      FROM fencewatch.job_type j
     UNION ALL
     (WITH worker AS MATERIALIZED (
         SELECT p.seen_at > clock - interval '20 seconds' AS runs, p.slots, p.held

@@ -77,6 +77,11 @@ ONE_JOB_TYPE = {
         meanwhile="No running worker has this code in the registered version. Other job types are not affected.",
         next_step="Start a worker with this code. For a retired job type do nothing: this message ends after a week.",
     ),
+    "check_failed": Description(
+        title="A failed check has stopped {job_type}",
+        meanwhile="Its queued items wait until the check passes. Claimed items go on.",
+        next_step="Mend what the page “Go or no-go” names. Then press “Check now” there.",
+    ),
     "held": Description(
         title="{job_type} is on hold",
         meanwhile="Its queued items wait until then. Claimed items go on. Other job types are not affected.",

@@ -148,7 +148,8 @@ CREATE OR REPLACE FUNCTION fencewatch.work_troubles(of_tenants bytea[], most int
 RETURNS TABLE (kind text, since timestamptz, job_type text, waiting int, held_until timestamptz, held_reason text)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT CASE WHEN j.name IS NULL THEN 'unregistered'
-                WHEN j.held_until > (SELECT clock_timestamp()) THEN 'held'
+                WHEN j.held_until > (SELECT clock_timestamp())
+                THEN CASE WHEN starts_with(j.held_reason, 'A check failed: ') THEN 'check_failed' ELSE 'held' END
                 WHEN d.kind IS NULL THEN 'unserved'
                 ELSE fencewatch.why_late(j.name, j.fingerprint) END,
            coalesce(d.since, s.seen_at), coalesce(j.name, d.kind), coalesce(d.waiting, 0), j.held_until, j.held_reason

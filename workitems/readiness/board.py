@@ -191,6 +191,8 @@ class _Reading:
         step = "Run `fencewatch readiness` where the workers run."
         if standing is Standing.FAILS or is_at_target:
             step = NEXT_STEPS[code]
+        if code == "target_refuses" and self._row.target == Target.F:
+            step = "Cut it over. The page “Cut over” says what comes first."
         return Evidence(
             kind="check",
             code=code,
