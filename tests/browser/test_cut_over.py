@@ -19,7 +19,7 @@ pytestmark = pytest.mark.browser
 
 @pytest.mark.usefixtures("own_job_types")
 def test_a_person_insists_and_the_job_is_cut_over(new_page: Callable[..., Page], pages: Pages) -> None:
-    @Celery(set_as_current=False).task(name="shop.tasks.refund", shared=False)
+    @Celery(set_as_current=False).task(name="shop.tasks.pay_back", shared=False)
     def task() -> None: ...
 
     job(owner="billing", name="shop.refund", instead_of=task)(lambda work: None)
