@@ -305,6 +305,17 @@ def test_what_needs_an_approval_is_not_handed_over_without_one(tenants: tuple[st
     assert run(large) is None
 
 
+def test_a_signature_chooses_the_queue(tenants: tuple[str, str], refund: Job, sent: Sent, broker: Broker) -> None:
+    task = shop.refund.s().set(queue="payments")
+    with isolated():
+        urgent = job(owner="billing", name="shop.urgent", instead_of=task)(lambda work, invoice_id: None)
+    job_type_table.sync({"shop.urgent": urgent.definition})
+    enqueue(urgent, tenants[0])
+    assert run(urgent) == Ended.COMPLETED
+    with Connection(broker.url) as connection, connection.SimpleQueue("payments", no_ack=True) as queue:
+        assert queue.get_nowait().payload[1] == {"invoice_id": 7}
+
+
 def test_the_task_still_decides_whether_its_result_is_stored(
     tenants: tuple[str, str], refund: Job, sent: Sent, broker: Broker, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -9,7 +9,7 @@ import pytest
 from fencewatch.workitems.readiness.controls import STATEMENTS
 from tests.factories.payment_provider import Provider
 from tests.fixtures.processes import ROOT
-from tests.project.shop import YOUR_PROJECT, Server, commands_of, make_shop
+from tests.project.shop import YOUR_PROJECT, Server, Shop, commands_of, make_shop
 
 pytestmark = [pytest.mark.programs, pytest.mark.xdist_group("project")]
 
@@ -17,20 +17,22 @@ PAGE = ROOT / "docs/drills.md"
 (IN_STAGING,), (ON_RECORD,) = commands_of(PAGE)
 
 
-@pytest.mark.long
-def test_a_refund_is_drilled_in_staging_and_in_tests(
-    server: Server, oldest: Path, bank: Provider, tmp_path: Path
-) -> None:
+@pytest.fixture
+def shop(server: Server, oldest: Path, bank: Provider, tmp_path: Path) -> Shop:
     shop = make_shop(tmp_path / "shop", server=server, programs=oldest)
     shop.run("python", "manage.py", "migrate", "--verbosity", "0")
     shop.set_up("fencewatch setup --admin-url postgresql://…")
     shop.write_files(YOUR_PROJECT, payments=bank.url)
     shop.write_files(PAGE, payments=bank.url)
+    return shop
 
+
+@pytest.mark.long
+def test_a_refund_is_drilled_in_staging_and_in_tests(shop: Shop) -> None:
     assert "In a script, add --yes" in shop.run(*IN_STAGING.split(), status=1)
     said = shop.run(*IN_STAGING.split(), "--yes")
     assert said.count("\npassed ") == 5, said
-    with server.connect("shop") as connection:
+    with shop.server.connect("shop") as connection:
         connection.execute("DELETE FROM fencewatch.drill")  # production has its own database
     assert "is on record" in shop.run(*shlex.split(ON_RECORD))
 
@@ -44,14 +46,7 @@ def test_a_refund_is_drilled_in_staging_and_in_tests(
 
 
 @pytest.mark.long
-def test_a_job_of_the_shop_becomes_a_go_until_a_rule_is_dropped(
-    server: Server, oldest: Path, bank: Provider, tmp_path: Path
-) -> None:
-    shop = make_shop(tmp_path / "shop", server=server, programs=oldest)
-    shop.run("python", "manage.py", "migrate", "--verbosity", "0")
-    shop.set_up("fencewatch setup --admin-url postgresql://…")
-    shop.write_files(YOUR_PROJECT, payments=bank.url)
-    shop.write_files(PAGE, payments=bank.url)
+def test_a_job_of_the_shop_becomes_a_go_until_a_rule_is_dropped(shop: Shop, bank: Provider) -> None:
     readiness = ("fencewatch", "readiness", "billing.pay_back")
     assert "fencewatch sync_job_types" in shop.run(*readiness, status=1)
     shop.run("fencewatch", "sync_job_types")
@@ -65,6 +60,6 @@ def test_a_job_of_the_shop_becomes_a_go_until_a_rule_is_dropped(
     shop.run("fencewatch", "job_type", "confirm", *(f"--{kind.replace('_', '-')}=Ann" for kind in STATEMENTS))
     assert shop.run(*readiness).startswith("GO ")
 
-    with server.connect("shop") as connection:
+    with shop.server.connect("shop") as connection:
         connection.execute("DROP POLICY web_by_context ON fencewatch.work_item")
     assert "policy web_by_context on work_item (missing)" in shop.run(*readiness, status=1)
