@@ -80,7 +80,7 @@ while not os.path.exists("enough"):
     for number in (invoice, max(100, invoice - 50)):
         pay_back(Invoice(pk=number, amount=1))
     invoice += 1
-    time.sleep(0.02)
+    time.sleep(0.02)  # a steady load, with which the workers can keep up
 """
 
 

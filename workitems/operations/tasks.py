@@ -34,11 +34,8 @@ def carry_out(*, seconds: float, stop: Callable[[], bool] = never, using: str = 
             acted, pause = cursor.fetchone()
         if acted:
             turns += acted
-            for wake in (
-                tasks.publish,
-                tasks.publish_reconcile,
-                tasks.publish_check,
-            ):  # most verbs ask a question first
+            # Most verbs ask a question first.
+            for wake in (tasks.publish, tasks.publish_reconcile, tasks.publish_check):
                 wake()
         if pause is None or time.monotonic() + max(pause, 0) > ends_at:
             break
