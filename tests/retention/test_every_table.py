@@ -32,7 +32,9 @@ NOT_OF_TENANTS = {
     *("check_round", "control_check", "drill", "probe", "statement"),
 }
 # The product itself writes the rows of these.
-OF_THE_PRODUCT = {"erasure", "erasure_item", "item_key", "legal_hold", "tenant", "tenant_key", "work_item"}
+OF_THE_PRODUCT = {
+    *("archived_item", "erasure", "erasure_item", "item_key", "legal_hold", "tenant", "tenant_key", "work_item"),
+}
 # An erased operation waits until its outcome is sent, and leaves a tombstone.
 NOT_OF_ERASED_OPERATIONS = {"outbox", "tombstone"}
 # Columns that hold a word of the product. All other texts say whose row it is.

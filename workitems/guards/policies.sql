@@ -68,6 +68,13 @@ CREATE POLICY keeping_bury ON tombstone TO fencewatch_keeping USING (true) WITH 
 CREATE POLICY keeping_retire ON work_item FOR DELETE TO fencewatch_keeping
     USING (state IN ('succeeded', 'failed_terminal'));
 
+-- The archive. Workers never read it: the tombstone answers an enqueue.
+ALTER TABLE archived_item ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
+CREATE POLICY owner_all ON archived_item TO fencewatch_owner USING (true) WITH CHECK (true);
+CREATE POLICY web_by_context ON archived_item FOR SELECT TO fencewatch_web
+    USING ((SELECT fencewatch.context_sees_all())
+           OR tenant_digest = ANY ((SELECT fencewatch.context_tenants())::bytea[]));
+
 -- The keys of items by their digests. Pages read no raw key.
 ALTER TABLE item_key ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
 CREATE POLICY owner_all ON item_key TO fencewatch_owner USING (true) WITH CHECK (true);

@@ -9,6 +9,7 @@ TABLES = (
     "people",
     "job_type",
     "history",
+    "archive",
     "metrics",
     "payloads",
     "decisions",
@@ -26,6 +27,7 @@ TABLES = (
 )
 MODELS = {
     "ActionToken": "action_token",
+    "ArchivedItem": "archived_item",
     "Batch": "batch",
     "BatchItem": "batch_item",
     "ControlCheck": "control_check",

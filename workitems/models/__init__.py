@@ -19,7 +19,9 @@ from fencewatch.workitems.models.reports import Report, ReportColumns, ReportIte
 from fencewatch.workitems.models.retention import Erasure, LegalHold, RetentionCount, RetentionRound, RetentionRule
 from fencewatch.workitems.models.shadow import ShadowApplication, ShadowFinding, ShadowPeriod, ShadowTask
 from fencewatch.workitems.models.work import (
+    ArchivedItem,
     FormerDigest,
+    Item,
     ItemKey,
     JobType,
     Membership,
@@ -32,6 +34,7 @@ from fencewatch.workitems.models.work import (
 
 __all__ = [
     "ActionToken",
+    "ArchivedItem",
     "Batch",
     "BatchItem",
     "ControlCheck",
@@ -40,6 +43,7 @@ __all__ = [
     "Erasure",
     "FormerDigest",
     "IntakeRejected",
+    "Item",
     "ItemKey",
     "JobType",
     "LegalHold",

@@ -111,8 +111,8 @@ class JobType(ReadOnlyModel):
         return self.name
 
 
-class WorkItem(ReadOnlyModel):
-    """A work item, by its digest."""
+class Item(ReadOnlyModel):
+    """An item, by its digest. It is in the work table or in the archive."""
 
     op_digest = models.BinaryField(primary_key=True)
     tenant_digest = models.BinaryField()
@@ -161,11 +161,8 @@ class WorkItem(ReadOnlyModel):
         related_name="+",
     )
 
-    objects = WorkItemQuerySet["WorkItem"].as_manager()
-
     class Meta:
-        managed = False
-        db_table = '"fencewatch"."work_item"'
+        abstract = True
 
     def __str__(self) -> str:
         return show(bytes(self.op_digest))
@@ -174,6 +171,28 @@ class WorkItem(ReadOnlyModel):
     def full_digest(self) -> str:
         """The digest for links."""
         return full(bytes(self.op_digest))
+
+
+class WorkItem(Item):
+    """An item in the work table."""
+
+    objects = WorkItemQuerySet["WorkItem"].as_manager()
+
+    class Meta:
+        managed = False
+        db_table = '"fencewatch"."work_item"'
+
+
+class ArchivedItem(Item):
+    """A finished item that has left the work table."""
+
+    archived_at = models.DateTimeField()
+
+    objects = TenantQuerySet["ArchivedItem"].as_manager()
+
+    class Meta:
+        managed = False
+        db_table = '"fencewatch"."archived_item"'
 
 
 class WorkEvent(ReadOnlyModel):
