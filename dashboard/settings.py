@@ -130,6 +130,14 @@ TEMPLATES = [
         },
     }
 ]
+_SHARED = environment.number(
+    "FENCEWATCH_SHARED_MILLISECONDS",
+    "pages: how long people with the same tenants share figures",
+    1000,
+    least=0,
+    most=1000,
+)
+SHARED_SECONDS = _SHARED / 1000
 LANGUAGE_CODE = "en-gb"
 USE_TZ = True
 TIME_ZONE = "UTC"

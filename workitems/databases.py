@@ -141,7 +141,8 @@ def database(
             # Keeps parameters out of pg_stat_activity, where other sessions of the role could read them.
             "server_side_binding": True,
             "isolation_level": IsolationLevel.READ_COMMITTED,
-            **({"pool": {"min_size": 0, "max_size": pool, "timeout": 5}} if pool else {}),
+            # Without a pooler in between, a connection can keep the plans of its statements.
+            **({"pool": {"min_size": 0, "max_size": pool, "timeout": 5}, "prepare_threshold": 2} if pool else {}),
             **parts,
             **options,
         },

@@ -5,8 +5,7 @@ from collections.abc import Iterable
 from typing import Any, NoReturn, Self
 
 from django.db import models
-from django.db.models import Case, F, Func, Q, Value, When
-from django.db.models.functions import Coalesce
+from django.db.models import F, Func, Q, Value
 
 from fencewatch.workitems.errors import ReadOnly
 from fencewatch.workitems.states import State
@@ -31,13 +30,6 @@ class DatabaseClock(Func):
 
     template = "(SELECT clock_timestamp())"
     output_field = models.DateTimeField()
-
-
-class Seconds(Func):
-    """The length of an interval in seconds. It may be negative."""
-
-    template = "EXTRACT(EPOCH FROM (%(expressions)s))::float8"
-    output_field = models.FloatField()
 
 
 class ProgressAllowance(Func):
@@ -151,45 +143,6 @@ class WorkItemQuerySet[Row: models.Model](TenantQuerySet[Row]):
     def unregistered(self) -> Self:
         """Items of job types that nobody registered."""
         return self.filter(registered__target__isnull=True)
-
-    def with_clock(self, *, at: datetime.datetime | None = None) -> Self:
-        """Add `clock`, and durations in seconds that depend on it.
-
-        `since`: when the item came into its present state; for a claimed item its claim, for a queued one when it fell
-        due.
-        `age`: the time since then; negative for items that are not due.
-        `lease_left`: negative after the lease ran out.
-        `silent_for`: the time since the last progress of a claim.
-        `is_without_progress`: see without_progress().
-        `failed_over`: a failover may have lost a claim.
-
-        `at` sets the clock to an earlier reading of the database's clock, so that everything on a page agrees.
-        """
-        clock = _clock(at)
-        since = Case(
-            When(start_when_approved__isnull=False, then=F("enqueued_at")),
-            When(state=State.CLAIMED.value, then=Coalesce("claimed_at", "updated_at")),
-            When(state=State.QUEUED.value, then=F("available_at")),
-            default=F("updated_at"),
-        )
-        return self.annotate(
-            clock=clock,
-            since=since,
-            age=Seconds(clock - F("since")),
-            lease_left=Seconds(F("lease_expires_at") - clock),
-            silent_for=Case(When(state=State.CLAIMED.value, then=Seconds(clock - _LAST_PROGRESS))),
-            is_without_progress=Case(
-                When(Q(state=State.CLAIMED.value) & _without_progress(at), then=Value(True)),
-                default=Value(False),
-                output_field=models.BooleanField(),
-            ),
-            failed_over=Case(
-                When(_failed_over(), then=Value(True)), default=Value(False), output_field=models.BooleanField()
-            ),
-        )
-
-
-_LAST_PROGRESS = Coalesce("progress_at", "claimed_at")
 
 
 def _clock(at: datetime.datetime | None) -> Any:

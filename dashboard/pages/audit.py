@@ -25,7 +25,7 @@ from fencewatch.workitems.audit.entries import Entry, audit_scope, entries, entr
 from fencewatch.workitems.audit.proofs import TooFar, prove
 from fencewatch.workitems.audit.seal_status import seal_status
 from fencewatch.workitems.queries.cursors import BadCursor
-from fencewatch.workitems.queries.lists import database_clock
+from fencewatch.workitems.queries.reading import database_clock
 from fencewatch.workitems.queries.scope import BadFilter, Scope
 
 FAILURES_SHOWN = 20

@@ -31,7 +31,7 @@ from fencewatch.workitems.operations.actions import Acted
 from fencewatch.workitems.operations.sentences import why
 from fencewatch.workitems.queries import batches as reading
 from fencewatch.workitems.queries.batches import Progress, kind_of
-from fencewatch.workitems.queries.lists import database_clock, stamp_of
+from fencewatch.workitems.queries.reading import database_clock, stamp_of
 from fencewatch.workitems.spreadsheets import csv_lines
 from fencewatch.workitems.states import State
 from fencewatch.workitems.verbs import ON_BATCHES, VERBS

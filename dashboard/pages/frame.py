@@ -1,5 +1,7 @@
 """Renders pages: whole, as a live region, or as "not found"."""
 
+import datetime
+import time
 from typing import Any
 
 from django.http import HttpRequest, HttpResponse, HttpResponseNotModified
@@ -16,18 +18,37 @@ def page(request: HttpRequest, name: str, context: dict[str, Any], status: int =
     return render(request, f"dashboard/{name}.html", frame(request, name) | context, status=status)
 
 
+def is_unchanged(request: HttpRequest, stamp: str) -> bool:
+    """Whether a page asks for news and has this stamp already."""
+    return is_htmx(request) and request.headers.get("If-None-Match") == _tag(stamp)
+
+
+def not_modified(request: PersonRequest, stamp: str, *, at: datetime.datetime | None) -> HttpResponse:
+    """304. It says when the data was found to be the same, so that the page can show that."""
+    headers = {"Fencewatch-As-Of": at.isoformat(), "Fencewatch-Age": _age(request)} if at else {}
+    return _as_live(request, HttpResponseNotModified(headers=headers), stamp)
+
+
 def live(request: PersonRequest, name: str, context: dict[str, Any], *, stamp: str) -> HttpResponse:
     """A page, or only its live region if the page updates itself. 304 if nothing changed."""
-    tag = f'"{__version__}-{stamp}"'
-    context |= {"tag": tag, "polls": True}
-    response: HttpResponse
-    if not is_htmx(request):
-        response = page(request, name, context)
-    elif request.headers.get("If-None-Match") == tag:
-        response = HttpResponseNotModified()
-    else:
-        response = render(request, f"dashboard/_{name}.html", frame(request, name) | context)
-    response["ETag"] = tag
+    if is_unchanged(request, stamp):
+        return not_modified(request, stamp, at=context.get("at"))
+    context = frame(request, name) | context | {"tag": _tag(stamp), "polls": True, "age": _age(request)}
+    template = f"dashboard/_{name}.html" if is_htmx(request) else f"dashboard/{name}.html"
+    return _as_live(request, render(request, template, context), stamp)
+
+
+def _tag(stamp: str) -> str:
+    return f'"{__version__}-{stamp}"'
+
+
+def _age(request: PersonRequest) -> str:
+    """How many seconds ago the data of this answer was read."""
+    return f"{time.monotonic() - request.read_at:.1f}"
+
+
+def _as_live(request: PersonRequest, response: HttpResponse, stamp: str) -> HttpResponse:
+    response["ETag"] = _tag(stamp)
     response["Fencewatch-Version"] = __version__
     response["Fencewatch-To-Decide"] = str(request.person.requests_to_decide)
     patch_vary_headers(response, ["HX-Request"])

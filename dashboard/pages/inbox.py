@@ -6,9 +6,10 @@ from urllib.parse import urlencode
 from django.http import HttpResponse, QueryDict
 from django.views.decorators.http import require_safe
 
-from fencewatch.dashboard.pages.frame import live, page
+from fencewatch.dashboard.pages.frame import is_unchanged, live, not_modified, page
 from fencewatch.dashboard.pages.known_filters import knows
 from fencewatch.dashboard.pages.refusals import inbox_context
+from fencewatch.dashboard.pages.sharing import shared
 from fencewatch.dashboard.people.access import PersonRequest, operator_view
 from fencewatch.workitems.operations.sentences import why
 from fencewatch.workitems.queries import inbox as inboxes
@@ -24,7 +25,10 @@ GROUP_VERBS = tuple(verb.code for verb in ON_PAYLOADS if verb.for_many)
 @knows()
 def inbox(request: PersonRequest) -> HttpResponse:
     """Everything that waits for producer teams, oldest first."""
-    found = inboxes.inbox(request.person.scope)
+    teams = inboxes.own_teams()
+    found = shared(request, ("inbox", teams), lambda: inboxes.inbox(request.person.scope, teams))
+    if is_unchanged(request, found.stamp):
+        return not_modified(request, found.stamp, at=found.at)
     return live(request, "inbox", inbox_context(request, found), stamp=found.stamp)
 
 

@@ -11,8 +11,8 @@ from fencewatch.dashboard.people.access import PersonRequest
 from fencewatch.dashboard.people.names import names_of
 from fencewatch.workitems import traces
 from fencewatch.workitems.operations import actions, approvals
-from fencewatch.workitems.queries.batches import waiting_batch
 from fencewatch.workitems.queries.figures import Item
+from fencewatch.workitems.queries.reading import in_parts
 from fencewatch.workitems.verbs import VERBS
 
 
@@ -26,7 +26,8 @@ def item_context(
     given: Mapping[str, str] | None = None,
 ) -> dict[str, Any]:
     """Everything that the template needs. Call it inside the person's context."""
-    offers = actions.offers(item.digest)
+    with in_parts() as parts:
+        offers = parts.read("what you may do", lambda: actions.offers(item.digest)) or ()
     before = request.GET.get("before", "")
     own = reverse("item", args=[item.full])
     user_id = request.person.user_id
@@ -36,10 +37,11 @@ def item_context(
         "at": item.at,
         "forms": forms_of(item, offers, user_id=user_id, tried=tried, fault=fault, wrong=wrong, given=given),
         "others": others_of(item, offers),
-        "is_read_only": all(offer.because == "not_permitted" for offer in offers),
+        "left_out": item.left_out + parts.left_out,
+        "is_read_only": not parts.left_out and all(offer.because == "not_permitted" for offer in offers),
         "names": names_of(_people(item)),
         "did": form_done(request, op_digest=item.digest, verb__in=VERBS),
-        "batch": waiting_batch(item.stored.item_id),
+        "batch": item.batch,
         "versions": approvals.known_versions(item.digest)
         if item.facts.registered and "replace" in verbs_of(item)
         else (),

@@ -27,7 +27,7 @@ from fencewatch.workitems.operations.actions import Acted
 from fencewatch.workitems.operations.sentences import why
 from fencewatch.workitems.queries import figures
 from fencewatch.workitems.queries.figures import JobFacts
-from fencewatch.workitems.queries.lists import database_clock
+from fencewatch.workitems.queries.reading import database_clock
 from fencewatch.workitems.readiness.board import Readiness
 from fencewatch.workitems.readiness.inventory import LastDrill, as_csv, inventory
 from fencewatch.workitems.verbs import VERBS

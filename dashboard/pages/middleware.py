@@ -20,6 +20,7 @@ from fencewatch.dashboard.people.access import TooSlow, is_htmx
 POLL_HEADER = "X-Fencewatch-Poll"  # on requests of a page that updates itself
 SIGNED_IN_AT = "fencewatch_signed_in_at"
 SEEN_AT = "fencewatch_seen_at"
+ACTED_AT = "fencewatch_acted_at"
 TOUCH_SECONDS = 30  # sessions are written at most this often, so an idle one can end this much too early
 
 GetResponse = Callable[[HttpRequest], HttpResponseBase]
@@ -28,6 +29,12 @@ GetResponse = Callable[[HttpRequest], HttpResponseBase]
 def is_poll(request: HttpRequest) -> bool:
     """Whether the page updated itself, without a person."""
     return POLL_HEADER in request.headers
+
+
+def has_just_acted(request: HttpRequest) -> bool:
+    """Whether this person sends a form, or did a moment ago. The moment allows for clocks of web hosts that differ."""
+    since: float = timezone.now().timestamp() - request.session.get(ACTED_AT, 0)
+    return request.method == "POST" or since < 3 * settings.SHARED_SECONDS
 
 
 class SessionLimits:
@@ -52,6 +59,8 @@ class SessionLimits:
         response = self.get_response(request)
         if request.user.is_authenticated and SIGNED_IN_AT not in request.session:
             request.session[SIGNED_IN_AT] = request.session[SEEN_AT] = now  # this request signed in
+        elif request.method == "POST" and request.user.is_authenticated:
+            request.session[ACTED_AT] = timezone.now().timestamp()
         return response
 
     def _ended(self, request: HttpRequest, *, now: float) -> str:

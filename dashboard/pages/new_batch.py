@@ -16,7 +16,7 @@ from fencewatch.dashboard.pages.actions import SeeOther
 from fencewatch.dashboard.pages.frame import missing, page
 from fencewatch.dashboard.pages.inbox import group_in
 from fencewatch.dashboard.pages.verb_addresses import acts_by_post
-from fencewatch.dashboard.pages.work_filters import FIELDS, FilterForm, chips
+from fencewatch.dashboard.pages.work_filters import FIELDS, FilterBar, FilterForm, chips
 from fencewatch.dashboard.people.access import Person, PersonRequest, operator_view
 from fencewatch.workitems.models import Batch
 from fencewatch.workitems.operations import batches
@@ -82,7 +82,7 @@ def _chosen(person: Person, data: QueryDict) -> tuple[dict[str, Any], Iterator[l
         return {"by": "group", "type": data.get("type", "")[:200]}, (
             list(step) for step in batched(found, batches.STEP)
         )
-    filters = FilterForm(data, person=person, job_types=figures.job_types()).filters()
+    filters = FilterForm(data).filters()
     if filters.is_empty:
         raise BadFilter("without a filter, this would mean all unfinished work. Select items, or choose a state first.")
     named = [(name, value) for name in FIELDS for value in data.getlist(name) if value and name != "order"]
@@ -98,5 +98,5 @@ def _earlier(text: str) -> Batch | None:
 
 
 def _list_context(request: PersonRequest, error: BadFilter) -> dict[str, Any]:
-    form = FilterForm(request.POST, person=request.person, job_types=figures.job_types())
+    form = FilterBar(request.POST, person=request.person, job_types=figures.job_types())
     return {"form": form, "chips": chips(request.POST), "filtered": True, "refused": error}

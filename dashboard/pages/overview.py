@@ -1,40 +1,62 @@
 """The overview: what is wrong, and what went wrong for the work that waits. People can take a cause and give it back."""
 
+import html
+import re
 from collections.abc import Sequence
+from dataclasses import dataclass, field
 from typing import Any
 
 from django.contrib import messages
 from django.http import HttpResponse
+from django.template.backends.utils import csrf_input
+from django.template.loader import render_to_string
 from django.urls import reverse
+from django.utils.safestring import SafeString
 from django.views.decorators.http import require_safe
 
 from fencewatch.dashboard.pages.action_forms import given_to, read_token, texts_of, token_for
 from fencewatch.dashboard.pages.actions import SeeOther, status_of
-from fencewatch.dashboard.pages.frame import live, page
+from fencewatch.dashboard.pages.frame import is_unchanged, live, not_modified, page
+from fencewatch.dashboard.pages.sharing import shared
 from fencewatch.dashboard.pages.verb_addresses import acts_by_post
 from fencewatch.dashboard.pages.work_filters import FilterForm
 from fencewatch.dashboard.people.access import PersonRequest, operator_view
 from fencewatch.dashboard.people.names import names_of
 from fencewatch.workitems.models import NoticeChannel
-from fencewatch.workitems.notices.troubles import troubles
+from fencewatch.workitems.notices.troubles import common_troubles, troubles
 from fencewatch.workitems.operations.causes import leave as give_back
 from fencewatch.workitems.operations.causes import take as take_over
 from fencewatch.workitems.operations.sentences import why
 from fencewatch.workitems.queries import figures
-from fencewatch.workitems.queries.causes import SHOWN, Cause, Waiting, cause_of
+from fencewatch.workitems.queries.causes import SHOWN, Cause, Waiting, cause_of, for_person
 from fencewatch.workitems.queries.key_records import ending_keys
 from fencewatch.workitems.queries.late_outcomes import late_outcomes
-from fencewatch.workitems.queries.lists import stamp_of
+from fencewatch.workitems.queries.reading import in_parts, stamp_of
 from fencewatch.workitems.readiness.statements import ending
 from fencewatch.workitems.verbs import VERBS
+
+# Where the tokens of a form belong. No text of other people can look like this, since templates escape `<`.
+_CSRF, _TOKEN = "<!--csrf-->", re.compile(r"<!--token (take|leave) ([^ >]+)-->")
+
+
+@dataclass(frozen=True, kw_only=True)
+class _Read:
+    """What the page shows to all people who see the same tenants. `drawn`: its HTML, for each kind of reader."""
+
+    overview: figures.Overview
+    context: dict[str, Any]
+    stamp: str
+    drawn: dict[object, str] = field(default_factory=dict)
 
 
 @require_safe
 @operator_view
 def overview(request: PersonRequest) -> HttpResponse:
     """What needs a person now."""
-    context, stamp = _context(request)
-    return live(request, "overview", context, stamp=stamp)
+    found = shared(request, "overview", lambda: _read(request.person.scope))
+    if is_unchanged(request, found.stamp):
+        return not_modified(request, found.stamp, at=found.overview.at)
+    return live(request, "overview", _context(request, found), stamp=found.stamp)
 
 
 @acts_by_post
@@ -71,7 +93,7 @@ def _mark(request: PersonRequest, verb: str) -> HttpResponse:
     if answer.outcome == "applied":
         messages.success(request, f"{VERBS[verb].done}: {name}.")
         return SeeOther(reverse("overview"))
-    context, _ = _context(request)
+    context = _context(request, _read(request.person.scope))
     refused = {"answer": answer, "because": why(answer.because), "tried": VERBS[verb].button}
     here = {"live_url": reverse("overview"), "polls": True}
     return page(request, "overview", context | refused | here, status=status_of(answer))
@@ -80,43 +102,58 @@ def _mark(request: PersonRequest, verb: str) -> HttpResponse:
 def _named(request: PersonRequest) -> Cause | None:
     """The cause that a form names, in the same way as the address of a list does."""
     try:
-        return cause_of(FilterForm(request.POST, person=request.person, job_types=()).filters())
+        return cause_of(FilterForm(request.POST).filters())
     except figures.BadFilter:
         return None
 
 
-def _context(request: PersonRequest) -> tuple[dict[str, Any], str]:
-    """The content of the page, and its stamp."""
-    seen = figures.overview(request.person.scope)
-    silent = list(NoticeChannel.objects.failing())
-    late = late_outcomes()
-    wrong = troubles(request.person.scope)
-    keys = ending_keys(request.person.scope, at=seen.at)
-    statements = ending(at=seen.at)
-    broken = [(channel.channel, channel.failing_since, channel.failure) for channel in silent]
-    shown = seen.causes[:SHOWN]
+def _read(scope: figures.Scope) -> _Read:
+    seen = figures.overview(scope)
+    with in_parts() as parts:
+        wrong = parts.read("which work is late", lambda: troubles(scope))
+        warnings = {
+            "troubles": parts.read("whether workers run", common_troubles) if wrong is None else wrong,
+            "silent": parts.read("notices that fail", _failing_channels) or [],
+            "late": parts.read("outcomes that were not sent", late_outcomes),
+            "ending_keys": parts.read("key records", lambda: ending_keys(scope, at=seen.at)) or (),
+            "statements": parts.read("statements that end", lambda: ending(at=seen.at)),
+            "left_out": seen.left_out + parts.left_out,
+        }
+    names = names_of(person for cause in seen.causes for person in cause.people)
+    stamp = stamp_of(seen.at, seen.stamp, warnings, bucket_seconds=60)
+    return _Read(overview=seen, context=warnings | {"names": names, "scope": scope}, stamp=stamp)
+
+
+def _failing_channels() -> list[Any]:
+    return list(NoticeChannel.objects.failing().values("channel", "failing_since", "failure"))
+
+
+def _context(request: PersonRequest, found: _Read) -> dict[str, Any]:
+    """The content of the page. People who can do the same, and whom it does not call "you", get the same HTML."""
+    user_id = request.person.user_id
+    causes = for_person(found.overview.causes)[:SHOWN]
+    reader = user_id if any(user_id in cause.people for cause in causes) else None
+    kind = (reader, *((cause.query, cause.is_mine) for cause in causes))
+    if kind not in found.drawn:
+        found.drawn[kind] = _draw(found, causes, reader=reader)
+
+    def token(place: re.Match[str]) -> str:
+        value = token_for(user_id, place[1], html.unescape(place[2]), "", None)
+        return f'<input type="hidden" name="token" value="{value}">'
+
+    own = _TOKEN.sub(token, found.drawn[kind]).replace(_CSRF, csrf_input(request))
+    return {"at": found.overview.at, "figures": SafeString(own)}
+
+
+def _draw(found: _Read, causes: Sequence[Waiting], *, reader: int | None) -> str:
     context = {
-        "overview": seen,
+        "overview": found.overview,
+        "at": found.overview.at,
+        "reader": reader,
         "take": VERBS["take"],
-        "at": seen.at,
-        "silent": silent,
-        "late": late,
-        "troubles": wrong,
-        "ending_keys": keys,
-        "statements": statements,
-        "mine": _with_forms(request, [cause for cause in shown if cause.is_mine and not cause.is_later]),
-        "others": _with_forms(request, [cause for cause in shown if not cause.is_mine and not cause.is_later]),
-        "later": _with_forms(request, [cause for cause in shown if cause.is_later]),
-        "more": len(seen.causes) - len(shown),
-        "names": names_of(person for cause in shown for person in cause.people),
+        "mine": [cause for cause in causes if cause.is_mine and not cause.is_later],
+        "others": [cause for cause in causes if not cause.is_mine and not cause.is_later],
+        "later": [cause for cause in causes if cause.is_later],
+        "more": len(found.overview.causes) - len(causes),
     }
-    return context, stamp_of(seen.at, seen.stamp, broken, late, wrong, keys, statements)
-
-
-def _with_forms(request: PersonRequest, causes: Sequence[Waiting]) -> list[tuple[Waiting, dict[str, str]]]:
-    """Each cause with the tokens of its forms, by verb."""
-    return [(cause, {verb: _token(request, verb, cause) for verb in ("take", "leave")}) for cause in causes]
-
-
-def _token(request: PersonRequest, verb: str, cause: Cause) -> str:
-    return token_for(request.person.user_id, verb, cause.query, "", None)
+    return render_to_string("dashboard/_figures.html", found.context | context)

@@ -17,7 +17,7 @@ from fencewatch.dashboard.pages.verb_addresses import acts_by_post
 from fencewatch.dashboard.people.access import PersonRequest, operator_view
 from fencewatch.dashboard.people.names import names_of
 from fencewatch.workitems.operations.sentences import why
-from fencewatch.workitems.queries.lists import database_clock, run, stamp_of
+from fencewatch.workitems.queries.reading import database_clock, run, stamp_of
 from fencewatch.workitems.readiness import board as evidence
 from fencewatch.workitems.readiness import statements
 from fencewatch.workitems.readiness.controls import CONTROLS, STATEMENTS

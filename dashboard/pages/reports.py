@@ -25,7 +25,7 @@ from fencewatch.dashboard.processes.request_buffer import MOST_FILE_BYTES
 from fencewatch.workitems.models import Report
 from fencewatch.workitems.queries import figures
 from fencewatch.workitems.queries.figures import Filters, JobFacts
-from fencewatch.workitems.queries.lists import database_clock
+from fencewatch.workitems.queries.reading import database_clock
 from fencewatch.workitems.reports import reports
 from fencewatch.workitems.reports.columns import Columns, Covered, guessed, read
 from fencewatch.workitems.reports.provider_file import BadFile, Described, describe

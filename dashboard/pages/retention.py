@@ -18,7 +18,7 @@ from fencewatch.dashboard.people.access import PersonRequest, Tenant, operator_v
 from fencewatch.dashboard.people.names import names_of
 from fencewatch.workitems.errors import BadIdentifier
 from fencewatch.workitems.models import Erasure, LegalHold
-from fencewatch.workitems.queries.lists import database_clock, stamp_of
+from fencewatch.workitems.queries.reading import database_clock, stamp_of
 from fencewatch.workitems.retention import erasures, record
 from fencewatch.workitems.retention.erasures import Answer
 from fencewatch.workitems.retention.kept import kept, may

@@ -29,7 +29,7 @@ from fencewatch.workitems.operations import approvals
 from fencewatch.workitems.operations.actions import Acted
 from fencewatch.workitems.operations.sentences import why
 from fencewatch.workitems.queries.batches import asked
-from fencewatch.workitems.queries.lists import stamp_of
+from fencewatch.workitems.queries.reading import stamp_of
 from fencewatch.workitems.queries.rows import Row, rows_of
 from fencewatch.workitems.queries.second_person import Answer, Request, answers_to
 from fencewatch.workitems.queries.second_person import requests as read_requests

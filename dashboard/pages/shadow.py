@@ -5,7 +5,7 @@ from django.views.decorators.http import require_safe
 
 from fencewatch.dashboard.pages.frame import live
 from fencewatch.dashboard.people.access import PersonRequest, operator_view
-from fencewatch.workitems.queries.lists import database_clock, stamp_of
+from fencewatch.workitems.queries.reading import database_clock, stamp_of
 from fencewatch.workitems.shadow.overview import applications
 
 

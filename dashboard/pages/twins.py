@@ -8,7 +8,7 @@ from fencewatch.dashboard.pages.known_filters import knows
 from fencewatch.dashboard.people.access import PersonRequest, operator_view
 from fencewatch.workitems.queries import inbox as inboxes
 from fencewatch.workitems.queries import twins as queries
-from fencewatch.workitems.queries.lists import database_clock
+from fencewatch.workitems.queries.reading import database_clock
 
 
 @require_safe

@@ -1,5 +1,6 @@
 """The views of the list of work, one item, the search, the sign-in, errors and the health check."""
 
+import functools
 import sys
 from typing import Any
 
@@ -15,14 +16,15 @@ from django.views.decorators.http import require_http_methods, require_safe
 
 from fencewatch import __version__
 from fencewatch.dashboard.pages.database_faults import FAULT_HEADER, UNKNOWN_FAULT, database_fault
-from fencewatch.dashboard.pages.frame import live, missing, page
+from fencewatch.dashboard.pages.frame import is_unchanged, live, missing, not_modified, page
 from fencewatch.dashboard.pages.item_page import item_context
 from fencewatch.dashboard.pages.known_filters import knows
 from fencewatch.dashboard.pages.new_batch import verbs_for_many
 from fencewatch.dashboard.pages.reports import file_for, is_too_large, refuse_large
-from fencewatch.dashboard.pages.work_filters import FIELDS, FilterForm, SignInForm, chips, with_cursor
+from fencewatch.dashboard.pages.sharing import shared
+from fencewatch.dashboard.pages.work_filters import FIELDS, FilterBar, FilterForm, SignInForm, chips, with_cursor
 from fencewatch.dashboard.pages.work_table import WorkTable
-from fencewatch.dashboard.people.access import PersonRequest, is_htmx, operator_view
+from fencewatch.dashboard.people.access import STATEMENT_MILLISECONDS, PersonRequest, TooSlow, is_htmx, operator_view
 from fencewatch.dashboard.people.sign_in import NotNow, remember_browser
 from fencewatch.dashboard.people.sign_in_limits import failures_until_now
 from fencewatch.dashboard.templatetags.digests import number
@@ -33,6 +35,7 @@ from fencewatch.workitems.operations.search import search
 from fencewatch.workitems.queries import figures
 from fencewatch.workitems.queries import find as finding
 from fencewatch.workitems.queries.causes import cause_of
+from fencewatch.workitems.queries.reading import in_parts
 
 NO_DIGEST = "This is not a digest. Search for four characters or more of a digest (op_…), or for a whole operation id."
 # why a search was refused: the HTTP status and the text
@@ -59,13 +62,18 @@ FAILED = (
 @knows(*FIELDS, "cursor")
 def work(request: PersonRequest) -> HttpResponse:
     """The list of work, with the filters in its address."""
-    job_types = figures.job_types()
-    form = FilterForm(request.GET, person=request.person, job_types=job_types)
-    context = {"form": form, "chips": chips(request.GET), "filtered": bool(form.changed_data)}
     try:
-        found = figures.items(request.person.scope, form.filters(), request.GET.get("cursor") or None)
+        found = shared(request, request.get_full_path(), lambda: _listed(request))
     except (figures.BadFilter, figures.BadCursor) as error:
-        return page(request, "work", context | {"refused": error}, status=400)
+        return page(request, "work", _filter_bar(request) | {"refused": error}, status=400)
+    if found is None and is_htmx(request):
+        raise TooSlow  # the page keeps its rows, and says that they are old
+    if found is None:
+        return page(request, "work", _filter_bar(request) | {"is_too_slow": True}, status=503)
+    if is_unchanged(request, found.stamp):
+        return not_modified(request, found.stamp, at=found.at)
+    context = _filter_bar(request)
+    form = context["form"]
     able = verbs_for_many(found.filters.wanted)
     context |= {
         "able": able,
@@ -74,12 +82,24 @@ def work(request: PersonRequest) -> HttpResponse:
         "cause": cause_of(found.filters),
         "narrowed": next((one.label for one in request.person.tenants if one.digest == found.filters.tenant), ""),
         "at": found.at,
-        "file_for": file_for(found.filters, job_types),
+        "file_for": file_for(found.filters, form.job_types),
         "table": WorkTable(found.rows, at=found.at, many_tenants=form.many_tenants, can_pick=bool(able)),
         "onward": with_cursor(request.GET, found.next_cursor) if found.next_cursor else "",
         "backward": with_cursor(request.GET, found.previous_cursor) if found.previous_cursor else "",
     }
     return live(request, "work", context, stamp=found.stamp)
+
+
+def _listed(request: PersonRequest) -> figures.Page | None:
+    """The page of the list that the address names. None: it took too long."""
+    filters, cursor = FilterForm(request.GET).filters(), request.GET.get("cursor") or None
+    with in_parts(STATEMENT_MILLISECONDS) as parts:
+        return parts.read("the items", lambda: figures.items(request.person.scope, filters, cursor))
+
+
+def _filter_bar(request: PersonRequest) -> dict[str, Any]:
+    bar = FilterBar(request.GET, person=request.person, job_types=figures.job_types())
+    return {"form": bar, "chips": chips(request.GET), "filtered": any(request.GET.get(name) for name in FIELDS)}
 
 
 @require_safe
@@ -89,11 +109,19 @@ def item(request: PersonRequest, digest: bytes) -> HttpResponse:
     before = request.GET.get("before", "")
     if before and not (before.isascii() and before.isdecimal() and len(before) < 19):
         raise Http404
-    seen = figures.item(request.person.scope, digest, before_event=int(before) if before else None)
+    read = functools.cache(
+        lambda: figures.item(request.person.scope, digest, before_event=int(before) if before else None)
+    )
+    seen = shared(request, request.get_full_path(), read)
+    if seen and seen.requests:  # they say what one person may decide
+        seen = read()
     if seen is None:
         now = finding.current(request.person.scope, digest)
         return missing(request) if now is None else redirect("item", digest=full(now))
-    return live(request, "item", item_context(request, seen) | {"before": before}, stamp=seen.stamp)
+    if is_unchanged(request, seen.stamp):
+        return not_modified(request, seen.stamp, at=seen.at)
+    context = item_context(request, seen) | {"before": before}
+    return live(request, "item", context, stamp=f"{seen.stamp}-partly" if context["left_out"] else seen.stamp)
 
 
 @require_http_methods(["GET", "HEAD", "POST"])

@@ -1,14 +1,18 @@
 """The filters of the list of work, and the links that change one of them."""
 
 from dataclasses import dataclass
+from html import escape
 from typing import Any
+from urllib.parse import urlencode
 
 from django import forms
 from django.contrib.auth.forms import AuthenticationForm
 from django.http import HttpRequest, QueryDict
+from django.utils.safestring import SafeString
 
 from fencewatch.dashboard.people.access import Person
 from fencewatch.workitems.queries.figures import UNREGISTERED, WINDOWS, BadFilter, Filters, JobFacts
+from fencewatch.workitems.queries.lists import spell_window
 from fencewatch.workitems.states import TARGET_NAME, State, Target
 
 CAUSE = ("because", "fault")
@@ -63,7 +67,7 @@ class FilterForm(forms.Form):
     begun = forms.ChoiceField(
         label="Effect", choices=[("", "Any"), ("yes", "May have acted"), ("no", "Has not acted")], required=False
     )
-    type = forms.CharField(label="Job type", max_length=100, required=False, widget=forms.Select)
+    type = forms.CharField(label="Job type", max_length=100, required=False)
     because = forms.CharField(max_length=100, required=False, strip=False)
     fault = forms.CharField(max_length=200, required=False, strip=False)
     target = forms.ChoiceField(
@@ -75,10 +79,10 @@ class FilterForm(forms.Form):
         ],
         required=False,
     )
-    tenant = forms.RegexField(label="Tenant", regex=r"\A[0-9a-f]{64}\Z", required=False, widget=forms.Select)
+    tenant = forms.RegexField(label="Tenant", regex=r"\A[0-9a-f]{64}\Z", required=False)
     hours = forms.TypedChoiceField(
         label="Finished within",
-        choices=[(str(hours), f"{hours} h" if hours < 48 else f"{hours // 24} d") for hours in WINDOWS],
+        choices=[(str(hours), spell_window(hours)) for hours in WINDOWS],
         coerce=int,
         empty_value=str(WINDOWS[0]),
         required=False,
@@ -88,19 +92,6 @@ class FilterForm(forms.Form):
         choices=[("", "Newest first"), ("oldest", "Oldest first"), ("newest", "Newest first")],
         required=False,
     )
-
-    def __init__(self, data: QueryDict, *, person: Person, job_types: tuple[JobFacts, ...]) -> None:
-        super().__init__(data)
-        self.query = data
-        names = [facts.name for facts in job_types]
-        chosen = data.get("type", "")
-        if chosen and chosen not in names:
-            names.append(chosen)
-        self.fields["type"].widget.choices = [("", "Any"), *((name, name) for name in names)]
-        tenants = [(tenant.full, tenant.label) for tenant in person.tenants]
-        self.fields["tenant"].widget.choices = [("", "All"), *tenants]
-        self.fields["order"].widget.choices = [("", "Newest first"), ("oldest", "Oldest first")]
-        self.many_tenants = len(tenants) > 1
 
     def filters(self) -> Filters:
         """The filters that the address names.
@@ -126,18 +117,41 @@ class FilterForm(forms.Form):
             order="oldest" if asked["order"] == "oldest" else "newest",
         )
 
+
+class FilterBar:
+    """The fields above the list. Django's widgets call two templates for each option, and there may be 500 tenants."""
+
+    def __init__(self, query: QueryDict, *, person: Person, job_types: tuple[JobFacts, ...]) -> None:
+        self.query, self.job_types = query, job_types
+        self.many_tenants = len(person.tenants) > 1
+        names = dict.fromkeys([*(facts.name for facts in job_types), query.get("type", "")])
+        self._choices = {
+            "type": [("", "Any"), *((name, name) for name in names if name)],
+            "tenant": [("", "All"), *((tenant.full, tenant.label) for tenant in person.tenants)],
+            "order": [("", "Newest first"), ("oldest", "Oldest first")],
+        }
+
     @property
     def kept(self) -> list[tuple[str, str]]:
         """The chosen states, conditions and cause, as hidden fields of the form."""
         return [(name, value) for name in ("state", *CONDITIONS, *CAUSE) for value in self.query.getlist(name)]
 
     @property
-    def selects(self) -> list[forms.BoundField]:
-        """The fields of the filter bar."""
+    def selects(self) -> list[dict[str, str]]:
+        """Each field with its name, its label, what is chosen, and the HTML of its options."""
         names = ["begun", "type", "target", "tenant" if self.many_tenants else "", "order"]
         if State.SUCCEEDED.value in self.query.getlist("state"):
             names.append("hours")
-        return [self[name] for name in names if name]
+        return [self._select(name) for name in names if name]
+
+    def _select(self, name: str) -> dict[str, str]:
+        field: Any = FilterForm.base_fields[name]
+        chosen = self.query.get(name, "")
+        options = "".join(
+            f'<option value="{escape(value)}"{" selected" if value == chosen else ""}>{escape(text)}</option>'
+            for value, text in self._choices.get(name) or field.choices
+        )
+        return {"name": name, "label": field.label, "chosen": chosen, "options": SafeString(options)}
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -155,38 +169,22 @@ def chips(data: QueryDict) -> list[Chip]:
     A cause belongs to one state, so another state has none.
     """
     states = data.getlist("state")
+    others = {name: values for name, values in _first_page(data).items() if name not in (*CAUSE, *CONDITIONS)}
     found = []
     for key in CHIPS:
         chosen = data.get(key) == "yes" if key in CONDITIONS else key in states
-        query = _first_page(data)
-        _drop(query, *CAUSE)
         if key in CONDITIONS:
-            _drop(query, "state", *CONDITIONS)
-            if not chosen:
-                query[key] = "yes"
+            own = {"state": [], key: [] if chosen else ["yes"]}
         else:
-            _drop(query, *CONDITIONS)
-            query.setlist("state", [state for state in states if state != key] if chosen else [*states, key])
-        found.append(Chip(key=key, query=query.urlencode(), chosen=chosen))
+            own = {"state": [state for state in states if state != key] if chosen else [*states, key]}
+        found.append(Chip(key=key, query=urlencode(others | own, doseq=True), chosen=chosen))
     return found
 
 
 def with_cursor(data: QueryDict, cursor: str) -> str:
     """The query string for another page of the same list."""
-    query = _first_page(data)
-    query["cursor"] = cursor
-    return query.urlencode()
+    return urlencode(_first_page(data) | {"cursor": [cursor]}, doseq=True)
 
 
-def _first_page(data: QueryDict) -> QueryDict:
-    query = QueryDict(mutable=True)
-    for name in FIELDS:
-        values = [value for value in data.getlist(name) if value]
-        if values:
-            query.setlist(name, values)
-    return query
-
-
-def _drop(query: QueryDict, *names: str) -> None:
-    for name in names:
-        query.pop(name, None)
+def _first_page(data: QueryDict) -> dict[str, list[str]]:
+    return {name: [value for value in data.getlist(name) if value] for name in FIELDS if any(data.getlist(name))}

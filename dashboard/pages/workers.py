@@ -6,7 +6,7 @@ from django.views.decorators.http import require_safe
 from fencewatch.dashboard.pages.frame import live
 from fencewatch.dashboard.people.access import PersonRequest, operator_view
 from fencewatch.workitems.queries import workers as queries
-from fencewatch.workitems.queries.lists import stamp_of
+from fencewatch.workitems.queries.reading import stamp_of
 
 
 @require_safe
@@ -14,5 +14,5 @@ from fencewatch.workitems.queries.lists import stamp_of
 def workers(request: PersonRequest) -> HttpResponse:
     """Which workers run, and what they hold."""
     seen = queries.workers(request.person.scope)
-    stamp = stamp_of(seen.at, seen.listed, seen.elsewhere)
+    stamp = stamp_of(seen.at, seen.listed, seen.elsewhere, seen.left_out)
     return live(request, "workers", {"workers": seen, "at": seen.at}, stamp=stamp)

@@ -9,8 +9,9 @@ import contextlib
 import functools
 import hashlib
 import hmac
+import time
 from collections.abc import Buffer, Callable, Iterable, Iterator
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Concatenate, Protocol
 from urllib.parse import urlsplit
 
@@ -21,7 +22,7 @@ from django.db import OperationalError, connections, transaction
 from django.db.models import QuerySet
 from django.http import HttpRequest, HttpResponse, HttpResponseBase, QueryDict, StreamingHttpResponse
 from django.shortcuts import resolve_url
-from psycopg.errors import QueryCanceled
+from psycopg.errors import LockNotAvailable, QueryCanceled
 from psycopg_pool import PoolTimeout
 from structlog.contextvars import get_contextvars
 
@@ -30,14 +31,22 @@ from fencewatch.dashboard.pages.verb_addresses import page_of_form
 from fencewatch.workitems import host_people
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.identifiers import full, show
-from fencewatch.workitems.models import Membership as MembershipRow
 from fencewatch.workitems.models import Tenant as TenantRow
+from fencewatch.workitems.queries.reading import run
 from fencewatch.workitems.queries.scope import Scope
 from fencewatch.workitems.queries.second_person import requests_to_decide
 
 CONTEXT_SECONDS = 30
 STATEMENT_MILLISECONDS = 5_000
 TENANTS_LISTED = 500  # the most that a filter shows
+_MEMBERSHIPS = "SELECT tenant_digest, role FROM fencewatch.membership WHERE user_id = %(person)s ORDER BY membership_id"
+# Sets the context, and then reads with it.
+_ENTER = """
+SELECT ARRAY(SELECT (SELECT t.label FROM fencewatch.tenant t WHERE t.tenant_digest = own.digest)
+               FROM unnest(%(tenants)s::bytea[]) AS own (digest)),
+       fencewatch.may_somewhere('read_audit')
+  FROM set_config('fencewatch.context', %(context)s, true)
+"""
 
 
 class TooSlow(FencewatchError):
@@ -78,7 +87,6 @@ class Person:
     user_id: int
     username: str = ""
     memberships: tuple[Membership, ...] = ()
-    tenants: tuple[Tenant, ...] = ()
     sees_all: bool = False
     reads_audit: bool = False  # in at least one tenant
     is_authenticated: bool = True
@@ -88,12 +96,18 @@ class Person:
         """Every role held anywhere."""
         return frozenset(membership.role for membership in self.memberships)
 
-    @property
+    @functools.cached_property
+    def tenants(self) -> tuple[Tenant, ...]:
+        """The first tenants that this person sees, by name. Call it inside the person's context."""
+        sql = f"SELECT i.tenant_digest, i.label FROM fencewatch.tenant i WHERE {self.scope.condition} ORDER BY 2, 1"  # noqa: S608
+        return tuple(_tenant(*row) for row in run(f"{sql} LIMIT {TENANTS_LISTED}", self.scope.params))
+
+    @functools.cached_property
     def scope(self) -> Scope:
         """The tenants that queries for this person name."""
         if self.sees_all:
             return Scope(sees_all=True)
-        return Scope(tenants=tuple(tenant.digest for tenant in self.tenants))
+        return Scope(tenants=tuple(sorted({one.tenant_digest for one in self.memberships if one.tenant_digest})))
 
     def find_tenant(self, named: str) -> Tenant | None:
         """The tenant with this name or digest, also if filters do not show it. None: there is none, or several.
@@ -101,7 +115,7 @@ class Person:
         Call this and `labels` inside the person's context.
         """
         is_cut = len(self.tenants) == TENANTS_LISTED
-        seen = map(_tenant, self._tenant_rows()) if is_cut else self.tenants
+        seen = (_tenant(bytes(row.tenant_digest), row.label) for row in self._tenant_rows()) if is_cut else self.tenants
         found = [tenant for tenant in seen if named in (tenant.label, tenant.short, tenant.full)]
         return found[0] if len(found) == 1 else None
 
@@ -111,8 +125,7 @@ class Person:
         return {bytes(row.tenant_digest): str(row) for row in rows}
 
     def _tenant_rows(self) -> QuerySet[TenantRow]:
-        own = {membership.tenant_digest for membership in self.memberships if membership.tenant_digest is not None}
-        return TenantRow.objects.for_all() if self.sees_all else TenantRow.objects.for_tenants(own)
+        return TenantRow.objects.for_all() if self.sees_all else TenantRow.objects.for_tenants(self.scope.tenants)
 
     @functools.cached_property
     def requests_to_decide(self) -> int:
@@ -124,6 +137,7 @@ class PersonRequest(HttpRequest):
     """A request inside `operator_context`."""
 
     person: Person
+    read_at: float  # by time.monotonic: nothing on its page was read earlier
 
 
 def mint(
@@ -155,7 +169,7 @@ def operator_context(user_id: int, *, username: str = "", writes: bool = False) 
             cursor.execute(
                 "SELECT pg_backend_pid(), floor(extract(epoch FROM clock_timestamp()))::bigint + %s,"
                 " set_config('statement_timeout', %s, true), set_config('fencewatch.software_version', %s, true),"
-                " set_config('fencewatch.request_id', %s, true)",
+                " set_config('fencewatch.request_id', %s, true), set_config('jit', 'off', true)",
                 [
                     CONTEXT_SECONDS,
                     str(STATEMENT_MILLISECONDS),
@@ -165,57 +179,41 @@ def operator_context(user_id: int, *, username: str = "", writes: bool = False) 
             )
             backend_pid, expires_at, *_ = cursor.fetchone() or (0, 0)
 
-            def set_context(*, sees_all: bool, tenants: Iterable[bytes]) -> bool:
-                context = mint(
-                    key=settings.CONTEXT_KEY or b"",  # the settings require one for pages
-                    user_id=user_id,
-                    sees_all=sees_all,
-                    tenants=tenants,
-                    expires_at=expires_at,
-                    backend_pid=backend_pid,
-                )
-                cursor.execute(
-                    "SELECT CASE WHEN set_config('fencewatch.context', %s, true) <> ''"
-                    " THEN fencewatch.may_somewhere('read_audit') END",
-                    [context],
-                )
-                return bool((cursor.fetchone() or (False,))[0])
-
+            signed = functools.partial(
+                mint,
+                key=settings.CONTEXT_KEY or b"",  # the settings require one for pages
+                user_id=user_id,
+                expires_at=expires_at,
+                backend_pid=backend_pid,
+            )
             # first without tenants, to read the person's memberships; then with the tenants of these memberships
-            set_context(sees_all=False, tenants=())
-            rows = list(MembershipRow.objects.filter(user_id=user_id).order_by("membership_id"))
-            sees_all = any(row.tenant_digest is None for row in rows)
-            own = {bytes(row.tenant_digest) for row in rows if row.tenant_digest is not None}
-            reads_audit = set_context(sees_all=sees_all, tenants=() if sees_all else own)
-            person = _person(user_id=user_id, username=username, rows=rows, sees_all=sees_all, own=own)
-            yield replace(person, reads_audit=reads_audit)
+            cursor.execute(
+                "SELECT FROM set_config('fencewatch.context', %s, true)", [signed(sees_all=False, tenants=())]
+            )
+            rows = run(_MEMBERSHIPS, {"person": user_id})
+            digests = [digest for digest, _ in rows]
+            sees_all = None in digests
+            context = signed(sees_all=sees_all, tenants=() if sees_all else set(digests))
+            ((labels, reads_audit),) = run(_ENTER, {"context": context, "tenants": digests})
+            memberships = tuple(_membership(*row, label=label) for row, label in zip(rows, labels, strict=True))
+            yield Person(
+                user_id=user_id, username=username, memberships=memberships, sees_all=sees_all, reads_audit=reads_audit
+            )
     except OperationalError as error:
-        if isinstance(error.__cause__, QueryCanceled):
+        if isinstance(error.__cause__, QueryCanceled if writes else QueryCanceled | LockNotAvailable):
             raise TooSlow from error
         if isinstance(error.__cause__, PoolTimeout):
             raise Busy from error
         raise
 
 
-def _tenant(row: TenantRow) -> Tenant:
-    digest = bytes(row.tenant_digest)
-    return Tenant(digest=digest, label=str(row), short=show(digest, prefix="tn"))
+def _tenant(digest: bytes, label: str) -> Tenant:
+    short = show(digest, prefix="tn")
+    return Tenant(digest=digest, label=label or short, short=short)
 
 
-def _person(*, user_id: int, username: str, rows: list[MembershipRow], sees_all: bool, own: set[bytes]) -> Person:
-    visible = TenantRow.objects.for_all() if sees_all else TenantRow.objects.for_tenants(own)
-    tenants = tuple(_tenant(row) for row in visible.order_by("label", "tenant_digest")[:TENANTS_LISTED])
-    labels = {tenant.digest: tenant.label for tenant in tenants}
-    digests = [None if row.tenant_digest is None else bytes(row.tenant_digest) for row in rows]
-    memberships = tuple(
-        Membership(
-            tenant_digest=digest,
-            label="all tenants" if digest is None else labels.get(digest, ""),
-            role=row.role,
-        )
-        for row, digest in zip(rows, digests, strict=True)
-    )
-    return Person(user_id=user_id, username=username, memberships=memberships, tenants=tenants, sees_all=sees_all)
+def _membership(digest: bytes | None, role: str, *, label: str) -> Membership:
+    return Membership(tenant_digest=digest, label=_tenant(digest, label).label if digest else "all tenants", role=role)
 
 
 def is_htmx(request: HttpRequest) -> bool:
@@ -289,6 +287,7 @@ def operator_view[**P](
         user = request.user
         if not user.is_authenticated or user.pk is None:
             return signed_out(request)
+        request.read_at = time.monotonic()  # type: ignore[attr-defined]
         with operator_context(user.pk, username=user.get_username(), writes=request.method == "POST") as person:
             request.person = person  # type: ignore[attr-defined]
             response = view(request, *args, **kwargs)  # type: ignore[arg-type]

@@ -2,7 +2,7 @@
 
 from django import template
 from django.template.defaultfilters import stringfilter
-from django.utils.html import format_html, format_html_join
+from django.utils.html import format_html_join
 from django.utils.safestring import SafeString
 
 from fencewatch.workitems import identifiers
@@ -33,7 +33,7 @@ def grouped(digits: str) -> SafeString:
 @register.simple_tag
 def fence_badge(fence: int) -> SafeString:
     """A fence as `timeline:number`, with the whole number as a tooltip."""
-    return format_html('<span class="fence" title="fence {}">{}</span>', fence, fence_number(fence))
+    return SafeString(f'<span class="fence" title="fence {fence:d}">{fence_number(fence)}</span>')
 
 
 @register.filter

@@ -1,6 +1,7 @@
 """Times and durations as pages show them. All of them come from the database's clock."""
 
 import datetime
+from html import escape
 
 from django import template
 from django.utils.html import format_html
@@ -29,7 +30,7 @@ def brief(seconds: float) -> str:
 @register.filter
 def exact(at: datetime.datetime | None) -> str:
     """`2026-12-01 02:11:07.123 UTC`."""
-    return f"{_utc(at):%Y-%m-%d %H:%M:%S}.{at.microsecond // 1000:03d} UTC" if at else ""
+    return f"{_utc(at).isoformat(' ', 'milliseconds')[:-6]} UTC" if at else ""
 
 
 @register.simple_tag
@@ -51,7 +52,7 @@ def moment(at: datetime.datetime | None, now: datetime.datetime | None = None) -
         return ""
     when = _utc(at)
     form = "%H:%M:%S" if now is not None and _utc(now).date() == when.date() else "%d %b %H:%M:%S"
-    return format_html('<time datetime="{}" title="{}">{} UTC</time>', when.isoformat(), exact(at), when.strftime(form))
+    return _clock(when, form)
 
 
 @register.simple_tag
@@ -62,9 +63,7 @@ def until(at: datetime.datetime | None, now: datetime.datetime) -> SafeString | 
     when = _utc(at)
     form = "%H:%M:%S" if (at - now).total_seconds() < SOON_SECONDS else "%H:%M"
     form = form if _utc(now).date() == when.date() else f"%d %b {form}"
-    return format_html(
-        'until <time datetime="{}" title="{}">{} UTC</time>', when.isoformat(), exact(at), when.strftime(form)
-    )
+    return SafeString(f"until {_clock(when, form)}")
 
 
 @register.simple_tag
@@ -72,20 +71,27 @@ def since(at: datetime.datetime, now: datetime.datetime) -> SafeString:
     """`since 02:11 UTC`, with the date if that is not today."""
     when = _utc(at)
     form = "%H:%M" if _utc(now).date() == when.date() else "%d %b %H:%M"
+    return SafeString(f"since {_clock(when, form)}")
+
+
+@register.simple_tag
+def as_of(at: datetime.datetime, age: str) -> SafeString:
+    """`as of 10:36:05 UTC, 0.4 s old`. While the page is open, app.js keeps both up to date."""
     return format_html(
-        'since <time datetime="{}" title="{}">{} UTC</time>', when.isoformat(), exact(at), when.strftime(form)
+        '<span data-as-of>as of {0}, <span data-age="{1}">{1} s</span> old</span>', moment(at, at), age or "0"
     )
 
 
+# These two do without format_html, since a list has hundreds of times, and a time has nothing to escape.
+def _clock(when: datetime.datetime, form: str) -> SafeString:
+    return SafeString(f'<time datetime="{when.isoformat()}" title="{exact(when)}">{when.strftime(form)} UTC</time>')
+
+
 def _time(at: datetime.datetime, *, seconds: float, word: str, count: str) -> SafeString:
-    return format_html(
-        '<time datetime="{}" title="{}" data-{}="{}" data-word="{}">{}</time>',
-        _utc(at).isoformat(),
-        exact(at),
-        count,
-        int(max(0, seconds)),
-        word,
-        f"{spell(seconds)} {word}".rstrip(),
+    word = escape(word)
+    return SafeString(
+        f'<time datetime="{_utc(at).isoformat()}" title="{exact(at)}" data-{count}="{int(max(0, seconds))}"'
+        f' data-word="{word}">{f"{spell(seconds)} {word}".rstrip()}</time>'
     )
 
 

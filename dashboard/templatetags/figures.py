@@ -8,7 +8,6 @@ from django.utils.html import format_html
 from django.utils.safestring import SafeString
 
 from fencewatch.dashboard.pages.work_table import shown_state as state_of
-from fencewatch.dashboard.people.access import Person
 from fencewatch.workitems.causes import NO_CODE
 from fencewatch.workitems.queries.causes import Cause, Waiting
 from fencewatch.workitems.queries.figures import UNREGISTERED, Row
@@ -48,9 +47,9 @@ def inbox_query(cause: Cause) -> str:
 
 
 @register.filter
-def is_taken_by(cause: Waiting, person: Person) -> bool:
+def is_taken_by(cause: Waiting, person: int | None) -> bool:
     """Whether this person has taken the cause."""
-    return any(mark.person == person.user_id and not mark.is_replaced for mark in cause.marks)
+    return any(mark.person == person and not mark.is_replaced for mark in cause.marks)
 
 
 @register.filter

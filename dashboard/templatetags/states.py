@@ -1,5 +1,7 @@
 """States and conditions as pages show them: each has a colour, a shape and a word."""
 
+import functools
+
 from django import template
 from django.utils.html import format_html
 from django.utils.safestring import SafeString, mark_safe
@@ -58,6 +60,7 @@ def state_meaning(state: str) -> str:
 
 
 @register.simple_tag
+@functools.lru_cache
 def state_mark(state: str) -> SafeString:
     """The shape alone, for places that show the word beside it."""
     shape = mark_safe(SHAPES.get(state, SHAPES["queued"]))  # noqa: S308 - a constant of this file
@@ -67,6 +70,7 @@ def state_mark(state: str) -> SafeString:
 
 
 @register.simple_tag
+@functools.lru_cache
 def state_badge(state: str, size: str = "") -> SafeString:
     """A badge with the colour, the shape and the word of a state."""
     return format_html(

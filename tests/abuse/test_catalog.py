@@ -145,7 +145,7 @@ def test_the_pages_read_few_tables_without_row_security(superuser: Any) -> None:
     assert {name for (name,) in read} == {
         *of_job_types,
         *of_celery,
-        *("verb_right", "retention_rule", "retention_round"),
+        *("verb_right", "retention_rule", "retention_round", "counted"),
     }
 
 

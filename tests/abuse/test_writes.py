@@ -189,6 +189,7 @@ MAY_CALL: dict[str, set[str]] = {
         "ended_batches",
         *("common_troubles", "report_worker", "report_end", "troubles_to_tell", "forget_reports"),
         *("outcomes_sent", "outcomes_not_sent", "outcomes_waiting", "take_outcomes", "count_events"),
+        "fold_waiting",
         *(
             "forget_messages",
             "forget_history",

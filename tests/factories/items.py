@@ -88,7 +88,7 @@ def guard_off(superuser: Any) -> Iterator[None]:
             "SELECT string_agg('ENABLE ALWAYS TRIGGER ' || tgname, ', ') FROM pg_trigger"
             " WHERE tgrelid = 'work_item'::regclass AND NOT tgisinternal"
         ).fetchone()
-        superuser.execute(f"ALTER TABLE work_item {triggers}")
+        superuser.execute(f"ALTER TABLE work_item {triggers}; SELECT fencewatch.recount_waiting()")
         superuser.execute(
             "INSERT INTO item_key SELECT op_digest, tenant_digest, tenant_id, operation_id FROM work_item"
             " WHERE op_digest IS NOT NULL ON CONFLICT DO NOTHING"

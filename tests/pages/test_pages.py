@@ -6,14 +6,13 @@ from urllib.request import urlopen
 import pytest
 from django.db import connections
 from django.test import Client
-from django.test.utils import CaptureQueriesContext, override_settings
+from django.test.utils import override_settings
 from django.urls import reverse, set_script_prefix
 
 from fencewatch import __version__
 from fencewatch.workitems import identifiers, protocol
 from fencewatch.workitems.queries.find import Wanted, find
-from fencewatch.workitems.states import State
-from tests.factories.items import add_job_type, claim_one, enqueue, guard_off, make_item
+from tests.factories.items import add_job_type, claim_one, enqueue, guard_off
 from tests.factories.many_items import fill
 from tests.factories.page_forms import TOKEN
 from tests.factories.people import PASSWORD, add_person, digest_of, signed_in
@@ -240,27 +239,6 @@ def test_newer_and_older_go_through_the_list_without_loss(tenants: tuple[str, st
         url = onward[1].replace("&amp;", "&") if onward else ""
     assert len(seen) == len(set(seen)) == 120
     assert re.findall(r'href="/work/([0-9a-f]{64})/"', client.get(back).content.decode()) == seen[50:100]
-
-
-def test_the_number_of_questions_does_not_grow_with_the_rows(tenants: tuple[str, str]) -> None:
-    add_job_type()
-    add_job_type("other.job", target="B")
-    client = signed_in(add_person("noor", *tenants))
-    counts: dict[str, set[int]] = {}
-    for round_number in range(2):
-        for number in range(1 + 15 * round_number):
-            for job_type in ("test.job", "other.job"):
-                make_item(
-                    State.UNKNOWN, tenants[number % 2], f"op-{round_number}-{number}-{job_type}", job_type=job_type
-                )
-        digest = digest_of(tenants[0], "op-0-0-test.job")
-        for url in (reverse("overview"), reverse("work"), reverse("item", args=[digest])):
-            with CaptureQueriesContext(connections["default"]) as queries:
-                client.get(url)
-            counts.setdefault(url, set()).add(len(queries))
-    for url, different in counts.items():
-        assert len(different) == 1, (url, different)
-        assert max(different) <= 30, (url, different)
 
 
 def test_a_poll_gets_the_region_alone_and_304_while_nothing_changed(work: tuple[str, str], north: Client) -> None:

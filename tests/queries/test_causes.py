@@ -6,8 +6,9 @@ import pytest
 
 from fencewatch.workitems import protocol
 from fencewatch.workitems.queries import figures
-from fencewatch.workitems.queries.causes import Waiting, cause_of
+from fencewatch.workitems.queries.causes import Waiting, cause_of, for_person
 from fencewatch.workitems.queries.figures import Filters, items, overview
+from fencewatch.workitems.queries.waiting import MOST
 from fencewatch.workitems.states import State
 from fencewatch.workitems.tenancy import add_membership
 from tests.factories.actions import age_items, answer_waiting_run
@@ -17,6 +18,7 @@ from tests.factories.items import (
     add_job_type,
     claim_one,
     enqueue,
+    guard_off,
     let_leases_run_out,
     make_item,
     quarantine,
@@ -29,7 +31,7 @@ from tests.factories.reconciles import schedule
 
 def causes(user_id: int) -> tuple[Waiting, ...]:
     with reading_as(user_id) as person:
-        return overview(person.scope).causes
+        return for_person(overview(person.scope).causes)
 
 
 def park(tenant_id: str, operation_id: str, *, code: str, job_type: str = JOB_TYPE, begins: bool = True) -> None:
@@ -196,6 +198,22 @@ def test_a_number_that_may_be_higher_is_marked(
 ) -> None:
     fill(superuser, rows=4_000)
     monkeypatch.setattr(figures, "CAP", 20)
-    monkeypatch.setattr("fencewatch.workitems.queries.causes.CAP", 20)
-    texts = {one.state: one.count_text for one in causes(EVERYBODY)}
-    assert texts["unknown"] == texts["quarantined"] == "20+"
+    assert {one.state for one in causes(EVERYBODY) if one.count_text.endswith("+")} == {"stalled"}
+
+
+def test_a_job_type_with_an_outcome_code_for_each_item_hides_no_other_cause(
+    superuser: Any, people: tuple[str, str]
+) -> None:
+    fill(superuser, rows=2 * MOST + 200)
+    with guard_off(superuser):
+        superuser.execute(
+            "UPDATE work_item SET state = 'unknown', outcome_code = item_id / 2 WHERE state = 'succeeded'"
+        )
+    park(people[0], "newest", code="timeout", job_type=add_job_type("zebra.job"))
+    total = superuser.execute("SELECT count(*), min(updated_at) FROM work_item WHERE state = 'unknown'").fetchone()
+    with reading_as(BOTH) as person:
+        seen = overview(person.scope)
+    assert (seen.tile("unknown").count, seen.tile("unknown").oldest_at) == total
+    unknown = {one.facts.name: one for one in seen.causes if one.state == "unknown"}
+    assert unknown["zebra.job"].count == 1
+    assert unknown[JOB_TYPE].count_text.endswith("+")

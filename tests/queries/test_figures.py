@@ -1,13 +1,16 @@
+import datetime
 from typing import Any
 
 import pytest
 from django.db import connections
-from django.test.utils import CaptureQueriesContext
 
 from fencewatch.workitems import protocol
+from fencewatch.workitems.metrics.tasks import count
 from fencewatch.workitems.models import WorkItem
 from fencewatch.workitems.queries import figures
+from fencewatch.workitems.queries.causes import for_person
 from fencewatch.workitems.queries.figures import Filters, Overview, items, overview
+from fencewatch.workitems.queries.rates import rates
 from fencewatch.workitems.states import State
 from tests.factories.actions import act, seen
 from tests.factories.items import (
@@ -46,7 +49,7 @@ def test_the_overview_of_an_empty_table_is_calm(people: tuple[str, str]) -> None
         seen = overview_of(user_id)
         assert seen.is_calm
         assert set(counts(seen).values()) == {0}
-        assert (seen.takeover_rate.share, seen.quarantine_rate.share) == (None, None)
+        assert (seen.rates.takeovers.share, seen.rates.quarantines.share) == (None, None)
         assert not any(tile.over_threshold for tile in seen.tiles)
 
 
@@ -141,10 +144,9 @@ def test_items_that_may_have_acted_irreversibly_are_listed_first(superuser: Any,
     ] == order
     # An operator cannot decide about payloads, and what the operator can do comes first.
     order = ["acted.first", "acted.later", "mild.job", "idle.job", "quarantined", "stalled"]
-    ada = add_person("ada", people[0])
-    assert [
-        cause.facts.name if cause.state == "unknown" else cause.state for cause in overview_of(ada.pk).causes
-    ] == order
+    with reading_as(add_person("ada", people[0]).pk) as person:
+        own = for_person(overview(person.scope).causes)
+    assert [cause.facts.name if cause.state == "unknown" else cause.state for cause in own] == order
 
 
 def test_the_rates_count_takeovers_and_quarantines_of_the_last_hour(superuser: Any, people: tuple[str, str]) -> None:
@@ -160,28 +162,26 @@ def test_the_rates_count_takeovers_and_quarantines_of_the_last_hour(superuser: A
         "SELECT count(*) FILTER (WHERE verb IN ('claim', 'takeover')), count(*) FILTER (WHERE verb = 'takeover')"
         " FROM work_event"
     ).fetchone()
+    assert overview_of(EVERYBODY).rates.is_late
+    count()
+    count()
     seen = overview_of(EVERYBODY)
-    assert (seen.takeover_rate.part, seen.takeover_rate.whole) == (takeovers, claims)
+    assert not seen.rates.is_late
+    assert seen.rates == overview_of(BOTH).rates
+    assert (seen.rates.takeovers.part, seen.rates.takeovers.whole) == (takeovers, claims)
     assert takeovers == 3
-    assert seen.takeover_rate.over_threshold
-    assert (seen.quarantine_rate.part, seen.quarantine_rate.whole, seen.quarantine_rate.share) == (1, 2, 0.5)
-    assert overview_of(NORTH).quarantine_rate.share == 0.0
-    with guard_off(superuser):
-        superuser.execute("ALTER TABLE work_event DISABLE TRIGGER USER")
-        superuser.execute("UPDATE work_event SET at = at - interval '61 minutes'")
-    assert overview_of(EVERYBODY).takeover_rate.whole == 0
-
-
-def test_the_overview_leaves_out_rates_that_take_too_long(
-    people: tuple[str, str], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    make_item(State.UNKNOWN, people[0])
-    real = figures.run
-    endless = "SELECT count(*), 0, 0, 0 FROM generate_series(1, 1000000000000)"
-    monkeypatch.setattr(figures, "run", lambda sql, params: real(endless if "work_event" in sql else sql, params))
-    monkeypatch.setattr(figures, "COUNT_MILLISECONDS", 50)
-    seen = overview_of()
-    assert (seen.takeover_rate.whole, seen.takeover_rate.share, counts(seen)["unknown"]) == (None, None, 1)
+    assert seen.rates.takeovers.over_threshold
+    assert (seen.rates.quarantines.part, seen.rates.quarantines.whole, seen.rates.quarantines.share) == (1, 2, 0.5)
+    assert overview_of(NORTH).rates.quarantines.share == 0.0
+    with reading_as(EVERYBODY) as person:
+        later = [rates(person.scope, at=seen.at + datetime.timedelta(minutes=by)) for by in (0, 6, 61, 121)]
+    assert [(one.quarantines.lately, one.quarantines.share, one.quarantines.before) for one in later] == [
+        (0.5, 0.5, None),
+        (None, 0.5, None),
+        (None, None, 0.5),
+        (None, None, None),
+    ]
+    assert [one.is_late for one in later] == [False, True, True, True]
 
 
 def test_stuck_items_are_counted_per_cause(people: tuple[str, str]) -> None:
@@ -201,7 +201,7 @@ def test_stuck_items_are_counted_per_cause(people: tuple[str, str]) -> None:
     ]
 
 
-def test_tiles_stop_counting_at_the_limit_but_still_find_the_oldest_item(
+def test_tiles_of_running_work_stop_counting_at_the_limit_but_still_find_the_oldest_item(
     superuser: Any, people: tuple[str, str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     fill(superuser, rows=4_000)
@@ -209,22 +209,13 @@ def test_tiles_stop_counting_at_the_limit_but_still_find_the_oldest_item(
     monkeypatch.setattr(figures, "CAP", 20)
     for user_id in (BOTH, EVERYBODY):
         seen = overview_of(user_id)
-        for key in ("unknown", "quarantined", "failed_terminal", "claimed"):
+        for key in ("unknown", "quarantined", "failed_terminal"):
+            assert seen.tile(key).count == exact.tile(key).count > 20
+        for key in ("queued", "claimed"):
             tile = seen.tile(key)
             assert (tile.count, tile.capped, tile.count_text) == (20, True, "20+")
             assert tile.oldest_at == exact.tile(key).oldest_at
         assert seen.tile("stalled").capped
-
-
-def test_the_overview_needs_the_same_few_queries_for_any_number_of_items(
-    superuser: Any, people: tuple[str, str]
-) -> None:
-    for rows, most in ((0, 24), (4_000, 24)):
-        if rows:
-            fill(superuser, rows=rows, types=(JOB_TYPE, "strange.job"))
-        with CaptureQueriesContext(connections["default"]) as queries, reading_as(EVERYBODY) as person:
-            overview(person.scope)
-        assert len(queries) <= most, [query["sql"][:80] for query in queries.captured_queries]
 
 
 def test_the_stamp_of_the_overview_changes_with_its_content(

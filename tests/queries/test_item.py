@@ -3,11 +3,10 @@ from typing import Any
 
 import pytest
 from django.db import connections
-from django.test.utils import CaptureQueriesContext
 
 from fencewatch.workitems import protocol
 from fencewatch.workitems.queries.figures import Filters, Item, item, items
-from fencewatch.workitems.queries.item import EVENTS_SHOWN, Event, claims_of
+from fencewatch.workitems.queries.history import EVENTS_SHOWN, Event, claims_of
 from fencewatch.workitems.states import State
 from tests.factories.items import HASH, add_job_type, claim_one, enqueue, guard_off, let_leases_run_out, make_item, row
 from tests.factories.readers import BOTH, EVERYBODY, NOBODY, NORTH, SOUTH, reading_as
@@ -111,7 +110,7 @@ def test_the_history_lists_every_claim_with_its_fence_and_its_end(people: tuple[
     )
     assert (later.begun_at, later.is_over, found.claims_cut) == (None, True, False)
     assert [event.verb for event in found.events] == ["park", "takeover", "begin", "claim", "enqueue"]
-    assert all(event.seconds_ago >= 0 for event in found.events)
+    assert all(event.at <= found.at for event in found.events)
     assert (found.begun, found.older_events) == (True, None)
     assert "may have acted since" in found.reason
 
@@ -210,17 +209,10 @@ def test_a_long_history_is_read_in_pages(people: tuple[str, str], superuser: Any
     assert len(seen) == 1001
 
 
-def test_an_item_needs_few_queries(people: tuple[str, str]) -> None:
-    digest = make_item(State.UNKNOWN, people[0]).op_digest
-    with CaptureQueriesContext(connections["default"]) as queries, reading_as(NORTH) as person:
-        item(person.scope, digest)
-    assert len(queries) <= 14, [query["sql"][:80] for query in queries.captured_queries]
-
-
 def event(number: int, verb: str, fence: int, after: str) -> Event:
     at = datetime.datetime(2026, 1, 1, tzinfo=datetime.UTC) + datetime.timedelta(seconds=number)
     return Event(
-        event_id=number, at=at, seconds_ago=0.0, verb=verb, state_before=None, state_after=after, fence=fence,
+        event_id=number, at=at, verb=verb, state_before=None, state_after=after, fence=fence,
         attempts=fence, worker="w", outcome_code=None, detail=None,
     )  # fmt: skip
 

@@ -10,7 +10,7 @@ from django.test.utils import CaptureQueriesContext
 from fencewatch.workitems import protocol
 from fencewatch.workitems.models import WorkItem
 from fencewatch.workitems.notices.notifier import waiting_work
-from fencewatch.workitems.queries import lists
+from fencewatch.workitems.queries import lists, reading
 from fencewatch.workitems.queries.cursors import BadCursor
 from fencewatch.workitems.queries.figures import BadFilter, Filters, Page, Scope, items, overview
 from fencewatch.workitems.queries.scope import UNREGISTERED
@@ -131,11 +131,13 @@ def test_a_cursor_of_another_person_shows_only_ones_own_rows() -> None:
 
 
 @pytest.mark.usefixtures("thousand")
-def test_a_count_above_the_limit_is_marked(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_count_above_the_limit_is_marked_unless_the_database_keeps_it(monkeypatch: pytest.MonkeyPatch) -> None:
     with reading_as(BOTH) as person:
         monkeypatch.setattr(lists, "CAP", 400)
-        page = items(person.scope, UNKNOWN)
+        page = items(person.scope, Filters(states=(State.UNKNOWN,), begun=False))
         assert (page.count, page.capped, page.count_text) == (400, True, "400+")
+        page = items(person.scope, UNKNOWN, size=5_000)
+        assert (page.count, page.capped) == (len(page.rows), False)
 
 
 @pytest.mark.usefixtures("thousand")
@@ -143,10 +145,10 @@ def test_a_list_leaves_out_a_count_that_takes_too_long(monkeypatch: pytest.Monke
     real = lists.count_arm
     endless = "SELECT 1 AS one FROM generate_series(1, 1000000000000) n WHERE n < 0"
     monkeypatch.setattr(lists, "count_arm", lambda lane, conditions: f"{real(lane, conditions)} UNION ALL {endless}")
-    monkeypatch.setattr(lists, "COUNT_MILLISECONDS", 50)
+    monkeypatch.setattr(reading, "PART_MILLISECONDS", 50)
     with reading_as(BOTH) as person:
-        page = items(person.scope, UNKNOWN)
-        limit = lists.run("SELECT current_setting('statement_timeout')", {})[0][0]
+        page = items(person.scope, Filters())
+        limit = reading.run("SELECT current_setting('statement_timeout')", {})[0][0]
     assert (len(page.rows), page.count, page.count_text) == (50, None, "not counted in time")
     assert limit == "5s"
 
@@ -317,8 +319,8 @@ def test_finished_items_are_listed_for_a_period_that_the_note_names(superuser: A
 def test_an_impossible_filter_is_refused_and_the_error_names_the_reason() -> None:
     with pytest.raises(BadFilter, match="only claimed items can be stalled"):
         Filters(states=(State.UNKNOWN,), stalled=True)
-    with pytest.raises(BadFilter, match="1, 24 or 168 hours"):
-        Filters(window_hours=720)
+    with pytest.raises(BadFilter, match="1, 24, 168 or 720 hours"):
+        Filters(window_hours=721)
 
 
 def test_durations_use_the_clock_of_the_database(

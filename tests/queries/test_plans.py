@@ -21,7 +21,8 @@ pytestmark = pytest.mark.xdist_group("a full table")  # one runner makes the tab
 ROWS = 120_000
 QUEUED, IN_FLIGHT = "work_item_queued", "work_item_in_flight"
 WAITING, OF_TENANT = "work_item_attention", "work_item_attention_of_tenant"
-BACKLOG, RECENT = "work_item_backlog_of_tenant", "work_item_recent"
+BACKLOG, DONE, DONE_OF_TENANT = "work_item_backlog_of_tenant", "work_item_done", "work_item_done_of_tenant"
+CAUSE, CAUSE_OF_TENANT = "work_item_cause", "work_item_cause_of_tenant"
 CLOSED, CLOSED_OF_TENANT = "work_item_closed", "work_item_closed_of_tenant"
 
 CASES: list[tuple[str, Filters, set[str], set[str]]] = [
@@ -53,8 +54,13 @@ CASES: list[tuple[str, Filters, set[str], set[str]]] = [
         {CLOSED, CLOSED_OF_TENANT},
         {CLOSED_OF_TENANT},
     ),
-    ("succeeded", Filters(states=(State.SUCCEEDED,)), {RECENT}, {RECENT}),
-    ("succeeded of a job type", Filters(states=(State.SUCCEEDED,), job_types=("other.job",)), {RECENT}, {RECENT}),
+    ("succeeded", Filters(states=(State.SUCCEEDED,)), {DONE, DONE_OF_TENANT}, {DONE, DONE_OF_TENANT}),
+    (
+        "succeeded of a job type",
+        Filters(states=(State.SUCCEEDED,), job_types=("other.job",)),
+        {DONE},
+        {DONE, DONE_OF_TENANT},
+    ),
 ]
 
 
@@ -105,7 +111,11 @@ def test_every_filter_uses_an_index() -> None:
             wanted, served = (of_all, {OF_TENANT}) if user_id == EVERYBODY else (of_some, {QUEUED, IN_FLIGHT})
             read = indexes_of(found)
             assert read, (user_id, name)
-            assert read <= wanted | served, (user_id, name, read)
+            assert read <= wanted | served | ({CAUSE_OF_TENANT} if filters.because or filters.job_types else set()), (
+                user_id,
+                name,
+                read,
+            )
 
 
 @pytest.mark.parametrize("user_id", [EVERYBODY, BOTH])
@@ -116,7 +126,7 @@ def test_the_overview_and_an_item_use_indexes(user_id: int) -> None:
         assert seen.causes
         assert item(person.scope, items(person.scope, Filters()).rows[0].digest) is not None
     assert indexes_of(found) >= {
-        WAITING if user_id == EVERYBODY else OF_TENANT,
+        CAUSE if user_id == EVERYBODY else CAUSE_OF_TENANT,
         QUEUED if user_id == EVERYBODY else BACKLOG,
         IN_FLIGHT,
     }
@@ -142,7 +152,14 @@ def test_the_inbox_uses_its_index_to_skip_from_fault_to_fault(user_id: int) -> N
     assert {group.fault for group in seen.groups} == {"", "/amount type"}
     assert (len(listed.members), listed.more) == (100, True)
     assert len(runs.members) > 50
-    assert indexes_of(found) == {"work_item_inbox", "work_item_first_run"}
+    assert indexes_of(found) == {
+        CAUSE if user_id == EVERYBODY else CAUSE_OF_TENANT,
+        CAUSE_OF_TENANT,
+        "work_item_first_run",
+    }
+    # Under row security, some conditions can only filter what an index has found.
+    searches = [node for plan in found for node in nodes(plan) if node.get("Index Name", "").startswith(CAUSE)]
+    assert all("outcome_code" in node["Index Cond"] for node in searches)
 
 
 REFUSE = """

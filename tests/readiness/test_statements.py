@@ -11,7 +11,7 @@ from django.core.management import CommandError, call_command
 from fencewatch.workitems.management.examination import examine
 from fencewatch.workitems.notices.channels import Channel, Sent
 from fencewatch.workitems.notices.notifier import notify
-from fencewatch.workitems.queries.lists import database_clock
+from fencewatch.workitems.queries.reading import database_clock
 from fencewatch.workitems.readiness.statements import ending
 from tests.factories.items import add_job_type
 

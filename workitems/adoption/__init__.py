@@ -113,6 +113,8 @@ def adopt(*, workers: Iterable[str], using: str = "owner", say: Say = print) -> 
         if so_far is None or so_far.flipped_at is None:
             _convert(named or (so_far.workers if so_far else ()), using=using, say=say)
         if so_far is None or so_far.finished_at is None:
+            with connections[using].cursor() as cursor:
+                cursor.execute("SELECT fencewatch.recount_waiting()")
             steps.validate(using=using, say=say)
             with connections[using].cursor() as cursor:
                 cursor.execute("UPDATE fencewatch.adoption SET finished_at = clock_timestamp()")

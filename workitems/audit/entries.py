@@ -10,7 +10,7 @@ from typing import Any
 
 from fencewatch.workitems.identifiers import full, show
 from fencewatch.workitems.queries.cursors import Position, seal, unseal
-from fencewatch.workitems.queries.lists import database_clock, run
+from fencewatch.workitems.queries.reading import database_clock, run
 from fencewatch.workitems.queries.scope import BadFilter, Scope
 
 OUTCOMES = ("applied", "changed", "refused", "busy")

@@ -10,7 +10,7 @@ from typing import Any
 from fencewatch.workitems.audit.entries import Entry, EntryFilters
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.identifiers import full
-from fencewatch.workitems.queries.lists import run
+from fencewatch.workitems.queries.reading import run
 from fencewatch.workitems.queries.scope import Scope
 from fencewatch.workitems.spreadsheets import csv_lines
 

@@ -3,7 +3,7 @@
 import datetime
 from dataclasses import dataclass
 
-from fencewatch.workitems.queries.lists import run
+from fencewatch.workitems.queries.reading import run
 
 LAG_SECONDS = 120  # an entry that waits longer for its seal raises an alarm: beat seals every few seconds
 UNPUBLISHED_SECONDS = 600  # a seal that waits longer to be published raises an alarm

@@ -69,6 +69,7 @@ FILES = (
     "drill/drills.sql",
     "shadow/shadow.sql",
     "metrics/counting.sql",
+    "metrics/waiting.sql",
     "metrics/gauges.sql",
     "guards/triggers.sql",
     "guards/policies.sql",

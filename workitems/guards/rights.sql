@@ -21,17 +21,26 @@ CREATE OR REPLACE FUNCTION fencewatch.tenants_open_to(of_verb text) RETURNS byte
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT coalesce(array_agg(t.tenant_digest), '{}')
       FROM fencewatch.tenant t
-     WHERE fencewatch.context_sees(t.tenant_digest)
+     -- Sub-selects check the signature once, and not for each tenant.
+     WHERE ((SELECT fencewatch.context_sees_all())
+            OR t.tenant_digest = ANY ((SELECT fencewatch.context_tenants())::bytea[]))
        AND EXISTS (SELECT FROM fencewatch.membership m
                      JOIN fencewatch.verb_right r ON r.role = m.role AND r.verb = of_verb
                      JOIN fencewatch.auth_user u ON u.id = m.user_id AND u.is_active
-                    WHERE m.user_id = fencewatch.context_user() AND (m.tenant_id IS NULL OR m.tenant_id = t.tenant_id))
+                    WHERE m.user_id = (SELECT fencewatch.context_user())
+                      AND (m.tenant_id IS NULL OR m.tenant_id = t.tenant_id))
 $$;
 
 -- Whether the person of the signed context may use a verb in any tenant.
 CREATE OR REPLACE FUNCTION fencewatch.may_somewhere(of_verb text) RETURNS boolean
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT fencewatch.person_may(of_verb, NULL) OR cardinality(fencewatch.tenants_open_to(of_verb)) > 0
+    SELECT EXISTS (SELECT FROM fencewatch.membership m
+                     JOIN fencewatch.verb_right r ON r.role = m.role AND r.verb = of_verb
+                     JOIN fencewatch.auth_user u ON u.id = m.user_id AND u.is_active
+                    WHERE m.user_id = (SELECT fencewatch.context_user())
+                      AND (m.tenant_id IS NULL
+                           OR (SELECT fencewatch.context_sees_all())
+                           OR m.tenant_digest = ANY ((SELECT fencewatch.context_tenants())::bytea[])))
 $$;
 
 GRANT EXECUTE ON FUNCTION fencewatch.is_entitled, fencewatch.person_may, fencewatch.tenants_open_to

@@ -1,5 +1,5 @@
--- Counters for monitoring: a keeper adds up the history, a few seconds' events at a time. Workers write no counter, so
--- they never wait for one.
+-- Counters for monitoring and for the rates on the overview: a keeper adds up the history, a few seconds' events at a
+-- time. Workers write no counter, so they never wait for one.
 
 -- The limits between the buckets of durations, in seconds. Whoever changes them empties duration_total.
 CREATE OR REPLACE FUNCTION fencewatch.duration_limits() RETURNS float8[]
@@ -20,6 +20,7 @@ DECLARE
     former fencewatch.counted;
     clock timestamptz := clock_timestamp();
     limits float8[] := fencewatch.duration_limits();
+    kept_since timestamptz := clock - interval '1 day';
     found_events bigint;
 BEGIN
     INSERT INTO fencewatch.counted (only_row)
@@ -41,6 +42,7 @@ BEGIN
           FROM pg_current_snapshot() s),
     fresh AS MATERIALIZED (
         SELECT e.job_type, e.verb, limits[width_bucket(e.seconds::float8, limits) + 1] AS up_to, count(*) AS events,
+               e.tenant_digest, CASE WHEN e.at > kept_since THEN date_bin('1 minute', e.at, 'epoch') END AS minute,
                -- Only positive ones, since a clock may have gone back.
                coalesce(sum(e.seconds::float8) FILTER (WHERE e.seconds > 0), 0) AS seconds
           FROM fencewatch.work_event e
@@ -51,7 +53,7 @@ BEGIN
            AND (e.xid >= former.next_xid OR e.xid = ANY (former.open_xids))
            AND e.xid < (SELECT p.next_xid FROM present p)
            AND e.at > former.since
-         GROUP BY e.job_type, e.verb, up_to),
+         GROUP BY e.job_type, e.verb, up_to, e.tenant_digest, minute),
     known AS (
         SELECT f.*, coalesce(j.name, 'unregistered') AS name,
                CASE WHEN f.verb = 'claim' THEN 'waited'
@@ -62,6 +64,19 @@ BEGIN
         INSERT INTO fencewatch.event_total AS t (job_type, verb, events)
         SELECT k.name, k.verb, sum(k.events) FROM known k GROUP BY k.name, k.verb
         ON CONFLICT (job_type, verb) DO UPDATE SET events = t.events + excluded.events),
+    minutes AS (
+        INSERT INTO fencewatch.minute_total AS t (tenant_digest, minute, claims, takeovers, results, quarantines)
+        SELECT coalesce(f.tenant_digest, ''), f.minute,
+               sum(f.events * (f.verb IN ('claim', 'takeover'))::int),
+               sum(f.events * (f.verb = 'takeover')::int),
+               sum(f.events * (f.verb IN ('complete', 'fail', 'park', 'sweep', 'quarantine'))::int),
+               sum(f.events * (f.verb = 'quarantine')::int)
+          FROM fresh f
+         WHERE f.minute IS NOT NULL
+         GROUP BY f.minute, ROLLUP (f.tenant_digest)
+        ON CONFLICT (tenant_digest, minute) DO UPDATE
+           SET claims = t.claims + excluded.claims, takeovers = t.takeovers + excluded.takeovers,
+               results = t.results + excluded.results, quarantines = t.quarantines + excluded.quarantines),
     durations AS (
         INSERT INTO fencewatch.duration_total AS t (job_type, what, up_to, items, seconds)
         SELECT k.name, k.what, k.up_to, sum(k.events), sum(k.seconds)
@@ -74,7 +89,17 @@ BEGIN
        SET next_xid = p.next_xid, open_xids = p.open_xids, up_to = clock, since = former.since
       FROM present p
     RETURNING (SELECT coalesce(sum(f.events), 0) FROM fresh f) INTO found_events;
+    DELETE FROM fencewatch.minute_total t WHERE t.minute < kept_since;
     RETURN found_events;
 END $$;
 
+ALTER TABLE minute_total ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
+CREATE POLICY owner_all ON minute_total TO fencewatch_owner USING (true) WITH CHECK (true);
+CREATE POLICY keeping_erase ON minute_total TO fencewatch_keeping USING (true) WITH CHECK (false);
+CREATE POLICY web_by_context ON minute_total FOR SELECT TO fencewatch_web
+    USING ((SELECT fencewatch.context_sees_all())
+           OR tenant_digest = ANY ((SELECT fencewatch.context_tenants())::bytea[]));
+GRANT SELECT ON minute_total TO fencewatch_web;
+GRANT SELECT (up_to) ON counted TO fencewatch_web;
+GRANT SELECT, DELETE ON minute_total TO fencewatch_keeping;
 GRANT EXECUTE ON FUNCTION fencewatch.count_events() TO fencewatch_keeper;

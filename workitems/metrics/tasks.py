@@ -11,10 +11,11 @@ log = logging.getLogger(__name__)
 
 
 def count() -> None:
-    """Add new events of the history to the counters."""
+    """Add new events of the history to the counters, and fold the counts of what waits for a person."""
     connections["keeper"].close_if_unusable_or_obsolete()
     try:
         with connections["keeper"].cursor() as cursor:
             cursor.execute("SELECT fencewatch.count_events()")
+            cursor.execute("SELECT fencewatch.fold_waiting()")
     except Exception as error:
         log.error("counting ended early", exc_info=error)

@@ -122,6 +122,7 @@ BEGIN
                          WHERE i.state = 'queued'
                            AND i.job_type = l.kind
                            AND i.available_at <= clock
+                         ORDER BY i.available_at   -- so that it reads no more of the index than it counts
                          LIMIT most) c),
                l.since
           FROM late l;

@@ -186,11 +186,12 @@ $$;
 -- The same for all tenants that the person sees: null if the person may in one of them.
 CREATE OR REPLACE FUNCTION fencewatch.refused_everywhere(of_verb text, of_type text) RETURNS text
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT CASE WHEN fencewatch.may_somewhere(of_verb) THEN fencewatch.not_theirs(
-                    of_verb,
-                    (SELECT t.digest FROM unnest(fencewatch.tenants_open_to(of_verb)) AS t (digest) LIMIT 1),
-                    of_type)
-                ELSE 'not_permitted' END
+    SELECT fencewatch.not_theirs(
+               of_verb,
+               CASE WHEN NOT fencewatch.is_entitled(person, of_verb, NULL)
+                    THEN (fencewatch.tenants_open_to(of_verb))[1] END,
+               of_type, person)
+      FROM fencewatch.context_user() AS person
 $$;
 
 -- For each verb, whether the person of the signed context may use it on an item now, and if not, why.

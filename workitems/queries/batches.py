@@ -9,7 +9,7 @@ from django.db.models import Count
 
 from fencewatch.workitems.identifiers import full, show
 from fencewatch.workitems.models import Batch, BatchItem, Tenant
-from fencewatch.workitems.queries.lists import database_clock, stamp_of
+from fencewatch.workitems.queries.reading import database_clock, select, stamp_of
 
 SHOWN = 100  # items on one page
 LATELY = datetime.timedelta(days=30)
@@ -105,8 +105,12 @@ def asked() -> tuple[Batch, ...]:
 
 def waiting_batch(item_id: int) -> Batch | None:
     """The batch in which an item still has to have its turn."""
-    waiting = BatchItem.objects.filter(item_id=item_id, result="waiting").values("batch_id")
-    return Batch.objects.filter(batch_id__in=waiting, stage__in=("asked", "running", "paused", "stopped")).first()
+    rest = (
+        "WHERE i.stage IN ('asked', 'running', 'paused', 'stopped') AND i.batch_id IN"
+        " (SELECT b.batch_id FROM fencewatch.batch_item b WHERE b.item_id = %(item)s AND b.result = 'waiting')"
+        " ORDER BY i.batch_id LIMIT 1"
+    )
+    return next(iter(select(Batch, rest, {"item": item_id})), None)
 
 
 def progress(batch_id: UUID) -> Progress | None:

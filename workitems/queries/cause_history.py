@@ -8,7 +8,7 @@ from pathlib import Path
 from uuid import UUID
 
 from fencewatch.workitems.protocol.statements import statements
-from fencewatch.workitems.queries.lists import run
+from fencewatch.workitems.queries.reading import run
 
 COUNTED = 10_000  # the items of a larger batch are not counted each time
 _SQL = Path(__file__).with_name("causes.sql")

@@ -5,16 +5,16 @@ An outage has many faces: some calls time out, others get an error. So all unkno
 """
 
 import datetime
+import functools
 import hashlib
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlencode
 
 from fencewatch.workitems.causes import went_wrong
-from fencewatch.workitems.models import JobType
 from fencewatch.workitems.protocol.statements import statements
 from fencewatch.workitems.queries.cause_history import (
     LastTime,
@@ -26,35 +26,21 @@ from fencewatch.workitems.queries.cause_history import (
     valid_marks,
 )
 from fencewatch.workitems.queries.item import NextAsk
-from fencewatch.workitems.queries.job_facts import JobFacts, facts_of
-from fencewatch.workitems.queries.lists import run
-from fencewatch.workitems.queries.scope import CAP, Filters
+from fencewatch.workitems.queries.job_facts import JobFacts, facts_of, registered_types
+from fencewatch.workitems.queries.reading import Parts, run
+from fencewatch.workitems.queries.scope import Filters
+from fencewatch.workitems.queries.waiting import FEW, Tally
 from fencewatch.workitems.states import SideEffect, State
 from fencewatch.workitems.verbs import VERBS
 
 SHOWN = 30  # causes on the overview
-FEW = 5  # how many of a cause's oldest items are looked up in the schedule
 STALLED = "stalled"
-_IN_FLIGHT = ("lapsed", "without_progress", "held")
+_IN_FLIGHT = ("lapsed", "without_progress")
 _BY_ITSELF = 7  # the urgency of claims that a worker takes over
 _SOON = datetime.timedelta(minutes=1)  # most claims whose lease ran out are taken over within this time
 
 _SQL = Path(__file__).with_name("causes.sql")
-
-
-@dataclass(frozen=True, slots=True)
-class Part:
-    """How many items of one tenant and job type are in one condition with the same outcome code and fault."""
-
-    condition: str
-    job_type: str
-    because: str
-    fault: str
-    tenant: bytes
-    count: int
-    since: datetime.datetime
-    latest: datetime.datetime
-    begun: int
+_query_of = functools.lru_cache(maxsize=1024)(urlencode)  # a page asks for each of them many times
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -104,7 +90,7 @@ class Cause:
     @property
     def query(self) -> str:
         """The query string of that list."""
-        return urlencode(self.filters)
+        return _query_of(tuple(self.filters.items()))
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -128,12 +114,13 @@ class Waiting(Cause):
     since: datetime.datetime
     latest: datetime.datetime
     begun: int
-    tenants: int
+    of_tenants: frozenset[bytes]
+    oldest: tuple[bytes, ...]  # the digests of a few of them
     kinds: tuple[Kind, ...]
     urgency: int
-    is_mine: bool
+    is_mine: bool = False
     next_ask: NextAsk | None = None
-    left_to_people: bool = True
+    left_to_people: bool | None = None  # None: that took too long to find out
     in_decision: bool = False
     marks: tuple[Mark, ...] = ()
     is_later: bool = False
@@ -142,8 +129,21 @@ class Waiting(Cause):
 
     @property
     def count_text(self) -> str:
-        """`67`, or `67+` if there may be more; `10,000+` at most."""
-        return f"{min(self.count, CAP):,}{'+' if self.is_cut else ''}"
+        """`67`, or `67+` if there may be more."""
+        return f"{self.count:,}{'+' if self.is_cut else ''}"
+
+    @property
+    def tenants(self) -> int:
+        """How many tenants have such items."""
+        return len(self.of_tenants)
+
+    @property
+    def shown(self) -> tuple[object, ...]:
+        """What pages say about it, for their stamp."""
+        numbers = (self.count_text, self.begun, self.tenants, [(kind.because, kind.count) for kind in self.kinds])
+        schedule = (self.next_ask, self.left_to_people, self.in_decision)
+        people = (self.marks, self.is_later, self.last_time, self.open_batch)
+        return self.query, self.since, self.latest, self.urgency, numbers, schedule, people
 
     @property
     def people(self) -> list[int]:
@@ -158,57 +158,54 @@ class Waiting(Cause):
         return self.facts.next_owner(State.CLAIMED) if self.urgency == _BY_ITSELF else "On-call"
 
 
-class _Rights:
-    """What the person of the signed context may do for these causes, read once."""
+def causes(
+    tallies: Sequence[Tally], *, cut: Container[str], at: datetime.datetime, parts: Parts
+) -> tuple[Waiting, ...]:
+    """The causes of everything that waits, the most urgent first. `cut`: the states that have more than the tallies."""
+    groups: dict[tuple[str, str, str, str], list[Tally]] = defaultdict(list)
+    for tally in tallies:
+        kind = ("", "") if tally.condition == State.UNKNOWN else (tally.because, tally.fault)
+        groups[_state_of(tally), tally.job_type, *kind].append(tally)
+    if not groups:
+        return ()
+    names = {tally.job_type for tally in tallies}
+    registered = registered_types(names)
+    facts = {name: facts_of(name, registered.get(name)) for name in names}
+    taken = parts.read("who has taken what", marks) or {}
+    found = [
+        _waiting(
+            Cause(facts=facts[key[1]], state=key[0], because=key[2], fault=key[3]),
+            group,
+            at=at,
+            is_cut=key[0] in cut and key[0] in (STALLED, State.UNKNOWN),  # only these add up several tallies
+            taken=taken.get(key, []),
+        )
+        for key, group in groups.items()
+    ]
+    found.sort(key=lambda one: (one.is_later, one.urgency, one.since, one.query))
+    scheduled = parts.read("what Fencewatch asks next", lambda: _scheduled(found)) or found
+    return tuple(parts.read("batches", lambda: _with_batches(scheduled)) or scheduled)
 
-    def __init__(self, found: Iterable[Cause]) -> None:
-        asked = sorted({self._right(cause) for cause in found if cause.verb})
-        verbs, names = [verb for verb, _ in asked], [name for _, name in asked]
-        rows = _run("open_to", {"verbs": verbs, "job_types": names}) if asked else []
-        self._open = {
-            (verb, name): None if tenants is None else {bytes(tenant) for tenant in tenants}
-            for verb, name, tenants in rows
-        }
 
-    def allow(self, cause: Cause, tenants: Iterable[bytes]) -> bool:
-        """Whether the person may use the verb of this cause in one of these tenants."""
-        if not cause.verb:
-            return False
-        able = self._open[self._right(cause)]
-        return able is None or not able.isdisjoint(tenants)
+def for_person(found: Sequence[Waiting]) -> tuple[Waiting, ...]:
+    """The same causes, first those for which the person of the signed context can do something."""
 
-    @staticmethod
-    def _right(cause: Cause) -> tuple[str, str]:
+    def right(cause: Cause) -> tuple[str, str]:
         """A verb, and the job type if its team decides."""
         return cause.verb, cause.facts.name if VERBS[cause.verb].by_team else ""
 
+    asked = sorted({right(cause) for cause in found if cause.verb})
+    params = {"verbs": [verb for verb, _ in asked], "job_types": [name for _, name in asked]}
+    open_to = {(verb, name): tenants for verb, name, tenants in (_run("open_to", params) if asked else [])}
 
-def causes(parts: Sequence[Part], few: Mapping[str, list[bytes]], *, at: datetime.datetime) -> tuple[Waiting, ...]:
-    """The causes of everything that waits, first those for which this person can do something.
+    def is_mine(cause: Waiting) -> bool:
+        if not cause.verb or cause.urgency == _BY_ITSELF:
+            return False
+        tenants = open_to[right(cause)]
+        return tenants is None or not cause.of_tenants.isdisjoint(tenants)
 
-    `few`: the oldest unknown items of each job type, by which the schedule is looked up.
-    """
-    groups: dict[tuple[str, str, str, str], list[Part]] = defaultdict(list)
-    for part in parts:
-        if part.condition != "held":
-            kind = ("", "") if part.condition == State.UNKNOWN else (part.because, part.fault)
-            groups[_state_of(part), part.job_type, *kind].append(part)
-    sums = Counter[str]()
-    for part in parts:
-        sums[_state_of(part)] += part.count
-    registered = {row.name: row for row in JobType.objects.filter(name__in={part.job_type for part in parts})}
-    named = {
-        key: Cause(facts=facts_of(key[1], registered.get(key[1])), state=key[0], because=key[2], fault=key[3])
-        for key in groups
-    }
-    rights, taken = _Rights(named.values()), marks()
-    found = [
-        _waiting(cause, groups[key], at=at, is_cut=sums[cause.state] > CAP, rights=rights, taken=taken.get(key, []))
-        for key, cause in named.items()
-    ]
-    found.sort(key=lambda one: (one.is_later, not one.is_mine, one.urgency, one.since, one.query))
-    shown = _with_batches(_scheduled(found[:SHOWN], few))
-    return *shown, *found[SHOWN:]
+    own = [replace(cause, is_mine=True) if is_mine(cause) else cause for cause in found]
+    return tuple(sorted(own, key=lambda one: (one.is_later, not one.is_mine)))
 
 
 def cause_of(filters: Filters) -> Cause | None:
@@ -222,58 +219,56 @@ def cause_of(filters: Filters) -> Cause | None:
     else:
         return None
     (name,) = filters.job_types
-    facts = facts_of(name, JobType.objects.filter(name=name).first())
+    facts = facts_of(name, registered_types([name]).get(name))
     return Cause(facts=facts, state=state, because=because, fault=filters.fault or "")
 
 
-def _state_of(part: Part) -> str:
-    return STALLED if part.condition in _IN_FLIGHT else part.condition
+def _state_of(tally: Tally) -> str:
+    return STALLED if tally.condition in _IN_FLIGHT else tally.condition
 
 
 def _waiting(
     cause: Cause,
-    parts: Sequence[Part],
+    tallies: Sequence[Tally],
     *,
     at: datetime.datetime,
     is_cut: bool,
-    rights: _Rights,
     taken: Sequence[Mark],
 ) -> Waiting:
-    tenants = {part.tenant for part in parts}
-    urgency = min(_urgency(part, cause.facts) for part in parts)
-    since = min(part.since for part in parts)
+    urgency = min(_urgency(tally, cause.facts) for tally in tallies)
+    since = min(tally.since for tally in tallies)
     if cause.state == STALLED and at - since < _SOON:
         urgency = _BY_ITSELF
     valid, is_later = valid_marks(taken, since=since, at=at)
     return Waiting(
         **vars(cause),
-        count=sum(part.count for part in parts),
+        count=sum(tally.count for tally in tallies),
         is_cut=is_cut,
         since=since,
-        latest=max(part.latest for part in parts),
-        begun=sum(part.begun for part in parts),
-        tenants=len(tenants),
-        kinds=_kinds(cause, parts),
+        latest=max(tally.latest for tally in tallies),
+        begun=sum(tally.begun for tally in tallies),
+        of_tenants=frozenset(tenant for tally in tallies for tenant in tally.tenants),
+        oldest=tuple(item for tally in tallies for item in tally.oldest)[:FEW],
+        kinds=_kinds(cause, tallies),
         urgency=urgency,
-        is_mine=urgency != _BY_ITSELF and rights.allow(cause, tenants),
         marks=valid,
         is_later=is_later,
     )
 
 
-def _kinds(cause: Cause, parts: Sequence[Part]) -> tuple[Kind, ...]:
+def _kinds(cause: Cause, tallies: Sequence[Tally]) -> tuple[Kind, ...]:
     sums = Counter[tuple[str, str]]()
-    for part in parts:
-        sums[part.because, part.fault] += part.count
+    for tally in tallies:
+        sums[tally.because, tally.fault] += tally.count
     return tuple(
         Kind(facts=cause.facts, state=cause.state, because=because, fault=fault, count=count)
         for (because, fault), count in sums.most_common()
     )
 
 
-def _urgency(part: Part, facts: JobFacts) -> int:
+def _urgency(tally: Tally, facts: JobFacts) -> int:
     """1 is the most urgent: an effect that may have happened and that nobody can take back."""
-    match part.condition, part.begun > 0:
+    match tally.condition, tally.begun > 0:
         case "unknown", True:
             return 1 if facts.side_effect in ("", SideEffect.IRREVERSIBLE) else 4
         case "lapsed", True:
@@ -289,13 +284,13 @@ def _urgency(part: Part, facts: JobFacts) -> int:
     return 8
 
 
-def _scheduled(shown: Sequence[Waiting], few: Mapping[str, list[bytes]]) -> list[Waiting]:
+def _scheduled(shown: Sequence[Waiting]) -> list[Waiting]:
     """Add what the schedule does by itself."""
-    asked = {one.key: few[one.facts.name] for one in shown if one.state == State.UNKNOWN and one.facts.reconciles}
+    asked = {one.key: one.oldest for one in shown if one.state == State.UNKNOWN and one.facts.reconciles}
     due = _next_asks([item for items in asked.values() for item in items])
 
     def scheduled(one: Waiting) -> Waiting:
-        items = asked.get(one.key, [])
+        items = asked.get(one.key, ())
         asks = [due[item] for item in items if item in due]
         first = min((ask for ask in asks if ask), key=lambda ask: ask.due_at, default=None)
         return replace(one, next_ask=first, left_to_people=len(asks) < len(items), in_decision=None in asks)

@@ -4,41 +4,34 @@ Pages can import `items`, `item` and their types from here too.
 """
 
 import datetime
-from collections import defaultdict
-from collections.abc import Mapping, Sequence
+import functools
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from fencewatch.workitems.models import JobType
 from fencewatch.workitems.protocol.statements import statements
-from fencewatch.workitems.queries.causes import FEW, Part, Waiting, causes
+from fencewatch.workitems.queries.causes import STALLED, Waiting, causes
 from fencewatch.workitems.queries.cursors import BadCursor
-from fencewatch.workitems.queries.item import ClaimEpisode, Event, Item, item
-from fencewatch.workitems.queries.job_facts import JobFacts, facts_of
-from fencewatch.workitems.queries.lists import (
-    COUNT_MILLISECONDS,
-    Page,
-    count_arm,
-    database_clock,
-    in_time,
-    items,
-    open_kinds,
-    run,
-    stamp_of,
-)
+from fencewatch.workitems.queries.history import ClaimEpisode, Event
+from fencewatch.workitems.queries.item import Item, item
+from fencewatch.workitems.queries.job_facts import JobFacts, facts_of, registered_types
+from fencewatch.workitems.queries.lists import Page, count_arm, items, open_kinds
+from fencewatch.workitems.queries.rates import Rates, rates
+from fencewatch.workitems.queries.reading import database_clock, in_parts, run, stamp_of
 from fencewatch.workitems.queries.rows import Row, spell
 from fencewatch.workitems.queries.scope import (
-    BECAUSE,
     BEGUN,
     CAP,
     UNREGISTERED,
+    WAITING,
     WINDOWS,
     BadFilter,
     Filters,
     Scope,
     range_of,
 )
+from fencewatch.workitems.queries.waiting import Tally, Total, tallies
 from fencewatch.workitems.states import State
 
 __all__ = [
@@ -54,7 +47,6 @@ __all__ = [
     "JobFacts",
     "Overview",
     "Page",
-    "Rate",
     "Row",
     "Scope",
     "Tile",
@@ -65,21 +57,19 @@ __all__ = [
     "spell",
 ]
 
-RATE_WINDOW = datetime.timedelta(hours=1)
+OF_EACH_TYPE = 100  # so many of the oldest claims of each job type are read, even if others have reached the cap
 
-# A tile is marked if its oldest item is older than this, in seconds. None: it is never marked.
+# The tiles in their order. One is marked if its oldest item is older than this, in seconds. None: it is never marked.
 THRESHOLDS: Mapping[str, float | None] = {
     "stalled": 60,
-    "without_progress": 60,
     "unknown": 15 * 60,
     "quarantined": 60 * 60,
+    "without_progress": 60,
     "failed_terminal": 24 * 60 * 60,
     "unregistered": 0,
-    "queued": 5 * 60,
     "claimed": None,
+    "queued": 5 * 60,
 }
-TAKEOVER_THRESHOLD = 0.05  # as a part of all claims
-QUARANTINE_THRESHOLD = 0.01  # as a part of all ended claims
 
 _SQL = Path(__file__).with_name("figures.sql")
 
@@ -104,27 +94,7 @@ class Tile:
     @property
     def count_text(self) -> str:
         """`1,234` or `10,000+`."""
-        return f"{CAP:,}+" if self.capped else f"{self.count:,}"
-
-
-@dataclass(frozen=True, kw_only=True)
-class Rate:
-    """A share within the last hour. `whole` is None if it could not be counted in time."""
-
-    part: int | None
-    whole: int | None
-    threshold: float
-    window_seconds: float
-
-    @property
-    def share(self) -> float | None:
-        """Between 0 and 1. None: there was nothing to count, or not enough time."""
-        return self.part / self.whole if self.whole and self.part is not None else None
-
-    @property
-    def over_threshold(self) -> bool:
-        """Whether the share is higher than it should be."""
-        return self.share is not None and self.share > self.threshold
+        return f"{self.count:,}{'+' if self.capped else ''}"
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -134,8 +104,8 @@ class Overview:
     at: datetime.datetime
     tiles: tuple[Tile, ...]
     causes: tuple[Waiting, ...]
-    takeover_rate: Rate
-    quarantine_rate: Rate
+    rates: Rates | None
+    left_out: tuple[str, ...]  # the parts that took too long; their tiles and causes are missing
 
     def tile(self, key: str) -> Tile:
         """The tile with this key."""
@@ -148,40 +118,43 @@ class Overview:
 
     @property
     def is_calm(self) -> bool:
-        """Whether nothing waits for a person."""
-        return not self.is_waiting and not self.tile("unregistered").count
+        """Whether it is known that nothing waits for a person."""
+        return not self.left_out and not self.is_waiting and not self.tile("unregistered").count
 
     @property
     def stamp(self) -> str:
         """A text that changes whenever something shown changes; see `stamp_of`."""
-        tiles = [(tile.key, tile.count, tile.capped, tile.oldest_at, tile.begun) for tile in self.tiles]
-        return stamp_of(self.at, tiles, self.causes, self.takeover_rate, self.quarantine_rate)
+        tiles = [
+            (tile.key, tile.count, tile.capped, tile.oldest_at, tile.begun, tile.over_threshold) for tile in self.tiles
+        ]
+        return stamp_of(
+            self.at, tiles, [cause.shown for cause in self.causes], self.rates, self.left_out, bucket_seconds=60
+        )
+
+
+type _Counted = tuple[list[Tile], list[Tally]]
 
 
 def overview(scope: Scope) -> Overview:
-    """The overview of the items that `scope` may see. It reads at most 10,000 items of a state."""
+    """The overview of the items in `scope`. It is the same for all people with this scope; see `causes.for_person`."""
     at = database_clock()
-    sql, params = _ranges_of(scope)
-    params |= {"at": at, "few": FEW, "cap": CAP, "since": at - RATE_WINDOW}
-    named = {name: _filled(text, sql) for name, text in statements(_SQL).items()}
-    stuck = run(named["stuck"], params)
-    parts = [Part(*row[:9]) for row in stuck if row[0] != "few"]
-    few = {row[1]: [bytes(digest) for digest in row[9]] for row in stuck if row[0] == "few"}
-    oldest = dict(run(named["oldest"], params))
-    queue = run(named["queue"], params)[0]
-    takeovers, quarantines = _rates(named["rates"], params)
-    return Overview(
-        at=at,
-        tiles=_tiles(parts, oldest=oldest, queue=queue, at=at),
-        causes=causes(parts, few, at=at),
-        takeover_rate=takeovers,
-        quarantine_rate=quarantines,
-    )
+    params = functools.cache(lambda: scope.params | {"at": at, "kinds": open_kinds() if scope.sees_all else []})
+    with in_parts() as parts:
+        waiting = parts.read("unknown, quarantined and failed items", lambda: _waiting(scope, at=at)) or ([], [])
+        claimed = parts.read("claimed and stalled items", lambda: _claimed(scope, params())) or ([], [])
+        queued = parts.read("queued items", lambda: _queued(scope, params())) or []
+        of_hour = parts.read("the rates", lambda: rates(scope, at=at))
+        tiles = {tile.key: tile for tile in (*waiting[0], *claimed[0], *queued)}
+        cut = {tile.key for tile in waiting[0] if tile.count > _sum(waiting[1], tile.key)}
+        cut |= {tile.key for tile in claimed[0] if tile.capped}
+        found = causes([*waiting[1], *claimed[1]], cut=cut, at=at, parts=parts)
+    in_order = tuple(tiles[key] for key in THRESHOLDS if key in tiles)
+    return Overview(at=at, tiles=in_order, causes=found, rates=of_hour, left_out=parts.left_out)
 
 
 def job_types() -> tuple[JobFacts, ...]:
     """Every registered job type, by name: for filters and explanations."""
-    return tuple(facts_of(row.name, row) for row in JobType.objects.order_by("name"))
+    return tuple(facts_of(name, row) for name, row in registered_types().items())
 
 
 def may_hold() -> tuple[datetime.datetime, Mapping[str, bool]]:
@@ -191,77 +164,72 @@ def may_hold() -> tuple[datetime.datetime, Mapping[str, bool]]:
     return at, {"hold": hold, "release_hold": release}
 
 
-def _filled(text: str, ranges: Mapping[str, str]) -> str:
-    for name, sql in ranges.items():
-        text = text.replace(f"{{{name}}}", sql)
-    return text
+def _waiting(scope: Scope, *, at: datetime.datetime) -> _Counted:
+    found, totals = tallies(scope, WAITING)
+    oldest = {one.condition: one.since for one in reversed(found)}
+    if any(total.count > _sum(found, state) for state, total in totals.items()):
+        heads = {
+            f"oldest_{state}": range_of(state, scope).head(columns="i.updated_at AS since", take="1")
+            for state in WAITING
+        }
+        oldest = dict(run(statements(_SQL)["oldest"].format(**heads), scope.params))
+    of_states = {state.value: totals.get(state, Total()) for state in WAITING}
+    return [_tile(key, total.count, oldest.get(key), total.begun, at=at) for key, total in of_states.items()], found
 
 
-def _ranges_of(scope: Scope) -> tuple[dict[str, str], dict[str, Any]]:
-    """The SQL for each `{...}` in figures.sql, and the parameters that it names."""
-    sql: dict[str, str] = {"own_events": "true" if scope.sees_all else "e.tenant_digest = ANY (%(tenants)s::bytea[])"}
-    sample = str(CAP + 1)
-    for state in (State.UNKNOWN, State.QUARANTINED, State.FAILED_TERMINAL):
-        index_range = range_of(state, scope)
-        columns = (
-            f"i.state, i.job_type, {BECAUSE} AS because, i.fault, i.tenant_digest, {index_range.since} AS since,"
-            f" i.op_digest, {BEGUN} AS begun"
-        )
-        sql[state] = index_range.head(columns=columns, take=sample).join(("(", ")"))
-        sql[f"oldest_{state}"] = index_range.head(columns=f"{index_range.since} AS since", take="1")
-    flight, queue = range_of(State.CLAIMED, scope), range_of(State.QUEUED, scope)
-    sql["claimed"] = flight.head(
-        columns=f"i.job_type, i.tenant_digest, {flight.since} AS since, {BEGUN} AS begun, i.lease_expires_at,"
-        " i.waiting_in_worker, coalesce(i.progress_at, i.claimed_at) AS moved_at",
-        take=sample,
+def _claimed(scope: Scope, params: dict[str, Any]) -> _Counted:
+    """The tiles of claims, and the tallies of those that are stalled."""
+    columns = (
+        f"i.job_type, i.tenant_digest, i.claimed_at, {BEGUN} AS begun, i.lease_expires_at, i.waiting_in_worker,"
+        " coalesce(i.progress_at, i.claimed_at) AS moved_at"
     )
-    sql["oldest_claimed"] = flight.head(columns=f"{flight.since} AS since", take="1")
-    sql["queued"] = count_arm(queue, ())
-    sql["oldest_queued"] = queue.head(columns=f"{queue.since} AS since", take="1")
+    flight = functools.partial(range_of(State.CLAIMED, scope).each, columns, ())
+    sample = flight(f"ORDER BY i.claimed_at LIMIT {CAP + 1}")
+    if scope.sees_all:
+        first = flight(f"ORDER BY i.claimed_at LIMIT {OF_EACH_TYPE}")
+        more = flight(f"ORDER BY i.claimed_at OFFSET {OF_EACH_TYPE} LIMIT {CAP}")
+        sample = f"({first}) UNION ALL ({more} LIMIT {CAP})"
+    rows = run(statements(_SQL)["claimed"].format(claimed=sample), params)
+    found = [Tally(*row[:-1]) for row in rows]
+    is_cut = sum(one.count for one in found) > CAP  # then only the oldest are counted, and more may be stalled
+
+    def tile(key: str, of: Sequence[Tally], times: Iterable[datetime.datetime]) -> Tile:
+        count, begun = min(sum(one.count for one in of), CAP), min(sum(one.begun for one in of), CAP)
+        return _tile(key, count, min(times, default=None), begun, at=params["at"], capped=is_cut)
+
+    stalled = [one for one in found if one.condition != "held"]
+    alive = [one for one in found if one.condition == "without_progress"]
+    tiles = [
+        tile(STALLED, stalled, (one.since for one in stalled)),
+        tile("without_progress", alive, (one.since for one in alive)),
+        tile("claimed", found, (row[-1] for row in rows if row[-1])),
+    ]
+    return tiles, stalled
+
+
+def _queued(scope: Scope, params: dict[str, Any]) -> list[Tile]:
+    queue = range_of(State.QUEUED, scope)
     # For all tenants this reads only the index ranges of unregistered job types; for some tenants, the oldest items of
     # their backlog.
     unregistered = "NOT EXISTS (SELECT FROM fencewatch.job_type j WHERE j.name = part.kind)"
-    sql["unregistered"] = queue.head(
-        columns=f"i.job_type, {queue.since} AS since", conditions=[unregistered] if scope.sees_all else [], take=sample
+    sql = statements(_SQL)["queue"].format(
+        queued=count_arm(queue, ()),
+        oldest_queued=queue.each(f"{queue.since} AS since", (), f"ORDER BY {queue.since} LIMIT 1"),
+        unregistered=queue.each(
+            f"i.job_type, {queue.since} AS since",
+            [unregistered] if scope.sees_all else [],
+            f"ORDER BY {queue.since} LIMIT {CAP + 1}",
+        ),
     )
-    params = scope.params | ({"kinds": open_kinds()} if scope.sees_all else {})
-    return sql, params
+    (row,) = run(sql, params | {"cap": CAP})
+    return [
+        _tile(key, min(count, CAP), since, None, at=params["at"], capped=count > CAP)
+        for key, (count, since) in {"queued": row[:2], "unregistered": row[2:]}.items()
+    ]
 
 
-def _tiles(
-    parts: Sequence[Part],
-    *,
-    oldest: Mapping[str, datetime.datetime | None],
-    queue: tuple[Any, ...],
-    at: datetime.datetime,
-) -> tuple[Tile, ...]:
-    number: dict[str, int] = defaultdict(int)
-    begun: dict[str, int] = defaultdict(int)
-    first: dict[str, datetime.datetime] = {}
-    for part in parts:
-        number[part.condition] += part.count
-        begun[part.condition] += part.begun
-        first[part.condition] = min(first.get(part.condition, part.since), part.since)
-    in_flight = number["lapsed"] + number["without_progress"] + number["held"]
-
-    def tile(key: str, conditions: Sequence[str], *, cut: bool = False) -> Tile:
-        times = [oldest[key]] if key in oldest else [first[name] for name in conditions if name in first]
-        total = sum(number[name] for name in conditions)
-        acted = sum(begun[name] for name in conditions)
-        return _tile(key, total, min((time for time in times if time), default=None), acted, at=at, cut=cut)
-
-    # If there are more claims than the cap, only the oldest are counted, and more may be stalled.
-    cut = in_flight > CAP
-    return (
-        tile("stalled", ("lapsed", "without_progress"), cut=cut),
-        tile("unknown", ("unknown",)),
-        tile("quarantined", ("quarantined",)),
-        tile("without_progress", ("without_progress",), cut=cut),
-        tile("failed_terminal", ("failed_terminal",)),
-        _tile("unregistered", queue[2], queue[3], None, at=at),
-        tile("claimed", ("lapsed", "without_progress", "held")),
-        _tile("queued", queue[0], queue[1], None, at=at),
-    )
+def _sum(found: Iterable[Tally], state: str) -> int:
+    return sum(one.count for one in found if one.condition == state)
 
 
 def _tile(
@@ -271,28 +239,14 @@ def _tile(
     begun: int | None,
     *,
     at: datetime.datetime,
-    cut: bool = False,
+    capped: bool = False,
 ) -> Tile:
     return Tile(
         key=key,
-        count=min(count, CAP),
-        capped=count > CAP or cut,
+        count=count,
+        capped=capped,
         oldest_at=since,
-        oldest_seconds=None
-        if since is None
-        else max(0.0, (at - since).total_seconds()),  # both by the database's clock
+        oldest_seconds=None if since is None else max(0.0, (at - since).total_seconds()),
         begun=begun,
         threshold_seconds=THRESHOLDS[key],
-    )
-
-
-def _rates(sql: str, params: dict[str, Any]) -> tuple[Rate, Rate]:
-    counted: tuple[Any, ...] = (None, None, None, None)
-    with in_time(COUNT_MILLISECONDS):
-        counted = run(sql, params)[0]
-    claims, takeovers, endings, quarantines = counted
-    seconds = RATE_WINDOW.total_seconds()
-    return (
-        Rate(part=takeovers, whole=claims, threshold=TAKEOVER_THRESHOLD, window_seconds=seconds),
-        Rate(part=quarantines, whole=endings, threshold=QUARANTINE_THRESHOLD, window_seconds=seconds),
     )

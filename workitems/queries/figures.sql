@@ -37,53 +37,35 @@ UNION
      WHERE walk.kind IS NOT NULL)
  SELECT kind FROM walk WHERE kind IS NOT NULL LIMIT 1000);
 
--- name: stuck
--- What waits for a person and what is claimed, counted by condition, job type, outcome code, fault and tenant. Then the
--- oldest few unknown items of each job type. Zero rows: nothing waits and nothing is claimed.
-WITH waiting AS MATERIALIZED (
-    {unknown} UNION ALL {quarantined} UNION ALL {failed_terminal}),
-flight AS MATERIALIZED (
-    SELECT f.*, f.lease_expires_at < %(at)s AS lapsed,
-           f.lease_expires_at >= %(at)s AND NOT f.waiting_in_worker AND f.moved_at + f.allowed < %(at)s
-               AS without_progress
-      FROM (SELECT i.*, make_interval(secs => j.progress_seconds) AS allowed
-              FROM ({claimed}) i
-              LEFT JOIN fencewatch.job_type j ON j.name = i.job_type) f),
-condition AS (
-    SELECT w.state AS name, w.job_type, w.because, w.fault, w.tenant_digest, w.since, w.begun
-      FROM waiting w
-    UNION ALL
-    SELECT CASE WHEN f.lapsed THEN 'lapsed' WHEN f.without_progress THEN 'without_progress' ELSE 'held' END,
-           f.job_type, '-', '', f.tenant_digest,
-           CASE WHEN f.lapsed THEN f.lease_expires_at
-                WHEN f.without_progress THEN f.moved_at + f.allowed
-                ELSE f.since END,
-           f.begun
-      FROM flight f)
-SELECT c.name, c.job_type, c.because, c.fault, c.tenant_digest, count(*), min(c.since), max(c.since),
-       count(*) FILTER (WHERE c.begun), NULL::bytea[]
-  FROM condition c
- GROUP BY c.name, c.job_type, c.because, c.fault, c.tenant_digest
-UNION ALL
-SELECT 'few', o.job_type, '', '', NULL, NULL, NULL, NULL, NULL, array_agg(o.op_digest)
-  FROM (SELECT w.job_type, w.op_digest,
-               row_number() OVER (PARTITION BY hashtextextended(w.job_type, 0)  -- sorts faster
-                                  ORDER BY w.since) AS place
-          FROM waiting w
-         WHERE w.state = 'unknown') o
- WHERE o.place <= %(few)s
- GROUP BY o.job_type;
+-- name: claimed
+-- Claims by condition and job type, and when the oldest of them began. It reads the oldest claims of every job type,
+-- and more of them up to the cap. Zero rows: nothing is claimed.
+WITH flight AS (
+    SELECT i.*, i.lease_expires_at < %(at)s AS lapsed,
+           CASE WHEN i.lease_expires_at < %(at)s THEN i.lease_expires_at
+                WHEN NOT i.waiting_in_worker THEN i.moved_at + make_interval(secs => j.progress_seconds)
+           END AS stalls_at
+      FROM ({claimed}) i
+      LEFT JOIN fencewatch.job_type j ON j.name = i.job_type),
+of_tenant AS MATERIALIZED (   -- grouped by hashing, without the order of the answer
+    SELECT CASE WHEN f.lapsed THEN 'lapsed' WHEN f.stalls_at < %(at)s THEN 'without_progress' ELSE 'held' END AS name,
+           f.job_type, f.tenant_digest, count(*) AS items, min(f.stalls_at) AS since, max(f.stalls_at) AS latest,
+           count(*) FILTER (WHERE f.begun) AS begun, min(f.claimed_at) AS claimed_at
+      FROM flight f
+     GROUP BY 3, 2, 1)
+SELECT c.name, c.job_type, '-', '', array_agg(c.tenant_digest), sum(c.items)::bigint, min(c.since), max(c.latest),
+       sum(c.begun)::bigint, min(c.claimed_at)
+  FROM of_tenant c
+ GROUP BY c.name, c.job_type
+ ORDER BY c.name, c.job_type;
 
 -- name: oldest
--- Since when the oldest item of each state has been in it. The statement above cannot tell this: for a stalled claim it
--- says since when it is stalled. Always four rows.
+-- Since when the oldest item of each state has been in it. Always three rows.
 SELECT 'unknown', (SELECT min(i.since) FROM ({oldest_unknown}) i)
 UNION ALL
 SELECT 'quarantined', (SELECT min(i.since) FROM ({oldest_quarantined}) i)
 UNION ALL
-SELECT 'failed_terminal', (SELECT min(i.since) FROM ({oldest_failed_terminal}) i)
-UNION ALL
-SELECT 'claimed', (SELECT min(i.since) FROM ({oldest_claimed}) i);
+SELECT 'failed_terminal', (SELECT min(i.since) FROM ({oldest_failed_terminal}) i);
 
 -- name: queue
 -- The backlog: how many items, when the first one fell due, how many have an unregistered job type, and since when.
@@ -96,10 +78,16 @@ SELECT (SELECT count(*) FROM (SELECT FROM ({queued}) i LIMIT %(cap)s + 1) q),
          WHERE NOT EXISTS (SELECT FROM fencewatch.job_type j WHERE j.name = s.job_type)) unregistered;
 
 -- name: rates
--- Claims, takeovers, endings and quarantines of the last hour. Always one row.
-SELECT count(*) FILTER (WHERE e.verb IN ('claim', 'takeover')),
-       count(*) FILTER (WHERE e.verb = 'takeover'),
-       count(*) FILTER (WHERE e.verb IN ('complete', 'fail', 'park', 'sweep', 'quarantine')),
-       count(*) FILTER (WHERE e.verb = 'quarantine')
-  FROM fencewatch.work_event e
- WHERE e.at > %(since)s AND {own_events};
+-- Takeovers, claims, quarantines and results: of the last hour, of the last five minutes, and of the hour before the
+-- last. Then when the keeper last counted. Always these three rows.
+SELECT coalesce(sum(m.takeovers), 0), coalesce(sum(m.claims), 0), coalesce(sum(m.quarantines), 0),
+       coalesce(sum(m.results), 0), (SELECT nullif(c.up_to, '-infinity') FROM fencewatch.counted c)
+  FROM (VALUES (1, interval '1 hour', interval '0'), (2, '5 minutes', '0'), (3, '2 hours', '1 hour'))
+       AS period (place, began, ended)
+  LEFT JOIN fencewatch.minute_total m
+    ON m.tenant_digest = ANY (%(tenants)s::bytea[])
+   AND m.minute > %(at)s - interval '2 hours'
+   AND m.minute > %(at)s - period.began
+   AND m.minute <= %(at)s - period.ended
+ GROUP BY period.place
+ ORDER BY period.place;

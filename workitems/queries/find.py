@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from fencewatch.workitems.models import FormerDigest, ItemKey
-from fencewatch.workitems.queries.lists import database_clock
+from fencewatch.workitems.queries.reading import database_clock
 from fencewatch.workitems.queries.rows import Row, rows_of
 from fencewatch.workitems.queries.scope import Scope
 from fencewatch.workitems.querysets import TenantQuerySet

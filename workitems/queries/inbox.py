@@ -1,20 +1,23 @@
 """The inbox of producer teams: one line for each fault, with the number of its items, and refused messages."""
 
 import datetime
+import functools
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any
 
-from fencewatch.workitems.models import JobType, Tenant, WorkItem
+from fencewatch.workitems.causes import NO_CODE
 from fencewatch.workitems.protocol.statements import statements
-from fencewatch.workitems.queries.job_facts import JobFacts, facts_of
-from fencewatch.workitems.queries.lists import database_clock, run, stamp_of
+from fencewatch.workitems.queries.job_facts import JobFacts, facts_of, registered_types
 from fencewatch.workitems.queries.payload_checks import CheckRun, newest_checks
+from fencewatch.workitems.queries.reading import database_clock, in_parts, run, stamp_of
 from fencewatch.workitems.queries.refusals import NAMED, Conflict, Refused, Rejected, refused
-from fencewatch.workitems.queries.rows import Row, row_fields
+from fencewatch.workitems.queries.rows import Row, rows_of
 from fencewatch.workitems.queries.scope import CAP, Scope
 from fencewatch.workitems.queries.twins import Producer, producers
+from fencewatch.workitems.queries.waiting import tallies
+from fencewatch.workitems.states import State
 
 SHOWN = 100  # items of a group that one page decides about
 HOPS = 2_000  # groups of all tenants together that the inbox looks at
@@ -41,7 +44,7 @@ class Group:
     @property
     def count_text(self) -> str:
         """`1,234` or `10,000+`."""
-        return f"{CAP:,}+" if self.capped else f"{self.count:,}"
+        return f"{self.count:,}{'+' if self.capped else ''}"
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -65,17 +68,20 @@ class Inbox:
     conflicts: tuple[Refused[Conflict], ...]
     rejected: tuple[Refused[Rejected], ...]
     twins: tuple[Producer, ...]
+    left_out: tuple[str, ...]  # the parts that took too long
 
     @property
     def is_empty(self) -> bool:
         """Whether there is nothing to decide and nothing to mark as seen."""
-        return not (self.groups or self.first_runs or self.conflicts or self.rejected)
+        return not (self.groups or self.first_runs or self.conflicts or self.rejected or self.left_out)
 
-    @property
+    @functools.cached_property
     def stamp(self) -> str:
         """A text that changes whenever something shown changes; see `stamp_of`."""
         waiting = [(g.facts.name, g.reason, g.fault, g.count, g.oldest_at) for g in (*self.groups, *self.first_runs)]
-        return stamp_of(self.at, waiting, self.conflicts, self.rejected, self.twins)
+        return stamp_of(
+            self.at, waiting, self.conflicts, self.rejected, self.twins, self.teams, self.left_out, bucket_seconds=60
+        )
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -113,28 +119,56 @@ class Members:
         )
 
 
-def inbox(scope: Scope) -> Inbox:
-    """What waits for the producer teams of this person."""
+def own_teams() -> tuple[str, ...]:
+    """The producer teams of the person of the signed context."""
+    return tuple(team for (team,) in _run("teams", {}))
+
+
+def inbox(scope: Scope, teams: tuple[str, ...] = ()) -> Inbox:
+    """What waits for these producer teams, or for all. It is the same for all people with this scope."""
     at = database_clock()
     tenants = tenants_of(scope)
-    teams = tuple(team for (team,) in _run("teams", {}))
     params = {"tenants": tenants, "hops": HOPS, "cap": CAP, "named": NAMED}
     params["tenants_or_none"] = [*tenants, b""] if scope.sees_all else tenants
     facts = _Facts(teams)
+    with in_parts() as parts:
+        quarantined = parts.read("invalid payloads", lambda: _quarantined(scope)) or []
+        first_runs = parts.read("first runs", lambda: _run("first_runs", params)) or []
+        conflicts = parts.read("conflicts", lambda: _run("conflicts", params)) or []
+        rejected = parts.read("refused messages", lambda: _run("rejected", params)) or []
+        twins = parts.read("twins", lambda: producers(tenants)) or ()
     return Inbox(
         at=at,
         teams=teams,
-        groups=facts.groups(_run("groups", params), first_run=False),
-        first_runs=facts.groups(_run("first_runs", params), first_run=True),
-        conflicts=refused(Conflict, _run("conflicts", params), ours=facts.ours),
-        rejected=refused(Rejected, _run("rejected", params), ours=facts.ours),
-        twins=tuple(producer for producer in producers(tenants) if facts.ours(producer.facts.name)),
+        groups=facts.groups(quarantined, first_run=False),
+        first_runs=facts.groups(first_runs, first_run=True),
+        conflicts=refused(Conflict, conflicts, ours=facts.ours),
+        rejected=refused(Rejected, rejected, ours=facts.ours),
+        twins=tuple(producer for producer in twins if facts.ours(producer.facts.name)),
+        left_out=parts.left_out,
     )
+
+
+def _quarantined(scope: Scope) -> list[tuple[Any, ...]]:
+    """The groups of quarantined items, in the form of the statement `first_runs`."""
+    found, _ = tallies(scope, [State.QUARANTINED], most=HOPS)
+    return [
+        (
+            one.job_type,
+            "" if one.because == NO_CODE else one.because,
+            one.fault,
+            one.count,
+            one.since,
+            len(one.tenants),
+            False,
+        )
+        for one in found
+    ]
 
 
 def digests(scope: Scope, group: GroupName, *, take: int) -> list[bytes]:
     """The digests of a group's oldest items."""
-    params = {"tenants": tenants_of(scope), "take": take, **asdict(group)}
+    params = {"tenants": tenants_of(scope), "take": take, "because": group.reason or NO_CODE, **asdict(group)}
     return [bytes(digest) for (digest,) in _run("first_run_members" if group.first_run else "members", params)]
 
 
@@ -142,17 +176,15 @@ def members(scope: Scope, group: GroupName) -> Members:
     """The oldest items of one group, at most SHOWN, each with the newest check of its payload."""
     at = database_clock()
     digests_found = digests(scope, group, take=SHOWN + 1)
-    found: Any = WorkItem.objects.by_digest(*digests_found).with_clock(at=at).select_related("registered", "tenant")
-    by_digest = {bytes(item.op_digest): item for item in found}
-    items = [by_digest[digest] for digest in digests_found[:SHOWN] if digest in by_digest]
-    checks = newest_checks(items, at=at)
+    rows = rows_of(digests_found[:SHOWN], at=at)
+    checks = newest_checks([row.stored for row in rows], at=at)
     return Members(
         at=at,
         facts=_Facts(()).of(group.job_type),
         reason=group.reason,
         fault=group.fault,
         first_run=group.first_run,
-        members=tuple(Member(row=Row(**row_fields(item)), payload_check=checks.get(item.item_id)) for item in items),
+        members=tuple(Member(row=row, payload_check=checks.get(row.stored.item_id)) for row in rows),
         more=len(digests_found) > SHOWN,
     )
 
@@ -173,8 +205,7 @@ class _Facts:
 
     def __init__(self, teams: Sequence[str]) -> None:
         self._teams = set(teams)
-
-        self._known = {row.name: facts_of(row.name, row) for row in JobType.objects.all()}
+        self._known = {name: facts_of(name, row) for name, row in registered_types().items()}
 
     def of(self, name: str) -> JobFacts:
         return self._known.get(name) or facts_of(name, None)
@@ -190,8 +221,8 @@ class _Facts:
                 reason=reason,
                 fault=fault,
                 first_run=first_run,
-                count=min(count, CAP),
-                capped=capped or count > CAP,
+                count=min(count, CAP) if capped else count,
+                capped=capped,
                 tenants=tenants,
                 oldest_at=oldest,
             )
@@ -204,7 +235,7 @@ def tenants_of(scope: Scope) -> list[bytes]:
     """The digests of the tenants that a person may see."""
     if not scope.sees_all:
         return list(scope.tenants)
-    return [bytes(digest) for digest in Tenant.objects.values_list("tenant_digest", flat=True)]
+    return [digest for (digest,) in run("SELECT tenant_digest FROM fencewatch.tenant", {})]
 
 
 def _run(name: str, params: dict[str, Any]) -> list[tuple[Any, ...]]:

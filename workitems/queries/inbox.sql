@@ -1,58 +1,17 @@
--- What waits for producer teams, grouped by fault. Each statement goes along an index from one group to the next, and
--- counts a group only up to the cap. So a fault with a million items costs as much as one with ten thousand. `attempts
--- >= 0` is true of every item; the index of the inbox is chosen by it.
-
--- name: groups
--- Groups of quarantined items of these tenants, at most %(hops)s. Zero rows: nothing is quarantined.
-WITH RECURSIVE step AS (
-    SELECT head.*
-      FROM unnest(%(tenants)s::bytea[]) AS own (tenant)
-     CROSS JOIN LATERAL (SELECT i.tenant_digest, i.job_type, coalesce(i.outcome_code, '') AS reason, i.fault
-                           FROM fencewatch.work_item i
-                          WHERE i.state = 'quarantined'
-                            AND i.attempts >= 0
-                            AND i.tenant_digest = own.tenant
-                          ORDER BY i.job_type, coalesce(i.outcome_code, ''), i.fault
-                          LIMIT 1) head
-    UNION ALL
-    SELECT next.*
-      FROM step s
-     CROSS JOIN LATERAL (SELECT i.tenant_digest, i.job_type, coalesce(i.outcome_code, '') AS reason, i.fault
-                           FROM fencewatch.work_item i
-                          WHERE i.state = 'quarantined'
-                            AND i.attempts >= 0
-                            AND i.tenant_digest = s.tenant_digest
-                            AND (i.job_type, coalesce(i.outcome_code, ''), i.fault) > (s.job_type, s.reason, s.fault)
-                          ORDER BY i.job_type, coalesce(i.outcome_code, ''), i.fault
-                          LIMIT 1) next),
-hops AS MATERIALIZED (
-    SELECT * FROM step LIMIT %(hops)s)
-SELECT h.job_type, h.reason, h.fault, sum(counted.items)::bigint, min(counted.oldest_at), count(*),
-       bool_or(counted.items > %(cap)s)
-  FROM hops h
- CROSS JOIN LATERAL (SELECT count(*) AS items, min(found.updated_at) AS oldest_at
-                       FROM (SELECT i.updated_at FROM fencewatch.work_item i
-                              WHERE i.state = 'quarantined'
-                                AND i.attempts >= 0
-                                AND i.tenant_digest = h.tenant_digest
-                                AND i.job_type = h.job_type
-                                AND coalesce(i.outcome_code, '') = h.reason
-                                AND i.fault = h.fault
-                              ORDER BY i.updated_at
-                              LIMIT %(cap)s + 1) found) counted
- GROUP BY h.job_type, h.reason, h.fault
- ORDER BY min(counted.oldest_at), h.job_type, h.reason, h.fault;
+-- What waits for producer teams. The numbers of quarantined items are kept (waiting.sql). For the rest, each statement
+-- goes along an index from one group to the next, and counts a group only up to the cap.
 
 -- name: members
 -- The digests of a group's items, the oldest first.
 SELECT found.op_digest
   FROM unnest(%(tenants)s::bytea[]) AS own (tenant)
  CROSS JOIN LATERAL (SELECT i.op_digest, i.updated_at FROM fencewatch.work_item i
-                      WHERE i.state = 'quarantined'
-                        AND i.attempts >= 0
+                      WHERE i.state NOT IN ('queued', 'claimed', 'succeeded')
+                        AND NOT i.closed
+                        AND i.state = (SELECT 'quarantined')   -- hidden from the planner, so that one index fits
                         AND i.tenant_digest = own.tenant
                         AND i.job_type = %(job_type)s
-                        AND coalesce(i.outcome_code, '') = %(reason)s
+                        AND CASE WHEN i.outcome_code IS NULL THEN '-' ELSE i.outcome_code END = %(because)s
                         AND i.fault = %(fault)s
                       ORDER BY i.updated_at, i.op_digest
                       LIMIT %(take)s) found

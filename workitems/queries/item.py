@@ -1,93 +1,29 @@
 """One item: what it is, who owns the next step, how a duplicate is prevented, and what happened to it."""
 
 import datetime
-from collections.abc import Iterable, Sequence
-from dataclasses import dataclass, replace
-from typing import Any
-
-from django.db.models import F, Q
+import functools
+from dataclasses import dataclass
 
 from fencewatch.workitems.identifiers import full, show
-from fencewatch.workitems.models import Replacement, WorkEvent, WorkItem
-from fencewatch.workitems.queries.lists import run, stamp_of
+from fencewatch.workitems.models import Batch, WorkItem
+from fencewatch.workitems.queries.batches import waiting_batch
+from fencewatch.workitems.queries.history import (
+    EVENTS_READ,
+    EVENTS_SHOWN,
+    FIRST,
+    ClaimEpisode,
+    Event,
+    claims_of,
+    history_of,
+)
 from fencewatch.workitems.queries.payload_checks import CheckRun, newest_check, waits_for_producer
+from fencewatch.workitems.queries.reading import database_clock, in_parts, run, stamp_of
 from fencewatch.workitems.queries.reconcile_runs import Run, runs_of
-from fencewatch.workitems.queries.rows import Row, row_fields
+from fencewatch.workitems.queries.rows import Row, rows_of
 from fencewatch.workitems.queries.scope import Scope
 from fencewatch.workitems.queries.second_person import Request, requests_of
 from fencewatch.workitems.queries.twins import row_of
-from fencewatch.workitems.querysets import DatabaseClock, Seconds
 from fencewatch.workitems.states import State
-
-EVENTS_SHOWN = 100
-LATE = {"late_outcome", "rejected"}  # a worker's claim, no change
-FIRST = ("enqueue", "quarantine")  # what a history begins with, unless the item is older than its history
-_NOT_EVIDENCE = {"by", "run", "lease_until"}
-EVENTS_READ = 500  # how far back claims are told apart
-
-
-@dataclass(frozen=True, kw_only=True)
-class Event:
-    """One change of the item. `detail` is a reconcile's verdict and evidence."""
-
-    event_id: int
-    at: datetime.datetime
-    seconds_ago: float
-    verb: str
-    state_before: str | None
-    state_after: str
-    fence: int
-    attempts: int
-    worker: str | None
-    outcome_code: str | None
-    detail: Any
-
-    @property
-    def by(self) -> int | None:
-        """The person whose decision it was; None for what machines do."""
-        return self.detail.get("by") if isinstance(self.detail, dict) else None
-
-    @property
-    def shown_state(self) -> str:
-        """The state that it led to; `closed` where a person ended the item, which is no failure."""
-        return "closed" if self.state_after == State.FAILED_TERMINAL and self.by is not None else self.state_after
-
-    @property
-    def evidence(self) -> Any:
-        """What is worth reading of `detail`: not who, which stands beside it."""
-        if not isinstance(self.detail, dict):
-            return self.detail
-        return {key: value for key, value in self.detail.items() if key not in _NOT_EVIDENCE}
-
-    @property
-    def is_late(self) -> bool:
-        """Whether it is a late report of a worker that had lost the item. It changed nothing."""
-        return self.verb in LATE
-
-
-@dataclass(frozen=True, kw_only=True)
-class ClaimEpisode:
-    """One claim, from its start to the event that ended it."""
-
-    fence: int
-    worker: str | None
-    claimed_at: datetime.datetime
-    takeover: bool
-    attempt: int
-    begun_at: datetime.datetime | None = None
-    ended_at: datetime.datetime | None = None
-    ended_by: str | None = None
-    outcome_code: str | None = None
-
-    @property
-    def is_over(self) -> bool:
-        """Whether the claim has ended."""
-        return self.ended_at is not None
-
-    @property
-    def seconds(self) -> float | None:
-        """How long it lasted. None: it has not ended."""
-        return None if self.ended_at is None else max(0.0, (self.ended_at - self.claimed_at).total_seconds())
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -104,6 +40,7 @@ class Item(Row):
     """An item as its own page shows it."""
 
     at: datetime.datetime
+    left_out: tuple[str, ...]  # the parts that took too long
     payload_hash: str
     reference_digest: str
     reference_short: str
@@ -124,6 +61,7 @@ class Item(Row):
     replaced_by: str  # the digest of the operation that took its place; empty: none did
     replaces: str  # and of the one whose place it took
     twin_of: Row | None  # the earlier item with the same payload; None: it is no twin
+    batch: Batch | None  # in which it still has to have its turn
     has_errors: bool  # what a handler or a reconciler raised is on record, for a reveal
     began_before_history: bool  # it came with a table that was adopted: what it did before is not on record
 
@@ -174,7 +112,7 @@ class Item(Row):
         """Whether no worker claims it, because the key record of its job type ran out."""
         return self.facts.key_is_over(self.at)
 
-    @property
+    @functools.cached_property
     def stamp(self) -> str:
         """A text that changes whenever something shown changes; see `stamp_of`."""
         newest = self.events[0].event_id if self.events else 0
@@ -186,9 +124,17 @@ class Item(Row):
             self.payload_check.valid_until,
         )
         requested = [(request.request_id, request.status) for request in self.requests[:3]]
-        more = (self.facts.held_until, self.next_ask, self.provider_references)
+        more = (self.facts.held_until, self.next_ask, self.provider_references, self.batch, self.left_out)
         what = (self.digest, self.state, newest, self.effect_at, self.outcome_code, self.replaced_by)
-        return stamp_of(self.at, *what, asked, looked, requested, *shown, *more, bucket_seconds=5)
+        return stamp_of(self.at, *what, asked, looked, requested, *shown, *more, bucket_seconds=5 if self._ages else 60)
+
+    @property
+    def _ages(self) -> bool:
+        """Whether time alone changes its page: sentences name durations, or a verb waits for the settle time."""
+        if self.state is State.UNKNOWN:
+            settles = (self.facts.lease_seconds or 0) + (self.facts.settle_seconds or 60)
+            return self.failed_over or self.age_seconds <= settles
+        return self.state in (State.QUEUED, State.CLAIMED)
 
     @property
     def newest_run(self) -> Run | None:
@@ -220,19 +166,20 @@ def item(scope: Scope, digest: bytes, *, before_event: int | None = None) -> Ite
 
     `before_event` pages through its history: only events with a lower number, the newest first, 100 at a time.
     """
-    whose = WorkItem.objects.for_all() if scope.sees_all else WorkItem.objects.for_tenants(scope.tenants)
-    found = whose.by_digest(digest).with_clock().select_related("registered", "tenant").first()
-    if found is None:
+    at = database_clock()
+    row = next(iter(rows_of([digest], at=at)), None)
+    if row is None or scope.only(row.tenant_digest).is_empty:
         return None
-    seen: Any = found  # its annotations have no declared type
-    newest = _events(found, before=None, limit=EVENTS_READ + 1)
-    shown = newest if before_event is None else _events(found, before=before_event, limit=EVENTS_SHOWN + 1)
+    found = row.stored
+    with in_parts() as parts:
+        history = parts.read("the history", lambda: history_of(found, before=before_event))
+    newest, shown = history or ((), ())
     reference, provider_references, next_ask, first_twin = _references_next_ask_and_twin(digest)
-    fields = row_fields(found)
     replaced_by, replaces = _links(found)
     return Item(
-        **fields,
-        at=seen.clock,
+        **vars(row),
+        at=at,
+        left_out=parts.left_out,
         payload_hash=bytes(found.payload_hash).hex(),
         reference_digest=full(reference) if reference else "",
         reference_short=show(reference, prefix="ref") if reference else "",
@@ -245,16 +192,19 @@ def item(scope: Scope, digest: bytes, *, before_event: int | None = None) -> Ite
         claims=claims_of(reversed(newest[:EVENTS_READ])),
         claims_cut=len(newest) > EVENTS_READ,
         events=tuple(shown[:EVENTS_SHOWN]),
-        runs=runs_of(found, at=seen.clock),
+        runs=runs_of(found, at=at),
         next_ask=next_ask,
-        payload_check=newest_check(found, at=seen.clock) if waits_for_producer(found) else None,
-        requests=requests_of(found, at=seen.clock),
+        payload_check=newest_check(found, at=at) if waits_for_producer(found) else None,
+        requests=requests_of(found, at=at),
         replaced_by=replaced_by,
         replaces=replaces,
         twin_of=row_of(first_twin) if first_twin else None,
         older_events=shown[EVENTS_SHOWN - 1].event_id if len(shown) > EVENTS_SHOWN else None,
+        batch=waiting_batch(found.item_id),
         has_errors=any(event.verb == "error" for event in newest),
-        began_before_history=len(newest) <= EVENTS_READ and not (newest and newest[-1].verb in FIRST),
+        began_before_history=history is not None
+        and len(newest) <= EVENTS_READ
+        and not (newest and newest[-1].verb in FIRST),
     )
 
 
@@ -278,49 +228,10 @@ def _references_next_ask_and_twin(
 def _links(of_item: WorkItem) -> tuple[str, str]:
     """The digests of the operation that replaced this one, and of the one that it replaced; empty if there is none."""
     own = bytes(of_item.op_digest)
-    links = Replacement.objects.for_tenants([bytes(of_item.tenant_digest)])
-    found = links.filter(Q(replaced_digest=own) | Q(new_digest=own)).values_list("replaced_digest", "new_digest")
-    pairs = [(bytes(replaced), bytes(new)) for replaced, new in found]
+    sql = (
+        "SELECT replaced_digest, new_digest FROM fencewatch.replacement"
+        " WHERE tenant_digest = %(tenant)s AND %(own)s::bytea IN (replaced_digest, new_digest)"
+    )
+    pairs = run(sql, {"tenant": of_item.tenant_digest, "own": own})
     after = next((full(new) for replaced, new in pairs if replaced == own), "")
     return after, next((full(replaced) for replaced, new in pairs if new == own), "")
-
-
-def _events(of_item: WorkItem, *, before: int | None, limit: int) -> Sequence[Event]:
-    found = WorkEvent.objects.for_tenants([bytes(of_item.tenant_digest)]).filter(item_id=of_item.item_id)
-    if before is not None:
-        found = found.filter(event_id__lt=before)
-    rows = found.annotate(seconds_ago=Seconds(DatabaseClock() - F("at"))).order_by("-event_id")[:limit]
-    names = tuple(Event.__dataclass_fields__)
-    return [Event(**{name: getattr(row, name) for name in names}) for row in rows]
-
-
-def claims_of(events: Iterable[Event]) -> tuple[ClaimEpisode, ...]:
-    """The claims in these events, which come oldest first. The newest claim is first.
-
-    A claim ends with the event that leaves `claimed`, with a takeover, or when the fence rises. A late report of a lost
-    claim ends nothing.
-    """
-    claims: list[ClaimEpisode] = []
-    for event in events:
-        if event.verb in LATE:
-            continue
-        current = claims[-1] if claims and not claims[-1].is_over else None
-        if event.verb in {"claim", "takeover"}:
-            if current is not None:
-                claims[-1] = replace(current, ended_at=event.at, ended_by=event.verb)
-            claims.append(
-                ClaimEpisode(
-                    fence=event.fence,
-                    worker=event.worker,
-                    claimed_at=event.at,
-                    takeover=event.verb == "takeover",
-                    attempt=event.attempts,
-                )
-            )
-        elif current is None:
-            continue
-        elif event.verb == "begin" and event.fence == current.fence:
-            claims[-1] = replace(current, begun_at=event.at)
-        elif event.state_after != "claimed" or event.fence != current.fence:
-            claims[-1] = replace(current, ended_at=event.at, ended_by=event.verb, outcome_code=event.outcome_code)
-    return tuple(reversed(claims))

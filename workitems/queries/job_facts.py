@@ -1,10 +1,11 @@
 """Facts of job types: what the table says of an item's kind of work, and whether it is on hold."""
 
 import datetime
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 from fencewatch.workitems.models import JobType
+from fencewatch.workitems.queries.reading import select
 from fencewatch.workitems.querysets import DatabaseClock
 from fencewatch.workitems.states import DUPLICATE_RISK, TARGET_NAME, State, Target, next_owner
 
@@ -100,6 +101,13 @@ def facts_of(name: str, registered: JobType | None) -> JobFacts:
         if field not in {"registered", "target_name"}
     }
     return JobFacts(registered=True, target_name=TARGET_NAME[Target(registered.target)], **taken)
+
+
+def registered_types(names: Iterable[str] | None = None) -> dict[str, JobType]:
+    """The rows of these job types or of all, in the order of their names. The copies that drills make are left out."""
+    which = "true" if names is None else "i.name = ANY (%(names)s::text[])"
+    found = select(JobType, f"WHERE {which} ORDER BY i.name", {"names": list(names or ())})
+    return {row.name: row for row in found if not row.name.endswith(" (drill)")}
 
 
 def hold_of(name: str) -> JobFacts | None:

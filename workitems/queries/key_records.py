@@ -17,7 +17,7 @@ WARN_BEFORE = datetime.timedelta(days=30)
 
 @dataclass(frozen=True, kw_only=True)
 class EndingKey:
-    """The key record of a job type. `waiting`: how many of its items are queued; None: not counted in time."""
+    """The key record of a job type. `waiting`: how many of its items are queued, if it ran out."""
 
     facts: JobFacts
     is_over: bool

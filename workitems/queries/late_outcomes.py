@@ -3,7 +3,7 @@
 import datetime
 from dataclasses import dataclass
 
-from fencewatch.workitems.queries.lists import run
+from fencewatch.workitems.queries.reading import run
 from fencewatch.workitems.queries.scope import CAP
 
 

@@ -1,25 +1,32 @@
 """Lists of items: pages by keyset, and a limited count with the same filters."""
 
-import contextlib
 import datetime
-import hashlib
-from collections.abc import Iterable, Iterator
+import functools
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from django.db import DEFAULT_DB_ALIAS, OperationalError, connections, transaction
-from psycopg.errors import QueryCanceled
-
 from fencewatch.workitems.models import JobType
 from fencewatch.workitems.protocol.statements import statements
 from fencewatch.workitems.queries.cursors import Position, seal, unseal
+from fencewatch.workitems.queries.reading import database_clock, in_parts, run, stamp_of
 from fencewatch.workitems.queries.rows import Row, rows_of
-from fencewatch.workitems.queries.scope import CAP, OPEN, UNREGISTERED, Filters, IndexRange, Scope, range_of
+from fencewatch.workitems.queries.scope import (
+    ANY_TIME,
+    CAP,
+    OPEN,
+    UNREGISTERED,
+    WAITING,
+    Filters,
+    IndexRange,
+    Scope,
+    ranges_of,
+)
 from fencewatch.workitems.states import State
 
 _SQL = Path(__file__).with_name("figures.sql")
-COUNT_MILLISECONDS = 1_000  # if counting takes longer, the list is shown without the number
+_KEPT = "SELECT *, because AS outcome_code FROM fencewatch.waiting_count"  # so that conditions on items fit
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -40,13 +47,13 @@ class Page:
         """`1,234`, `10,000+`, or `not counted in time`."""
         if self.count is None:
             return "not counted in time"
-        return f"{CAP:,}+" if self.capped else f"{self.count:,}"
+        return f"{self.count:,}{'+' if self.capped else ''}"
 
-    @property
+    @functools.cached_property
     def stamp(self) -> str:
         """A text that changes whenever something shown changes; see `stamp_of`."""
-        shown = (self.rows, self.count, self.capped, self.next_cursor is None, self.previous_cursor is None)
-        return stamp_of(self.at, *(_without_clock(row) for row in self.rows), *shown[1:])
+        shown = (self.count, self.capped, self.next_cursor is None, self.previous_cursor is None)
+        return stamp_of(self.at, *(_without_clock(row) for row in self.rows), *shown, bucket_seconds=60)
 
 
 def items(scope: Scope, filters: Filters, cursor: str | None = None, size: int = 50) -> Page:
@@ -63,7 +70,8 @@ def items(scope: Scope, filters: Filters, cursor: str | None = None, size: int =
     more, found = len(found) > size, found[:size]
     if back:
         found.reverse()
-    total = _count(ranges, filters, params)
+    with in_parts() as parts:
+        total = parts.read("the count", lambda: _count(allowed, ranges, filters, params))
     has_next = back or more
     has_previous = more if back else position is not None
     return Page(
@@ -72,8 +80,8 @@ def items(scope: Scope, filters: Filters, cursor: str | None = None, size: int =
         filters=filters,
         next_cursor=_cursor(found[-1], filters, back=False) if found and has_next else None,
         previous_cursor=_cursor(found[0], filters, back=True) if found and has_previous else None,
-        count=None if total is None else min(total, CAP),
-        capped=total is not None and total > CAP,
+        count=None if total is None else total[0],
+        capped=total is not None and total[1],
         note=_note(filters),
     )
 
@@ -92,23 +100,11 @@ def digests(scope: Scope, filters: Filters, *, most: int, step: int) -> Iterator
         position = Position(since=found[-1][0], digest=found[-1][1], back=False)
 
 
-def counted(scope: Scope, filters: Filters, *, at: datetime.datetime) -> int | None:
-    """How many items there are, at most one more than the cap. None: counting took too long."""
+def counted(scope: Scope, filters: Filters, *, at: datetime.datetime) -> int:
+    """How many items there are. If there are too many to count them, one more than were counted."""
     ranges, params = _ranges(scope, filters, at=at)
-    return _count(ranges, filters, params)
-
-
-def database_clock() -> datetime.datetime:
-    """The database's clock. It is read once for everything on a page."""
-    return run("SELECT clock_timestamp()", {})[0][0]  # type: ignore[no-any-return]
-
-
-def run(sql: str, params: dict[str, Any]) -> list[tuple[Any, ...]]:
-    """Read rows with a statement that the ORM cannot express well."""
-    with connections[DEFAULT_DB_ALIAS].cursor() as cursor:
-        cursor.execute(sql, params)
-        rows: list[tuple[Any, ...]] = cursor.fetchall()
-        return rows
+    count, are_more = _count(scope, ranges, filters, params)
+    return count + are_more
 
 
 def open_kinds() -> list[str]:
@@ -116,38 +112,19 @@ def open_kinds() -> list[str]:
     return [kind for (kind,) in run(statements(_SQL)["open_kinds"], {})]
 
 
-@contextlib.contextmanager
-def in_time(milliseconds: int) -> Iterator[None]:
-    """Give the statements inside so much time.
-
-    If they take longer, they are undone, and the block ends without an error.
-    """
-    try:
-        with transaction.atomic(using=DEFAULT_DB_ALIAS):
-            before = run(
-                "SELECT current_setting('statement_timeout'), set_config('statement_timeout', %(limit)s, true)",
-                {"limit": str(milliseconds)},
-            )[0][0]
-            yield
-            run("SELECT set_config('statement_timeout', %(limit)s, true)", {"limit": before})
-    except OperationalError as error:
-        if not isinstance(error.__cause__, QueryCanceled):
-            raise
-
-
-def stamp_of(at: datetime.datetime, *shown: object, bucket_seconds: int = 15) -> str:
-    """A short text for a page that asks for news: a hash of what is shown, and of the clock in steps.
-
-    It is made from the data and not from the newest event, because heartbeats write no event and still change a page.
-    It saves rendering and sending a page that has not changed. The statements run in any case.
-    """
-    step = int(at.timestamp()) // bucket_seconds
-    return hashlib.sha256(repr((step, shown)).encode()).hexdigest()[:20]
-
-
 def _without_clock(row: Row) -> tuple[object, ...]:
     held = (row.condition, row.fence, row.attempts, row.progress, row.lease_owner, row.lease_expires_at)
-    return (row.digest, row.state, row.since, row.effect_at, row.outcome_code, held)
+    return (
+        row.digest,
+        row.state,
+        row.begun,
+        row.next_owner,
+        row.facts.held_until,
+        row.since,
+        row.effect_at,
+        row.outcome_code,
+        held,
+    )
 
 
 def _ranges(
@@ -157,7 +134,11 @@ def _ranges(
         return [], {}
     params = {**scope.params, "at": at, "window_start": filters.window_start(at)}
     params |= {"because": filters.because, "fault": filters.fault}
-    ranges = [(range_of(state, scope, closed=filters.closed), filters.conditions(state)) for state in filters.wanted]
+    ranges = [
+        (found, filters.conditions(state))
+        for state in filters.wanted
+        for found in ranges_of(state, scope, closed=filters.closed)
+    ]
     if scope.sees_all and any(index_range.state in OPEN for index_range, _ in ranges):
         params["kinds"] = list(filters.job_types) or open_kinds()
     if filters.job_types or filters.targets:
@@ -208,35 +189,49 @@ def _keys(
     return [(since, bytes(digest)) for since, digest in run(sql, {**params, **ends, "take": take})]
 
 
-def _count(ranges: Iterable[tuple[IndexRange, list[str]]], filters: Filters, params: dict[str, Any]) -> int | None:
-    """How many items there are, at most one more than the cap. None: that took too long."""
-    arms = [f"({count_arm(index_range, conditions)})" for index_range, conditions in ranges]
-    if not arms:
-        return 0
-    every = " UNION ALL ".join(arms)
-    total: list[int] = []
-    with in_time(COUNT_MILLISECONDS):
-        counted = run(f"SELECT count(*) FROM (SELECT FROM ({every}) i LIMIT {CAP + 1}) i", params)  # noqa: S608
-        total.append(counted[0][0])
-    return total[0] if total else None
+def _count(
+    scope: Scope, ranges: Sequence[tuple[IndexRange, list[str]]], filters: Filters, params: dict[str, Any]
+) -> tuple[int, bool]:
+    """How many items there are, and whether there are more than that.
+
+    The database keeps the number of items that wait for a person. Others are counted up to the cap.
+    """
+    is_kept = not filters.closed and filters.begun is None
+    kept, arms = ["0"], []
+    for index_range, conditions in ranges:
+        if is_kept and index_range.state in WAITING:
+            where = " AND ".join((f"i.state = '{index_range.state}'", scope.condition, *conditions))
+            kept.append(f"(SELECT coalesce(sum(i.items), 0) FROM ({_KEPT}) i WHERE {where})")  # noqa: S608
+        else:
+            arms.append(f"({count_arm(index_range, conditions)})")
+    others = f"SELECT FROM ({' UNION ALL '.join(arms)}) i LIMIT {CAP + 1}" if arms else "SELECT WHERE false"
+    ((waiting, found),) = run(f"SELECT ({' + '.join(kept)})::bigint, count(*) FROM ({others}) i", params)  # noqa: S608
+    return waiting + min(found, CAP), found > CAP
 
 
-def count_arm(index_range: IndexRange, conditions: Iterable[str]) -> str:
-    """SQL for the rows of a range in no order, up to one more than the cap."""
-    where = " AND ".join((f"i.state = '{index_range.state}'", index_range.within, *conditions))
-    rows = f"SELECT FROM fencewatch.work_item i WHERE {where} LIMIT {CAP + 1}"
-    return f"SELECT 1 AS one FROM {index_range.source} CROSS JOIN LATERAL ({rows}) item"  # noqa: S608
+def count_arm(index_range: IndexRange, conditions: Sequence[str]) -> str:
+    """SQL for the rows of a range, up to one more than the cap. The order keeps the planner on the range's index."""
+    return index_range.each("1 AS one", conditions, f"ORDER BY {index_range.since} LIMIT {CAP + 1}")
 
 
 def _cursor(end: tuple[datetime.datetime, bytes], filters: Filters, *, back: bool) -> str:
     return seal(Position(since=end[0], digest=end[1], back=back), of_list=filters.name)
 
 
+def spell_window(hours: int) -> str:
+    """`24 h`, `7 d` or `Any time`."""
+    if hours == ANY_TIME:
+        return "Any time"
+    return f"{hours} h" if hours < 48 else f"{hours // 24} d"
+
+
 def _note(filters: Filters) -> str:
     if filters.closed:
         return "Items that a person closed. They need no action."
-    if State.SUCCEEDED in filters.wanted:
-        return f"Finished items of the last {filters.window_hours} h. Choose a longer time to see older ones."
+    if State.SUCCEEDED in filters.wanted and filters.window_hours != ANY_TIME:
+        return (
+            f"Finished items of the last {spell_window(filters.window_hours)}. Choose a longer time to see older ones."
+        )
     if not filters.states and not filters.stalled and not filters.without_progress:
         return "Unfinished items. Choose a state to see finished ones."
     return ""

@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from fencewatch.workitems.models import ReconcileRun, WorkItem
+from fencewatch.workitems.queries.reading import select
 from fencewatch.workitems.states import State, Verdict
 
 SHOWN = 20
@@ -44,8 +45,9 @@ class Run:
 
 def runs_of(item: WorkItem, *, at: datetime.datetime) -> tuple[Run, ...]:
     """The newest runs of an item, the newest first. `at` is the database's clock."""
-    found = ReconcileRun.objects.for_tenants([bytes(item.tenant_digest)]).filter(item_id=item.item_id)
-    return tuple(_run(row, item, at) for row in found.order_by("-run_id")[:SHOWN])
+    rest = f"WHERE i.item_id = %(item)s AND i.tenant_digest = %(tenant)s ORDER BY i.run_id DESC LIMIT {SHOWN}"
+    found = select(ReconcileRun, rest, {"item": item.item_id, "tenant": item.tenant_digest})
+    return tuple(_run(row, item, at) for row in found)
 
 
 def _run(row: ReconcileRun, item: WorkItem, at: datetime.datetime) -> Run:

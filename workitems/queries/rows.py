@@ -8,8 +8,8 @@ from typing import Any
 from fencewatch.workitems.causes import went_wrong
 from fencewatch.workitems.faults import quarantined_because
 from fencewatch.workitems.identifiers import full, show
-from fencewatch.workitems.models import WorkItem
 from fencewatch.workitems.queries.job_facts import JobFacts, facts_of, held_words
+from fencewatch.workitems.queries.stored import stored_items
 from fencewatch.workitems.states import AWAY, State, Target
 
 LONG_DUE = 300  # seconds: from then on pages say that no worker has claimed the item
@@ -25,7 +25,7 @@ _ENDED = {
 class Row:
     """An item as a list shows it. Durations are in seconds, by the database's clock."""
 
-    stored: WorkItem = field(compare=False, repr=False)  # every column that pages may read
+    stored: Any = field(compare=False, repr=False)  # every column that pages may read, and `archived_at` or None
     digest: bytes
     full: str
     short: str
@@ -144,18 +144,19 @@ def spell(seconds: float) -> str:
 
 
 def rows_of(digests: Sequence[bytes], *, at: datetime.datetime) -> tuple[Row, ...]:
-    """The rows of these digests, in this order. Items that are gone or hidden from this person are left out."""
-    if not digests:
-        return ()
-    found = WorkItem.objects.by_digest(*digests).with_clock(at=at).select_related("registered", "tenant")
-    by_digest = {bytes(item.op_digest): item for item in found}
-    return tuple(Row(**row_fields(by_digest[digest])) for digest in digests if digest in by_digest)
+    """The rows of these digests, in this order. Items that are gone or hidden from this person are left out.
+
+    They may be in the work table or in the archive. `at` is the database's clock.
+    """
+    items = stored_items(digests, at=at)
+    types = {item.job_type: item.registered for item in items}
+    facts = {name: facts_of(name, row) for name, row in types.items()}
+    by_digest = {item.op_digest: Row(**_fields(item, facts[item.job_type])) for item in items}
+    return tuple(by_digest[digest] for digest in digests if digest in by_digest)
 
 
-def row_fields(item: Any) -> dict[str, Any]:
-    """The fields of Row from an item that was read with its clock, its job type and its tenant."""
+def _fields(item: Any, facts: JobFacts) -> dict[str, Any]:
     state = State(item.state)
-    facts = facts_of(item.job_type, item.registered)
     lapsed = state is State.CLAIMED and item.lease_left is not None and item.lease_left < 0
     return {
         "stored": item,
@@ -163,7 +164,7 @@ def row_fields(item: Any) -> dict[str, Any]:
         "full": full(item.op_digest),
         "short": show(item.op_digest),
         "tenant_digest": bytes(item.tenant_digest),
-        "tenant_label": str(item.tenant) if item.tenant else show(item.tenant_digest, prefix="tn"),
+        "tenant_label": item.label or show(item.tenant_digest, prefix="tn"),
         "job_type": item.job_type,
         "facts": facts,
         "state": state,

@@ -19,8 +19,9 @@ from fencewatch.workitems.causes import NO_CODE
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.states import State
 
-CAP = 10_000  # numbers above are shown as 10,000+
-WINDOWS = (1, 24, 168)  # finished work of so many last hours
+CAP = 10_000  # items that are counted one by one are counted up to here, and more are shown as 10,000+
+ANY_TIME = 1_000_000  # hours: longer than anything is kept
+WINDOWS = (1, 24, 168, 720, ANY_TIME)  # finished work of so many last hours
 OPEN = (State.QUEUED, State.CLAIMED)
 WAITING = (State.UNKNOWN, State.QUARANTINED, State.FAILED_TERMINAL)
 CLOSED = (State.UNKNOWN, State.FAILED_TERMINAL)  # states in which a person may close an item
@@ -48,7 +49,7 @@ STARTED = (
     "(i.state = 'claimed' AND NOT i.waiting_in_worker"
     " AND (SELECT j.target FROM fencewatch.job_type j WHERE j.name = i.job_type) IS NOT DISTINCT FROM 'D')"
 )
-BECAUSE = f"coalesce(i.outcome_code, '{NO_CODE}')"
+BECAUSE = f"CASE WHEN i.outcome_code IS NULL THEN '{NO_CODE}' ELSE i.outcome_code END"  # as in the indexes
 BEGUN = f"(i.effect_fence IS NOT NULL OR i.foreign_claimed OR {STARTED} OR {FAILED_OVER})"
 
 
@@ -77,6 +78,11 @@ class Scope:
         return not self.sees_all and not self.tenants
 
     @property
+    def condition(self) -> str:
+        """SQL that says whether a row `i` is in this scope."""
+        return "true" if self.sees_all else "i.tenant_digest = ANY (%(tenants)s::bytea[])"
+
+    @property
     def params(self) -> dict[str, Any]:
         """The parameters that the SQL of a range names."""
         return {"tenants": list(self.tenants)}
@@ -101,7 +107,9 @@ class Filters:
 
     def __post_init__(self) -> None:
         if self.window_hours not in WINDOWS:
-            raise BadFilter("finished items can be shown for 1, 24 or 168 hours. Choose one of these.")
+            raise BadFilter(
+                "finished items can be shown for 1, 24, 168 or 720 hours, or for any time. Choose one of these."
+            )
         if (self.stalled or self.without_progress) and self.states and State.CLAIMED not in self.states:
             raise BadFilter(
                 "only claimed items can be stalled or without progress. Remove the state filter, or choose claimed."
@@ -162,15 +170,19 @@ class IndexRange:
     source: str
     within: str
     since: str
+    table: str = "work_item"
 
     def head(
         self, *, columns: str, conditions: Sequence[str] = (), descending: bool = False, take: str = "%(take)s"
     ) -> str:
         """SQL for the first `take` rows of each range. Where times are equal, digests decide the order."""
-        where = " AND ".join((f"i.state = '{self.state}'", self.within, *conditions))
         way = "DESC" if descending else "ASC"
-        order = f"ORDER BY {self.since} {way}, i.op_digest {way} LIMIT {take}"
-        rows = f"SELECT {columns} FROM fencewatch.work_item i WHERE {where} {order}"  # noqa: S608
+        return self.each(columns, conditions, f"ORDER BY {self.since} {way}, i.op_digest {way} LIMIT {take}")
+
+    def each(self, columns: str, conditions: Sequence[str], rest: str) -> str:
+        """SQL for rows of each range. `rest` says in which order, and how many."""
+        where = " AND ".join((f"i.state = '{self.state}'", self.within, *conditions))
+        rows = f"SELECT {columns} FROM fencewatch.{self.table} i WHERE {where} {rest}"  # noqa: S608
         return f"SELECT item.* FROM {self.source} CROSS JOIN LATERAL ({rows}) item"  # noqa: S608
 
 
@@ -187,9 +199,9 @@ def range_of(state: State, scope: Scope, *, closed: bool = False) -> IndexRange:
     within = "i.attempts > 0" if state is State.CLAIMED else "true"
     if state in WAITING:
         within = "i.closed" if closed else "NOT i.closed"
-    if state in (State.CLAIMED, State.SUCCEEDED) and not scope.sees_all:
-        # Their indexes know no tenants, so each is read once and not for each tenant. Claimed items are few.
-        source, tie = "(VALUES (1)) AS part (every_tenant)", "i.tenant_digest = ANY (%(tenants)s::bytea[])"
+    if state is State.CLAIMED and not scope.sees_all:
+        # Its index knows no tenants, so it is read once and not for each tenant. Claimed items are few.
+        source, tie = "(VALUES (1)) AS part (every_tenant)", scope.condition
     elif not scope.sees_all:
         source, tie = "unnest(%(tenants)s::bytea[]) AS part (tenant)", "i.tenant_digest = part.tenant"
     elif state in OPEN:
@@ -197,3 +209,10 @@ def range_of(state: State, scope: Scope, *, closed: bool = False) -> IndexRange:
     else:
         source, tie = "(VALUES (1)) AS part (everybody)", "true"
     return IndexRange(state=state, source=source, within=f"{within} AND {tie}", since=since)
+
+
+def ranges_of(state: State, scope: Scope, *, closed: bool) -> tuple[IndexRange, ...]:
+    """The range in the work table, and the same one in the archive if such items go there."""
+    found = range_of(state, scope, closed=closed)
+    is_archived = state is State.SUCCEEDED or (state is State.FAILED_TERMINAL and closed)
+    return (found, replace(found, table="archived_item")) if is_archived else (found,)

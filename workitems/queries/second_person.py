@@ -10,7 +10,7 @@ from django.db.models import BooleanField, F, Func, Q
 
 from fencewatch.workitems.identifiers import full, show
 from fencewatch.workitems.models import SecondPersonRequest, WorkItem
-from fencewatch.workitems.queries.lists import database_clock, run, stamp_of
+from fencewatch.workitems.queries.reading import database_clock, run, select, stamp_of
 from fencewatch.workitems.queries.scope import Scope
 
 SHOWN = 200
@@ -135,8 +135,8 @@ def requests_to_decide() -> int:
 
 def requests_of(item: WorkItem, *, at: datetime.datetime) -> tuple[Request, ...]:
     """The newest requests about an item, the newest first. `at` is the database's clock."""
-    found = SecondPersonRequest.objects.for_tenants([bytes(item.tenant_digest)]).filter(op_digest=item.op_digest)
-    return _requests(list(found.order_by("-requested_at")[:OF_ITEM]), at=at)
+    rest = f"WHERE i.op_digest = %(item)s AND i.tenant_digest = %(tenant)s ORDER BY i.requested_at DESC LIMIT {OF_ITEM}"
+    return _requests(select(SecondPersonRequest, rest, {"item": item.op_digest, "tenant": item.tenant_digest}), at=at)
 
 
 def _requests(found: Sequence[SecondPersonRequest], *, at: datetime.datetime) -> tuple[Request, ...]:

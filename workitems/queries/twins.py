@@ -8,7 +8,7 @@ from pathlib import Path
 from fencewatch.workitems.models import JobType
 from fencewatch.workitems.protocol.statements import statements
 from fencewatch.workitems.queries.job_facts import JobFacts, facts_of
-from fencewatch.workitems.queries.lists import database_clock, run
+from fencewatch.workitems.queries.reading import database_clock, run
 from fencewatch.workitems.queries.rows import Row, rows_of
 from fencewatch.workitems.queries.scope import CAP
 

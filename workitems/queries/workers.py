@@ -5,7 +5,8 @@ from collections import Counter, defaultdict
 from dataclasses import dataclass
 
 from fencewatch.workitems.models import WorkerPresence
-from fencewatch.workitems.queries.lists import database_clock, open_kinds, run
+from fencewatch.workitems.queries.lists import open_kinds
+from fencewatch.workitems.queries.reading import database_clock, in_parts, run
 from fencewatch.workitems.queries.scope import CAP, Scope, range_of
 from fencewatch.workitems.states import State
 
@@ -34,6 +35,7 @@ class Workers:
     at: datetime.datetime
     listed: tuple[Worker, ...]
     elsewhere: tuple[tuple[str, int], ...]
+    left_out: tuple[str, ...]  # the parts that took too long
 
     @property
     def running(self) -> int:
@@ -44,7 +46,8 @@ class Workers:
 def workers(scope: Scope) -> Workers:
     """The workers, and the items of `scope` that they hold. It counts the oldest 10,000 claims of each index range."""
     at = database_clock()
-    held = _held(scope)
+    with in_parts() as parts:
+        held = parts.read("what the workers hold", lambda: _held(scope)) or {}
     listed = []
     for row in WorkerPresence.objects.order_by("worker"):
         host, process, *_ = row.worker.split("/")
@@ -63,7 +66,7 @@ def workers(scope: Scope) -> Workers:
         )
     listed.sort(key=lambda worker: (worker.is_running, worker.host, worker.started_at))
     elsewhere = sum(held.values(), Counter[str]()).most_common()
-    return Workers(at=at, listed=tuple(listed), elsewhere=tuple(elsewhere))
+    return Workers(at=at, listed=tuple(listed), elsewhere=tuple(elsewhere), left_out=parts.left_out)
 
 
 def _held(scope: Scope) -> dict[tuple[str, str], Counter[str]]:

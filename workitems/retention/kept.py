@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from fencewatch.workitems.models import Erasure, RetentionCount, RetentionRound, RetentionRule
 from fencewatch.workitems.queries import figures
-from fencewatch.workitems.queries.lists import database_clock, run
+from fencewatch.workitems.queries.reading import database_clock, run
 from fencewatch.workitems.retention.rules import BY_STATE, COUNTED_FROM, KINDS, LATE
 from fencewatch.workitems.states import State
 

@@ -24,5 +24,36 @@ CREATE TABLE counted (
     next_xid  bigint      NOT NULL DEFAULT 0,
     open_xids bigint[]    NOT NULL DEFAULT '{}',
     up_to     timestamptz NOT NULL DEFAULT '-infinity',   -- when that was
-    since     timestamptz NOT NULL DEFAULT '-infinity'    -- earlier events are counted, whatever their xid
+    since     timestamptz NOT NULL DEFAULT '-infinity',   -- earlier events are counted, whatever their xid
+    recounted_at timestamptz NOT NULL DEFAULT '-infinity' -- when waiting_count was last compared with the work table
 );
+
+-- What happened in each minute of the last day, for the rates on the overview. fencewatch.count_events writes it.
+CREATE TABLE minute_total (
+    tenant_digest bytea       NOT NULL,    -- empty: all tenants together
+    minute        timestamptz NOT NULL,
+    claims        int         NOT NULL,    -- with the takeovers
+    takeovers     int         NOT NULL,
+    results       int         NOT NULL,    -- with the quarantines
+    quarantines   int         NOT NULL,
+    PRIMARY KEY (tenant_digest, minute)
+) WITH (fillfactor = 70);
+CREATE INDEX minute_total_in_time ON minute_total (minute);
+
+-- How many items are unknown, quarantined or failed, and not closed: the sum of `items` (metrics/waiting.sql).
+CREATE TABLE waiting_count (
+    tenant_digest    bytea   NOT NULL,
+    state            text    NOT NULL,
+    job_type         text    NOT NULL,
+    because          text    NOT NULL,     -- the outcome code; `-` for none
+    fault            text    NOT NULL,
+    -- These three tell whether the items may have acted.
+    is_stamped       boolean NOT NULL,     -- they have begun, or a worker that stamps nothing had them
+    enqueue_timeline bigint  NOT NULL,
+    fence_timeline   bigint,               -- null: their fence is 0
+    items            bigint  NOT NULL      -- below 0: so many wait no longer
+) WITH (autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 1000,
+        vacuum_truncate = off);            -- for that, VACUUM would lock workers out
+CREATE INDEX waiting_count_of_tenant ON waiting_count (tenant_digest);
+-- For a table that grew while no keeper ran, and whose pages are now mostly empty.
+CREATE INDEX waiting_count_of_state ON waiting_count (state);

@@ -90,11 +90,16 @@ CREATE INDEX work_item_attention_of_tenant ON work_item (tenant_digest, state, u
     WHERE state IN ('unknown', 'quarantined', 'failed_terminal') AND NOT closed;
 CREATE INDEX work_item_closed ON work_item (state, updated_at, op_digest) WHERE closed;
 CREATE INDEX work_item_closed_of_tenant ON work_item (tenant_digest, state, updated_at, op_digest) WHERE closed;
--- What producer teams decide about: items with the same fault stand together. `attempts >= 0` is true of every row, and
--- only the inbox names it, so that no other list uses this index.
-CREATE INDEX work_item_inbox
-    ON work_item (tenant_digest, job_type, coalesce(outcome_code, ''), fault, updated_at, op_digest)
-    WHERE state = 'quarantined' AND attempts >= 0;
+-- The same items by their cause. The states are named the other way round, so that a statement can rule out the indexes
+-- above. Under row security, PostgreSQL searches an index by CASE, but not by coalesce.
+CREATE INDEX work_item_cause
+    ON work_item (state, job_type, (CASE WHEN outcome_code IS NULL THEN '-' ELSE outcome_code END), fault, updated_at)
+    WHERE state NOT IN ('queued', 'claimed', 'succeeded') AND NOT closed
+      AND attempts >= 0;   -- true of every row; only statements about all tenants name it
+CREATE INDEX work_item_cause_of_tenant
+    ON work_item (tenant_digest, state, job_type, (CASE WHEN outcome_code IS NULL THEN '-' ELSE outcome_code END),
+                  fault, updated_at, op_digest)
+    WHERE state NOT IN ('queued', 'claimed', 'succeeded') AND NOT closed;
 CREATE INDEX work_item_first_run ON work_item (tenant_digest, job_type, enqueued_at, op_digest)
     WHERE start_when_approved IS NOT NULL;
 -- The backlog of a tenant, as pages list it. Claims and completions write nothing here. Only pages name the tenant's
@@ -106,5 +111,8 @@ CREATE INDEX work_item_backlog_of_tenant ON work_item (tenant_digest, available_
 -- operation's own: its id, or 26 characters and its id. These are found by the id, and need no place here.
 CREATE INDEX work_item_shared_payload ON work_item (tenant_id, payload_ref)
     WHERE payload_ref <> operation_id AND substr(payload_ref, 27) <> operation_id;
--- Ended items have only this small index, since pages look at them within a window of time.
+-- For the list of succeeded items. Each completion adds its entries at the end of a range, which is cheap.
+CREATE INDEX work_item_done ON work_item (updated_at) WHERE state = 'succeeded';
+CREATE INDEX work_item_done_of_tenant ON work_item (tenant_digest, updated_at) WHERE state = 'succeeded';
+-- What changed lately, in any state.
 CREATE INDEX work_item_recent ON work_item USING brin (updated_at) WITH (pages_per_range = 32, autosummarize = on);

@@ -1,0 +1,43 @@
+"""What many people look at is read once for all who see the same tenants, and used for a second.
+
+Each process has its own memory. Nothing in it may depend on a person's name, roles or teams, unless its name says so.
+Which tenants a person sees is read for each request, so a withdrawn right counts at once.
+"""
+
+import threading
+import time
+from collections.abc import Callable, Hashable
+from concurrent.futures import Future
+from typing import Any, cast
+
+from django.conf import settings
+
+from fencewatch.dashboard.pages.middleware import has_just_acted
+from fencewatch.dashboard.people.access import PersonRequest
+
+_lock = threading.Lock()
+_read: dict[Hashable, tuple[float, Future[Any]]] = {}  # each with the time before its snapshot was taken
+
+
+def shared[Found](request: PersonRequest, name: Hashable, reads: Callable[[], Found]) -> Found:
+    """What `reads` returns now, or returned for the same name and tenants within the last second.
+
+    If somebody else is reading it, this waits for that answer. People who have just acted read for themselves, so that
+    they see what they did. `request.read_at` then says how old the answer is.
+    """
+    if has_just_acted(request):
+        return reads()
+    own: Future[Any] = Future()
+    with _lock:
+        oldest = time.monotonic() - settings.SHARED_SECONDS
+        for key in [key for key, (read_at, _) in _read.items() if read_at <= oldest]:
+            del _read[key]
+        request.read_at, answer = _read.setdefault((request.person.scope, name), (request.read_at, own))
+    if answer is own:
+        try:
+            own.set_result(reads())
+        except BaseException as error:
+            own.set_exception(error)
+            raise
+    # Another request's error may be about its own connection.
+    return reads() if answer.exception() else cast(Found, answer.result())

@@ -1,0 +1,73 @@
+"""A part of a page that the database does not give in time is left out with its name, and the rest is shown."""
+
+from typing import Any
+
+import pytest
+from django.db import connections
+from django.test import Client
+
+from fencewatch.workitems.states import State
+from tests.factories.items import add_job_type, make_item
+from tests.factories.page_forms import text
+from tests.factories.people import add_person, digest_of, signed_in
+
+
+@pytest.fixture
+def ada(tenants: tuple[str, str]) -> Client:
+    add_job_type()
+    make_item(State.UNKNOWN, tenants[0])
+    make_item(State.QUARANTINED, tenants[0], "strange")
+    return signed_in(add_person("ada", None))
+
+
+def beside_lock(superuser: Any, table: str, client: Client, address: str, **headers: str) -> Any:
+    with connections["default"].cursor() as cursor:
+        cursor.execute("SET lock_timeout = '20ms'")  # so the test need not wait for the limit of a part
+    with superuser.transaction():
+        superuser.execute(f"LOCK TABLE {table}")
+        return client.get(address, headers=headers)
+
+
+@pytest.mark.parametrize(
+    ("table", "address", "name", "rest"),
+    [
+        ("minute_total", "/", "does not show the rates .", "Unknown 1"),
+        ("waiting_count", "/", "does not show unknown, quarantined and failed items .", "Stalled 0"),
+        ("taken_cause", "/", "does not show who has taken what .", "1 test.job"),
+        ("outbox", "/", "does not show outcomes that were not sent .", "1 test.job"),
+        ("work_item", "/", "claimed and stalled items; queued items", "No worker"),
+        ("waiting_count", "/work/", "Items, not counted in time", "2 shown"),
+        ("waiting_count", "/inbox/", "does not show invalid payloads .", "Decisions for"),
+        ("work_item", "/workers/", "does not show what the workers hold .", "Workers"),
+        ("twin", "/inbox/", "does not show twins .", "1 test.job"),
+        ("work_event", "/work/{}/", "does not show the history; what you may do .", "Nobody knows whether"),
+    ],
+)
+def test_a_page_names_what_it_leaves_out_and_never_calls_that_calm(
+    ada: Client, superuser: Any, tenants: tuple[str, str], table: str, address: str, name: str, rest: str
+) -> None:
+    address = address.format(digest_of(tenants[0]))
+    answer = beside_lock(superuser, table, ada, address)
+    assert answer.status_code == 200
+    assert name in text(answer)
+    assert rest in text(answer)
+    calm = (
+        "All clear",
+        "No item needs",
+        "Nothing to decide",
+        "No worker has claimed",
+        "Read only",
+        "No more automatic",
+    )
+    assert not [words for words in calm if words in text(answer)]
+    whole = ada.get(address, headers={"HX-Request": "true", "If-None-Match": answer["ETag"]})
+    assert whole.status_code == 200
+    assert name not in text(whole)
+
+
+def test_a_list_without_its_items_keeps_its_filters_and_an_open_one_keeps_its_rows(ada: Client, superuser: Any) -> None:
+    answer = beside_lock(superuser, "work_item", ada, "/work/?type=test.job")
+    assert "This page does not show the items." in text(answer)
+    assert '<option value="test.job" selected>' in answer.text
+    poll = beside_lock(superuser, "work_item", ada, "/work/", hx_request="true")
+    assert (poll.status_code, poll["Fencewatch-Fault"]) == (503, "The database took too long")

@@ -1,0 +1,89 @@
+-- How many items wait for a person, by cause (table waiting_count). Pages add up a few rows there, however many items
+-- wait. Each change adds a row of its own and changes none, so no worker waits for another. The keeper folds the rows.
+
+-- Count an item that begins or ends to wait. Items that go from queued to succeeded never come here.
+CREATE OR REPLACE FUNCTION fencewatch.count_waiting() RETURNS trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    INSERT INTO fencewatch.waiting_count
+    SELECT (c.item).tenant_digest, (c.item).state, (c.item).job_type, coalesce((c.item).outcome_code, '-'),
+           (c.item).fault, (c.item).effect_fence IS NOT NULL OR (c.item).foreign_claimed, (c.item).enqueue_timeline,
+           nullif((c.item).fence, 0) >> 32, sum(c.items)
+      FROM (VALUES (OLD, -1), (NEW, 1)) AS c (item, items)
+     WHERE (c.item).state IN ('unknown', 'quarantined', 'failed_terminal') AND NOT (c.item).closed
+     GROUP BY 1, 2, 3, 4, 5, 6, 7, 8
+    HAVING sum(c.items) <> 0;
+    RETURN NULL;
+END $$;
+
+-- Count the work table itself, and add the difference. This is for rows that no trigger saw, as in an adopted table.
+-- One statement reads both tables, so work may go on meanwhile. Two of them at once would add the difference twice.
+CREATE OR REPLACE FUNCTION fencewatch.recount_waiting() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    INSERT INTO fencewatch.counted (recounted_at) VALUES (clock_timestamp())
+    ON CONFLICT (only_row) DO UPDATE SET recounted_at = excluded.recounted_at;   -- waits for another keeper
+    INSERT INTO fencewatch.waiting_count
+    SELECT c.tenant_digest, c.state, c.job_type, c.because, c.fault, c.is_stamped, c.enqueue_timeline, c.fence_timeline,
+           -sum(c.items)
+      FROM (SELECT * FROM fencewatch.waiting_count
+             UNION ALL
+            SELECT w.tenant_digest, w.state, w.job_type, coalesce(w.outcome_code, '-'), w.fault,
+                   w.effect_fence IS NOT NULL OR w.foreign_claimed, w.enqueue_timeline, nullif(w.fence, 0) >> 32, -1
+              FROM fencewatch.work_item w
+             WHERE w.state IN ('unknown', 'quarantined', 'failed_terminal') AND NOT w.closed) c
+     GROUP BY 1, 2, 3, 4, 5, 6, 7, 8
+    HAVING sum(c.items) <> 0;
+END $$;
+
+-- Make one row of all that differ only in their number, and none if that is zero. No sum changes by this. Once in an
+-- hour it counts the work table first. If two keepers come at once, one of them leaves it to the other.
+CREATE OR REPLACE FUNCTION fencewatch.fold_waiting() RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    recounted timestamptz;
+BEGIN
+    SELECT c.recounted_at INTO recounted FROM fencewatch.counted c FOR UPDATE SKIP LOCKED;
+    IF NOT FOUND THEN
+        RETURN;
+    ELSIF recounted NOT BETWEEN clock_timestamp() - interval '1 hour' AND clock_timestamp() THEN
+        PERFORM fencewatch.recount_waiting();
+    END IF;
+    WITH folded AS (
+        DELETE FROM fencewatch.waiting_count
+         WHERE ctid = ANY (ARRAY(SELECT unnest(array_agg(c.ctid))
+                                   FROM fencewatch.waiting_count c
+                                  GROUP BY c.tenant_digest, c.state, c.job_type, c.because, c.fault, c.is_stamped,
+                                           c.enqueue_timeline, c.fence_timeline
+                                 HAVING count(*) > 1))
+        RETURNING *)
+    INSERT INTO fencewatch.waiting_count
+    SELECT c.tenant_digest, c.state, c.job_type, c.because, c.fault, c.is_stamped, c.enqueue_timeline, c.fence_timeline,
+           sum(c.items)
+      FROM folded c
+     GROUP BY 1, 2, 3, 4, 5, 6, 7, 8
+    HAVING sum(c.items) <> 0;
+END $$;
+
+-- The guard lets an item that waits change only together with its fence.
+CREATE TRIGGER count_new AFTER INSERT ON work_item FOR EACH ROW
+    WHEN (NEW.state <> 'queued')
+    EXECUTE FUNCTION fencewatch.count_waiting();
+CREATE TRIGGER count_changed AFTER UPDATE OF state, fence ON work_item FOR EACH ROW
+    WHEN (ARRAY[OLD.state, NEW.state] && '{unknown,quarantined,failed_terminal}')
+    EXECUTE FUNCTION fencewatch.count_waiting();
+CREATE TRIGGER count_removed AFTER DELETE ON work_item FOR EACH ROW
+    WHEN (OLD.state <> 'succeeded')
+    EXECUTE FUNCTION fencewatch.count_waiting();
+ALTER TABLE work_item
+    ENABLE ALWAYS TRIGGER count_new, ENABLE ALWAYS TRIGGER count_changed, ENABLE ALWAYS TRIGGER count_removed;
+
+ALTER TABLE waiting_count ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
+CREATE POLICY owner_all ON waiting_count TO fencewatch_owner USING (true) WITH CHECK (true);
+CREATE POLICY keeping_erase ON waiting_count TO fencewatch_keeping USING (true) WITH CHECK (false);
+CREATE POLICY web_by_context ON waiting_count FOR SELECT TO fencewatch_web
+    USING ((SELECT fencewatch.context_sees_all())
+           OR tenant_digest = ANY ((SELECT fencewatch.context_tenants())::bytea[]));
+GRANT SELECT ON waiting_count TO fencewatch_web;
+GRANT SELECT, DELETE ON waiting_count TO fencewatch_keeping;
+GRANT EXECUTE ON FUNCTION fencewatch.fold_waiting() TO fencewatch_keeper;

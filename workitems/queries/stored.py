@@ -1,0 +1,57 @@
+"""Items by their digests, from the work table or the archive, with every column that pages may read."""
+
+import datetime
+from collections.abc import Sequence
+from types import SimpleNamespace
+from typing import Any
+
+from fencewatch.workitems.models import JobType, WorkItem
+from fencewatch.workitems.queries.reading import columns_of, run, select
+from fencewatch.workitems.queries.scope import FAILED_OVER, WITHOUT_PROGRESS
+from fencewatch.workitems.states import State
+
+_NAMES = (
+    *(column.name for column in WorkItem._meta.concrete_fields),
+    *("archived_at", "label", "is_without_progress", "failed_over"),
+)
+_ROWS = f"""
+SELECT i.*, (SELECT t.label FROM fencewatch.tenant t WHERE t.tenant_digest = i.tenant_digest),
+       (i.state = 'claimed' AND {WITHOUT_PROGRESS}) IS TRUE, {FAILED_OVER}
+  FROM (SELECT {columns_of(WorkItem)}, NULL::timestamptz FROM fencewatch.work_item i
+         WHERE i.ctid = ANY ((SELECT fencewatch.places_of(%(digests)b::bytea[]))::tid[])
+        UNION ALL
+        SELECT {columns_of(WorkItem)}, i.archived_at FROM fencewatch.archived_item i
+         WHERE i.op_digest = ANY (%(digests)b::bytea[])) i
+"""  # noqa: S608
+
+
+def stored_items(digests: Sequence[bytes], *, at: datetime.datetime) -> list[SimpleNamespace]:
+    """The items that this person may see, each with the row of its job type as `registered`, or None."""
+    found = run(_ROWS, {"digests": list(digests), "at": at}) if digests else []
+    if not found:
+        return []
+    items = [_stored(values, at=at) for values in found]
+    names = {item.job_type for item in items}
+    types = {row.name: row for row in select(JobType, "WHERE i.name = ANY (%(names)s::text[])", {"names": list(names)})}
+    for item in items:
+        item.registered = types.get(item.job_type)
+    return items
+
+
+def _stored(values: Sequence[Any], *, at: datetime.datetime) -> SimpleNamespace:
+    """The columns of an item by their names, and its durations in seconds at this time.
+
+    `since`: when it came into its state; for a claimed item its claim, for a queued one when it fell due.
+    """
+    item = SimpleNamespace(**dict(zip(_NAMES, values, strict=True)), clock=at, lease_left=None, silent_for=None)
+    item.since = item.updated_at
+    if item.start_when_approved is not None:
+        item.since = item.enqueued_at
+    elif item.state == State.QUEUED:
+        item.since = item.available_at
+    elif item.state == State.CLAIMED:
+        item.since = item.claimed_at or item.updated_at
+        item.lease_left = (item.lease_expires_at - at).total_seconds()
+        item.silent_for = (at - (item.progress_at or item.since)).total_seconds()
+    item.age = (at - item.since).total_seconds()
+    return item
