@@ -36,20 +36,33 @@ function nextTheme() {
 }
 
 // Live regions ------------------------------------------------------------------------------------------------------
-// htmx updates the region every few seconds. This code stops it while the page is paused, hidden or signed out.
+// htmx updates the region every few seconds. This code stops it while the page is paused, hidden or signed out. It
+// leaves updates out while the server is busy or nobody is at the page.
+const LONGEST_REST = 30_000;
+const AWAY_AFTER = 5 * 60_000;
+const BUSY_FROM = 500; // an answer that takes so long is followed by a rest of 20 times as long
 const SILENT_AFTER = 15_000;
 const PAUSED = "fencewatch.paused";
 let paused = false;
 let signedOut = false;
 let lastAnswer = performance.now();
+let lastTouch = lastAnswer;
+let askedAt = lastAnswer;
+let busyRest = 0;
+let isWanted = false; // a person wants the next update, so it does not wait
+
+const isAway = () => performance.now() - lastTouch > AWAY_AFTER;
+const rest = () => (isAway() ? LONGEST_REST : busyRest);
+const isSilent = () => performance.now() - lastAnswer > SILENT_AFTER + rest();
 
 const region = () => document.querySelector("[data-region]");
 
 function showLive() {
   const button = byId("live");
   if (!button) return;
-  const silent = !paused && performance.now() - lastAnswer > SILENT_AFTER;
-  const word = paused ? "Paused" : silent ? `No answer for ${length((performance.now() - lastAnswer) / 1000)}` : "Live";
+  const silent = !paused && isSilent();
+  const live = rest() ? `Every ${length(rest() / 1000)}` : "Live";
+  const word = paused ? "Paused" : silent ? `No answer for ${length((performance.now() - lastAnswer) / 1000)}` : live;
   button.dataset.live = paused ? "paused" : silent ? "silent" : "on";
   button.setAttribute("aria-pressed", String(paused));
   button.title = paused ? "Resume live updates" : "Pause live updates";
@@ -89,7 +102,26 @@ window.addEventListener("storage", (event) => {
 
 function update() {
   const element = region();
+  isWanted = true;
   if (element) htmx.trigger(element, "every");
+}
+
+function touch() {
+  const wasAway = isAway();
+  lastTouch = performance.now();
+  if (wasAway && !paused) update();
+}
+
+for (const kind of ["pointermove", "pointerdown", "keydown", "wheel", "focusin"]) {
+  document.addEventListener(kind, touch, { passive: true });
+}
+
+// The server is busy if it answers slowly, refuses, or does not answer. Then each page asks less often.
+function pace(status) {
+  const took = performance.now() - askedAt;
+  const isRefused = !status || status === 429 || status >= 500;
+  const wanted = Math.max(took < BUSY_FROM ? 0 : 20 * took, isRefused ? busyRest + 5_000 : 0);
+  busyRest = Math.min(Math.round(wanted / 5_000) * 5_000, LONGEST_REST);
 }
 
 // The region keeps its old content, so the page must say so.
@@ -104,10 +136,13 @@ function showFault(fault) {
 document.addEventListener("htmx:config:request", (event) => {
   const { ctx } = event.detail;
   if (!ctx.sourceElement.matches("[data-region]")) return;
-  if (paused || signedOut || document.hidden) {
+  const rests = !isWanted && performance.now() - askedAt < rest() - 1_000; // timers are not exact
+  if (paused || signedOut || document.hidden || rests) {
     event.preventDefault();
     return;
   }
+  isWanted = false;
+  askedAt = performance.now();
   if (ctx.sourceElement.dataset.stamp) ctx.request.headers["If-None-Match"] = ctx.sourceElement.dataset.stamp;
 });
 
@@ -121,9 +156,37 @@ document.addEventListener("htmx:after:request", (event) => {
   if (ctx.response.status < 400) {
     lastAnswer = performance.now();
     if (ctx.response.status === 200) shownAt = lastAnswer;
+    checkedAt = lastAnswer;
+    showAsOf(ctx.response.headers);
   }
+  pace(ctx.response.status);
   showLive();
 });
+
+document.addEventListener("htmx:error", () => pace());
+
+// After 304 the content stays, and is as new as that answer.
+let checkedAt = performance.now();
+
+function showAsOf(headers) {
+  const [at, place] = [headers.get("Fencewatch-As-Of"), document.querySelector("[data-as-of]")];
+  if (!at || !place) return;
+  const time = document.createElement("time");
+  Object.assign(time, {
+    dateTime: at,
+    title: `${at.slice(0, 10)} ${at.slice(11, 19)} UTC`,
+    textContent: `${at.slice(11, 19)} UTC`,
+  });
+  place.querySelector("time").replaceWith(time);
+  place.querySelector("[data-age]").dataset.age = headers.get("Fencewatch-Age");
+  showAge();
+}
+
+// This counts on while the page is paused or gets no answer.
+function showAge() {
+  const age = document.querySelector("[data-age]");
+  if (age) age.textContent = length(Number(age.dataset.age) + (performance.now() - checkedAt) / 1000);
+}
 
 // The number of requests for this person, in the navigation.
 function showToDecide(count) {
@@ -133,11 +196,14 @@ function showToDecide(count) {
   badge.querySelector("b").textContent = count;
 }
 
-document.addEventListener("htmx:after:swap", () => tick());
+document.addEventListener("htmx:after:swap", () => {
+  tick();
+  showAge();
+});
 
 document.addEventListener("visibilitychange", () => {
   if (document.hidden) return;
-  lastAnswer = performance.now();
+  lastAnswer = lastTouch = performance.now();
   if (!paused) update();
 });
 
@@ -159,7 +225,7 @@ function length(seconds) {
 }
 
 function tick() {
-  if (paused || document.hidden || performance.now() - lastAnswer > SILENT_AFTER) return;
+  if (paused || document.hidden || isSilent()) return;
   const passed = (performance.now() - shownAt) / 1000;
   for (const element of document.querySelectorAll("[data-region] time[data-up], [data-region] time[data-down]")) {
     const { up, down, word } = element.dataset;
@@ -466,9 +532,11 @@ restoreSearch();
 readPause();
 for (const form of document.querySelectorAll("form[data-draft]")) restoreDraft(form);
 freeze();
+showAge();
 showTheme();
 showLive();
 setInterval(() => {
   tick();
+  showAge();
   showLive();
 }, 1000);
