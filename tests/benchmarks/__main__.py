@@ -29,7 +29,7 @@ def main() -> int:
     options = parser.parse_args()
     server = servers.start_postgres(folder=FOLDER / "postgres", settings=SETTINGS)
     try:
-        print(_machine(server), flush=True)
+        print(machine(server), flush=True)
         table = Table(rows=[row for row in ROWS if any(word.lower() in row.title.lower() for word in options.only)])
         with suppress(KeyboardInterrupt):
             _measure(table, server, options)
@@ -64,7 +64,7 @@ def _queue(name: str, server: servers.Postgres) -> Queue:
     return Queue(engine=ENGINES[name], url=server.url(database=name), log=FOLDER / f"{name}.log")
 
 
-def _machine(server: servers.Postgres) -> str:
+def machine(server: servers.Postgres) -> str:
     models = [
         line.partition(": ")[2] for line in Path("/proc/cpuinfo").read_text().splitlines() if "model name" in line
     ]

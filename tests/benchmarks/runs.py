@@ -7,6 +7,7 @@ import signal
 import subprocess
 import time
 from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -80,6 +81,19 @@ class Queue:
             self._answer("trickle", cell.task, str(cell.jobs))
             self._finish(cell, workers)
             return list(_ask(workers, "waits")[0]["waits"])
+
+    @contextmanager
+    def fed(self, cell: Cell, *, rate: int) -> Iterator[list[float]]:
+        """Feed one worker so many jobs a second. After the block, the list has how long each waited. Raises: Void."""
+        waits: list[float] = []
+        with self.counted(cell), self._workers(cell, processes=1) as workers, ThreadPoolExecutor() as threads:
+            _ask(workers)
+            time.sleep(IDLE_SECONDS)
+            producer = threads.submit(self._answer, "feed", cell.task, str(cell.jobs), str(rate))
+            yield waits
+            producer.result()
+            self._finish(cell, workers)
+            waits += _ask(workers, "waits")[0]["waits"]
 
     def _finish(self, cell: Cell, workers: Sequence[Worker]) -> tuple[float, int]:
         """Wait until no job is left. Returns when that was, and the highest memory in bytes."""

@@ -143,7 +143,7 @@ def enqueue(task: str, batches: program.Batches) -> None:
     )
     connections["worker"].ensure_connection()
     first = next(work)
-    if len(first) == 1:  # jobs that come one by one
+    if len(first) < program.BATCH:  # jobs that come one by one, or at a steady rate
         for each in chain([first], work):
             backfill(each)
     else:

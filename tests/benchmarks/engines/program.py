@@ -4,6 +4,7 @@ What the programs of all measured queues share: their command line, their payloa
     prepare              makes the tables; prints the queue's version
     enqueue TASK JOBS    enqueues jobs in batches; prints the seconds that it took
     trickle TASK JOBS    enqueues jobs one by one, with pauses
+    feed TASK JOBS RATE  enqueues so many jobs in each second
     work TASK            is a worker process; answers each line of its input with the number of jobs that it has run
 
 Each answer is one line of JSON. A worker starts at the first line. To the line `waits` it answers how many seconds each
@@ -76,6 +77,9 @@ def main(
         case ["trickle", task, jobs]:
             _finish(enqueue(task, _singles(int(jobs))))
             _answer()
+        case ["feed", task, jobs, rate]:
+            _finish(enqueue(task, _steadily(int(jobs), rate=int(rate))))
+            _answer()
         case ["work", task]:
             _answer(ran=0)
             sys.stdin.readline()
@@ -102,6 +106,15 @@ def _singles(jobs: int) -> Batches:
     for _ in range(jobs):
         time.sleep(random.uniform(*PAUSE_SECONDS))
         yield [_payload()]
+
+
+def _steadily(jobs: int, *, rate: int) -> Batches:
+    """Ten batches a second. A job waits from when it was due, so a producer that falls behind counts too."""
+    began = time.monotonic()
+    for first in range(0, jobs, rate // 10):
+        due = began + first / rate
+        time.sleep(max(0, due - time.monotonic()))
+        yield [_payload() | {"at": due} for _ in range(min(rate // 10, jobs - first))]
 
 
 def _payload() -> Payload:

@@ -1,0 +1,83 @@
+"""What the databases of the page benchmark hold: tenants, job types, people, and items with their history."""
+
+from typing import Any
+
+TENANTS = tuple(f"tenant-{number:02}" for number in range(20))
+JOB_TYPES = {"payout.send": "C", "invoice.book": "A", "record.store": "B", "letter.post": "D"}
+OPEN_STATES = ("unknown", "quarantined", "failed_terminal", "claimed", "queued")
+EVERY_TENANT, ONE_TENANT = "all tenants", "one tenant"
+# The tenant that each person sees. None: all of them.
+PEOPLE = {EVERY_TENANT: None, ONE_TENANT: TENANTS[0]} | {f"team {n}": TENANTS[n] for n in range(1, 5)}
+
+# Spread over the last day. Each tenant has items of each job type, with two outcome codes. Every claim is stalled.
+_ITEMS = """
+INSERT INTO work_item (tenant_id, operation_id, payload_hash, payload_ref, state, fence, stamping_fence, attempts,
+    lease_owner, lease_expires_at, outcome_code, job_type, updated_at, available_at, enqueued_at, claimed_at,
+    effect_fence, effect_at, op_digest, tenant_digest, digest_key_version, enqueue_timeline)
+SELECT (%(tenants)s::text[])[i.tenant], i.id, sha256(n::text::bytea), i.id, %(state)s, i.fence, i.fence,
+       least(i.fence, 1),
+       CASE %(state)s WHEN 'claimed' THEN 'host/1/gone' END, CASE %(state)s WHEN 'claimed' THEN i.at END,
+       CASE %(state)s WHEN 'succeeded' THEN 'done'
+                      WHEN 'unknown' THEN (ARRAY['timeout', 'cannot_tell'])[1 + n / 7 %% 2]
+                      WHEN 'quarantined' THEN 'unparseable'
+                      WHEN 'failed_terminal' THEN 'refused' END,
+       (%(types)s::text[])[1 + n / 20 %% 4], i.at, i.at, i.at, CASE WHEN i.fence > 0 THEN i.at END,
+       CASE WHEN i.has_begun THEN i.fence END, CASE WHEN i.has_begun THEN i.at END,
+       sha256(i.id::bytea), (%(digests)s::bytea[])[i.tenant], 1, 1
+  FROM generate_series(1, %(rows)s::int) n
+ CROSS JOIN LATERAL (SELECT %(state)s || '-' || lpad(n::text, 9, '0') AS id, 1 + n %% 20 AS tenant,
+                            now() - (%(rows)s - n) * interval '1 day' / %(rows)s AS at,
+                            CASE %(state)s WHEN 'queued' THEN 0 ELSE (1::bigint << 32) + 1 END AS fence,
+                            %(state)s IN ('succeeded', 'unknown', 'claimed') AS has_begun) i
+"""
+_KEYS = """
+INSERT INTO item_key SELECT op_digest, tenant_digest, tenant_id, operation_id FROM work_item WHERE state = ANY (%s)
+ ORDER BY op_digest
+"""
+# Of the last six hours only, which is one event for each finished item. More would take too long to write.
+_HISTORY = """
+INSERT INTO work_event (item_id, tenant_digest, at, verb, state_before, state_after, fence, attempts, job_type)
+SELECT w.item_id, w.tenant_digest, w.updated_at, e.verb, e.before, e.after, w.fence, w.attempts, w.job_type
+  FROM work_item w
+ CROSS JOIN LATERAL (VALUES ('enqueue', NULL, 'queued'), ('claim', 'queued', 'claimed'), ('begin', 'claimed', 'claimed'),
+                            (CASE w.state WHEN 'succeeded' THEN 'complete' ELSE 'park' END, 'claimed', w.state))
+       AS e (verb, before, after)
+ WHERE w.state = ANY (%s) AND w.state IN ('succeeded', 'unknown') AND w.updated_at > now() - interval '6 hours'
+"""
+_TRIGGERS = """
+SELECT string_agg('ENABLE ALWAYS TRIGGER ' || tgname, ', ') FROM pg_trigger WHERE tgrelid = 'work_item'::regclass
+"""
+
+
+def add_people() -> dict[str, str]:
+    """Add the tenants, the job types and the people. Returns the session of each person. Django has to be set up."""
+    from django.conf import settings
+
+    from fencewatch.workitems.tenancy import add_tenant
+    from tests.factories.items import add_job_type
+    from tests.factories.people import add_person, signed_in
+
+    for tenant_id in TENANTS:
+        add_tenant(tenant_id=tenant_id, label=tenant_id.replace("-", " ").title())
+    for name, target in JOB_TYPES.items():
+        add_job_type(name, target=target, max_attempts=1 if target == "D" else 3)
+    clients = {name: signed_in(add_person(name, tenant_id)) for name, tenant_id in PEOPLE.items()}
+    return {name: client.cookies[settings.SESSION_COOKIE_NAME].value for name, client in clients.items()}
+
+
+def add_items(superuser: Any, *, finished: int, each: int) -> None:
+    """Add so many succeeded items and so many in each other state, and count them as a keeper would."""
+    states = {
+        state: rows for state, rows in ({"succeeded": finished} | dict.fromkeys(OPEN_STATES, each)).items() if rows
+    }
+    digests = dict(superuser.execute("SELECT tenant_id, tenant_digest FROM tenant").fetchall())
+    values = {"tenants": list(TENANTS), "digests": [digests[name] for name in TENANTS], "types": list(JOB_TYPES)}
+    superuser.execute("SET work_mem = '256MB'")
+    superuser.execute("ALTER TABLE work_item DISABLE TRIGGER USER")
+    for state, rows in states.items():
+        superuser.execute(_ITEMS, values | {"state": state, "rows": rows})
+    superuser.execute(f"ALTER TABLE work_item {superuser.execute(_TRIGGERS).fetchone()[0]}")
+    superuser.execute(_KEYS, [list(states)])
+    superuser.execute(_HISTORY, [list(states)])
+    superuser.execute("SELECT fencewatch.count_events(), fencewatch.recount_waiting()")
+    superuser.execute("VACUUM ANALYZE")
