@@ -183,7 +183,7 @@ MAY_CALL: dict[str, set[str]] = {
         "take_check",
     },
     "keeper": {
-        *("keep_publication", "retire", "seal", "seal_numbered", "sweep"),
+        *("archive", "keep_publication", "retire", "seal", "seal_numbered", "sweep"),
         *("close_notice", "keep_channels", "notice_channels", "open_notice", "waiting_work", "forget"),
         "run_batch",
         "ended_batches",

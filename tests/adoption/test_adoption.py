@@ -179,6 +179,23 @@ def test_a_second_run_and_a_migration_change_nothing(adopted: Old) -> None:
 
 
 @SHARING
+def test_nothing_of_an_adopted_table_moves_to_the_archive_until_somebody_sets_the_rule(adopted: Old) -> None:
+    def moved() -> int:
+        for _ in range(2):
+            superuser.execute("UPDATE tombstone SET written_at = '2000-01-01', xid = '3'")
+            superuser.execute("UPDATE archive_round SET began_at = '-infinity'")
+            superuser.execute("SELECT FROM fencewatch.archive(1000)")
+        return superuser.execute("SELECT FROM archived_item").rowcount
+
+    with adopted.superuser() as superuser, superuser.transaction(force_rollback=True):
+        superuser.execute("SET LOCAL search_path = fencewatch")
+        superuser.execute("ALTER TABLE work_item ADD COLUMN of_their_own int")
+        succeeded = superuser.execute("UPDATE work_item SET updated_at = '2000-01-01' WHERE state = 'succeeded'")
+        assert moved() == 0
+        superuser.execute("SELECT fencewatch.set_retention('work_table', '', '', 7, '')")
+        assert moved() == succeeded.rowcount > 0
+
+
 def test_the_protocol_works_on_an_adopted_table_and_its_rules_apply_to_the_old_worker(adopted: Old) -> None:
     made = protocol.enqueue(
         tenant_id="tenant-0", operation_id="op-1", payload_hash=HASH, payload_ref="ref", job_type="legacy"

@@ -94,7 +94,7 @@ def guard_off(superuser: Any) -> Iterator[None]:
             " WHERE op_digest IS NOT NULL ON CONFLICT DO NOTHING"
         )
         superuser.execute(
-            "DELETE FROM item_key k WHERE NOT EXISTS (SELECT FROM work_item w WHERE w.op_digest = k.op_digest)"
+            "DELETE FROM item_key k WHERE NOT EXISTS (SELECT FROM items() w WHERE w.op_digest = k.op_digest)"
         )
 
 

@@ -11,6 +11,9 @@ def age_items(superuser: Any, *, days: int = 40) -> None:
     """Make the last change of all items older."""
     with guard_off(superuser):
         superuser.execute("UPDATE work_item SET updated_at = updated_at - make_interval(days => %s)", [days])
+    superuser.execute("ALTER TABLE archived_item DISABLE TRIGGER guard_archived")
+    superuser.execute("UPDATE archived_item SET updated_at = updated_at - make_interval(days => %s)", [days])
+    superuser.execute("ALTER TABLE archived_item ENABLE ALWAYS TRIGGER guard_archived")
     store_long_ago(superuser)
 
 

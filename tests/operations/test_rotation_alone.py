@@ -117,7 +117,7 @@ def test_a_batch_starts_after_the_given_operation_id(tenants: tuple[str, str]) -
         enqueue(tenant, operation)
     rotate_tenant_key(tenant_id=tenants[0])
     assert redigest_batch("op-1", 1) == (1, "op-2")
-    assert redigest_batch("op-2", 9) == (1, "op-3")
+    assert redigest_batch("op-2", 9) == (1, None)
     assert redigest_batch("op-3", 9) == (0, None)
     assert redigest_batch("", 1) == (1, "op-1")
 

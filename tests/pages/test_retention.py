@@ -53,6 +53,12 @@ def test_the_page_says_how_long_everything_is_kept_and_by_whom(
     assert "Preview" not in body, "a viewer erases nothing"
 
 
+def test_the_page_says_when_items_move_to_the_archive(udo: Any) -> None:
+    assert "After 7 days, succeeded and replaced items move to the archive." in text(udo.get("/data/"))
+    set_rule(Rule(kind="work_table", keep_days=None), reason="our reports read the table")
+    assert "Nothing moves to the archive." in text(udo.get("/data/"))
+
+
 def test_operations_are_erased_after_a_look_at_what_it_reaches(
     udo: Any, tenants: tuple[str, str], superuser: Any
 ) -> None:

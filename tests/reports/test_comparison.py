@@ -14,6 +14,7 @@ from fencewatch.workitems.reports.columns import Columns, Covered, guessed, read
 from fencewatch.workitems.reports.provider_file import describe
 from fencewatch.workitems.retention import tasks
 from fencewatch.workitems.states import State
+from tests.factories.archive import archive_items
 from tests.factories.batches import decide, run, start
 from tests.factories.items import guard_off, make_item, row
 from tests.factories.people import add_person
@@ -177,6 +178,18 @@ def test_a_file_without_any_known_key_proves_no_absence(ada: Any, superuser: Any
     assert findings(superuser, compare(ada, covering(line(key_of(superuser, tenants[0], "ended"))))) == {
         "op-1": "absent"
     }
+
+
+def test_the_key_of_an_archived_item_is_known(ada: Any, superuser: Any, tenants: tuple[str, str]) -> None:
+    unknown_payments(superuser, tenants[0], "op-1")
+    for tenant in tenants:
+        make_item(State.SUCCEEDED, tenant, "ended")
+    own, foreign = (key_of(superuser, tenant, "ended") for tenant in tenants)
+    archive_items(superuser)
+    superuser.execute("ALTER TABLE archived_item DISABLE TRIGGER guard_archived")
+    superuser.execute("UPDATE archived_item SET updated_at = %s", [AT])
+    assert findings(superuser, compare(ada, covering(line(own)))) == {"op-1": "absent"}
+    assert findings(superuser, compare(ada, covering(line(foreign)))) == {"op-1": "not_covered"}
 
 
 def test_a_person_can_say_which_time_the_file_covers(ada: Any, superuser: Any, tenants: tuple[str, str]) -> None:

@@ -16,6 +16,7 @@ import pytest
 from fencewatch.workitems.audit import seals
 from fencewatch.workitems.protocol import Claim
 from fencewatch.workitems.retention import tasks
+from tests.factories.archive import archive_items
 from tests.factories.items import add_job_type
 from tests.factories.people import add_person
 from tests.factories.tombstones import store_long_ago
@@ -26,7 +27,7 @@ NOT_OF_TENANTS = {
     *("adoption", "context_key", "counted", "duration_total", "event_total", "installed", "intake_delivery"),
     *("job_type", "job_type_presence", "lossless_failover", "notice", "notice_channel", "personal_token"),
     *("replaced_task", "report_columns", "retention_count", "retention_round", "retention_rule", "sign_in_failure"),
-    *("sign_in_limit",),
+    *("archive_round", "sign_in_limit"),
     *("team_member", "teams_decide", "verb_right", "worker_presence"),
     *("twin_search", "shadow_application", "shadow_finding", "shadow_period", "shadow_task"),
     *("check_round", "control_check", "drill", "probe", "statement"),
@@ -138,20 +139,26 @@ def ada(tenants: tuple[str, str]) -> Any:
     return add_person("ada", *tenants)
 
 
+EVERYWHERE = pytest.mark.parametrize("subjects", ["work table", "archive"], indirect=True)
+
+
 @pytest.fixture
-def subjects(ada: Any, tenants: tuple[str, str], superuser: Any) -> list[Subject]:
+def subjects(ada: Any, tenants: tuple[str, str], superuser: Any, request: pytest.FixtureRequest) -> list[Subject]:
     """The first one will be erased. The second one has the same tenant, and the third one has the same id elsewhere."""
     claims = [
         paid_with_traces(ada, tenant, name)
         for tenant, name in ((tenants[0], "grace-1"), (tenants[0], "other-1"), (tenants[1], "grace-1"))
     ]
     items = dict(superuser.execute("SELECT op_digest, item_id FROM work_item").fetchall())
+    if getattr(request, "param", "") == "archive":
+        assert archive_items(superuser) == len(claims)
     return [
         Subject(claim=claim, tenant_digest=digest(superuser, claim.tenant_id), item_id=items[claim.op_digest])
         for claim in claims
     ]
 
 
+@EVERYWHERE
 def test_an_erased_operation_is_in_no_table_and_all_others_are_whole(
     olga: Any, subjects: list[Subject], superuser: Any
 ) -> None:
@@ -166,11 +173,13 @@ def test_an_erased_operation_is_in_no_table_and_all_others_are_whole(
     after = rows(superuser)
     payload = f'"tenant_id": "{erased.claim.tenant_id}", "payload_ref": "orders/grace-1"'
     assert [row for row in after if about(row, erased.name, payload)] == []
+    assert superuser.execute("SELECT count(*) FROM items()").fetchone() == (2,)
     links = (erased.claim.op_digest.hex(), f'"item_id": {erased.item_id},')  # of what it leaves
     others = [{row for row in found if not about(row, erased.name, payload, *links)} for found in (before, after)]
     assert others[0] - others[1] == others[1] - others[0] == set()
 
 
+@EVERYWHERE
 def test_an_erased_tenant_is_in_no_table_and_all_others_are_whole(
     olga: Any,
     otto: Any,

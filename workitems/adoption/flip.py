@@ -36,6 +36,9 @@ def flip(*, using: str, say: Say, workers: tuple[str, ...], others: tuple[str, .
             whom = "PUBLIC" if role == "PUBLIC" else quoted(role)
             cursor.execute(f"REVOKE ALL ON fencewatch.work_item FROM {whom}")
         _raise_ceiling(cursor, using=using)
+        # The old programs may read finished rows, and the archive has no place for columns of their own.
+        with audit_context(reason="adoption: finished rows stay where the table's programs read them", using=using):
+            cursor.execute("SELECT fencewatch.set_retention('work_table', '', '', NULL, '')")
         with audit_context(reason="adoption: the table's workers see the tenants that they saw", using=using):
             for worker in workers:
                 cursor.execute("SELECT fencewatch.allow_worker(%s, NULL)", [worker])

@@ -77,6 +77,7 @@ def add_columns(*, using: str, say: Say) -> None:
             parts.append(f"ADD COLUMN {column.name} {column.type}{default}")
         if parts:
             cursor.execute(f"ALTER TABLE fencewatch.work_item {', '.join(parts)}")
+        cursor.execute("SET LOCAL check_function_bodies = off")  # some call functions that are installed later
         cursor.connection.execute(sql("guards/identity.sql").encode())
         cursor.connection.execute(sql("adoption/adopting.sql").encode())
 

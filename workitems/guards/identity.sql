@@ -134,7 +134,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT fencewatch.keyed_digest(k.inner_pad, k.outer_pad,
                                    'fencewatch/reference/1'::bytea || fencewatch.length_prefixed(w.tenant_id)
                                    || fencewatch.length_prefixed(w.payload_ref))
-      FROM fencewatch.work_item w
+      FROM fencewatch.items() w
       JOIN fencewatch.tenant_key k ON k.tenant_id = w.tenant_id AND k.version = w.digest_key_version
      WHERE (w.tenant_id, w.operation_id) = (SELECT * FROM fencewatch.key_of(of_item))
        AND fencewatch.context_sees(w.tenant_digest)
@@ -149,7 +149,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
                                                       || fencewatch.length_prefixed(p.reference))
                               ORDER BY p.at DESC), '{}'),
            coalesce(array_agg(p.fence ORDER BY p.at DESC), '{}')
-      FROM fencewatch.work_item w
+      FROM fencewatch.items() w
       JOIN fencewatch.tenant_key k ON k.tenant_id = w.tenant_id AND k.version = w.digest_key_version
       JOIN fencewatch.provider_reference p ON p.item_id = w.item_id
      WHERE (w.tenant_id, w.operation_id) = (SELECT * FROM fencewatch.key_of(of_item))

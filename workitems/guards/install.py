@@ -26,6 +26,7 @@ FILES = (
     "protocol/earlier_claims.sql",
     "protocol/notes.sql",
     "protocol/tombstones.sql",
+    "retention/archive.sql",
     "protocol/sweep.sql",
     "twins/twins.sql",
     "protocol/enqueue.sql",

@@ -61,7 +61,7 @@ CREATE POLICY keeping_sweep ON work_item FOR UPDATE TO fencewatch_keeping
     USING (state = 'claimed' AND attempts >= max_attempts AND lease_expires_at < (SELECT clock_timestamp()))
     WITH CHECK (state IN ('queued', 'unknown', 'failed_terminal'));
 
--- Retention removes only ended items, and only by fencewatch.bury. Only functions read tombstones.
+-- Only ended items leave the work table, and only after their tombstone. Only functions read tombstones.
 ALTER TABLE tombstone ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
 CREATE POLICY owner_read ON tombstone FOR SELECT TO fencewatch_owner USING (true);
 CREATE POLICY keeping_bury ON tombstone TO fencewatch_keeping USING (true) WITH CHECK (true);
@@ -71,7 +71,8 @@ CREATE POLICY keeping_retire ON work_item FOR DELETE TO fencewatch_keeping
 -- The archive. Workers never read it: the tombstone answers an enqueue.
 ALTER TABLE archived_item ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
 CREATE POLICY owner_all ON archived_item TO fencewatch_owner USING (true) WITH CHECK (true);
-CREATE POLICY web_by_context ON archived_item FOR SELECT TO fencewatch_web
+CREATE POLICY keeping_all ON archived_item TO fencewatch_keeping USING (true) WITH CHECK (true);
+CREATE POLICY by_context ON archived_item FOR SELECT TO fencewatch_web, fencewatch_actions
     USING ((SELECT fencewatch.context_sees_all())
            OR tenant_digest = ANY ((SELECT fencewatch.context_tenants())::bytea[]));
 
@@ -163,6 +164,8 @@ GRANT UPDATE (state, outcome_code, max_attempts, unspent_attempts, available_at,
 GRANT DELETE ON work_item TO fencewatch_keeping;
 GRANT SELECT, DELETE ON handler_error, provider_reference TO fencewatch_keeping;
 GRANT SELECT, INSERT, UPDATE ON tombstone TO fencewatch_keeping;
+GRANT SELECT, INSERT, DELETE ON archived_item TO fencewatch_keeping;
+GRANT SELECT (op_digest, tenant_digest, job_type, state, fence) ON archived_item TO fencewatch_actions;
 GRANT SELECT, DELETE ON item_key TO fencewatch_keeping;
 GRANT EXECUTE ON FUNCTION fencewatch.hold_first_runs(int), fencewatch.times_swept(bigint) TO fencewatch_keeping;
 GRANT EXECUTE ON FUNCTION fencewatch.sweep(int) TO fencewatch_keeper;

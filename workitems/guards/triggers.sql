@@ -46,6 +46,16 @@ ALTER TABLE work_item
     ENABLE ALWAYS TRIGGER wake_workers,
     ENABLE ALWAYS TRIGGER record_changed;
 
+CREATE TRIGGER guard_archived BEFORE UPDATE ON archived_item FOR EACH ROW EXECUTE FUNCTION fencewatch.guard_archived();
+CREATE TRIGGER require_tombstone BEFORE DELETE ON archived_item
+    FOR EACH ROW EXECUTE FUNCTION fencewatch.require_tombstone();
+CREATE TRIGGER never_truncated BEFORE TRUNCATE ON archived_item FOR EACH STATEMENT
+    EXECUTE FUNCTION fencewatch.refuse_removal();
+ALTER TABLE archived_item
+    ENABLE ALWAYS TRIGGER guard_archived,
+    ENABLE ALWAYS TRIGGER require_tombstone,
+    ENABLE ALWAYS TRIGGER never_truncated;
+
 CREATE TRIGGER identify_member BEFORE INSERT OR UPDATE ON membership FOR EACH ROW
     EXECUTE FUNCTION fencewatch.identify_member();
 ALTER TABLE membership ENABLE ALWAYS TRIGGER identify_member;

@@ -28,6 +28,7 @@ PACKAGES = {
     "relay": "messages",
     "forget": "retention",
     "retain": "retention",
+    "archive": "retention",
     "erase": "retention",
     "batches": "operations",
     "count": "metrics",

@@ -26,7 +26,7 @@ from fencewatch.workitems.project.table_rights import quoted
 from fencewatch.workitems.queries.key_records import ending_facts
 from fencewatch.workitems.queries.scope import Scope
 from fencewatch.workitems.readiness.statements import ending
-from fencewatch.workitems.retention.rules import BY_STATE, LATE, rules
+from fencewatch.workitems.retention.rules import BESIDE, LATE, rules
 
 CLOCKS_DIFFER_SECONDS = 5.0
 SET_OWNER = "fencewatch retention set KIND --days DAYS --owner NAME --reason WHY"
@@ -293,7 +293,7 @@ def _data() -> Findings:
         (overdue,) = cursor.fetchone()
     if overdue > LATE.total_seconds():
         yield Finding("WRONG", "finished work is not removed in time. `fencewatch keeper` does this; read its log.")
-    if any(not rule.owner and rule.kind not in BY_STATE for rule in rules()):
+    if any(not rule.owner and rule.kind in BESIDE for rule in rules()):
         yield Finding("note", "nobody answers for some of it. `fencewatch retention list` shows what, and:", SET_OWNER)
 
 

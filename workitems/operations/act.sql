@@ -82,6 +82,18 @@ BEGIN
     repeated := press.is_repeated;
 END $$;
 
+-- How an item stands, in the work table or in the archive. This role may not read all that fencewatch.items() has.
+CREATE OR REPLACE FUNCTION fencewatch.item_now(of_item bytea)
+RETURNS TABLE (tenant_digest bytea, job_type text, state text, fence bigint)
+LANGUAGE sql STABLE
+BEGIN ATOMIC
+    SELECT w.tenant_digest, w.job_type, w.state, w.fence
+      FROM fencewatch.work_item w
+     WHERE (w.tenant_id, w.operation_id) = (SELECT * FROM fencewatch.key_of(of_item))
+     UNION ALL
+    SELECT a.tenant_digest, a.job_type, a.state, a.fence FROM fencewatch.archived_item a WHERE a.op_digest = of_item;
+END;
+
 -- Add the person, and what the press is about. Row security shows this role only the tenants of the signed context, so
 -- an item of another tenant gets the same answer as an item that does not exist.
 CREATE OR REPLACE FUNCTION fencewatch.with_subject(INOUT press fencewatch.press)
@@ -113,8 +125,7 @@ BEGIN
     IF press.item IS NOT NULL THEN
         SELECT w.tenant_digest, w.job_type, w.state, w.fence
           INTO press.tenant, press.job_type, press.state_now, press.fence_now
-          FROM fencewatch.work_item w
-         WHERE (w.tenant_id, w.operation_id) = (SELECT * FROM fencewatch.key_of(press.item));
+          FROM fencewatch.item_now(press.item) w;
     END IF;
     IF press.person IS NULL
        OR press.tenant IS NULL
@@ -212,7 +223,7 @@ $$;
 CREATE OR REPLACE FUNCTION fencewatch.names_the_item(of_item bytea, what text) RETURNS boolean
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT coalesce(bool_or(char_length(w.operation_id) >= 4 AND strpos(lower(what), lower(w.operation_id)) > 0), false)
-      FROM fencewatch.work_item w
+      FROM fencewatch.items() w
      WHERE (w.tenant_id, w.operation_id) = (SELECT * FROM fencewatch.key_of(of_item))
 $$;
 
@@ -250,8 +261,7 @@ BEGIN
     PERFORM set_config('fencewatch.action', '', true);
     IF press.outcome IS DISTINCT FROM 'applied' AND press.item IS NOT NULL THEN
         SELECT w.state, w.fence INTO press.state_now, press.fence_now
-          FROM fencewatch.work_item w
-         WHERE (w.tenant_id, w.operation_id) = (SELECT * FROM fencewatch.key_of(press.item));
+          FROM fencewatch.item_now(press.item) w;
     END IF;
     IF press.outcome IS NULL THEN
         IF press.because IS NULL AND press.item IS NOT NULL
@@ -307,7 +317,7 @@ GRANT SELECT, INSERT, UPDATE, DELETE ON action_token TO fencewatch_actions;
 GRANT EXECUTE ON FUNCTION
     fencewatch.context_sees, fencewatch.with_subject, fencewatch.open_press, fencewatch.take_token,
     fencewatch.text_fault, fencewatch.names_the_item, fencewatch.carry_out, fencewatch.close_press,
-    fencewatch.enter_press
+    fencewatch.enter_press, fencewatch.item_now
     TO fencewatch_actions;
 -- The guard reads the columns that a verb may change, with the rights of the writer.
 GRANT EXECUTE ON FUNCTION fencewatch.verbs TO fencewatch_actions, fencewatch_reconciling;

@@ -117,7 +117,9 @@ DECLARE
 BEGIN
     PERFORM FROM fencewatch.work_item w
       WHERE (w.tenant_id, w.operation_id) = (SELECT * FROM fencewatch.key_of(i.op_digest)) FOR UPDATE SKIP LOCKED;
-    IF NOT FOUND AND i.tries < 20 AND EXISTS (SELECT FROM fencewatch.item_key k WHERE k.op_digest = i.op_digest) THEN
+    IF NOT FOUND AND i.tries < 20
+       AND EXISTS (SELECT FROM fencewatch.work_item w
+                    WHERE (w.tenant_id, w.operation_id) = (SELECT * FROM fencewatch.key_of(i.op_digest))) THEN
         UPDATE fencewatch.batch_item n SET tries = n.tries + 1 WHERE n.batch_id = i.batch_id AND n.place = i.place;
         RETURN false;
     END IF;
@@ -240,7 +242,7 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
                greatest(i.acted_at, b.resumed_at) < (SELECT clock_timestamp()) - interval '5 minutes' AS is_late
           FROM fencewatch.batch_item i
           LEFT JOIN fencewatch.item_key k ON k.op_digest = i.op_digest
-          LEFT JOIN fencewatch.work_item w ON w.tenant_id = k.tenant_id AND w.operation_id = k.operation_id
+          LEFT JOIN fencewatch.items() w ON w.tenant_id = k.tenant_id AND w.operation_id = k.operation_id
          WHERE i.batch_id = b.batch_id AND i.result = 'running' AND i.place > b.looked_at
          ORDER BY i.place
          LIMIT 200),

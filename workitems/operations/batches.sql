@@ -52,7 +52,7 @@ BEGIN
                coalesce(givens[d.n], '{}')
           FROM unnest(digests) WITH ORDINALITY d (digest, n)
           JOIN fencewatch.item_key k ON k.op_digest = d.digest
-          JOIN fencewatch.work_item w ON w.tenant_id = k.tenant_id AND w.operation_id = k.operation_id
+          JOIN fencewatch.items() w ON w.tenant_id = k.tenant_id AND w.operation_id = k.operation_id
          WHERE (SELECT fencewatch.context_sees_all())
             OR k.tenant_digest = ANY ((SELECT fencewatch.context_tenants())::bytea[])
         ON CONFLICT DO NOTHING

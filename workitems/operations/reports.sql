@@ -65,7 +65,7 @@ RETURNS TABLE (tenant_digest bytea, key bytea)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     WITH succeeded AS (
         SELECT i.tenant_id, i.operation_id, i.item_id, i.tenant_digest, i.job_type
-          FROM fencewatch.work_item i
+          FROM fencewatch.items() i
          WHERE i.state = 'succeeded' AND i.updated_at BETWEEN since AND until
          LIMIT 200000)
     SELECT w.tenant_digest, k.key

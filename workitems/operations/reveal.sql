@@ -21,7 +21,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
                 THEN 'no_such_field'
                 WHEN of_field IN ('payload', 'error')
                 THEN fencewatch.not_theirs('reveal_payload', w.tenant_digest, w.job_type) END
-      FROM fencewatch.work_item w
+      FROM fencewatch.items() w
      WHERE (w.tenant_id, w.operation_id) = (SELECT * FROM fencewatch.key_of(of_item))
 $$;
 
@@ -32,7 +32,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT w.op_digest, k.subject
       FROM fencewatch.action_token k
      CROSS JOIN LATERAL fencewatch.key_of(k.op_digest) i
-      JOIN fencewatch.work_item w USING (tenant_id, operation_id)
+      JOIN fencewatch.items() w USING (tenant_id, operation_id)
      WHERE k.token = of_token
        AND k.verb = 'reveal'
        AND k.outcome = 'applied'
@@ -64,7 +64,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
                       WHERE e.item_id = w.item_id) END
       FROM fencewatch.open_reveal(of_token) k
      CROSS JOIN LATERAL fencewatch.key_of(k.op_digest) i
-      JOIN fencewatch.work_item w USING (tenant_id, operation_id)
+      JOIN fencewatch.items() w USING (tenant_id, operation_id)
 $$;
 
 -- The same for a payload: its bytes if the database stores them, else null and where they are.
@@ -74,7 +74,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT w.tenant_id, w.payload_ref, p.body
       FROM fencewatch.open_reveal(of_token) k
      CROSS JOIN LATERAL fencewatch.key_of(k.op_digest) i
-      JOIN fencewatch.work_item w USING (tenant_id, operation_id)
+      JOIN fencewatch.items() w USING (tenant_id, operation_id)
       LEFT JOIN fencewatch.payload p ON p.tenant_id = w.tenant_id AND p.payload_ref = w.payload_ref
      WHERE k.field = 'payload'
 $$;

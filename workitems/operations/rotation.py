@@ -84,7 +84,7 @@ def rows_left(*, tenant_id: str, using: str = "owner") -> bool:
     """Whether items of a tenant still use an older key."""
     with connections[using].cursor() as cursor:
         cursor.execute(
-            "SELECT EXISTS (SELECT FROM fencewatch.work_item w WHERE w.tenant_id = %s AND w.digest_key_version <>"
+            "SELECT EXISTS (SELECT FROM fencewatch.items() w WHERE w.tenant_id = %s AND w.digest_key_version <>"
             " (SELECT max(k.version) FROM fencewatch.tenant_key k WHERE k.tenant_id = w.tenant_id))",
             [tenant_id],
         )

@@ -28,18 +28,21 @@ END $$;
 -- is the last operation of the call before; null: the first call, which gets an audit entry. `last` is where to go on;
 -- null: the end. Locked rows are skipped, and the next round finds them. Old links lead to their items for
 -- resolve_days.
--- Retention and erasures find rows by digest, so none of their steps runs at the same time.
+-- Retention, erasures and the archive find rows by digest, so none of their steps runs at the same time.
 CREATE OR REPLACE FUNCTION fencewatch.redigest(
     of_tenant text, since text, max_rows int, resolve_days int, OUT changed bigint, OUT last text)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     newest fencewatch.tenant_key;
+    operations text[];
 BEGIN
     IF coalesce(max_rows < 1 OR resolve_days NOT BETWEEN 0 AND 3650, true) THEN
         RAISE EXCEPTION 'a batch has one row at least, and old links resolve for 0 to 3,650 days'
             USING ERRCODE = 'FW002';
     END IF;
-    PERFORM FROM fencewatch.tenant t, fencewatch.retention_round WHERE t.tenant_id = of_tenant FOR SHARE;
+    PERFORM FROM fencewatch.tenant t, fencewatch.retention_round, fencewatch.archive_round
+      WHERE t.tenant_id = of_tenant
+        FOR SHARE;
     SELECT * INTO newest FROM fencewatch.tenant_key k WHERE k.tenant_id = of_tenant ORDER BY k.version DESC LIMIT 1;
     IF NOT FOUND THEN
         RAISE EXCEPTION 'unknown tenant, or its keys were destroyed' USING ERRCODE = 'FW001';
@@ -51,24 +54,15 @@ BEGIN
                                  why => fencewatch.reason_given())
            FROM fencewatch.tenant t WHERE t.tenant_id = of_tenant;
     END IF;
-    WITH chosen AS MATERIALIZED (
-        SELECT w.operation_id, w.op_digest
-          FROM fencewatch.work_item w
-         WHERE w.tenant_id = of_tenant
-           AND w.operation_id > coalesce(since, '')
-           AND w.digest_key_version < newest.version
-         ORDER BY w.operation_id
-         LIMIT max_rows
-           FOR UPDATE SKIP LOCKED),
-    moved AS (
-        UPDATE fencewatch.work_item w
-           SET op_digest = fencewatch.item_digest(newest.inner_pad, newest.outer_pad, w.tenant_id, w.operation_id),
-               digest_key_version = newest.version
-          FROM chosen c
-         WHERE w.tenant_id = of_tenant
-           AND w.operation_id = c.operation_id
-           AND w.op_digest = c.op_digest
-        RETURNING w.operation_id, c.op_digest AS former, w.op_digest, w.tenant_digest, w.item_id),
+    -- Items with the newest key count too. Otherwise each call might search one of the two tables to its end.
+    operations := ARRAY(SELECT w.operation_id
+                          FROM fencewatch.items() w
+                         WHERE w.tenant_id = of_tenant AND w.operation_id > coalesce(since, '')
+                         ORDER BY w.operation_id
+                         LIMIT max_rows);
+    last := operations[max_rows];
+    WITH moved AS MATERIALIZED (
+        SELECT * FROM fencewatch.write_digests(newest, operations)),
     keys AS (
         UPDATE fencewatch.item_key k
            SET op_digest = m.op_digest
@@ -100,15 +94,48 @@ BEGIN
     conflicts AS (
         UPDATE fencewatch.enqueue_conflict c SET op_digest = m.op_digest FROM moved m
          WHERE c.op_digest = m.former),
-    tombstones AS (   -- of rows that will soon be retired
+    tombstones AS (   -- of items that are in the archive, or will soon leave the work table
         UPDATE fencewatch.tombstone t
            SET op_digest = m.op_digest, digest_key_version = newest.version,
                written_at = clock_timestamp(), xid = pg_current_xact_id()
           FROM moved m
          WHERE t.op_digest = m.former)
-    SELECT count(*), max(m.operation_id) INTO changed, last FROM moved m;
-    PERFORM fencewatch.redigest_replacements(of_tenant);
+    SELECT count(*) INTO changed FROM moved;
+    PERFORM fencewatch.redigest_replacements(of_tenant) WHERE changed > 0 OR last IS NULL;
 END $$;
+
+-- Give these operations of a tenant their digests under this key, unless they have them or are locked.
+CREATE OR REPLACE FUNCTION fencewatch.write_digests(newest fencewatch.tenant_key, operations text[])
+RETURNS TABLE (former bytea, op_digest bytea, tenant_digest bytea, item_id bigint)
+LANGUAGE sql SET search_path = pg_catalog, pg_temp ROWS 100 AS $$
+    WITH chosen AS MATERIALIZED (
+        SELECT w.operation_id, w.op_digest
+          FROM fencewatch.work_item w
+         WHERE w.tenant_id = newest.tenant_id
+           AND w.operation_id = ANY (operations)
+           AND w.digest_key_version < newest.version
+           FOR UPDATE SKIP LOCKED),
+    in_work_table AS (
+        UPDATE fencewatch.work_item w
+           SET op_digest = fencewatch.item_digest(newest.inner_pad, newest.outer_pad, w.tenant_id, w.operation_id),
+               digest_key_version = newest.version
+          FROM chosen c
+         WHERE w.tenant_id = newest.tenant_id
+           AND w.operation_id = c.operation_id
+           AND w.op_digest = c.op_digest
+        RETURNING c.op_digest AS former, w.op_digest, w.tenant_digest, w.item_id),
+    in_archive AS (
+        UPDATE fencewatch.archived_item a
+           SET op_digest = fencewatch.item_digest(newest.inner_pad, newest.outer_pad, a.tenant_id, a.operation_id),
+               digest_key_version = newest.version
+          FROM fencewatch.archived_item c
+         WHERE c.tenant_id = newest.tenant_id
+           AND c.operation_id = ANY (operations)
+           AND c.digest_key_version < newest.version
+           AND a.op_digest = c.op_digest
+        RETURNING c.op_digest AS former, a.op_digest, a.tenant_digest, a.item_id)
+    SELECT * FROM in_work_table UNION ALL SELECT * FROM in_archive
+$$;
 
 -- Write the new digests of items that replaced another one, and of twins. These are separate statements: an item may be
 -- on both sides of a replacement, and one statement can change a row only once.
@@ -139,7 +166,7 @@ BEGIN
     END IF;
     is_newest := NOT EXISTS (SELECT FROM fencewatch.tenant_key k
                               WHERE k.tenant_id = of_tenant AND k.version > of_version);
-    rows_left := EXISTS (SELECT FROM fencewatch.work_item w
+    rows_left := EXISTS (SELECT FROM fencewatch.items() w
                           WHERE w.tenant_id = of_tenant AND w.digest_key_version = of_version);
     SELECT count(*) INTO tombstones_left
       FROM fencewatch.tombstone t

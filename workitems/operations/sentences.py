@@ -39,6 +39,7 @@ _BECAUSE = {
     "not_your_team": "It belongs to another producer team, which must decide. `fencewatch team add` adds people to a"
     " team.",
     "not_quarantined": "Its payload needs no decision.",
+    "archived": "It is finished and in the archive, so nothing changes it any more.",
     "replaced_already": "A new operation already replaces it.",
     "looked_before_settled": "Reconcile again. An earlier call may still have been running when the system answered.",
     "first_run_waits": "Its producer team must approve or reject its first run.",

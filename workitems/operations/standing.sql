@@ -36,7 +36,9 @@ BEGIN
       FROM fencewatch.work_item i
      WHERE (i.tenant_id, i.operation_id) = (SELECT * FROM fencewatch.key_of(of_item));
     IF NOT FOUND THEN
-        RETURN 'no_such_item';
+        RETURN CASE WHEN NOT EXISTS (SELECT FROM fencewatch.archived_item a WHERE a.op_digest = of_item)
+                    THEN 'no_such_item'
+                    WHEN of_verb IS DISTINCT FROM 'reveal' THEN 'archived' END;
     END IF;
     SELECT * INTO v FROM fencewatch.verbs() f WHERE f.verb = of_verb AND f.on_item;
     IF NOT FOUND THEN
@@ -199,9 +201,12 @@ RETURNS TABLE (verb text, because text, settles_at timestamptz)
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT v.verb,
            coalesce(fencewatch.not_theirs(v.verb, w.tenant_digest, w.job_type), fencewatch.refusal(v.verb, of_item)),
-           CASE WHEN w.state = 'unknown' THEN fencewatch.settles_at(w, coalesce(t.settle_seconds, 60)) END
+           CASE WHEN w.state = 'unknown'
+                THEN (SELECT fencewatch.settles_at(i, coalesce(t.settle_seconds, 60))
+                        FROM fencewatch.work_item i
+                       WHERE i.ctid = w.place) END
       FROM fencewatch.verbs() WITH ORDINALITY v
-     CROSS JOIN fencewatch.work_item w
+     CROSS JOIN fencewatch.items() w
       LEFT JOIN fencewatch.job_type t ON t.name = w.job_type
      WHERE v.on_item
        AND (w.tenant_id, w.operation_id) = (SELECT * FROM fencewatch.key_of(of_item))

@@ -100,7 +100,7 @@ BEGIN
                                          AND e.worker = my_lease_owner
                                          AND e.verb IN ('claim', 'takeover'))),
            w.job_type
-      FROM fencewatch.work_item w
+      FROM fencewatch.items() w
      WHERE w.tenant_id = of_tenant
        AND w.operation_id = of_operation
        AND fencewatch.worker_may(of_tenant)
@@ -123,35 +123,45 @@ END $$;
 CREATE OR REPLACE FUNCTION fencewatch.refer(
     of_tenant text, of_operation text, my_fence bigint, my_name text, noted text)
 RETURNS SETOF text
-LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp ROWS 1 AS $$
-    WITH own AS MATERIALIZED (
-        SELECT w.item_id, w.state
-          FROM fencewatch.work_item w
-         WHERE w.tenant_id = of_tenant
-           AND w.operation_id = of_operation
-           AND fencewatch.worker_may(of_tenant)
-           AND (EXISTS (SELECT FROM fencewatch.work_event e
-                         WHERE e.item_id = w.item_id
-                           AND e.fence = my_fence
-                           AND e.worker = my_name
-                           AND e.verb IN ('claim', 'takeover'))
-                OR EXISTS (SELECT FROM fencewatch.reconcile_run r
-                            WHERE r.item_id = w.item_id
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off ROWS 1 AS $$
+DECLARE
+    of_item bigint;
+    item_state text;
+    is_mine boolean;
+BEGIN
+    IF fencewatch.worker_may(of_tenant) IS NOT TRUE THEN
+        RETURN;
+    END IF;
+    SELECT w.item_id, w.state, w.fence = my_fence AND w.lease_owner = my_name INTO of_item, item_state, is_mine
+      FROM fencewatch.work_item w
+     WHERE w.tenant_id = of_tenant AND w.operation_id = of_operation
+       FOR KEY SHARE;   -- retention cannot remove the item before the reference commits
+    IF NOT FOUND THEN   -- a statement of its own also sees an item that has just moved
+        SELECT a.item_id, a.state INTO of_item, item_state
+          FROM fencewatch.archived_item a
+         WHERE a.tenant_id = of_tenant AND a.operation_id = of_operation
+           FOR KEY SHARE;
+    END IF;
+    IF is_mine IS NOT TRUE THEN   -- the usual case needs no look into the history
+        IF NOT EXISTS (SELECT FROM fencewatch.work_event e
+                        WHERE e.item_id = of_item
+                          AND e.fence = my_fence
+                          AND e.worker = my_name
+                          AND e.verb IN ('claim', 'takeover'))
+           AND NOT EXISTS (SELECT FROM fencewatch.reconcile_run r
+                            WHERE r.item_id = of_item
                               AND r.fence = my_fence
-                              AND r.owner = my_name))
-           FOR KEY SHARE OF w),   -- retention cannot remove the item before the reference commits
-    kept AS (
-        INSERT INTO fencewatch.provider_reference (item_id, reference, fence)
-        SELECT o.item_id, noted, my_fence
-          FROM own o
-         WHERE (SELECT count(*) FROM fencewatch.provider_reference p WHERE p.item_id = o.item_id) < 10
-        ON CONFLICT DO NOTHING
-        RETURNING item_id)
-    SELECT o.state
-      FROM own o
-     WHERE EXISTS (SELECT FROM kept)
-        OR EXISTS (SELECT FROM fencewatch.provider_reference p WHERE p.item_id = o.item_id AND p.reference = noted)
-$$;
+                              AND r.owner = my_name) THEN
+            RETURN;
+        END IF;
+    END IF;
+    INSERT INTO fencewatch.provider_reference (item_id, reference, fence)
+    SELECT of_item, noted, my_fence
+     WHERE (SELECT count(*) FROM fencewatch.provider_reference p WHERE p.item_id = of_item) < 10
+    ON CONFLICT DO NOTHING;
+    RETURN QUERY
+    SELECT item_state FROM fencewatch.provider_reference p WHERE p.item_id = of_item AND p.reference = noted;
+END $$;
 
 -- The references of an item, the newest first, for a reconciler that asks the provider by them.
 CREATE OR REPLACE FUNCTION fencewatch.references_of(of_tenant text, of_operation text) RETURNS SETOF text

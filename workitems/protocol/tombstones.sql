@@ -4,7 +4,8 @@
 -- Remove these items, if they have ended. This takes two calls, an hour apart: the first one writes a tombstone for the
 -- item, and the second one removes the item. In between every enqueue sees the item, and afterwards every enqueue sees
 -- the tombstone; only a transaction that took its snapshot more than an hour before could miss both. The history
--- stays. The answer also names the payloads of the removed items.
+-- stays. The answer also names the payloads of the removed items. If an item moves to the archive at this moment, the
+-- next call removes it there.
 CREATE OR REPLACE FUNCTION fencewatch.bury(
     of_tenants text[], of_operations text[],
     OUT tombstones bigint, OUT removed bigint, OUT payload_tenants text[], OUT payload_refs text[])
@@ -13,9 +14,10 @@ BEGIN
     WITH gone AS MATERIALIZED (
         SELECT w.tenant_id, w.operation_id, w.fence
           FROM unnest(of_tenants, of_operations) AS u (tenant_id, operation_id)
-          JOIN fencewatch.work_item w USING (tenant_id, operation_id)
+          JOIN fencewatch.items() w USING (tenant_id, operation_id)
           JOIN fencewatch.tombstone t ON t.op_digest = w.op_digest
          WHERE w.state IN ('succeeded', 'failed_terminal')
+           AND NOT t.item_stays
            AND t.payload_hash = w.payload_hash
            AND t.state = w.state
            AND t.fence = w.fence
@@ -23,7 +25,7 @@ BEGIN
            AND t.xid < pg_snapshot_xmin(pg_current_snapshot())
            AND t.written_at < (SELECT clock_timestamp()) - interval '1 hour'
          ORDER BY w.tenant_id, w.operation_id),
-    deleted AS (
+    from_work_table AS (
         DELETE FROM fencewatch.work_item w
          USING gone g
          WHERE w.tenant_id = g.tenant_id
@@ -31,6 +33,13 @@ BEGIN
            AND w.fence = g.fence
            AND w.state IN ('succeeded', 'failed_terminal')
         RETURNING w.item_id, w.op_digest, w.tenant_id, w.payload_ref),
+    from_archive AS (
+        DELETE FROM fencewatch.archived_item a
+         USING gone g
+         WHERE a.tenant_id = g.tenant_id AND a.operation_id = g.operation_id
+        RETURNING a.item_id, a.op_digest, a.tenant_id, a.payload_ref),
+    deleted AS (
+        SELECT * FROM from_work_table UNION ALL SELECT * FROM from_archive),
     without_runs AS (   -- these hold the raw key of the item; the history keeps their answers
         DELETE FROM fencewatch.reconcile_run r USING deleted g WHERE r.item_id = g.item_id),
     without_errors AS (
@@ -50,15 +59,25 @@ BEGIN
       FROM (SELECT true AS is_item, g.tenant_id, g.payload_ref FROM deleted g
              UNION ALL
             SELECT false, r.tenant_id, r.payload_ref FROM without_requests r) d;
+    tombstones := fencewatch.write_tombstones(of_tenants, of_operations, for_archive => false);
+END $$;
+
+-- Write the tombstones of these items, if they have ended, and return how many were written. One that was written for
+-- the archive is written again before its item is removed. So people have an hour to correct a wrong rule there too.
+CREATE OR REPLACE FUNCTION fencewatch.write_tombstones(
+    of_tenants text[], of_operations text[], for_archive boolean, OUT tombstones bigint)
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
     INSERT INTO fencewatch.tombstone AS t (op_digest, tenant_digest, digest_key_version, item_id, job_type,
-                                           payload_hash, state, outcome_code, fence, ended_at)
+                                           payload_hash, state, outcome_code, fence, ended_at, item_stays)
     SELECT w.op_digest, w.tenant_digest, w.digest_key_version, w.item_id, w.job_type, w.payload_hash, w.state,
-           w.outcome_code, w.fence, w.updated_at
+           w.outcome_code, w.fence, w.updated_at, for_archive
       FROM unnest(of_tenants, of_operations) AS u (tenant_id, operation_id)
-      JOIN fencewatch.work_item w USING (tenant_id, operation_id)
+      JOIN fencewatch.items() w USING (tenant_id, operation_id)
      WHERE w.state IN ('succeeded', 'failed_terminal')
        AND NOT EXISTS (SELECT FROM fencewatch.tombstone b
                         WHERE b.op_digest = w.op_digest
+                          AND NOT b.item_stays
                           AND b.state = w.state
                           AND b.fence = w.fence
                           AND b.outcome_code IS NOT DISTINCT FROM w.outcome_code)
@@ -68,6 +87,7 @@ BEGIN
            outcome_code = excluded.outcome_code,
            fence = excluded.fence,
            ended_at = excluded.ended_at,
+           item_stays = excluded.item_stays,
            written_at = clock_timestamp(),
            xid = pg_current_xact_id();
     GET DIAGNOSTICS tombstones = ROW_COUNT;
@@ -92,7 +112,7 @@ BEGIN
                          AND t.outcome_code IS NOT DISTINCT FROM OLD.outcome_code
                          AND t.xid < pg_snapshot_xmin(pg_current_snapshot())
                          AND t.written_at < clock_timestamp() - interval '1 hour') THEN
-        RAISE EXCEPTION 'rows of work_item are never removed by hand, but by fencewatch.bury after their tombstone'
+        RAISE EXCEPTION 'rows of % are never removed by hand, but by the keeper after their tombstone', TG_TABLE_NAME
             USING ERRCODE = 'FW003';
     END IF;
     RETURN OLD;

@@ -212,7 +212,7 @@ BEGIN
       INTO ids, digests, tenants, operations, refs, gone
       FROM looked l
       LEFT JOIN fencewatch.item_key k ON k.op_digest = l.op_digest
-      LEFT JOIN fencewatch.work_item w ON w.tenant_id = k.tenant_id AND w.operation_id = k.operation_id
+      LEFT JOIN fencewatch.items() w ON w.tenant_id = k.tenant_id AND w.operation_id = k.operation_id
      WHERE l.result IN ('cleared', 'erased');
     IF ids IS NULL THEN
         RETURN '{}';
@@ -265,10 +265,10 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
                           THEN 'erased' ELSE 'waiting' END   -- its digest has just changed
                 ELSE 'cleared' END
       FROM (SELECT) one
-      LEFT JOIN fencewatch.work_item w ON (w.tenant_id, w.operation_id) = (SELECT * FROM fencewatch.key_of(of_digest))
+      LEFT JOIN fencewatch.items() w ON (w.tenant_id, w.operation_id) = (SELECT * FROM fencewatch.key_of(of_digest))
 $$;
 
--- Erase a part of a tenant: first its items, then what is left of removed ones, then all else. Claimed items may still
+-- Erase a part of a tenant: first its items, then archived and removed ones, then all else. Claimed items may still
 -- end, and are erased when their lease is over. An empty answer: nothing can go now, or only the tenant itself is left.
 --
 -- Nothing goes during the first hour, and what is queued does not begin. An enqueue with an older snapshot does not
@@ -307,6 +307,7 @@ BEGIN
                                              LIMIT most))
             RETURNING t.item_id, t.op_digest)
         SELECT array_agg(g.item_id), array_agg(g.op_digest) INTO ids, digests FROM gone g;
+        DELETE FROM fencewatch.archived_item a WHERE a.op_digest = ANY (digests);   -- each one has a tombstone
     END IF;
     IF ids IS NOT NULL THEN
         DELETE FROM fencewatch.item_key k WHERE k.op_digest = ANY (digests);
@@ -389,7 +390,7 @@ CREATE OR REPLACE FUNCTION fencewatch.is_quiet(e fencewatch.erasure, t fencewatc
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
     SELECT t.erased_since < clock_timestamp() - interval '1 hour'
        AND e.agreed_xid < pg_snapshot_xmin(pg_current_snapshot())
-       AND NOT EXISTS (SELECT FROM fencewatch.work_item w WHERE w.tenant_id = t.tenant_id)
+       AND NOT EXISTS (SELECT FROM fencewatch.items() w WHERE w.tenant_id = t.tenant_id)
        AND NOT EXISTS (SELECT FROM fencewatch.payload p WHERE p.tenant_id = t.tenant_id)
 $$;
 

@@ -89,7 +89,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     WITH items AS MATERIALIZED (
         SELECT w.state, w.item_id
           FROM fencewatch.tenant t
-         CROSS JOIN LATERAL (SELECT i.state, i.item_id FROM fencewatch.work_item i
+         CROSS JOIN LATERAL (SELECT i.state, i.item_id FROM fencewatch.items() i
                               WHERE i.tenant_id = t.tenant_id
                               LIMIT 100001) w
          WHERE e.whole_tenant AND t.tenant_digest = e.tenant_digest
@@ -97,7 +97,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
         SELECT w.state, x.item_id
           FROM fencewatch.erasure_item x
           LEFT JOIN fencewatch.item_key k ON k.op_digest = x.op_digest
-          LEFT JOIN fencewatch.work_item w ON w.tenant_id = k.tenant_id AND w.operation_id = k.operation_id
+          LEFT JOIN fencewatch.items() w ON w.tenant_id = k.tenant_id AND w.operation_id = k.operation_id
          WHERE x.erasure_id = e.erasure_id)
     SELECT jsonb_strip_nulls(jsonb_build_object(
                'operations', count(*),
@@ -235,7 +235,7 @@ BEGIN
     PERFORM FROM fencewatch.tenant t WHERE t.tenant_digest = of_tenant FOR SHARE;
     PERFORM FROM fencewatch.retention_round FOR SHARE;
     SELECT w.item_id INTO held
-      FROM fencewatch.work_item w
+      FROM fencewatch.items() w
      WHERE (w.tenant_id, w.operation_id) = (SELECT * FROM fencewatch.key_of(of_item)) AND w.tenant_digest = of_tenant;
     because := CASE WHEN NOT fencewatch.context_sees(of_tenant) OR NOT fencewatch.person_may('legal_hold', of_tenant)
                     THEN 'not_permitted'

@@ -129,21 +129,21 @@ CREATE OR REPLACE FUNCTION fencewatch.forget_history(most int) RETURNS bigint
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
     WITH RECURSIVE kinds (job_type, state) AS (
         (SELECT t.job_type, t.state FROM fencewatch.tombstone t
-          WHERE t.has_history
+          WHERE t.has_history AND NOT t.item_stays
           ORDER BY t.job_type, t.state
           LIMIT 1)
         UNION ALL
         SELECT n.*
           FROM kinds k
          CROSS JOIN LATERAL (SELECT t.job_type, t.state FROM fencewatch.tombstone t
-                              WHERE t.has_history AND (t.job_type, t.state) > (k.job_type, k.state)
+                              WHERE t.has_history AND NOT t.item_stays AND (t.job_type, t.state) > (k.job_type, k.state)
                               ORDER BY t.job_type, t.state
                               LIMIT 1) n),
     old AS MATERIALIZED (
         SELECT o.op_digest, o.item_id
           FROM (SELECT k.*, fencewatch.kept_since('history', k.job_type, k.state) AS since FROM kinds k) r
          CROSS JOIN LATERAL (SELECT t.op_digest, t.item_id FROM fencewatch.tombstone t
-                              WHERE t.has_history
+                              WHERE t.has_history AND NOT t.item_stays
                                 AND t.job_type = r.job_type
                                 AND t.state = r.state
                                 AND t.ended_at < r.since

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from fencewatch.workitems.models import Erasure, RetentionCount, RetentionRound, RetentionRule
 from fencewatch.workitems.queries import figures
 from fencewatch.workitems.queries.lists import database_clock, run
-from fencewatch.workitems.retention.rules import BY_STATE, COUNTED_FROM, KINDS, LATE
+from fencewatch.workitems.retention.rules import BESIDE, BY_STATE, COUNTED_FROM, KINDS, LATE
 from fencewatch.workitems.states import State
 
 UNREGISTERED = "?"
@@ -57,6 +57,7 @@ class Kept:
 
     at: datetime.datetime
     counted_at: datetime.datetime | None
+    archived_after: int | None  # days; None: never
     job_types: tuple[OfJobType, ...]
     beside: tuple[Beside, ...]
 
@@ -70,9 +71,11 @@ def kept() -> Kept:
         counts.setdefault(count.job_type, []).append(count)
     owners = {facts.name: facts.owner for facts in figures.job_types()}
     names = [*owners, *([UNREGISTERED] if UNREGISTERED in counts else [])]
+    in_work_table = rule_for(rules, "work_table", "", "")
     return Kept(
         at=at,
         counted_at=RetentionRound.objects.values_list("counted_at", flat=True).first() if counts else None,
+        archived_after=in_work_table.keep_days if in_work_table else None,
         job_types=tuple(
             _of(name, rules, owners.get(name, ""), counts.get(name, ()), at, is_counted=bool(counts)) for name in names
         ),
@@ -85,7 +88,7 @@ def kept() -> Kept:
                 is_sent=kind == "outcome" and rules[kind, "", ""].keep_days is None,
             )
             for kind, title in KINDS.items()
-            if kind not in BY_STATE and (kind, "", "") in rules
+            if kind in BESIDE and (kind, "", "") in rules
         ),
     )
 

@@ -33,12 +33,12 @@ $$;
 CREATE OR REPLACE FUNCTION fencewatch.payload_is_shared(of_tenant text, of_ref text, than_of text) RETURNS boolean
 LANGUAGE sql STABLE
 BEGIN ATOMIC
-    SELECT EXISTS (SELECT FROM fencewatch.work_item w   -- the operation whose own reference it is
+    SELECT EXISTS (SELECT FROM fencewatch.items() w   -- the operation whose own reference it is
                     WHERE w.tenant_id = of_tenant
                       AND w.operation_id IN (of_ref, substr(of_ref, 27))
                       AND w.payload_ref = of_ref
                       AND w.operation_id IS DISTINCT FROM than_of)
-        OR EXISTS (SELECT FROM fencewatch.work_item w
+        OR EXISTS (SELECT FROM fencewatch.items() w
                     WHERE w.tenant_id = of_tenant
                       AND w.payload_ref = of_ref
                       AND w.payload_ref <> w.operation_id
@@ -101,18 +101,21 @@ BEGIN
     END IF;
     DELETE FROM fencewatch.retention_count c WHERE c.under_way;
     UPDATE fencewatch.retention_round
-       SET next_page = 0, began_at = clock_timestamp(), ended_at = NULL
+       SET next_page = 0, next_archive_page = 0, began_at = clock_timestamp(), ended_at = NULL
     RETURNING * INTO turn;
     RETURN turn;
 END $$;
 
--- Remove what is due on the next pages of the work table. `is_over`: there is nothing more to do for now.
+-- Remove what is due on the next pages of the work table, and from its last pages on also on those of the archive.
+-- `is_over`: there is nothing more to do for now.
 CREATE OR REPLACE FUNCTION fencewatch.retire(
     pages int, payloads_in_bucket boolean, OUT tombstones bigint, OUT removed bigint, OUT payloads bigint,
     OUT is_over boolean)
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
 DECLARE
     turn fencewatch.retention_round := fencewatch.retention_turn();
+    page_bytes int := current_setting('block_size');
+    archive_pages int := 0;
     due record;
     gone_tenants text[];
     gone_refs text[];
@@ -124,10 +127,13 @@ BEGIN
     IF is_over THEN
         RETURN;
     END IF;
+    IF turn.next_page + pages >= pg_relation_size('fencewatch.work_item') / page_bytes THEN
+        archive_pages := pages;
+    END IF;
     SELECT * INTO due
-      FROM fencewatch.due_on_pages(format('(%s,0)', turn.next_page)::tid,
-                                   format('(%s,0)', least(turn.next_page + pages, 4294967295))::tid,
-                                   turn.payloads_gone_to);
+      FROM fencewatch.due_on_pages(fencewatch.start_of(turn.next_page), fencewatch.start_of(turn.next_page + pages),
+                                   fencewatch.start_of(turn.next_archive_page),
+                                   fencewatch.start_of(turn.next_archive_page + archive_pages), turn.payloads_gone_to);
     IF due.tenants IS NOT NULL THEN
         SELECT * INTO tombstones, removed, gone_tenants, gone_refs
           FROM fencewatch.bury(due.tenants, due.operations);
@@ -139,23 +145,29 @@ BEGIN
             due.payload_operations || array_fill(NULL::text, ARRAY[coalesce(cardinality(gone_refs), 0)]),
             payloads_in_bucket);
     END IF;
-    is_over := turn.next_page + pages
-               >= pg_relation_size('fencewatch.work_item') / current_setting('block_size')::int;
+    is_over := archive_pages > 0
+               AND turn.next_archive_page + pages >= pg_relation_size('fencewatch.archived_item') / page_bytes;
     IF is_over THEN
         DELETE FROM fencewatch.retention_count c WHERE NOT c.under_way;
         UPDATE fencewatch.retention_count SET under_way = false;
     END IF;
     UPDATE fencewatch.retention_round r
        SET next_page = r.next_page + pages,
+           next_archive_page = r.next_archive_page + archive_pages,
            ended_at = CASE WHEN is_over THEN clock_timestamp() END,
            counted_at = CASE WHEN is_over THEN clock_timestamp() ELSE r.counted_at END,
            payloads_gone_to = CASE WHEN is_over THEN r.began_at ELSE r.payloads_gone_to END;
 END $$;
 
--- What is due on some pages of the work table: items to remove, and payloads of items that stay. It also counts all
+-- The place before the first row of a page.
+CREATE OR REPLACE FUNCTION fencewatch.start_of(page bigint) RETURNS tid
+LANGUAGE sql STABLE
+RETURN format('(%s,0)', least(page, 4294967295))::tid;
+
+-- What is due on some pages of both tables: items to remove, and payloads of items that stay. It also counts all
 -- ended items there for the page about retention. Payloads of items that were due before `payloads_gone_to` are gone.
 CREATE OR REPLACE FUNCTION fencewatch.due_on_pages(
-    first_row tid, end_row tid, payloads_gone_to timestamptz,
+    first_row tid, end_row tid, first_archived tid, end_archived tid, payloads_gone_to timestamptz,
     OUT tenants text[], OUT operations text[], OUT payload_tenants text[], OUT payload_refs text[],
     OUT payload_operations text[])
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
@@ -166,8 +178,10 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
                         WHERE h.tenant_digest = w.tenant_digest
                           AND h.lifted_at IS NULL
                           AND (h.item_id IS NULL OR h.item_id = w.item_id)) AS is_held
-          FROM fencewatch.work_item w
-         WHERE w.ctid >= first_row AND w.ctid < end_row AND w.state IN ('succeeded', 'failed_terminal')),
+          FROM fencewatch.items() w
+         WHERE w.place >= CASE WHEN w.is_archived THEN first_archived ELSE first_row END
+           AND w.place < CASE WHEN w.is_archived THEN end_archived ELSE end_row END
+           AND w.state IN ('succeeded', 'failed_terminal')),
     kept AS MATERIALIZED (   -- the rules are read once for each kind of item, and not for each item
         SELECT k.job_type, k.state, fencewatch.kept_since('work', k.job_type, k.state) AS items_since,
                fencewatch.kept_since('payload', k.job_type, k.state) AS payloads_since
@@ -269,7 +283,7 @@ SET enable_hashjoin = off SET enable_mergejoin = off AS $$
                fencewatch.payload_is_shared(l.tenant_id, l.payload_ref, l.operation_id) AS is_needed
           FROM fencewatch.payload_leftover l
           LEFT JOIN fencewatch.tenant t USING (tenant_id)
-          LEFT JOIN fencewatch.work_item w USING (tenant_id, operation_id)
+          LEFT JOIN fencewatch.items() w USING (tenant_id, operation_id)
          WHERE l.due_at < (SELECT clock_timestamp())
            AND NOT fencewatch.is_on_legal_hold(t.tenant_digest, w.item_id)
          ORDER BY l.due_at
@@ -333,7 +347,7 @@ GRANT EXECUTE ON FUNCTION
     fencewatch.has_legal_hold(bytea[]),
     fencewatch.payload_is_shared(text, text, text),
     fencewatch.remove_payloads(text[], text[], text[], boolean), fencewatch.retention_turn(),
-    fencewatch.due_on_pages(tid, tid, timestamptz)
+    fencewatch.start_of(bigint), fencewatch.due_on_pages(tid, tid, tid, tid, timestamptz)
     TO fencewatch_keeping;
 GRANT EXECUTE ON FUNCTION
     fencewatch.retire(int, boolean), fencewatch.payload_leftovers(int), fencewatch.leftovers_deleted(text[], text[])

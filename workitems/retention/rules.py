@@ -12,6 +12,7 @@ KINDS = {
     "work": "finished work",
     "payload": "payloads of finished work",
     "history": "history of removed work",
+    "work_table": "finished items in the work table",
     "message": "refused messages",
     "conflict": "refused enqueues",
     "reason": "reasons and evidence in the audit log",
@@ -37,6 +38,7 @@ COUNTED_FROM = {
 }
 BY_JOB_TYPE = ("work", "payload", "history", "message", "conflict", "outcome")
 BY_STATE = ("work", "payload", "history")
+BESIDE = tuple(kind for kind in KINDS if kind not in (*BY_STATE, "work_table"))
 FOREVER = "forever"
 LATE = timedelta(hours=6)
 """Due items go within some hours: a round begins every hour, and an item needs two."""
@@ -76,7 +78,7 @@ def set_rule(rule: Rule, *, reason: str, using: str = "owner") -> bool:
 def name_owner(name: str, *, reason: str, using: str = "owner") -> None:
     """Name who answers for the data that belongs to no job type, where nobody is named yet."""
     for rule in rules(using=using):
-        if not rule.owner and rule.kind not in BY_STATE:
+        if not rule.owner and rule.kind in BESIDE:
             set_rule(replace(rule, owner=name), reason=reason, using=using)
 
 

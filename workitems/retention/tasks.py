@@ -23,6 +23,8 @@ FORGETS = (
 RETAIN_SECONDS = 0.2  # in each RETAIN_EVERY_SECONDS
 STEP_SECONDS = (0.05, 0.15)  # between these, a step has the right number of pages
 MOST_PAGES = 1_024  # all of their items may be due
+ARCHIVE_ROWS = 500
+ARCHIVE_SECONDS = 0.8  # in each ARCHIVE_EVERY_SECONDS, while items are due
 ERASE_ROWS = 500
 ERASE_SECONDS = 1.0
 
@@ -56,6 +58,20 @@ def retain() -> None:
         payloads.delete_leftovers()
     except Exception as error:
         log.error("retention ended early", exc_info=error)
+
+
+def archive() -> None:
+    """Move finished items from the work table to the archive, for a moment. The next beat goes on."""
+    connections["keeper"].close_if_unusable_or_obsolete()
+    until = time.monotonic() + ARCHIVE_SECONDS
+    try:
+        with connections["keeper"].cursor() as cursor:
+            while True:
+                cursor.execute("SELECT is_over FROM fencewatch.archive(%s)", [ARCHIVE_ROWS])
+                if cursor.fetchone()[0] or time.monotonic() >= until or tasks.shutting_down():
+                    return
+    except Exception as error:
+        log.error("archiving ended early", exc_info=error)
 
 
 def erase() -> None:

@@ -8,6 +8,7 @@ from django.test import Client, override_settings
 
 from fencewatch.workitems import protocol
 from fencewatch.workitems.messages.message import LIMIT_BYTES
+from tests.factories.archive import archive_items
 from tests.factories.http_producers import Sender, add_sender, count_rows, message, post, send_in_process
 from tests.factories.items import JOB_TYPE, add_job_type, claim_one, row
 
@@ -40,6 +41,15 @@ def test_a_repeated_message_is_answered_with_the_items_state_and_outcome(client:
     done = post(client, sender, body, message_id="another-delivery")
     assert (done.status, done.body["state"], done.body["outcome_code"]) == (200, "succeeded", "paid")
     assert count_rows("work_item") == 1
+
+
+def test_an_archived_operation_gets_the_same_answer_as_before(client: Client, sender: Sender, superuser: Any) -> None:
+    post(client, sender, message())
+    protocol.complete(claim_one(), outcome_code="paid")
+    before = post(client, sender, message(), message_id="second")
+    assert archive_items(superuser) == 1
+    after = post(client, sender, message(), message_id="third")
+    assert (after.status, after.body) == (200, before.body)
 
 
 def test_another_payload_under_the_same_identity_is_a_conflict_and_changes_nothing(

@@ -50,3 +50,13 @@ CREATE INDEX archived_item_ended_of_tenant ON archived_item (tenant_digest, stat
 -- As work_item_shared_payload.
 CREATE INDEX archived_item_shared_payload ON archived_item (tenant_id, payload_ref)
     WHERE payload_ref <> operation_id AND substr(payload_ref, 27) <> operation_id;
+
+-- The keeper goes through the finished items of the work table, from the oldest one to the last one that is due. Then
+-- it rests until an hour after it began.
+CREATE TABLE archive_round (
+    only_row     boolean     PRIMARY KEY DEFAULT true CHECK (only_row),
+    began_at     timestamptz NOT NULL DEFAULT '-infinity',
+    after_end    timestamptz,   -- it goes on after the item with this end and this digest; null: it rests
+    after_digest bytea
+);
+INSERT INTO archive_round DEFAULT VALUES;

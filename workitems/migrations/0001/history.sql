@@ -48,7 +48,8 @@ CREATE TABLE provider_reference (
     CONSTRAINT reference_printable CHECK (char_length(reference) BETWEEN 1 AND 200 AND reference !~ '[[:cntrl:]]')
 );
 
--- The primary key of each item, by its digest. Only an enqueue, a rotation of keys and retention write it.
+-- The primary key of each item, also in the archive, by its digest. Only an enqueue, a rotation of keys and retention
+-- write it.
 CREATE TABLE item_key (
     op_digest     bytea NOT NULL PRIMARY KEY,
     tenant_digest bytea NOT NULL,
@@ -56,9 +57,9 @@ CREATE TABLE item_key (
     operation_id  text  NOT NULL
 );
 
--- One row for each item that retention removed: a late enqueue of it is still a replay or a conflict. The key is a
--- digest, so that it names nobody once the tenant's key is destroyed. It is written at least an hour before the item
--- goes (fencewatch.retire).
+-- One row for each item that was archived or removed: a late enqueue of it is still a replay or a conflict. The key is
+-- a digest, so that it names nobody once the tenant's key is destroyed. It is written at least an hour before the item
+-- leaves the work table (protocol/tombstones.sql).
 CREATE TABLE tombstone (
     op_digest          bytea       NOT NULL PRIMARY KEY,
     tenant_digest      bytea       NOT NULL,
@@ -73,10 +74,11 @@ CREATE TABLE tombstone (
     written_at         timestamptz NOT NULL DEFAULT clock_timestamp(),
     xid                xid8        NOT NULL DEFAULT pg_current_xact_id(),
     has_history        boolean     NOT NULL DEFAULT true,  -- the events of the item are still there
+    item_stays         boolean     NOT NULL DEFAULT false, -- the item only moves to the archive
     CONSTRAINT tombstone_ended CHECK (state IN ('succeeded', 'failed_terminal'))
 );
 CREATE INDEX tombstone_of_tenant ON tombstone (tenant_digest, digest_key_version);
-CREATE INDEX tombstone_with_history ON tombstone (job_type, state, ended_at) WHERE has_history;
+CREATE INDEX tombstone_with_history ON tombstone (job_type, state, ended_at) WHERE has_history AND NOT item_stays;
 
 -- The digest that an item had under an earlier key of its tenant. Old links lead to the item by it until it expires.
 CREATE TABLE former_digest (

@@ -11,7 +11,7 @@ CREATE TABLE retention_rule (
     PRIMARY KEY (kind, job_type, state),
     CONSTRAINT retention_kind_known CHECK (
         kind IN ('work', 'payload', 'history', 'message', 'conflict', 'reason', 'outcome', 'batch', 'report', 'session',
-                 'form')),
+                 'form', 'work_table')),
     CONSTRAINT retention_state_ended CHECK (state IN ('', 'succeeded', 'failed_terminal')),
     CONSTRAINT retention_bounded CHECK (
         keep_days <= 36500 AND (keep_days >= 1 OR keep_days >= 0 AND kind = 'session')),
@@ -29,13 +29,16 @@ VALUES ('work',     'succeeded',       90),
        ('batch',    '',                90),
        ('report',   '',                1),
        ('session',  '',                0),      -- counted from its end
-       ('form',     '',                7);
+       ('form',     '',                7),
+       ('work_table', '',              7);      -- then finished work moves to the archive
 
 -- Retention reads the work table from its first page to its last, some pages at a time, so that workers need no index
--- for it. Then it rests until an hour after it began.
+-- for it. The archive comes after it, so that no item is missed while it moves. Then it rests
+-- until an hour after it began.
 CREATE TABLE retention_round (
     only_row        boolean     PRIMARY KEY DEFAULT true CHECK (only_row),
     next_page       bigint      NOT NULL DEFAULT 0,
+    next_archive_page bigint    NOT NULL DEFAULT 0,
     began_at        timestamptz NOT NULL DEFAULT '-infinity',
     ended_at        timestamptz DEFAULT '-infinity',           -- null: it is under way
     counted_at      timestamptz,                               -- when the last whole round ended; null: there was none

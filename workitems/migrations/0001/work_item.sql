@@ -106,5 +106,7 @@ CREATE INDEX work_item_backlog_of_tenant ON work_item (tenant_digest, available_
 -- operation's own: its id, or 26 characters and its id. These are found by the id, and need no place here.
 CREATE INDEX work_item_shared_payload ON work_item (tenant_id, payload_ref)
     WHERE payload_ref <> operation_id AND substr(payload_ref, 27) <> operation_id;
+-- Succeeded items by their end, so that the oldest ones move to the archive first.
+CREATE INDEX work_item_done ON work_item (updated_at) WHERE state = 'succeeded';
 -- Ended items have only this small index, since pages look at them within a window of time.
 CREATE INDEX work_item_recent ON work_item USING brin (updated_at) WITH (pages_per_range = 32, autosummarize = on);

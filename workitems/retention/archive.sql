@@ -1,0 +1,149 @@
+-- The archive: finished items leave the work table after some days (the rule `work_table`), so that it stays small.
+--
+-- Only the row moves. Its key, history, payload and everything else stay where they are, until retention or an erasure
+-- removes the item. For an enqueue, a move is a removal, so it follows the rule of protocol/tombstones.sql: one round
+-- writes the tombstone, and a later one moves the item.
+
+-- Every item that is still kept, wherever it is. One statement sees each item once, even during its move. The planner
+-- puts this query into the calling statement, with the rights of the caller. A view would need a lock of its own at
+-- each upgrade, and producers would take that lock before the one of the work table.
+CREATE OR REPLACE FUNCTION fencewatch.items()
+RETURNS TABLE (tenant_id text, operation_id text, payload_hash bytea, payload_ref text, state text, fence bigint,
+               lease_owner text, attempts int, outcome_code text, updated_at timestamptz, job_type text,
+               op_digest bytea, tenant_digest bytea, digest_key_version int, item_id bigint, is_archived boolean,
+               place tid)
+LANGUAGE sql STABLE
+BEGIN ATOMIC
+    SELECT w.tenant_id, w.operation_id, w.payload_hash, w.payload_ref, w.state, w.fence, w.lease_owner, w.attempts,
+           w.outcome_code, w.updated_at, w.job_type, w.op_digest, w.tenant_digest, w.digest_key_version, w.item_id,
+           false, w.ctid
+      FROM fencewatch.work_item w
+     UNION ALL
+    SELECT a.tenant_id, a.operation_id, a.payload_hash, a.payload_ref, a.state, a.fence, a.lease_owner, a.attempts,
+           a.outcome_code, a.updated_at, a.job_type, a.op_digest, a.tenant_digest, a.digest_key_version, a.item_id,
+           true, a.ctid
+      FROM fencewatch.archived_item a;
+END;
+
+-- Go on with the round, for at most `most` items. `is_over`: there is nothing more to do for now, or another keeper or
+-- a rotation of keys is at work. If the last round began in the future, the clock was wrong.
+CREATE OR REPLACE FUNCTION fencewatch.archive(most int, OUT tombstones bigint, OUT moved bigint, OUT is_over boolean)
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
+SET enable_bitmapscan = off SET enable_hashjoin = off SET enable_mergejoin = off SET jit = off AS $$
+DECLARE
+    turn fencewatch.archive_round;
+    due record;
+BEGIN
+    SELECT * INTO turn
+      FROM fencewatch.archive_round r
+     WHERE r.after_end IS NOT NULL OR r.began_at NOT BETWEEN clock_timestamp() - interval '1 hour' AND clock_timestamp()
+       FOR UPDATE SKIP LOCKED;
+    IF NOT FOUND THEN
+        SELECT 0, 0, true INTO tombstones, moved, is_over;
+        RETURN;
+    END IF;
+    SELECT * INTO due
+      FROM fencewatch.due_for_archive(coalesce(turn.after_end, '-infinity'), coalesce(turn.after_digest, ''),
+                                      fencewatch.kept_since('work_table'), most);
+    tombstones := fencewatch.write_tombstones(due.tenants, due.operations, for_archive => true);
+    moved := fencewatch.move_to_archive(fencewatch.lock_finished(due.ready));
+    is_over := due.last_end IS NULL;
+    UPDATE fencewatch.archive_round r
+       SET began_at = CASE WHEN r.after_end IS NULL THEN clock_timestamp() ELSE r.began_at END,
+           after_end = due.last_end,
+           after_digest = due.last_digest;
+END $$;
+
+-- Of the next `most` items that ended before `until`: the keys of those that need a tombstone, the places of those that
+-- can move, and the last one. There is no last one if fewer were left.
+--
+-- No verb changes an item in the archive. People can replace a failed item, even a closed one, so it stays until they
+-- have done so. Items of drills and of closed tenants are about to go anyway.
+CREATE OR REPLACE FUNCTION fencewatch.due_for_archive(
+    after_end timestamptz, after_digest bytea, until timestamptz, most int,
+    OUT tenants text[], OUT operations text[], OUT ready tid[], OUT last_end timestamptz, OUT last_digest bytea)
+LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    WITH next AS MATERIALIZED (
+        (SELECT w.ctid AS place, w.tenant_id, w.operation_id, w.state, w.fence, w.outcome_code, w.updated_at,
+                w.op_digest
+           FROM fencewatch.work_item w
+          WHERE w.state = 'succeeded'
+            AND (w.updated_at, w.op_digest) > (after_end, after_digest)
+            AND w.updated_at < until
+          ORDER BY w.updated_at, w.op_digest
+          LIMIT most)
+        UNION ALL
+        (SELECT w.ctid, w.tenant_id, w.operation_id, w.state, w.fence, w.outcome_code, w.updated_at, w.op_digest
+           FROM fencewatch.work_item w
+          WHERE w.state = 'failed_terminal'
+            AND w.closed
+            AND (w.updated_at, w.op_digest) > (after_end, after_digest)
+            AND w.updated_at < until
+          ORDER BY w.updated_at, w.op_digest
+          LIMIT most)
+        ORDER BY updated_at, op_digest
+        LIMIT most),
+    last AS (
+        SELECT n.updated_at, n.op_digest FROM next n ORDER BY n.updated_at, n.op_digest OFFSET most - 1)
+    SELECT array_agg(n.tenant_id) FILTER (WHERE t.op_digest IS NULL),
+           array_agg(n.operation_id) FILTER (WHERE t.op_digest IS NULL),
+           array_agg(n.place) FILTER (WHERE t.xid < (SELECT pg_snapshot_xmin(pg_current_snapshot()))
+                                        AND t.written_at < (SELECT clock_timestamp()) - interval '1 hour'),
+           (SELECT l.updated_at FROM last l), (SELECT l.op_digest FROM last l)
+      FROM next n
+      -- LIMIT keeps the planner from reading the whole table
+      LEFT JOIN LATERAL (SELECT * FROM fencewatch.tombstone b WHERE b.op_digest = n.op_digest LIMIT 1) t
+        ON t.fence = n.fence   -- a finished item changes only with its fence
+     WHERE (n.state = 'succeeded' OR n.outcome_code = 'superseded')
+       AND n.tenant_id NOT LIKE 'fencewatch-drill-%'
+       AND n.tenant_id <> ALL (ARRAY(SELECT c.tenant_id FROM fencewatch.tenant c WHERE c.erased_since IS NOT NULL))
+$$;
+
+-- Lock the finished items at these places, and leave out those that somebody else has locked: the next round finds
+-- them. Runs with its owner's rights, because only a role that may change a row can lock it.
+CREATE OR REPLACE FUNCTION fencewatch.lock_finished(places tid[]) RETURNS tid[]
+LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT ARRAY(SELECT w.ctid FROM fencewatch.work_item w
+                  WHERE w.ctid = ANY (places) AND w.state || '' IN ('succeeded', 'failed_terminal')   -- by no index
+                    FOR UPDATE SKIP LOCKED)
+$$;
+
+-- Move the items at these places, and return their number. The trigger require_tombstone checks each of them again.
+CREATE OR REPLACE FUNCTION fencewatch.move_to_archive(places tid[]) RETURNS bigint
+LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    WITH gone AS (
+        DELETE FROM fencewatch.work_item w
+         WHERE w.ctid = ANY (places)
+        -- in the order of the archive; an adopted work table has another one
+        RETURNING tenant_id, operation_id, payload_hash, payload_ref, state, fence, lease_owner, lease_expires_at,
+                  attempts, max_attempts, outcome_code, updated_at, job_type, available_at, enqueued_at,
+                  enqueue_timeline, claimed_at, stamping_fence, foreign_claimed, unspent_attempts, effect_fence,
+                  effect_at, first_effect_at, effect_system, progress, progress_at, waiting_in_worker, runs_alone,
+                  cleared_for_attempt, fault, closed, start_when_approved, traceparent, op_digest, tenant_digest,
+                  digest_key_version, item_id),
+    moved AS (
+        INSERT INTO fencewatch.archived_item SELECT * FROM gone RETURNING 1)
+    SELECT count(*) FROM moved
+$$;
+
+-- An item in the archive gets a new digest from a rotation of keys (operations/rotation.sql), and nothing else.
+CREATE OR REPLACE FUNCTION fencewatch.guard_archived() RETURNS trigger
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF current_user <> 'fencewatch_owner'
+       OR to_jsonb(NEW) - '{op_digest,digest_key_version}'::text[]
+          <> to_jsonb(OLD) - '{op_digest,digest_key_version}'::text[] THEN
+        RAISE EXCEPTION 'an item in the archive never changes' USING ERRCODE = 'FW002';
+    END IF;
+    RETURN NEW;
+END $$;
+
+GRANT SELECT, UPDATE ON archive_round TO fencewatch_keeping;
+GRANT EXECUTE ON FUNCTION
+    fencewatch.items, fencewatch.due_for_archive, fencewatch.write_tombstones, fencewatch.lock_finished,
+    fencewatch.move_to_archive
+    TO fencewatch_keeping;
+GRANT EXECUTE ON FUNCTION fencewatch.archive TO fencewatch_keeper;
+GRANT CREATE ON SCHEMA fencewatch TO fencewatch_keeping;
+ALTER FUNCTION fencewatch.archive OWNER TO fencewatch_keeping;
+REVOKE CREATE ON SCHEMA fencewatch FROM fencewatch_keeping;
