@@ -192,14 +192,14 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
                count(*) FILTER (WHERE e.updated_at < k.items_since AND NOT e.is_held),
                count(*) FILTER (WHERE e.updated_at < k.items_since AND e.is_held),
                -- if somebody made a rule shorter or ended a legal hold, the items are due since then
-               min(greatest(e.updated_at + (clock_timestamp() - k.items_since), r.set_at,
+               min(greatest(e.updated_at + (clock_timestamp() - k.items_since),
+                            (SELECT max(set_at) FROM fencewatch.retention_rule WHERE kind = 'work'),
                             (SELECT max(h.lifted_at) FROM fencewatch.legal_hold h
                               WHERE h.tenant_digest = e.tenant_digest
                                 AND (h.item_id IS NULL OR h.item_id = e.item_id))))
                    FILTER (WHERE e.updated_at < k.items_since AND NOT e.is_held)
           FROM ended e
           JOIN kept k USING (job_type, state)
-         CROSS JOIN (SELECT max(set_at) AS set_at FROM fencewatch.retention_rule WHERE kind = 'work') r
           LEFT JOIN fencewatch.job_type j ON j.name = e.job_type
          GROUP BY 2, 3
         ON CONFLICT (under_way, job_type, state) DO UPDATE

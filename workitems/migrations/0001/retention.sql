@@ -33,8 +33,8 @@ VALUES ('work',     'succeeded',       90),
        ('work_table', '',              7);      -- then finished work moves to the archive
 
 -- Retention reads the work table from its first page to its last, some pages at a time, so that workers need no index
--- for it. The archive comes after it, so that no item is missed while it moves. Then it rests
--- until an hour after it began.
+-- for it. The archive comes after it, so that no item is missed while it moves. Then it rests until an hour after it
+-- began.
 CREATE TABLE retention_round (
     only_row        boolean     PRIMARY KEY DEFAULT true CHECK (only_row),
     next_page       bigint      NOT NULL DEFAULT 0,
