@@ -197,7 +197,7 @@ MAY_CALL: dict[str, set[str]] = {
             "payload_leftovers",
             "leftovers_deleted",
         ),
-        *("erase", "bucket_is_empty"),
+        *("erase", "bucket_is_empty", "turn_history"),
         *("find_twins", "begin_twin_search", "forget_drills"),
         *("begin_shadow", "report_shadow", "add_shadow_tasks", "put_shadow_findings", "end_shadow"),
     },

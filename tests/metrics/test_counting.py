@@ -179,8 +179,8 @@ def test_counting_reads_only_what_was_committed_since_the_last_count(tenants: tu
         "INSERT INTO work_event (item_id, tenant_digest, verb, state_after, fence, attempts)"
         " SELECT n, '\\x01', 'begin', 'claimed', 1, 1 FROM generate_series(1, 60000) n"
     )
-    superuser.execute("SELECT brin_summarize_new_values('work_event_recent')")
-    read = "SELECT seq_tup_read + idx_tup_fetch FROM pg_stat_xact_user_tables WHERE relname = 'work_event'"
+    superuser.execute("SELECT brin_summarize_new_values('work_event_0_at_xid_idx')")
+    read = "SELECT sum(seq_tup_read + idx_tup_fetch) FROM pg_stat_xact_user_tables WHERE relname ~ '^work_event'"
     count()
     enqueue(tenants[1])
     with superuser.transaction():

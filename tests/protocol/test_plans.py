@@ -71,7 +71,7 @@ def make_busy(superuser: Any, statistics: str) -> list[protocol.Claim]:
     Autovacuum is off. It would take new statistics at any time, and meanwhile pages are not pruned, so that updates
     would find no room on the row's own page and would not be heap-only.
     """
-    for table in ("work_item", "work_event"):
+    for table in ("work_item", "work_event_1"):
         superuser.execute(f"ALTER TABLE {table} SET (autovacuum_enabled = off)")
     add_job_type()
     fill(superuser, "succeeded", 20_000)  # so that a scan of the whole table is as expensive as in production

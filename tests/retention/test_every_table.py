@@ -26,7 +26,7 @@ NOT_OF_TENANTS = {
     *("adoption", "context_key", "counted", "duration_total", "event_total", "installed", "intake_delivery"),
     *("job_type", "job_type_presence", "lossless_failover", "notice", "notice_channel", "personal_token"),
     *("replaced_task", "report_columns", "retention_count", "retention_round", "retention_rule", "sign_in_failure"),
-    *("sign_in_limit",),
+    *("sign_in_limit", "history_part", "history_round"),
     *("team_member", "teams_decide", "verb_right", "worker_presence"),
     *("twin_search", "shadow_application", "shadow_finding", "shadow_period", "shadow_task"),
     *("check_round", "control_check", "drill", "probe", "statement"),
@@ -49,7 +49,7 @@ COLUMNS = """
 SELECT c.relname, array_agg(a.attname::text ORDER BY a.attnum), array_agg(format_type(a.atttypid, NULL) ORDER BY a.attnum)
   FROM pg_class c
   JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = ''
- WHERE c.relkind = 'r' AND c.relnamespace = 'fencewatch'::regnamespace
+ WHERE c.relkind IN ('r', 'p') AND NOT c.relispartition AND c.relnamespace = 'fencewatch'::regnamespace
    AND c.relname !~ '^(auth|django|audit)_' AND c.relname <> ALL(%s)
  GROUP BY c.relname
 """
@@ -74,6 +74,7 @@ class Subject:
             "tenants": [self.tenant_digest],
             "operation_id": self.claim.operation_id,
             "item_id": self.item_id,
+            "part": 1,
             "job_type": "test.job",
             "op_digest": self.claim.op_digest,
             "replaced_digest": self.claim.op_digest,

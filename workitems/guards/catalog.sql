@@ -122,7 +122,8 @@ description (object, detail) AS (
                         WHEN 'f' THEN 'foreign table '
                         ELSE 'table ' END || name,
            concat_ws(', ', 'owner ' || pg_get_userbyid(relowner), CASE WHEN relkind = 'p' THEN 'partitioned' END,
-                     CASE WHEN relispartition THEN 'a partition' END, CASE WHEN relrowsecurity THEN 'row security' END,
+                     CASE WHEN relispartition THEN 'a partition ' || pg_get_expr(relpartbound, oid) END,
+                     CASE WHEN relrowsecurity THEN 'row security' END,
                      CASE WHEN relforcerowsecurity THEN 'forced' END,
                      CASE WHEN relpersistence = 'u' THEN 'unlogged' END,
                      CASE relreplident WHEN 'n' THEN 'no replica identity' WHEN 'f' THEN 'full replica identity' END,
@@ -138,6 +139,7 @@ description (object, detail) AS (
       FROM relation r
       JOIN pg_attribute t ON t.attrelid = r.oid AND t.attnum > 0 AND NOT t.attisdropped
       LEFT JOIN pg_attrdef d ON d.adrelid = t.attrelid AND d.adnum = t.attnum
+     WHERE NOT r.relispartition   -- it has the columns of its table
     UNION ALL
     SELECT 'constraint ' || k.conname || ' on ' || r.name,
            pg_get_constraintdef(k.oid)

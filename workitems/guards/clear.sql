@@ -37,7 +37,9 @@ BEGIN
     FOR found IN SELECT t.tgname, c.oid::regclass AS tab
                    FROM pg_trigger t
                    JOIN pg_class c ON c.oid = t.tgrelid
-                  WHERE NOT t.tgisinternal AND pg_get_userbyid(c.relowner) = 'fencewatch_owner' LOOP
+                  WHERE NOT t.tgisinternal
+                    AND t.tgparentid = 0   -- that of a partition goes with that of its table
+                    AND pg_get_userbyid(c.relowner) = 'fencewatch_owner' LOOP
         EXECUTE format('DROP TRIGGER %I ON %s', found.tgname, found.tab);
     END LOOP;
     -- The owner of a schema may drop everything in it. This has to be one statement: functions depend on each other, so

@@ -1,14 +1,24 @@
 -- The history of items: triggers write it, together with the audit entry and the message about an outcome.
 
+-- The part of the history that takes new events (retention/history_parts.sql).
+CREATE OR REPLACE FUNCTION fencewatch.open_part() RETURNS smallint
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    found_part smallint;
+BEGIN
+    SELECT p.part INTO found_part FROM fencewatch.history_part p WHERE p.opened_at IS NOT NULL AND p.closed_at IS NULL;
+    RETURN coalesce(found_part, 0);
+END $$;
+
 -- One event for each new item, and the row that leads from its digest to it. A replayed enqueue inserts no item, and so
 -- neither of them. Where a job type asks for it, twins wait for a person (twins/twins.sql).
 CREATE OR REPLACE FUNCTION fencewatch.record_enqueued() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     INSERT INTO fencewatch.work_event (item_id, tenant_digest, verb, state_after, fence, attempts, outcome_code,
-                                       job_type)
+                                       job_type, part)
     SELECT n.item_id, n.tenant_digest, CASE n.state WHEN 'queued' THEN 'enqueue' ELSE 'quarantine' END, n.state,
-           n.fence, n.attempts, n.outcome_code, n.job_type
+           n.fence, n.attempts, n.outcome_code, n.job_type, (SELECT fencewatch.open_part())
       FROM enqueued n;
     INSERT INTO fencewatch.item_key (op_digest, tenant_digest, tenant_id, operation_id)
     SELECT n.op_digest, n.tenant_digest, n.tenant_id, n.operation_id FROM enqueued n
@@ -41,7 +51,7 @@ DECLARE
     action jsonb := nullif(current_setting('fencewatch.action', true), '')::jsonb;
 BEGIN
     INSERT INTO fencewatch.work_event (item_id, tenant_digest, verb, state_before, state_after, fence, attempts, worker,
-                                       outcome_code, detail, job_type, seconds)
+                                       outcome_code, detail, job_type, seconds, part)
     SELECT n.item_id, n.tenant_digest,
            CASE WHEN n.state <> 'claimed' AND n.fence > o.fence THEN action ->> 'verb'
                 WHEN o.state = 'queued' THEN 'claim'
@@ -62,7 +72,8 @@ BEGIN
            -- date_part is several times faster than extract, which computes with decimal digits
            CASE WHEN n.state = o.state THEN NULL
                 WHEN o.state = 'queued' THEN date_part('epoch', n.updated_at - o.available_at)
-                WHEN o.state = 'claimed' THEN date_part('epoch', n.updated_at - o.claimed_at) END
+                WHEN o.state = 'claimed' THEN date_part('epoch', n.updated_at - o.claimed_at) END,
+           (SELECT fencewatch.open_part())
       FROM changed n
       JOIN former o ON o.item_id = n.item_id
      WHERE n.state <> o.state OR n.fence <> o.fence OR n.effect_at IS DISTINCT FROM o.effect_at;

@@ -62,6 +62,8 @@ FILES = (
     "messages/outbox.sql",
     "messages/http/producers.sql",
     "retention/forgetting.sql",
+    "retention/snapshots.sql",
+    "retention/history_parts.sql",
     "retention/erasures.sql",
     "retention/erasing.sql",
     "readiness/readiness.sql",

@@ -50,8 +50,10 @@ CREATE TRIGGER identify_member BEFORE INSERT OR UPDATE ON membership FOR EACH RO
     EXECUTE FUNCTION fencewatch.identify_member();
 ALTER TABLE membership ENABLE ALWAYS TRIGGER identify_member;
 
+-- Retention deletes events, and moves them to another part. It has the right to update no other column.
 CREATE TRIGGER append_only BEFORE UPDATE OR DELETE ON work_event FOR EACH ROW
-    EXECUTE FUNCTION fencewatch.refuse_removal('fencewatch_keeping');
+    WHEN (current_user <> 'fencewatch_keeping')
+    EXECUTE FUNCTION fencewatch.refuse_removal();
 CREATE TRIGGER never_truncated BEFORE TRUNCATE ON work_event FOR EACH STATEMENT
     EXECUTE FUNCTION fencewatch.refuse_removal();
 ALTER TABLE work_event ENABLE ALWAYS TRIGGER append_only, ENABLE ALWAYS TRIGGER never_truncated;

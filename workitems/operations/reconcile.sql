@@ -276,9 +276,9 @@ CREATE OR REPLACE FUNCTION fencewatch.note_run(of_run bigint, answer jsonb) RETU
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     INSERT INTO fencewatch.work_event (
         item_id, tenant_digest, verb, state_before, state_after, fence, attempts, worker, outcome_code, detail,
-        job_type)
+        job_type, part)
     SELECT w.item_id, w.tenant_digest, 'reconcile', w.state, w.state, w.fence, w.attempts, r.owner, r.verdict, answer,
-           w.job_type
+           w.job_type, fencewatch.open_part()
       FROM fencewatch.reconcile_run r
       JOIN fencewatch.work_item w ON w.tenant_id = r.tenant_id AND w.operation_id = r.operation_id
      WHERE r.run_id = of_run;

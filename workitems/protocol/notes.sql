@@ -15,9 +15,9 @@ BEGIN
             USING ERRCODE = 'FW002';
     END IF;
     INSERT INTO fencewatch.work_event (item_id, tenant_digest, verb, state_before, state_after, fence, attempts, worker,
-                                       outcome_code, detail, job_type)
+                                       outcome_code, detail, job_type, part)
     SELECT w.item_id, w.tenant_digest, noted_verb, w.state, w.state, w.fence, w.attempts, w.lease_owner, code,
-           noted_detail, w.job_type
+           noted_detail, w.job_type, fencewatch.open_part()
       FROM fencewatch.work_item w
      WHERE w.tenant_id = of_tenant
        AND w.operation_id = of_operation
@@ -40,9 +40,9 @@ DECLARE
     of_item bigint;
 BEGIN
     INSERT INTO fencewatch.work_event (item_id, tenant_digest, verb, state_before, state_after, fence, attempts, worker,
-                                       outcome_code, job_type)
+                                       outcome_code, job_type, part)
     SELECT w.item_id, w.tenant_digest, 'error', w.state, w.state, w.fence, w.attempts, left(my_name, 200),
-           left(of_kind, 100), w.job_type
+           left(of_kind, 100), w.job_type, fencewatch.open_part()
       FROM fencewatch.work_item w
      WHERE w.tenant_id = of_tenant
        AND w.operation_id = of_operation
@@ -72,6 +72,17 @@ BEGIN
     RETURN true;
 END $$;
 
+-- Whether the history has this claim of this worker. Only a statement that comes to this call locks all its parts.
+CREATE OR REPLACE FUNCTION fencewatch.had_claim(of_item bigint, my_fence bigint, my_name text) RETURNS boolean
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN EXISTS (SELECT FROM fencewatch.work_event e
+                    WHERE e.item_id = of_item
+                      AND e.fence = my_fence
+                      AND e.worker = my_name
+                      AND e.verb IN ('claim', 'takeover'));
+END $$;
+
 -- Keep the report of a worker whose claim is over: a `late_outcome` with the outcome that it would have written, or a
 -- `rejected` with the verb that found no row. The report changes nothing. People and reconcilers see it as a statement
 -- of that worker, not as a proof; `known_claim` says whether the history has this claim of this worker. There is one
@@ -90,16 +101,12 @@ BEGIN
             USING ERRCODE = 'FW002';
     END IF;
     INSERT INTO fencewatch.work_event (item_id, tenant_digest, verb, state_before, state_after, fence, attempts, worker,
-                                       outcome_code, detail, job_type)
+                                       outcome_code, detail, job_type, part)
     SELECT w.item_id, w.tenant_digest, noted_verb, w.state, w.state, my_fence, w.attempts, left(my_lease_owner, 200),
            code,
            jsonb_build_object('tried', tried, 'fence_now', w.fence, 'known_claim',
-                              EXISTS (SELECT FROM fencewatch.work_event e
-                                       WHERE e.item_id = w.item_id
-                                         AND e.fence = my_fence
-                                         AND e.worker = my_lease_owner
-                                         AND e.verb IN ('claim', 'takeover'))),
-           w.job_type
+                              fencewatch.had_claim(w.item_id, my_fence, my_lease_owner)),
+           w.job_type, fencewatch.open_part()
       FROM fencewatch.work_item w
      WHERE w.tenant_id = of_tenant
        AND w.operation_id = of_operation
@@ -130,11 +137,8 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp ROWS 1 AS $$
          WHERE w.tenant_id = of_tenant
            AND w.operation_id = of_operation
            AND fencewatch.worker_may(of_tenant)
-           AND (EXISTS (SELECT FROM fencewatch.work_event e
-                         WHERE e.item_id = w.item_id
-                           AND e.fence = my_fence
-                           AND e.worker = my_name
-                           AND e.verb IN ('claim', 'takeover'))
+           AND (w.fence = my_fence AND w.lease_owner = my_name   -- the usual case needs no look into the history
+                OR fencewatch.had_claim(w.item_id, my_fence, my_name)
                 OR EXISTS (SELECT FROM fencewatch.reconcile_run r
                             WHERE r.item_id = w.item_id
                               AND r.fence = my_fence

@@ -124,9 +124,11 @@ BEGIN
 END $$;
 
 -- The history of items that were removed. The walk goes along the index from one kind of item to the next, so that
--- items whose history is kept for ever cost nothing.
+-- items whose history is kept for ever cost nothing. Events in a part that will soon be emptied are left to that
+-- (history_parts.sql).
 CREATE OR REPLACE FUNCTION fencewatch.forget_history(most int) RETURNS bigint
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
+    SELECT FROM fencewatch.history_round FOR UPDATE;   -- so that no keeper moves an event which this leaves to its part
     WITH RECURSIVE kinds (job_type, state) AS (
         (SELECT t.job_type, t.state FROM fencewatch.tombstone t
           WHERE t.has_history
@@ -155,7 +157,9 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_s
                               LIMIT most) o
          LIMIT most),
     events AS (
-        DELETE FROM fencewatch.work_event e USING old o WHERE e.item_id = o.item_id),
+        DELETE FROM fencewatch.work_event e
+         WHERE e.item_id = ANY (ARRAY(SELECT o.item_id FROM old o))
+           AND e.part <> ALL (ARRAY(SELECT p.part FROM fencewatch.history_part p WHERE p.due_at IS NOT NULL))),
     marked AS (
         UPDATE fencewatch.tombstone t SET has_history = false FROM old o WHERE t.op_digest = o.op_digest
         RETURNING 1)

@@ -23,6 +23,7 @@ FORGETS = (
 RETAIN_SECONDS = 0.2  # in each RETAIN_EVERY_SECONDS
 STEP_SECONDS = (0.05, 0.15)  # between these, a step has the right number of pages
 MOST_PAGES = 1_024  # all of their items may be due
+HISTORY_SECONDS = 0.1  # in each RETAIN_EVERY_SECONDS, and only while a part of the history is being emptied
 ERASE_ROWS = 500
 ERASE_SECONDS = 1.0
 
@@ -53,6 +54,7 @@ def retain() -> None:
         removed = retire(seconds=RETAIN_SECONDS)
         if removed:
             log.info("retention removed %d items", removed)
+        turn_history(seconds=HISTORY_SECONDS)
         payloads.delete_leftovers()
     except Exception as error:
         log.error("retention ended early", exc_info=error)
@@ -76,6 +78,16 @@ def erase() -> None:
                     cursor.execute("SELECT fencewatch.bucket_is_empty(%s, %s)", [erasure, objects])
     except Exception as error:
         log.error("erasing ended early", exc_info=error)
+
+
+def turn_history(*, seconds: float) -> None:
+    """Open the next part of the history if it is time, and go on with emptying an old one for so long."""
+    until = time.monotonic() + seconds
+    with connections["keeper"].cursor() as cursor:
+        while True:
+            cursor.execute("SELECT fencewatch.turn_history(%s)", [FORGET_ROWS])
+            if not cursor.fetchone()[0] or time.monotonic() >= until or tasks.shutting_down():
+                return
 
 
 def retire(*, seconds: float) -> int:

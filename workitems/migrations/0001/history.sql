@@ -1,6 +1,7 @@
 -- What happened to items, and what is left of them: history, errors, removed items, former digests, failovers.
 
--- One row for each change of an item's state, fence or effect stamp. A trigger writes it, pages read it.
+-- One row for each change of an item's state, fence or effect stamp. A trigger writes it, pages read it. It is
+-- partitioned by time (retention/history_parts.sql).
 CREATE TABLE work_event (
     event_id      bigint      GENERATED ALWAYS AS IDENTITY,
     item_id       bigint      NOT NULL,
@@ -19,11 +20,40 @@ CREATE TABLE work_event (
     job_type      text,
     seconds       real,                    -- a claim: since the item was due; the end of a claim: since the claim
     xid           bigint      NOT NULL DEFAULT txid_current(),
-    PRIMARY KEY (item_id, event_id)        -- the only index that finds events, since each index costs every write
-) WITH (autovacuum_vacuum_insert_scale_factor = 0.05);
+    part          smallint    NOT NULL DEFAULT 0   -- writers name fencewatch.open_part(); part 0 is never emptied
+) PARTITION BY LIST (part);
+DO $parts$
+BEGIN
+    FOR part IN 0..12 LOOP
+        -- The primary key is the only index that finds events, since each index costs every write.
+        EXECUTE format('CREATE TABLE work_event_%1$s PARTITION OF work_event (PRIMARY KEY (item_id, event_id))'
+                       ' FOR VALUES IN (%1$s) WITH (autovacuum_vacuum_insert_scale_factor = 0.05)', part);
+    END LOOP;
+END
+$parts$;
 -- For rates over the last hour, and for what was committed since the last count. Rows arrive in the order of time, so
 -- that this index costs an insert next to nothing.
 CREATE INDEX work_event_recent ON work_event USING brin (at, xid) WITH (pages_per_range = 32, autosummarize = on);
+
+-- Which time each part of the history covers. Every write of a worker reads this table, so it changes rarely.
+CREATE TABLE history_part (
+    part      smallint PRIMARY KEY CHECK (part BETWEEN 1 AND 12),
+    opened_at timestamptz,   -- null: it is free
+    closed_at timestamptz,
+    due_at    timestamptz,   -- when it will be emptied; null: not soon
+    CONSTRAINT closed_before_due CHECK (due_at IS NULL OR closed_at IS NOT NULL)
+);
+INSERT INTO history_part (part, opened_at)
+SELECT n, CASE n WHEN 1 THEN clock_timestamp() END FROM generate_series(1, 12) n;
+
+-- How far the keeper is with emptying a part.
+CREATE TABLE history_round (
+    only_row  boolean PRIMARY KEY DEFAULT true CHECK (only_row),
+    part      smallint,   -- null: none is due
+    next_item bigint,     -- null: all that must stay has been moved
+    waits_for xid8        -- it goes on when everybody sees this transaction
+);
+INSERT INTO history_round DEFAULT VALUES;
 
 -- What a handler or a reconciler raised under one fence of an item. The text may quote identifiers and payload values,
 -- so no page reads it; only a reveal shows it. It goes with its item.
@@ -72,11 +102,12 @@ CREATE TABLE tombstone (
     ended_at           timestamptz NOT NULL,
     written_at         timestamptz NOT NULL DEFAULT clock_timestamp(),
     xid                xid8        NOT NULL DEFAULT pg_current_xact_id(),
-    has_history        boolean     NOT NULL DEFAULT true,  -- the events of the item are still there
+    has_history        boolean     NOT NULL DEFAULT true,  -- false: its events are gone, or go with their part
     CONSTRAINT tombstone_ended CHECK (state IN ('succeeded', 'failed_terminal'))
 );
 CREATE INDEX tombstone_of_tenant ON tombstone (tenant_digest, digest_key_version);
 CREATE INDEX tombstone_with_history ON tombstone (job_type, state, ended_at) WHERE has_history;
+CREATE INDEX tombstone_without_history ON tombstone (item_id) WHERE NOT has_history;
 
 -- The digest that an item had under an earlier key of its tenant. Old links lead to the item by it until it expires.
 CREATE TABLE former_digest (

@@ -1,0 +1,149 @@
+-- The history is partitioned by time. Its twelve parts are used in turn: one is open and takes all new events, for a
+-- tenth of the time for which history is kept. When the time of a part is over, the keeper moves what must stay to part
+-- 0, and empties the rest at once. Then the part is free again.
+--
+-- No partition is ever made or dropped, since that locks the whole table. And no clock chooses the partition of an
+-- event: without a keeper, or without a free part, the open one stays open.
+--
+-- This file does not decide what may go. It removes only the events of items whose tombstone says so (forget_history).
+
+-- For how long most history is kept, by the general rules. It stays at least as long as its item.
+CREATE OR REPLACE FUNCTION fencewatch.history_lasts() RETURNS interval
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT clock_timestamp() - greatest(least(fencewatch.kept_since('history', '', 'succeeded'),
+                                              fencewatch.kept_since('work', '', 'succeeded')),
+                                        clock_timestamp() - interval '100 years')   -- for ever
+$$;
+
+-- Open the next part if it is time, and note which parts will be emptied soon. A longer rule does not put that
+-- off, because forget_history relies on it.
+CREATE OR REPLACE FUNCTION fencewatch.plan_parts() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    clock timestamptz := clock_timestamp();
+    lasts interval := fencewatch.history_lasts();
+    free smallint := (SELECT min(p.part) FROM fencewatch.history_part p WHERE p.opened_at IS NULL);
+BEGIN
+    -- A time in the future comes from a wrong clock, and nobody waits until then.
+    UPDATE fencewatch.history_part p SET opened_at = clock WHERE p.opened_at > clock;
+    UPDATE fencewatch.history_part p SET closed_at = clock WHERE p.closed_at > clock;
+    UPDATE fencewatch.history_part p SET closed_at = clock
+     WHERE p.closed_at IS NULL AND p.opened_at < clock - lasts / 10 AND free IS NOT NULL;
+    IF FOUND THEN
+        UPDATE fencewatch.history_part p SET opened_at = clock WHERE p.part = free;
+    END IF;
+    UPDATE fencewatch.history_part p SET due_at = p.closed_at + lasts
+     WHERE p.closed_at + lasts < least(clock + lasts / 10, p.due_at - interval '1 hour');   -- it may only come nearer
+END $$;
+
+-- Of about `most` events of a part, from one item on, move those that must stay to part 0. Returns the item with which
+-- to go on; null: these were the last ones. An erasure that meets a row while it moves fails, and is tried again. With
+-- a DELETE and an INSERT in the place of this UPDATE, it would miss the row.
+CREATE OR REPLACE FUNCTION fencewatch.move_kept_events(of_part smallint, first_item bigint, most int) RETURNS bigint
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
+SET plan_cache_mode = force_custom_plan AS $$
+DECLARE
+    items bigint[] := ARRAY(SELECT e.item_id FROM fencewatch.work_event e
+                             WHERE e.part = of_part AND e.item_id >= first_item
+                             ORDER BY e.item_id
+                             LIMIT greatest(most, 1));
+BEGIN
+    UPDATE fencewatch.work_event e SET part = 0
+     WHERE e.part = of_part
+       AND e.item_id = ANY (ARRAY(SELECT unnest(items)
+                                  EXCEPT
+                                  SELECT t.item_id FROM fencewatch.tombstone t
+                                   WHERE t.item_id = ANY (items) AND NOT t.has_history));
+    RETURN items[cardinality(items)] + 1;
+END $$;
+
+-- The table of a part.
+CREATE OR REPLACE FUNCTION fencewatch.table_of_part(part smallint) RETURNS regclass
+LANGUAGE sql STABLE
+RETURN to_regclass('fencewatch.work_event_' || part::text);
+
+-- Empty a part. False: somebody is using it. This never waits, so nobody queues behind it. It locks only this part,
+-- which a write to the open one does not touch, and PostgreSQL deletes the files after it has released the lock.
+CREATE OR REPLACE FUNCTION fencewatch.empty_part(part smallint) RETURNS boolean
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+SET lock_timeout = '1ms' AS $$   -- for its indexes and its TOAST table, which LOCK TABLE leaves out
+BEGIN
+    EXECUTE format('LOCK TABLE %1$s NOWAIT; ALTER TABLE %1$s DISABLE TRIGGER never_truncated;'
+                   ' TRUNCATE %1$s; ALTER TABLE %1$s ENABLE ALWAYS TRIGGER never_truncated',
+                   fencewatch.table_of_part(part));
+    RETURN true;
+EXCEPTION WHEN lock_not_available THEN
+    RETURN false;
+END $$;
+
+-- Do the next step with the parts, and return whether another one can follow at once. Commit after each step.
+--
+-- The keeper lets all older transactions end twice. Before it moves events: one of them may still write to the part.
+-- And before it empties the part: a report or a dump with an older snapshot would find the moved events nowhere.
+CREATE OR REPLACE FUNCTION fencewatch.turn_history(most int) RETURNS boolean
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    turn fencewatch.history_round;
+BEGIN
+    SELECT * INTO turn FROM fencewatch.history_round FOR UPDATE SKIP LOCKED;
+    IF NOT FOUND THEN
+        RETURN false;
+    END IF;
+    PERFORM fencewatch.plan_parts();
+    IF turn.part IS NULL THEN
+        UPDATE fencewatch.history_round SET part = d.part, next_item = 0, waits_for = pg_current_xact_id()
+          FROM (SELECT p.part FROM fencewatch.history_part p
+                 WHERE p.due_at < (SELECT clock_timestamp())
+                 ORDER BY p.due_at
+                 LIMIT 1) d;
+    ELSIF turn.waits_for >= pg_current_xact_id() THEN   -- not committed yet, or a copy on another server
+        UPDATE fencewatch.history_round SET waits_for = pg_current_xact_id();
+    ELSIF turn.waits_for IS NOT NULL THEN
+        UPDATE fencewatch.history_round SET waits_for = NULL
+         WHERE NOT EXISTS (SELECT FROM fencewatch.snapshot_holders() h
+                            WHERE h.is_here AND age(h.horizon) >= age(turn.waits_for::xid))
+           AND NOT EXISTS (SELECT FROM pg_locks l   -- a writer that got its number only later
+                             JOIN pg_database d ON d.oid = l.database AND d.datname = current_database()
+                            WHERE l.relation = fencewatch.table_of_part(turn.part) AND l.mode = 'RowExclusiveLock');
+    ELSIF turn.next_item IS NOT NULL THEN
+        IF fencewatch.forget_history(most) = most THEN   -- first, so that nothing is moved which may go
+            RETURN true;
+        END IF;
+        turn.next_item := fencewatch.move_kept_events(turn.part, turn.next_item, most);
+        UPDATE fencewatch.history_round
+           SET next_item = turn.next_item, waits_for = CASE WHEN turn.next_item IS NULL THEN pg_current_xact_id() END;
+    ELSIF fencewatch.empty_part(turn.part) THEN
+        UPDATE fencewatch.history_part p SET opened_at = NULL, closed_at = NULL, due_at = NULL WHERE p.part = turn.part;
+        UPDATE fencewatch.history_round SET part = NULL;
+    ELSE
+        RETURN false;
+    END IF;
+    RETURN FOUND;
+END $$;
+
+-- A part has no policy and no rights, so its rows are reached only through work_event. It gets the trigger append_only
+-- from there.
+DO $parts$
+DECLARE
+    part regclass;
+BEGIN
+    FOR part IN SELECT i.inhrelid FROM pg_inherits i WHERE i.inhparent = 'work_event'::regclass LOOP
+        EXECUTE format('CREATE TRIGGER never_truncated BEFORE TRUNCATE ON %s'
+                       ' EXECUTE FUNCTION fencewatch.refuse_removal()', part);
+        EXECUTE format('ALTER TABLE %s ENABLE ALWAYS TRIGGER never_truncated,'
+                       ' ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY', part);
+    END LOOP;
+END
+$parts$;
+
+CREATE POLICY keeping_move ON work_event FOR UPDATE TO fencewatch_keeping USING (true) WITH CHECK (part = 0);
+GRANT SELECT (part), UPDATE (part) ON work_event TO fencewatch_keeping;
+GRANT SELECT, UPDATE ON history_part, history_round TO fencewatch_keeping;
+GRANT EXECUTE ON FUNCTION
+    fencewatch.history_lasts(), fencewatch.plan_parts(), fencewatch.move_kept_events(smallint, bigint, int),
+    fencewatch.table_of_part(smallint), fencewatch.empty_part(smallint)
+    TO fencewatch_keeping;
+GRANT EXECUTE ON FUNCTION fencewatch.turn_history(int) TO fencewatch_keeper;
+GRANT CREATE ON SCHEMA fencewatch TO fencewatch_keeping;
+ALTER FUNCTION fencewatch.turn_history(int) OWNER TO fencewatch_keeping;
+REVOKE CREATE ON SCHEMA fencewatch FROM fencewatch_keeping;
