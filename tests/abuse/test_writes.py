@@ -183,7 +183,7 @@ MAY_CALL: dict[str, set[str]] = {
         "take_check",
     },
     "keeper": {
-        *("keep_publication", "retire", "seal", "seal_numbered", "sweep"),
+        *("archive", "keep_publication", "retire", "seal", "seal_numbered", "sweep"),
         *("close_notice", "keep_channels", "notice_channels", "open_notice", "waiting_work", "forget"),
         "run_batch",
         "ended_batches",
@@ -198,7 +198,7 @@ MAY_CALL: dict[str, set[str]] = {
             "payload_leftovers",
             "leftovers_deleted",
         ),
-        *("erase", "bucket_is_empty"),
+        *("erase", "bucket_is_empty", "turn_history"),
         *("find_twins", "begin_twin_search", "forget_drills"),
         *("begin_shadow", "report_shadow", "add_shadow_tasks", "put_shadow_findings", "end_shadow"),
     },

@@ -15,9 +15,9 @@ BEGIN
             USING ERRCODE = 'FW002';
     END IF;
     INSERT INTO fencewatch.work_event (item_id, tenant_digest, verb, state_before, state_after, fence, attempts, worker,
-                                       outcome_code, detail, job_type)
+                                       outcome_code, detail, job_type, part)
     SELECT w.item_id, w.tenant_digest, noted_verb, w.state, w.state, w.fence, w.attempts, w.lease_owner, code,
-           noted_detail, w.job_type
+           noted_detail, w.job_type, fencewatch.open_part()
       FROM fencewatch.work_item w
      WHERE w.tenant_id = of_tenant
        AND w.operation_id = of_operation
@@ -40,9 +40,9 @@ DECLARE
     of_item bigint;
 BEGIN
     INSERT INTO fencewatch.work_event (item_id, tenant_digest, verb, state_before, state_after, fence, attempts, worker,
-                                       outcome_code, job_type)
+                                       outcome_code, job_type, part)
     SELECT w.item_id, w.tenant_digest, 'error', w.state, w.state, w.fence, w.attempts, left(my_name, 200),
-           left(of_kind, 100), w.job_type
+           left(of_kind, 100), w.job_type, fencewatch.open_part()
       FROM fencewatch.work_item w
      WHERE w.tenant_id = of_tenant
        AND w.operation_id = of_operation
@@ -72,6 +72,17 @@ BEGIN
     RETURN true;
 END $$;
 
+-- Whether the history has this claim of this worker. Only a statement that comes to this call locks all its parts.
+CREATE OR REPLACE FUNCTION fencewatch.had_claim(of_item bigint, my_fence bigint, my_name text) RETURNS boolean
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN EXISTS (SELECT FROM fencewatch.work_event e
+                    WHERE e.item_id = of_item
+                      AND e.fence = my_fence
+                      AND e.worker = my_name
+                      AND e.verb IN ('claim', 'takeover'));
+END $$;
+
 -- Keep the report of a worker whose claim is over: a `late_outcome` with the outcome that it would have written, or a
 -- `rejected` with the verb that found no row. The report changes nothing. People and reconcilers see it as a statement
 -- of that worker, not as a proof; `known_claim` says whether the history has this claim of this worker. There is one
@@ -90,17 +101,13 @@ BEGIN
             USING ERRCODE = 'FW002';
     END IF;
     INSERT INTO fencewatch.work_event (item_id, tenant_digest, verb, state_before, state_after, fence, attempts, worker,
-                                       outcome_code, detail, job_type)
+                                       outcome_code, detail, job_type, part)
     SELECT w.item_id, w.tenant_digest, noted_verb, w.state, w.state, my_fence, w.attempts, left(my_lease_owner, 200),
            code,
            jsonb_build_object('tried', tried, 'fence_now', w.fence, 'known_claim',
-                              EXISTS (SELECT FROM fencewatch.work_event e
-                                       WHERE e.item_id = w.item_id
-                                         AND e.fence = my_fence
-                                         AND e.worker = my_lease_owner
-                                         AND e.verb IN ('claim', 'takeover'))),
-           w.job_type
-      FROM fencewatch.work_item w
+                              fencewatch.had_claim(w.item_id, my_fence, my_lease_owner)),
+           w.job_type, fencewatch.open_part()
+      FROM fencewatch.items() w
      WHERE w.tenant_id = of_tenant
        AND w.operation_id = of_operation
        AND fencewatch.worker_may(of_tenant)
@@ -123,35 +130,41 @@ END $$;
 CREATE OR REPLACE FUNCTION fencewatch.refer(
     of_tenant text, of_operation text, my_fence bigint, my_name text, noted text)
 RETURNS SETOF text
-LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp ROWS 1 AS $$
-    WITH own AS MATERIALIZED (
-        SELECT w.item_id, w.state
-          FROM fencewatch.work_item w
-         WHERE w.tenant_id = of_tenant
-           AND w.operation_id = of_operation
-           AND fencewatch.worker_may(of_tenant)
-           AND (EXISTS (SELECT FROM fencewatch.work_event e
-                         WHERE e.item_id = w.item_id
-                           AND e.fence = my_fence
-                           AND e.worker = my_name
-                           AND e.verb IN ('claim', 'takeover'))
-                OR EXISTS (SELECT FROM fencewatch.reconcile_run r
-                            WHERE r.item_id = w.item_id
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off ROWS 1 AS $$
+DECLARE
+    of_item bigint;
+    item_state text;
+    is_mine boolean;
+BEGIN
+    IF fencewatch.worker_may(of_tenant) IS NOT TRUE THEN
+        RETURN;
+    END IF;
+    SELECT w.item_id, w.state, w.fence = my_fence AND w.lease_owner = my_name INTO of_item, item_state, is_mine
+      FROM fencewatch.work_item w
+     WHERE w.tenant_id = of_tenant AND w.operation_id = of_operation
+       FOR KEY SHARE;   -- retention cannot remove the item before the reference commits
+    IF NOT FOUND THEN   -- a statement of its own also sees an item that has just moved
+        SELECT a.item_id, a.state INTO of_item, item_state
+          FROM fencewatch.archived_item a
+         WHERE a.tenant_id = of_tenant AND a.operation_id = of_operation
+           FOR KEY SHARE;
+    END IF;
+    IF is_mine IS NOT TRUE THEN   -- the usual case needs no look into the history
+        IF NOT fencewatch.had_claim(of_item, my_fence, my_name)
+           AND NOT EXISTS (SELECT FROM fencewatch.reconcile_run r
+                            WHERE r.item_id = of_item
                               AND r.fence = my_fence
-                              AND r.owner = my_name))
-           FOR KEY SHARE OF w),   -- retention cannot remove the item before the reference commits
-    kept AS (
-        INSERT INTO fencewatch.provider_reference (item_id, reference, fence)
-        SELECT o.item_id, noted, my_fence
-          FROM own o
-         WHERE (SELECT count(*) FROM fencewatch.provider_reference p WHERE p.item_id = o.item_id) < 10
-        ON CONFLICT DO NOTHING
-        RETURNING item_id)
-    SELECT o.state
-      FROM own o
-     WHERE EXISTS (SELECT FROM kept)
-        OR EXISTS (SELECT FROM fencewatch.provider_reference p WHERE p.item_id = o.item_id AND p.reference = noted)
-$$;
+                              AND r.owner = my_name) THEN
+            RETURN;
+        END IF;
+    END IF;
+    INSERT INTO fencewatch.provider_reference (item_id, reference, fence)
+    SELECT of_item, noted, my_fence
+     WHERE (SELECT count(*) FROM fencewatch.provider_reference p WHERE p.item_id = of_item) < 10
+    ON CONFLICT DO NOTHING;
+    RETURN QUERY
+    SELECT item_state FROM fencewatch.provider_reference p WHERE p.item_id = of_item AND p.reference = noted;
+END $$;
 
 -- The references of an item, the newest first, for a reconciler that asks the provider by them.
 CREATE OR REPLACE FUNCTION fencewatch.references_of(of_tenant text, of_operation text) RETURNS SETOF text

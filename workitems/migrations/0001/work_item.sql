@@ -111,7 +111,7 @@ CREATE INDEX work_item_backlog_of_tenant ON work_item (tenant_digest, available_
 -- operation's own: its id, or 26 characters and its id. These are found by the id, and need no place here.
 CREATE INDEX work_item_shared_payload ON work_item (tenant_id, payload_ref)
     WHERE payload_ref <> operation_id AND substr(payload_ref, 27) <> operation_id;
--- For the list of succeeded items. Each completion adds its entries at the end of a range, which is cheap.
+-- For lists and for the move to the archive. A completion adds its entries at the end of a range, which is cheap.
 CREATE INDEX work_item_done ON work_item (updated_at) WHERE state = 'succeeded';
 CREATE INDEX work_item_done_of_tenant ON work_item (tenant_digest, updated_at) WHERE state = 'succeeded';
 -- What changed lately, in any state.
