@@ -37,7 +37,7 @@ SERVES_PAGES = bool(environment.text("FENCEWATCH_WEB_DATABASE_URL"))
 _POOL = environment.number(
     "FENCEWATCH_POOL_SIZE", "pages: connections of each role in one process; 0 behind PgBouncer", 8, least=0, most=100
 )
-# The pages can use a pooler in transaction mode, because they keep no state in a session.
+# Without a pool of their own, the pages keep no state in a session, and can use a pooler in transaction mode.
 DATABASES = databases.of_all(pool=_POOL)
 DATABASE_ROUTERS = ["fencewatch.workitems.tenancy.Router"]
 DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"

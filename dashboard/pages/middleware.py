@@ -4,14 +4,17 @@ NoStore comes right after the static files, SessionLimits right after authentica
 """
 
 from collections.abc import Callable
+from typing import Any
 
 from django.conf import settings
 from django.contrib.auth import logout
+from django.dispatch import receiver
 from django.http import HttpRequest, HttpResponse, HttpResponseBase, HttpResponseNotAllowed
 from django.template import TemplateDoesNotExist
 from django.template.loader import render_to_string
 from django.utils import timezone
 from django.utils.cache import patch_vary_headers
+from django_structlog.signals import bind_extra_request_metadata
 
 from fencewatch import __version__
 from fencewatch.dashboard.pages.database_faults import FAULT_HEADER, TOO_SLOW
@@ -29,6 +32,11 @@ GetResponse = Callable[[HttpRequest], HttpResponseBase]
 def is_poll(request: HttpRequest) -> bool:
     """Whether the page updated itself, without a person."""
     return POLL_HEADER in request.headers
+
+
+@receiver(bind_extra_request_metadata)
+def _mark_poll(request: HttpRequest, log_kwargs: dict[str, Any], **ignored: Any) -> None:
+    log_kwargs["is_poll"] = is_poll(request)  # for logs.without_idle_polls
 
 
 def has_just_acted(request: HttpRequest) -> bool:

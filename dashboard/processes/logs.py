@@ -46,6 +46,13 @@ def request_without_raw_text(logger: WrappedLogger, method: str, event: EventDic
     return event
 
 
+def without_idle_polls(logger: WrappedLogger, method: str, event: EventDict) -> EventDict:
+    """Of a page that asks for news, log only the answer, and that only if it is not 304."""
+    if event.pop("is_poll", False) or (event.get("event") == "request_finished" and event.get("code") == 304):
+        raise structlog.DropEvent
+    return event
+
+
 def _is_ours(path: str) -> bool:
     try:
         resolve("/" + path.removeprefix(get_script_prefix()).lstrip("/"))
@@ -107,6 +114,7 @@ def configure(settings: dict[str, Any]) -> None:
     structlog.configure(
         processors=[
             structlog.stdlib.filter_by_level,
+            without_idle_polls,
             *_SHARED,
             structlog.stdlib.ProcessorFormatter.wrap_for_formatter,
         ],

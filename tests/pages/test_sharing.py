@@ -9,7 +9,9 @@ from typing import Any
 
 import pytest
 from django.conf import settings
+from django.db import connections
 from django.test import Client
+from django.test.utils import CaptureQueriesContext
 
 from fencewatch.dashboard.pages import frame, sharing
 from fencewatch.dashboard.people import access
@@ -137,3 +139,18 @@ def test_an_error_is_not_shared_and_old_answers_leave_the_memory(clock: Any) -> 
     clock.now = 1.0
     sharing.shared(request(), "another page", list)
     assert len(sharing._read) == 1
+
+
+def test_an_unchanged_poll_reads_no_item_and_logs_nothing(north: str, caplog: pytest.LogCaptureFixture) -> None:
+    ada = signed_in(add_person("ada", north))
+    caplog.set_level("INFO")
+    for address in ("/", "/work/", "/inbox/", f"/work/{digest_of(north)}/"):
+        poll = {"HX-Request": "true", "X-Fencewatch-Poll": "1"}
+        tag = ada.get(address, headers=poll)["ETag"]
+        assert "request_finished" in caplog.text
+        caplog.clear()
+        with CaptureQueriesContext(connections["default"]) as asked:
+            assert ada.get(address, headers=poll | {"If-None-Match": tag}).status_code == 304
+        assert len(asked) <= 9
+        assert not [query for query in asked if "work_item" in query["sql"]]
+        assert not caplog.records

@@ -200,18 +200,23 @@ $$;
 CREATE OR REPLACE FUNCTION fencewatch.offers(of_item bytea)
 RETURNS TABLE (verb text, because text, settles_at timestamptz)
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    WITH item AS MATERIALIZED (   -- once, and not for each verb
+        SELECT w.tenant_digest, w.job_type, fencewatch.context_user() AS person,
+               CASE WHEN w.state = 'unknown'
+                    THEN (SELECT fencewatch.settles_at(i, coalesce(t.settle_seconds, 60))
+                            FROM fencewatch.work_item i
+                           WHERE i.ctid = w.place) END AS settles_at
+          FROM fencewatch.items() w
+          LEFT JOIN fencewatch.job_type t ON t.name = w.job_type
+         WHERE (w.tenant_id, w.operation_id) = (SELECT * FROM fencewatch.key_of(of_item))
+           AND fencewatch.context_sees(w.tenant_digest))
     SELECT v.verb,
-           coalesce(fencewatch.not_theirs(v.verb, w.tenant_digest, w.job_type), fencewatch.refusal(v.verb, of_item)),
-           CASE WHEN w.state = 'unknown'
-                THEN (SELECT fencewatch.settles_at(i, coalesce(t.settle_seconds, 60))
-                        FROM fencewatch.work_item i
-                       WHERE i.ctid = w.place) END
+           coalesce(fencewatch.not_theirs(v.verb, w.tenant_digest, w.job_type, w.person),
+                    fencewatch.refusal(v.verb, of_item)),
+           w.settles_at
       FROM fencewatch.verbs() WITH ORDINALITY v
-     CROSS JOIN fencewatch.items() w
-      LEFT JOIN fencewatch.job_type t ON t.name = w.job_type
+     CROSS JOIN item w
      WHERE v.on_item
-       AND (w.tenant_id, w.operation_id) = (SELECT * FROM fencewatch.key_of(of_item))
-       AND fencewatch.context_sees(w.tenant_digest)
      ORDER BY v.ordinality
 $$;
 

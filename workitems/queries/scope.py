@@ -200,7 +200,7 @@ def range_of(state: State, scope: Scope, *, closed: bool = False) -> IndexRange:
     if state in WAITING:
         within = "i.closed" if closed else "NOT i.closed"
     if state is State.CLAIMED and not scope.sees_all:
-        # Its index knows no tenants, so it is read once and not for each tenant. Claimed items are few.
+        # Its index does not begin with the tenant, so it is read once and not for each tenant.
         source, tie = "(VALUES (1)) AS part (every_tenant)", scope.condition
     elif not scope.sees_all:
         source, tie = "unnest(%(tenants)s::bytea[]) AS part (tenant)", "i.tenant_digest = part.tenant"

@@ -36,13 +36,28 @@ INSERT INTO item_key SELECT op_digest, tenant_digest, tenant_id, operation_id FR
 """
 # Of the last six hours only, which is one event for each finished item. More would take too long to write.
 _HISTORY = """
-INSERT INTO work_event (item_id, tenant_digest, at, verb, state_before, state_after, fence, attempts, job_type)
-SELECT w.item_id, w.tenant_digest, w.updated_at, e.verb, e.before, e.after, w.fence, w.attempts, w.job_type
+INSERT INTO work_event (item_id, tenant_digest, at, verb, state_before, state_after, fence, attempts, job_type, part)
+SELECT w.item_id, w.tenant_digest, w.updated_at, e.verb, e.before, e.after, w.fence, w.attempts, w.job_type,
+       11 - floor(date_part('epoch', now() - w.updated_at) / 2000)   -- over the parts, as if it were a year
   FROM work_item w
  CROSS JOIN LATERAL (VALUES ('enqueue', NULL, 'queued'), ('claim', 'queued', 'claimed'), ('begin', 'claimed', 'claimed'),
                             (CASE w.state WHEN 'succeeded' THEN 'complete' ELSE 'park' END, 'claimed', w.state))
        AS e (verb, before, after)
  WHERE w.state = ANY (%s) AND w.state IN ('succeeded', 'unknown') AND w.updated_at > now() - interval '6 hours'
+"""
+# For each tenth finished item, one more that is eight days older.
+_ARCHIVE = """
+CREATE TEMPORARY TABLE older AS SELECT *, now() AS archived_at
+  FROM work_item WHERE state = 'succeeded' AND item_id / 20 % 10 = 0;
+UPDATE older SET operation_id = 'old-' || operation_id, payload_ref = 'old-' || payload_ref, item_id = -item_id,
+                 op_digest = sha256(op_digest), updated_at = updated_at - interval '8 days';
+INSERT INTO archived_item SELECT * FROM older;
+INSERT INTO item_key SELECT op_digest, tenant_digest, tenant_id, operation_id FROM older ORDER BY op_digest;
+INSERT INTO tombstone (op_digest, tenant_digest, digest_key_version, item_id, job_type, payload_hash, state,
+                       outcome_code, fence, ended_at, item_stays)
+SELECT op_digest, tenant_digest, 1, item_id, job_type, payload_hash, state, outcome_code, fence, updated_at, true
+  FROM older;
+DROP TABLE older
 """
 _TRIGGERS = """
 SELECT string_agg('ENABLE ALWAYS TRIGGER ' || tgname, ', ') FROM pg_trigger WHERE tgrelid = 'work_item'::regclass
@@ -78,6 +93,8 @@ def add_items(superuser: Any, *, finished: int, each: int) -> None:
         superuser.execute(_ITEMS, values | {"state": state, "rows": rows})
     superuser.execute(f"ALTER TABLE work_item {superuser.execute(_TRIGGERS).fetchone()[0]}")
     superuser.execute(_KEYS, [list(states)])
+    if finished:
+        superuser.execute(_ARCHIVE)
     superuser.execute(_HISTORY, [list(states)])
     superuser.execute("SELECT fencewatch.count_events(), fencewatch.recount_waiting()")
     superuser.execute("VACUUM ANALYZE")

@@ -14,6 +14,7 @@ PAGES = {
     "list: unknown": ("/work/?state=unknown&order=oldest", 3),
     "list: stalled": ("/work/?stalled=yes", 3),
     "list: succeeded": ("/work/?state=succeeded&hours=24", 3),
+    "list: archive": ("/work/?state=succeeded&hours=720&order=oldest", 3),
     "overview": ("/", 2),
     "inbox": ("/inbox/", 2.5),
     "item": ("/work/{item}/", 2.5),

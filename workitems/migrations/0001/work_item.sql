@@ -81,7 +81,9 @@ CREATE TABLE work_item (
 CREATE INDEX work_item_queued ON work_item (job_type, available_at) WHERE state = 'queued';
 -- `attempts > 0` is true of every claimed row. Takeover, sweep and pages name it, and so use this index. Heartbeats and
 -- completions do not: they always use the primary key, whatever the statistics say.
-CREATE INDEX work_item_in_flight ON work_item (job_type, claimed_at) WHERE state = 'claimed' AND attempts > 0;
+CREATE INDEX work_item_in_flight
+    ON work_item (job_type, claimed_at, tenant_digest)   -- so that a page reads no rows of other tenants
+    WHERE state = 'claimed' AND attempts > 0;
 -- What waits for a person, and what a person closed.
 CREATE INDEX work_item_attention ON work_item (state, updated_at, op_digest)
     INCLUDE (job_type)   -- so that metrics/gauges.sql counts without reading the table
