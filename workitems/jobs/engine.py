@@ -22,6 +22,7 @@ from fencewatch.workitems.jobs.claims import Claims
 from fencewatch.workitems.jobs.clerk import Clerk
 from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.jobs.lane import Lane
+from fencewatch.workitems.jobs.lookout import Lookout
 from fencewatch.workitems.jobs.loop import Loop
 from fencewatch.workitems.jobs.presence import Presence
 from fencewatch.workitems.jobs.stores import PayloadStore, PostgresPayloads, payload_store
@@ -34,7 +35,7 @@ from fencewatch.workitems.states import Target
 log = logging.getLogger(__name__)
 
 LOOK_SECONDS = (0.005, 2.0)  # the pause between two looks for due items: at first, and at most
-LOOK_AT_ALL_SECONDS = 1.0  # items that are queued again, or committed late, come before the last claim
+LOOK_AT_ALL_SECONDS = 1.0  # a worker that has enough to do still looks so often
 SLEEPY_SECONDS = 0.04  # after so long without work, a worker wants to be woken by the database
 WATCH_SECONDS = 0.5
 OVERDUE_SECONDS = 2.0
@@ -60,6 +61,7 @@ class Engine:
         overdue: Callable[[], None],
         presence: Presence | None = None,
         store: PayloadStore | None = None,
+        lookout: Lookout | None = None,
         using: str = "worker",
     ) -> None:
         self.worker, self.slots = worker, concurrency
@@ -69,6 +71,7 @@ class Engine:
         self._overdue = overdue
         self._presence = presence
         self._store = store or payload_store(using)  # made first: if this fails, no claim is lost
+        self._lookout = lookout or Lookout()
         self._bell = Bell()
         self._clerk = Clerk(using=using, connects=presence is not None)
         self._claims = Claims(clerk=self._clerk, bell=self._bell)
@@ -98,8 +101,8 @@ class Engine:
                 try:
                     self._watch()
                     if time.monotonic() >= self._look_at_all_at:
-                        self._look()  # a job type with a long backlog must not hide the others
-                    if self._claim() or (self._look() and self._claim()):
+                        self._look(until_idle=until_idle)  # a job type with a long backlog must not hide the others
+                    if self._claim() or (self._look(until_idle=until_idle) and self._claim()):
                         self._pause, self._idle = LOOK_SECONDS[0], 0.0
                     elif until_idle and not self._claims.held and not self._waiting():
                         break
@@ -137,12 +140,14 @@ class Engine:
                 alone=self.slots == 1,
                 fingerprint=lane.job.fingerprint,
                 with_payload=type(self._store) is PostgresPayloads,
-                since=lane.since,
+                since=self._lookout.since[lane.job.name],
+                takes_over=lane.is_overdue,
                 using=self._using,
             )
             lane.is_due = len(claims) == limit
+            lane.is_overdue &= any(claim.attempts > 1 for claim in claims)  # takeovers come first
             if claims:
-                lane.since = claims[-1].available_at
+                self._lookout.since[lane.job.name] = claims[-1].available_at
                 self._start(lane, claims)
                 return True
             job_type_table.forget()  # another definition may be in force now
@@ -190,25 +195,25 @@ class Engine:
         now = time.monotonic()
         return [lane for lane in self.lanes.values() if lane.is_due and lane.rests_until <= now]
 
-    def _look(self) -> bool:
+    def _look(self, *, until_idle: bool) -> bool:
         """Find out which job types have due items. Returns whether any has."""
         now = time.monotonic()
         if self._waiting() and now < self._look_at_all_at:
             return False
-        if now >= self._look_at_all_at or not self._claims.held:
-            self._look_at_all_at = now + LOOK_AT_ALL_SECONDS
-            for lane in self.lanes.values():
-                lane.since = None
+        self._look_at_all_at = now + LOOK_AT_ALL_SECONDS
         # The handlers of this process may still settle items whose lease has just run out.
-        found = protocol.due(
-            {name: lane.since for name, lane in self.lanes.items()},
+        found = self._lookout.look(
+            self.lanes,
+            is_idle=(until_idle and not self._claims.held) or self._idle >= SLEEPY_SECONDS,
             seconds_ago=0 if self.slots == 1 else OVERDUE_SECONDS,
             using=self._using,
         )
+        found = {name: due for name, due in found.items() if due.due_in is not None or due.overdue}
         ours = job_type_table.matching({name: self.job_types[name] for name in found}, using=self._using)
         for name, job in ours.items():
             due = found[name]
             self.lanes[name].job = job
+            self.lanes[name].is_overdue |= due.overdue
             is_due = due.due_in is not None and due.due_in <= 0
             self.lanes[name].is_due |= is_due or (due.overdue and self.slots == 1)
         if self.slots > 1 and any(found[name].overdue for name in ours):

@@ -3,7 +3,6 @@
 import time
 from collections import Counter
 from dataclasses import dataclass, field
-from datetime import datetime
 
 from fencewatch.workitems.jobs.attempt import Ended
 from fencewatch.workitems.jobs.clerk import MOST
@@ -22,11 +21,11 @@ class Lane:
     job: JobType
     claims_ahead: bool  # for quick job types, and not if only one handler runs at once
     is_due: bool = False
+    is_overdue: bool = False  # leases have run out
     turn: int = 0  # number of its last claim; the lane with the lowest is next
     held: int = 0  # claims that have not ended
     ended: Counter[Ended] = field(default_factory=Counter)
     rests_until: float = 0.0
-    since: datetime | None = None  # where the last claim ended
     _misses: int = 0
     _rate: float = 0.0
     _rated: tuple[float, int] = (0.0, 0)  # when, and how many had ended

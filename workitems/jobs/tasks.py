@@ -15,6 +15,7 @@ from django.db import connections, transaction
 from fencewatch.workitems import options, protocol, wake_ups
 from fencewatch.workitems.jobs import checker, reconciler, registry
 from fencewatch.workitems.jobs.definition import JobType
+from fencewatch.workitems.jobs.lookout import Lookout, Pace
 from fencewatch.workitems.jobs.worker import never, work_until_idle
 
 log = logging.getLogger(__name__)
@@ -22,6 +23,10 @@ log = logging.getLogger(__name__)
 BROKER_REST_SECONDS = 5.0  # after a failure, so that enqueuing does not wait for a broker
 SWEEP_ROWS = 1_000
 SWEEP_ROUNDS = 20
+SLOW_SWEEP_SECONDS = 0.15  # a sweep that finds nothing takes so long only under an old snapshot (lookout.py)
+
+_lookout = Lookout()
+_sweeps = Pace()
 
 # The process that runs the worker sets this: whether it was asked to end.
 shutting_down: Callable[[], bool] = never
@@ -94,6 +99,7 @@ def wake() -> None:
             _in_any_order().values(),
             seconds=options.WAKE_BUDGET_SECONDS,
             concurrency=options.WORKER_CONCURRENCY,
+            lookout=_lookout,
             stop=lambda: shutting_down(),
         )
     except Exception as error:
@@ -110,11 +116,16 @@ def wake() -> None:
 
 def sweep() -> None:
     """Move on items whose lease and attempts are used up. Two sweeps may run at once."""
+    if _sweeps.seconds > SLOW_SWEEP_SECONDS and _sweeps.rests():
+        return
     connections["keeper"].close_if_unusable_or_obsolete()
     try:
+        connections["keeper"].ensure_connection()
         for _ in range(SWEEP_ROUNDS):
+            started = time.monotonic()
             swept = protocol.sweep(limit=SWEEP_ROWS, using="keeper")
             moved = swept.queued + swept.failed_terminal + swept.unknown
+            _sweeps.took(0.0 if moved else time.monotonic() - started)
             if moved:
                 log.info("swept: %d queued, %d failed, %d unknown", swept.queued, swept.failed_terminal, swept.unknown)
             if moved < SWEEP_ROWS or shutting_down():

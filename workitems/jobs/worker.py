@@ -16,6 +16,7 @@ from fencewatch.workitems.jobs import job_type_table
 from fencewatch.workitems.jobs.attempt import Ended, carry_out
 from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.jobs.engine import Engine
+from fencewatch.workitems.jobs.lookout import Lookout
 from fencewatch.workitems.jobs.stores import PayloadStore, PostgresPayloads, payload_store
 from fencewatch.workitems.jobs.work import Work
 from fencewatch.workitems.protocol import Claim
@@ -79,6 +80,7 @@ def work_until_idle(
     concurrency: int = 1,
     worker: str | None = None,
     store: PayloadStore | None = None,
+    lookout: Lookout | None = None,
     using: str = "worker",
     stop: Callable[[], bool] = never,
 ) -> Counter[Ended]:
@@ -86,7 +88,8 @@ def work_until_idle(
 
     `concurrency`: how many handlers run at once. The job types take turns. One whose definition here differs from the
     table's is left alone, and the log names it. One is also left alone for some seconds after ten items in a row that
-    could not run because code, payload store or database was missing.
+    could not run because code, payload store or database was missing. A process that calls this again and again passes
+    the same `lookout`.
     """
     engine = Engine(
         job_types,
@@ -94,6 +97,7 @@ def work_until_idle(
         worker=worker or worker_name(),
         overdue=start_rescuer,
         store=store,
+        lookout=lookout,
         using=using,
     )
     return engine.run(seconds=seconds, stop=stop, until_idle=True)

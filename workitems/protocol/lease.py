@@ -82,6 +82,8 @@ class Due:
 
     due_in: float | None  # seconds; below zero: it is due already; None: nothing is queued
     overdue: bool
+    since: datetime  # the search found nothing that is due earlier
+    seconds: float  # how long the database had searched by then
 
 
 def claim(
@@ -93,6 +95,7 @@ def claim(
     fingerprint: str | None = None,
     with_payload: bool = False,
     since: datetime | None = None,
+    takes_over: bool = True,
     using: str = "worker",
 ) -> list[Claim]:
     """Claim up to `limit` items of a job type that are due. An item of type D is claimed alone, whatever the limit.
@@ -100,6 +103,7 @@ def claim(
     `alone`: until the claim has ended, this process runs nothing else. Only such a worker takes over items whose lease
     ran out, and it takes those first. A single claim is alone unless you say otherwise.
     `since`: leave out items that were due before this moment, which makes the search quick in a long backlog.
+    Without `takes_over`, it does not search for leases that ran out.
     With a `fingerprint`, this works only while the database has that definition of the job type. If it is not certain
     that the claim was replicated, it is not returned, and its lease runs out.
 
@@ -120,7 +124,7 @@ def claim(
         "with_payload": with_payload,
         "since": since,
     }
-    taken = take({**wanted, "overdue": True, "limit": limit}, using=using) if alone else []
+    taken = take({**wanted, "overdue": True, "limit": limit}, using=using) if alone and takes_over else []
     if len(taken) < limit:
         taken += take({**wanted, "overdue": False, "limit": limit - len(taken)}, using=using)
     return taken
@@ -151,14 +155,17 @@ def _one_trip(using: str) -> Iterator[None]:
 
 
 def due(job_types: Mapping[str, datetime | None], *, seconds_ago: float = 0, using: str = "worker") -> dict[str, Due]:
-    """What workers can do now, by job type. A job type is missing if there is nothing, or if it is on hold.
+    """What workers can do now, by job type. A job type is missing if it is on hold.
 
-    `job_types`: from which moment on to look for queued items of each; None: all of them. A lease counts as overdue if
-    it ran out so many seconds ago.
+    `job_types`: from which moment on to look for queued items of each; None: all of them, and for leases too. A
+    lease counts as overdue if it ran out so many seconds ago.
     """
     wanted = {"job_types": list(job_types), "since": list(job_types.values()), "seconds_ago": seconds_ago}
     with run("due", wanted, using=using) as cursor:
-        return {name: Due(due_in=due_in, overdue=overdue) for name, due_in, overdue in cursor.fetchall()}
+        return {
+            name: Due(due_in=due_in, overdue=overdue, since=since, seconds=seconds)
+            for name, due_in, overdue, since, seconds in cursor.fetchall()
+        }
 
 
 def sweep(*, limit: int = 1_000, using: str = "keeper") -> Swept:

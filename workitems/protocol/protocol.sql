@@ -23,7 +23,8 @@
 -- the process, and the claim does not count.
 --
 -- `since`: leave out what is due earlier. While a long query keeps PostgreSQL from removing the index entries of items
--- that were claimed, a search from the start would read all of them again at each claim.
+-- that were claimed, a search from the start would read all of them again at each claim. It stands in a sub-select,
+-- because under row security PostgreSQL hands no condition with a bare `coalesce` to the index.
 --
 -- The rows are found by ctid and not by key. They are locked, so their ctid cannot change, and no statistics can turn
 -- the join into a scan of the table. `w.state || ''` keeps the planner from reading the whole index of queued items
@@ -54,7 +55,7 @@ UPDATE fencewatch.work_item w
                             WHERE q.state = 'queued'
                               AND q.job_type = %(job_type)s
                               AND q.available_at <= (SELECT clock_timestamp())
-                              AND q.available_at >= coalesce(%(since)s::timestamptz, '-infinity')
+                              AND q.available_at >= (SELECT coalesce(%(since)s::timestamptz, '-infinity'))
                               -- The job type may demand an approval of the first run only since the enqueue. Such an
                               -- item waits too (fencewatch.hold_first_runs).
                               AND (q.fence > 0
@@ -87,16 +88,22 @@ RETURNING w.tenant_id, w.operation_id, w.job_type, t.target, w.fence, w.lease_ow
 
 -- name: due
 -- What workers can do now, by job type: in how many seconds the first queued item is due, and whether a lease ran out
--- some seconds ago. A job type without such items is missing from the answer.
-SELECT t.name, extract(epoch FROM q.available_at - clock_timestamp())::float8 AS due_in, o.found IS NOT NULL AS overdue
-  FROM unnest(%(job_types)s::text[], %(since)s::timestamptz[]) AS t (name, since)
+-- some seconds ago. Leases are looked at only without `since` (jobs/lookout.py). A job type on hold is missing from the
+-- answer.
+SELECT t.name, extract(epoch FROM q.available_at - clock_timestamp())::float8 AS due_in,
+       o.found IS NOT NULL AS overdue,
+       least(q.available_at, asked.at) AS since,
+       date_part('epoch', clock_timestamp() - asked.at) AS seconds
+  FROM (SELECT clock_timestamp() AS at, %(job_types)s::text[] AS names) asked   -- so the clock is read first
+ CROSS JOIN LATERAL unnest(asked.names, %(since)s::timestamptz[]) AS t (name, since)
   LEFT JOIN LATERAL (SELECT i.available_at FROM fencewatch.work_item i
                       WHERE i.state = 'queued' AND i.job_type = t.name
-                        AND i.available_at >= coalesce(t.since, '-infinity')
+                        AND i.available_at >= (SELECT coalesce(t.since, '-infinity'))
                       ORDER BY i.available_at
                       LIMIT 1) q ON true
   LEFT JOIN LATERAL (SELECT true AS found FROM fencewatch.work_item i
                       WHERE i.state = 'claimed' AND i.attempts > 0 AND i.job_type = t.name
+                        AND t.since IS NULL
                         -- Most claims are younger, and the index leaves them out.
                         AND i.claimed_at <= (SELECT clock_timestamp() - make_interval(secs => %(seconds_ago)s))
                         AND i.lease_expires_at < (SELECT clock_timestamp() - make_interval(secs => %(seconds_ago)s))
@@ -104,7 +111,7 @@ SELECT t.name, extract(epoch FROM q.available_at - clock_timestamp())::float8 AS
                       LIMIT 1
                         -- a transaction of type A may outlive its lease
                         FOR KEY SHARE SKIP LOCKED) o ON true
- WHERE (q.available_at IS NOT NULL OR o.found) AND t.name <> ALL (fencewatch.held_types());
+ WHERE t.name <> ALL ((SELECT fencewatch.held_types())::text[]);
 
 -- name: begin
 -- Note that outside effects may start now. A row is missing from the answer if its claim is over, or if a failover
