@@ -16,7 +16,7 @@ WITHOUT_ROW_SECURITY = {
     *("job_type", "verb_right", "adoption", "context_key", "installed", "tenant_key"),
     *("check_round", "control_check", "drill", "probe", "replaced_task", "statement", "twin_search"),
     *("shadow_application", "shadow_finding", "shadow_period", "shadow_task"),
-    *("archive_round", "retention_rule", "retention_round", "history_part", "history_round"),
+    *("archive_round", "retention_rule", "retention_round", "history_part", "history_round", "held_snapshot"),
     *("counted", "duration_total", "event_total"),
 }
 OURS = "n.nspname IN ('public', 'fencewatch')"

@@ -27,7 +27,7 @@ NOT_OF_TENANTS = {
     *("adoption", "context_key", "counted", "duration_total", "event_total", "installed", "intake_delivery"),
     *("job_type", "job_type_presence", "lossless_failover", "notice", "notice_channel", "personal_token"),
     *("replaced_task", "report_columns", "retention_count", "retention_round", "retention_rule", "sign_in_failure"),
-    *("archive_round", "sign_in_limit", "history_part", "history_round"),
+    *("archive_round", "sign_in_limit", "history_part", "history_round", "held_snapshot"),
     *("team_member", "teams_decide", "verb_right", "worker_presence"),
     *("twin_search", "shadow_application", "shadow_finding", "shadow_period", "shadow_task"),
     *("check_round", "control_check", "drill", "probe", "statement"),

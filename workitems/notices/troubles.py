@@ -89,6 +89,13 @@ ONE_JOB_TYPE = {
         runbook="",
     ),
 }
+# Only the overview and the doctor show this one. A nightly dump must not wake anybody.
+_OLD_SNAPSHOT = Description(
+    title="An old snapshot of the database is held by {holder}",
+    meanwhile="Work goes on. PostgreSQL cannot remove old rows, so the tables grow, and pages and takeovers get slower.",
+    next_step="If this is a dump or a report that will end soon, do nothing. Otherwise ask your DBA to end it.",
+    runbook="old-snapshot",
+)
 _NOTHING_WAKES = {"no_worker", "no_broker", "no_beat"}  # each of them explains why work is late
 
 NAMED = 5  # job types in one title
@@ -104,6 +111,7 @@ class Trouble:
     waiting: int = 0
     held_until: datetime.datetime | None = None
     held_reason: str = ""
+    holder: str = ""  # of an old snapshot; empty for a person who does not see all tenants
 
     @property
     def is_intended(self) -> bool:
@@ -113,7 +121,7 @@ class Trouble:
     @property
     def stops_work(self) -> bool:
         """Whether work waits that nobody wants to wait."""
-        return self.kind not in {"held", "unserved"}
+        return self.kind not in {"held", "unserved", "old_snapshot"}
 
     @property
     def mark(self) -> str:
@@ -123,7 +131,7 @@ class Trouble:
     @property
     def title(self) -> str:
         """What is wrong."""
-        return self._description.title.format(job_type=self.job_type)
+        return self._description.title.format(job_type=self.job_type, holder=self.holder or "somebody")
 
     @property
     def meanwhile(self) -> str:
@@ -147,13 +155,18 @@ class Trouble:
 
     @property
     def _description(self) -> Description:
+        if self.kind == "old_snapshot":
+            return _OLD_SNAPSHOT
         return (ONE_JOB_TYPE if self.job_type else EVERYWHERE)[self.kind]
 
 
 def troubles(scope: Scope, *, using: str = DEFAULT_DB_ALIAS) -> tuple[Trouble, ...]:
     """What is wrong for this person: first what affects all work, then the job types in `scope`."""
     tenants = None if scope.sees_all else list(scope.tenants)
-    sql = "SELECT * FROM fencewatch.work_troubles(%s::bytea[])"
+    sql = (
+        "SELECT *, '' AS holder FROM fencewatch.work_troubles(%s::bytea[])"
+        " UNION ALL SELECT 'old_snapshot', since, '', 0, NULL, '', holder FROM fencewatch.old_snapshot()"
+    )
     return _merged(common_troubles(using=using), _read(sql, [tenants], using=using))
 
 

@@ -91,7 +91,8 @@ BEGIN
     END IF;
     PERFORM fencewatch.plan_parts();
     IF turn.part IS NULL THEN
-        UPDATE fencewatch.history_round SET part = d.part, next_item = 0, waits_for = pg_current_xact_id()
+        UPDATE fencewatch.history_round
+           SET part = d.part, next_item = -9223372036854775808, waits_for = pg_current_xact_id()
           FROM (SELECT p.part FROM fencewatch.history_part p
                  WHERE p.due_at < (SELECT clock_timestamp())
                  ORDER BY p.due_at

@@ -30,4 +30,39 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
      WHERE s.xmin IS NOT NULL
 $$;
 
+-- Note who holds which snapshot. Only this tells our roles how old one is.
+CREATE OR REPLACE FUNCTION fencewatch.note_snapshots() RETURNS void
+LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    DELETE FROM fencewatch.held_snapshot s
+     WHERE (s.holder, s.horizon) NOT IN (SELECT h.holder, h.horizon::text FROM fencewatch.snapshot_holders() h);
+    INSERT INTO fencewatch.held_snapshot (holder, horizon, since)
+    SELECT h.holder, h.horizon::text, (SELECT clock_timestamp())
+      FROM fencewatch.snapshot_holders() h
+     ORDER BY 1, 2   -- so that no two keepers block each other
+    ON CONFLICT DO NOTHING
+$$;
+
+-- The oldest snapshot, if it has been held for 15 minutes and still is. The names of roles and applications may tell of
+-- other tenants, so only those who see all tenants learn the holder.
+CREATE OR REPLACE FUNCTION fencewatch.old_snapshot() RETURNS TABLE (since timestamptz, holder text)
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp ROWS 1 AS $$
+DECLARE
+    old_since timestamptz := clock_timestamp() - interval '15 minutes';
+BEGIN
+    IF NOT EXISTS (SELECT FROM fencewatch.held_snapshot s WHERE s.since < old_since) THEN
+        RETURN;   -- the usual case needs no look at the sessions
+    END IF;
+    RETURN QUERY
+    SELECT s.since,
+           CASE WHEN pg_has_role(session_user, 'fencewatch_owner', 'MEMBER') OR fencewatch.context_sees_all()
+                THEN s.holder ELSE '' END
+      FROM fencewatch.held_snapshot s
+      JOIN fencewatch.snapshot_holders() h ON h.holder = s.holder AND h.horizon::text = s.horizon
+     WHERE s.since < old_since
+     ORDER BY s.since, h.has_written DESC   -- an open write makes the snapshots of all others look as old
+     LIMIT 1;
+END $$;
+
+GRANT EXECUTE ON FUNCTION fencewatch.note_snapshots() TO fencewatch_keeper;
+GRANT EXECUTE ON FUNCTION fencewatch.old_snapshot() TO fencewatch_web;
 GRANT EXECUTE ON FUNCTION fencewatch.snapshot_holders() TO fencewatch_keeping;

@@ -35,11 +35,13 @@ _pages = 64
 def forget() -> None:
     """Delete old sessions, form tokens, messages, history and texts, and files of providers.
 
-    If some are left after 20 rounds, the next beat deletes them.
+    If some are left after 20 rounds, the next beat deletes them. It also notes who holds a snapshot, since that keeps
+    deleted rows on the disk.
     """
     connections["keeper"].close_if_unusable_or_obsolete()
     try:
         with connections["keeper"].cursor() as cursor:
+            cursor.execute("SELECT fencewatch.note_snapshots()")
             for forgets in FORGETS:
                 for _ in range(FORGET_ROUNDS):
                     cursor.execute(f"SELECT fencewatch.{forgets}(%s)", [FORGET_ROWS])

@@ -55,6 +55,14 @@ CREATE TABLE history_round (
 );
 INSERT INTO history_round DEFAULT VALUES;
 
+-- Who held a snapshot when the keeper last looked, and when it first saw that (retention/snapshots.sql).
+CREATE TABLE held_snapshot (
+    holder  text        NOT NULL,
+    horizon text        NOT NULL,   -- the number of a transaction
+    since   timestamptz NOT NULL,
+    PRIMARY KEY (holder, horizon)
+);
+
 -- What a handler or a reconciler raised under one fence of an item. The text may quote identifiers and payload values,
 -- so no page reads it; only a reveal shows it. It goes with its item.
 CREATE TABLE handler_error (
