@@ -49,11 +49,13 @@ let lastAnswer = performance.now();
 let lastTouch = lastAnswer;
 let askedAt = lastAnswer;
 let busyRest = 0;
+let restAfterAnswer = 0;
+let isAsking = false;
 let isWanted = false; // a person wants the next update, so it does not wait
 
 const isAway = () => performance.now() - lastTouch > AWAY_AFTER;
 const rest = () => (isAway() ? LONGEST_REST : busyRest);
-const isSilent = () => performance.now() - lastAnswer > SILENT_AFTER + rest();
+const isSilent = () => performance.now() - lastAnswer > SILENT_AFTER + (isAway() ? LONGEST_REST : restAfterAnswer);
 
 const region = () => document.querySelector("[data-region]");
 
@@ -109,6 +111,7 @@ function update() {
 function touch() {
   const wasAway = isAway();
   lastTouch = performance.now();
+  if (wasAway) restAfterAnswer = LONGEST_REST;
   if (wasAway && !paused) update();
 }
 
@@ -118,10 +121,12 @@ for (const kind of ["pointermove", "pointerdown", "keydown", "wheel", "focusin"]
 
 // The server is busy if it answers slowly, refuses, or does not answer. Then each page asks less often.
 function pace(status) {
+  isAsking = false;
   const took = performance.now() - askedAt;
   const isRefused = !status || status === 429 || status >= 500;
   const wanted = Math.max(took < BUSY_FROM ? 0 : 20 * took, isRefused ? busyRest + 5_000 : 0);
   busyRest = Math.min(Math.round(wanted / 5_000) * 5_000, LONGEST_REST);
+  if (!isRefused) restAfterAnswer = busyRest;
 }
 
 // The region keeps its old content, so the page must say so.
@@ -137,11 +142,12 @@ document.addEventListener("htmx:config:request", (event) => {
   const { ctx } = event.detail;
   if (!ctx.sourceElement.matches("[data-region]")) return;
   const rests = !isWanted && performance.now() - askedAt < rest() - 1_000; // timers are not exact
-  if (paused || signedOut || document.hidden || rests) {
+  if (paused || signedOut || document.hidden || rests || isAsking) {
     event.preventDefault();
     return;
   }
   isWanted = false;
+  isAsking = true;
   askedAt = performance.now();
   if (ctx.sourceElement.dataset.stamp) ctx.request.headers["If-None-Match"] = ctx.sourceElement.dataset.stamp;
 });
@@ -164,6 +170,7 @@ document.addEventListener("htmx:after:request", (event) => {
 });
 
 document.addEventListener("htmx:error", () => pace());
+document.addEventListener("htmx:finally:request", () => (isAsking = false)); // also if the browser gave it up
 
 // After 304 the content stays, and is as new as that answer.
 let checkedAt = performance.now();

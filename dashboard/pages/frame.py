@@ -2,6 +2,7 @@
 
 import datetime
 import time
+import zlib
 from typing import Any
 
 from django.http import HttpRequest, HttpResponse, HttpResponseNotModified
@@ -18,9 +19,9 @@ def page(request: HttpRequest, name: str, context: dict[str, Any], status: int =
     return render(request, f"dashboard/{name}.html", frame(request, name) | context, status=status)
 
 
-def is_unchanged(request: HttpRequest, stamp: str) -> bool:
+def is_unchanged(request: PersonRequest, stamp: str) -> bool:
     """Whether a page asks for news and has this stamp already."""
-    return is_htmx(request) and request.headers.get("If-None-Match") == _tag(stamp)
+    return is_htmx(request) and request.headers.get("If-None-Match") == _tag(request, stamp)
 
 
 def not_modified(request: PersonRequest, stamp: str, *, at: datetime.datetime | None) -> HttpResponse:
@@ -33,13 +34,14 @@ def live(request: PersonRequest, name: str, context: dict[str, Any], *, stamp: s
     """A page, or only its live region if the page updates itself. 304 if nothing changed."""
     if is_unchanged(request, stamp):
         return not_modified(request, stamp, at=context.get("at"))
-    context = frame(request, name) | context | {"tag": _tag(stamp), "polls": True, "age": _age(request)}
+    context = frame(request, name) | context | {"tag": _tag(request, stamp), "polls": True, "age": _age(request)}
     template = f"dashboard/_{name}.html" if is_htmx(request) else f"dashboard/{name}.html"
     return _as_live(request, render(request, template, context), stamp)
 
 
-def _tag(stamp: str) -> str:
-    return f'"{__version__}-{stamp}"'
+def _tag(request: PersonRequest, stamp: str) -> str:
+    """With the person's roles, which decide about the buttons."""
+    return f'"{__version__}-{stamp}-{zlib.crc32(repr(request.person.memberships).encode()):x}"'
 
 
 def _age(request: PersonRequest) -> str:
@@ -48,9 +50,10 @@ def _age(request: PersonRequest) -> str:
 
 
 def _as_live(request: PersonRequest, response: HttpResponse, stamp: str) -> HttpResponse:
-    response["ETag"] = _tag(stamp)
+    response["ETag"] = _tag(request, stamp)
     response["Fencewatch-Version"] = __version__
-    response["Fencewatch-To-Decide"] = str(request.person.requests_to_decide)
+    to_decide = request.person.requests_to_decide
+    response["Fencewatch-To-Decide"] = "?" if to_decide is None else str(to_decide)
     patch_vary_headers(response, ["HX-Request"])
     return response
 

@@ -15,6 +15,8 @@ from fencewatch.workitems.queries.figures import Item
 from fencewatch.workitems.queries.reading import in_parts
 from fencewatch.workitems.verbs import VERBS
 
+_OFFERS = "what you may do"
+
 
 def item_context(
     request: PersonRequest,
@@ -26,8 +28,8 @@ def item_context(
     given: Mapping[str, str] | None = None,
 ) -> dict[str, Any]:
     """Everything that the template needs. Call it inside the person's context."""
-    with in_parts() as parts:
-        offers = parts.read("what you may do", lambda: actions.offers(item.digest)) or ()
+    with in_parts() as parts:  # nobody should decide without the answers that there are
+        offers = (parts.read(_OFFERS, lambda: actions.offers(item.digest)) if item.has_details else None) or ()
     before = request.GET.get("before", "")
     own = reverse("item", args=[item.full])
     user_id = request.person.user_id
@@ -37,8 +39,8 @@ def item_context(
         "at": item.at,
         "forms": forms_of(item, offers, user_id=user_id, tried=tried, fault=fault, wrong=wrong, given=given),
         "others": others_of(item, offers),
-        "left_out": item.left_out + parts.left_out,
-        "is_read_only": not parts.left_out and all(offer.because == "not_permitted" for offer in offers),
+        "left_out": item.left_out + (parts.left_out if item.has_details else (_OFFERS,)),
+        "is_read_only": bool(offers) and all(offer.because == "not_permitted" for offer in offers),
         "names": names_of(_people(item)),
         "did": form_done(request, op_digest=item.digest, verb__in=VERBS),
         "batch": item.batch,

@@ -23,7 +23,7 @@ from fencewatch.dashboard.pages.work_filters import FilterForm
 from fencewatch.dashboard.people.access import PersonRequest, operator_view
 from fencewatch.dashboard.people.names import names_of
 from fencewatch.workitems.models import NoticeChannel
-from fencewatch.workitems.notices.troubles import common_troubles, troubles
+from fencewatch.workitems.notices.troubles import troubles, troubles_beside_work
 from fencewatch.workitems.operations.causes import leave as give_back
 from fencewatch.workitems.operations.causes import take as take_over
 from fencewatch.workitems.operations.sentences import why
@@ -112,7 +112,7 @@ def _read(scope: figures.Scope) -> _Read:
     with in_parts() as parts:
         wrong = parts.read("which work is late", lambda: troubles(scope))
         warnings = {
-            "troubles": parts.read("whether workers run", common_troubles) if wrong is None else wrong,
+            "troubles": parts.read("whether workers run", troubles_beside_work) if wrong is None else wrong,
             "silent": parts.read("notices that fail", _failing_channels) or [],
             "late": parts.read("outcomes that were not sent", late_outcomes),
             "ending_keys": parts.read("key records", lambda: ending_keys(scope, at=seen.at)) or (),

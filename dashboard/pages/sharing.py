@@ -22,15 +22,15 @@ _read: dict[Hashable, tuple[float, Future[Any]]] = {}  # each with the time befo
 def shared[Found](request: PersonRequest, name: Hashable, reads: Callable[[], Found]) -> Found:
     """What `reads` returns now, or returned for the same name and tenants within the last second.
 
-    If somebody else is reading it, this waits for that answer. People who have just acted read for themselves, so that
-    they see what they did. `request.read_at` then says how old the answer is.
+    If somebody else is reading it, this waits for that answer, however slow the database is. People who have just acted
+    read for themselves, so that they see what they did. `request.read_at` says how old the answer is.
     """
-    if has_just_acted(request):
+    if has_just_acted(request) or not settings.SHARED_SECONDS:
         return reads()
     own: Future[Any] = Future()
     with _lock:
         oldest = time.monotonic() - settings.SHARED_SECONDS
-        for key in [key for key, (read_at, _) in _read.items() if read_at <= oldest]:
+        for key in [key for key, (read_at, old) in _read.items() if read_at <= oldest and old.done()]:
             del _read[key]
         request.read_at, answer = _read.setdefault((request.person.scope, name), (request.read_at, own))
     if answer is own:

@@ -32,7 +32,7 @@ from fencewatch.workitems import host_people
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.identifiers import full, show
 from fencewatch.workitems.models import Tenant as TenantRow
-from fencewatch.workitems.queries.reading import run
+from fencewatch.workitems.queries.reading import in_parts, run
 from fencewatch.workitems.queries.scope import Scope
 from fencewatch.workitems.queries.second_person import requests_to_decide
 
@@ -89,6 +89,7 @@ class Person:
     memberships: tuple[Membership, ...] = ()
     sees_all: bool = False
     reads_audit: bool = False  # in at least one tenant
+    since: float = 0.0  # by time.monotonic: when the context got its connection
     is_authenticated: bool = True
 
     @property
@@ -128,9 +129,12 @@ class Person:
         return TenantRow.objects.for_all() if self.sees_all else TenantRow.objects.for_tenants(self.scope.tenants)
 
     @functools.cached_property
-    def requests_to_decide(self) -> int:
-        """How many requests this person may decide. Call it inside the person's context."""
-        return requests_to_decide()
+    def requests_to_decide(self) -> int | None:
+        """How many requests this person may decide. None: that took too long. Outside the person's context, 0."""
+        if not connections["default"].in_atomic_block:
+            return 0
+        with in_parts() as parts:
+            return parts.read("requests", requests_to_decide)
 
 
 class PersonRequest(HttpRequest):
@@ -163,6 +167,7 @@ def operator_context(user_id: int, *, username: str = "", writes: bool = False) 
         if writes and settings.PEOPLE_TABLE:
             host_people.follow()  # all, because a decision of two also needs the account of the other person
         with transaction.atomic(using="default", durable=True), connections["default"].cursor() as cursor:
+            since = time.monotonic()
             if not writes:
                 # must come before the first query, which takes the snapshot
                 cursor.execute("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ, READ ONLY")
@@ -197,7 +202,12 @@ def operator_context(user_id: int, *, username: str = "", writes: bool = False) 
             ((labels, reads_audit),) = run(_ENTER, {"context": context, "tenants": digests})
             memberships = tuple(_membership(*row, label=label) for row, label in zip(rows, labels, strict=True))
             yield Person(
-                user_id=user_id, username=username, memberships=memberships, sees_all=sees_all, reads_audit=reads_audit
+                user_id=user_id,
+                username=username,
+                memberships=memberships,
+                sees_all=sees_all,
+                reads_audit=reads_audit,
+                since=since,
             )
     except OperationalError as error:
         if isinstance(error.__cause__, QueryCanceled if writes else QueryCanceled | LockNotAvailable):
@@ -287,9 +297,8 @@ def operator_view[**P](
         user = request.user
         if not user.is_authenticated or user.pk is None:
             return signed_out(request)
-        request.read_at = time.monotonic()  # type: ignore[attr-defined]
         with operator_context(user.pk, username=user.get_username(), writes=request.method == "POST") as person:
-            request.person = person  # type: ignore[attr-defined]
+            request.person, request.read_at = person, person.since  # type: ignore[attr-defined]
             response = view(request, *args, **kwargs)  # type: ignore[arg-type]
             if isinstance(response, StreamingHttpResponse):
                 raise TypeError("open operator_context inside the generator of a streaming response")

@@ -7,9 +7,14 @@ from playwright.sync_api import Page, Route, expect
 
 from tests.browser.sign_in import POLL_MS, Enter
 from tests.fixtures.chromium import Complaints
+from tests.fixtures.processes import wait_until
 
 # Counts requests as the page makes them. The clock of these pages moves only when a test says so.
-COUNTS = "window.polls = 0; document.addEventListener('htmx:before:request', () => window.polls++)"
+COUNTS = """() => {
+  window.polls = window.ended = 0;
+  document.addEventListener("htmx:before:request", () => polls++);
+  document.addEventListener("htmx:finally:request", () => ended++);
+}"""
 
 
 class Server:
@@ -28,15 +33,11 @@ class Server:
         return None
 
     def answer(self, status: int = 304, *, after: int = 0) -> None:
-        while not self.held:
-            self.page.evaluate("0")  # lets Playwright hand over the request
+        wait_until(lambda: self.page.evaluate("polls > ended") and self.held, what="the page asks")
         self.page.clock.run_for(after)
-        self.page.evaluate(
-            "void (window.ended = new Promise(end => document.addEventListener('htmx:finally:request', () => end())))"
-        )
         headers = {"Fencewatch-As-Of": "2030-01-02T03:04:05+00:00", "Fencewatch-Age": "0.4"} if status == 304 else {}
         self.held.pop().fulfill(status=status, headers=headers)
-        self.page.evaluate("ended")
+        wait_until(lambda: self.page.evaluate("polls == ended"), what="the page has its answer")
 
 
 @pytest.fixture
@@ -55,7 +56,7 @@ def test_a_page_asks_less_often_while_the_server_is_slow_or_refuses(server: Serv
     server.answer(after=1_000)
     expect(live).to_have_text("Every 20 s")
     assert server.seconds_until_poll() == 20
-    server.answer(after=4_000)
+    server.answer(after=4_000)  # after 5 seconds in all, and no second poll begins meanwhile
     expect(live).to_have_text("Every 30 s")
     server.seconds_until_poll()
     server.answer()
@@ -66,6 +67,7 @@ def test_a_page_asks_less_often_while_the_server_is_slow_or_refuses(server: Serv
         rests.append(server.seconds_until_poll())
         server.answer(503)
     assert rests == [5, 5, 10, 15]
+    expect(live).to_have_text("No answer for 35 s")
 
 
 def test_a_page_rests_while_it_is_hidden_or_nobody_is_there_and_says_its_age(server: Server) -> None:

@@ -35,6 +35,7 @@ def test_each_change_adds_a_row_and_the_keeper_folds_them(people: tuple[str, str
     ada, pia = add_person("ada", north), add_person("pia", north, role="approver")
     assert act(ada, "reconcile", asked.op_digest, seen(north, "asked")).outcome == "applied"
     assert act(pia, "reject", rejected.op_digest, seen(north, "rejected")).outcome == "applied"
+    superuser.execute("CREATE PUBLICATION of_the_dba FOR ALL TABLES")
     assert kept(superuser) == [("quarantined", -1), ("quarantined", 1), ("unknown", 1), ("unknown", 1)]
     count()
     assert kept(superuser) == [("unknown", 2)]

@@ -17,7 +17,7 @@ from fencewatch.dashboard.pages import frame, sharing
 from fencewatch.dashboard.people import access
 from fencewatch.workitems.queries.scope import Scope
 from fencewatch.workitems.states import State
-from fencewatch.workitems.tenancy import add_to_team, remove_membership
+from fencewatch.workitems.tenancy import add_membership, add_to_team, remove_membership
 from tests.factories.actions import WHY
 from tests.factories.items import add_job_type, make_item
 from tests.factories.page_forms import form_on, text
@@ -86,6 +86,9 @@ def test_roles_and_teams_are_not_shared(north: str) -> None:
     signs = {"/": "Take it", "/work/": "For many", "/inbox/": "test.job", f"/work/{digest_of(north)}/": "act-reconcile"}
     for address, sign in signs.items():
         assert [sign in client.get(address).text for client in clients] == [True, False], address
+    poll = {"HX-Request": "true", "If-None-Match": clients[1].get("/")["ETag"]}
+    add_membership(user_id=vera.pk, tenant_id=north, role="operator")
+    assert "Take it" in clients[1].get("/", headers=poll).text
 
 
 def test_each_person_gets_forms_of_their_own_and_sees_at_once_what_they_did(
@@ -121,11 +124,12 @@ def request() -> Any:
 
 def test_people_who_come_at_once_wait_for_one_reading(clock: Any) -> None:
     came, readings = threading.Semaphore(0), []
-    clock.monotonic = lambda: came.release() or 0.0
+    clock.monotonic = lambda: came.release() or 5.0  # also for one that takes longer than a second
 
     def reads() -> str:
         readings.append(all(came.acquire(timeout=30) for _ in range(8)))
-        return "figures"
+        with sharing._lock:  # the last of them has found this reading
+            return "figures"
 
     with ThreadPoolExecutor(8) as threads:
         assert set(threads.map(lambda _: sharing.shared(request(), "page", reads), range(8))) == {"figures"}
@@ -151,6 +155,6 @@ def test_an_unchanged_poll_reads_no_item_and_logs_nothing(north: str, caplog: py
         caplog.clear()
         with CaptureQueriesContext(connections["default"]) as asked:
             assert ada.get(address, headers=poll | {"If-None-Match": tag}).status_code == 304
-        assert len(asked) <= 9
+        assert len(asked) <= 11
         assert not [query for query in asked if "work_item" in query["sql"]]
         assert not caplog.records

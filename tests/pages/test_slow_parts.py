@@ -7,9 +7,11 @@ from django.db import connections
 from django.test import Client
 
 from fencewatch.workitems.states import State
+from tests.factories.history import old_snapshot
 from tests.factories.items import add_job_type, make_item
 from tests.factories.page_forms import text
 from tests.factories.people import add_person, digest_of, signed_in
+from tests.fixtures.cluster import Cluster, Database
 
 
 @pytest.fixture
@@ -39,6 +41,8 @@ def beside_lock(superuser: Any, table: str, client: Client, address: str, **head
         ("waiting_count", "/work/", "Items, not counted in time", "2 shown"),
         ("waiting_count", "/inbox/", "does not show invalid payloads .", "Decisions for"),
         ("work_item", "/workers/", "does not show what the workers hold .", "Workers"),
+        ("batch", "/", "asks next; batches .", "Requests ? to decide"),
+        ("twin", "/work/{}/", "does not show answers, requests and references; what you may do .", "History"),
         ("twin", "/inbox/", "does not show twins .", "1 test.job"),
         ("work_event", "/work/{}/", "does not show the history; what you may do .", "Nobody knows whether"),
     ],
@@ -71,3 +75,12 @@ def test_a_list_without_its_items_keeps_its_filters_and_an_open_one_keeps_its_ro
     assert '<option value="test.job" selected>' in answer.text
     poll = beside_lock(superuser, "work_item", ada, "/work/", hx_request="true")
     assert (poll.status_code, poll["Fencewatch-Fault"]) == (503, "The database took too long")
+
+
+def test_an_old_snapshot_is_named_even_if_it_makes_the_work_table_too_slow(
+    ada: Client, superuser: Any, cluster: Cluster, database: Database
+) -> None:
+    with old_snapshot(cluster, database):
+        connections["keeper"].cursor().execute("SELECT fencewatch.note_snapshots()")
+        superuser.execute("UPDATE held_snapshot SET since = since - interval '1 hour'")
+        assert "monthly report" in text(beside_lock(superuser, "work_item", ada, "/"))

@@ -3,6 +3,7 @@
 from typing import Any
 
 import pytest
+from django.db import connections
 
 from fencewatch.workitems import protocol
 from fencewatch.workitems.queries import figures
@@ -217,3 +218,30 @@ def test_a_job_type_with_an_outcome_code_for_each_item_hides_no_other_cause(
     unknown = {one.facts.name: one for one in seen.causes if one.state == "unknown"}
     assert unknown["zebra.job"].count == 1
     assert unknown[JOB_TYPE].count_text.endswith("+")
+
+
+def test_invented_job_types_of_one_tenant_hide_nothing_of_another(superuser: Any, people: tuple[str, str]) -> None:
+    park(people[0], "unknown", code="timeout")
+    quarantine(people[0], "strange")
+    connections["worker"].cursor().execute(
+        "INSERT INTO work_item (tenant_id, operation_id, payload_hash, payload_ref, state, outcome_code, job_type)"
+        " SELECT %s, n::text, sha256(''), n::text, 'quarantined', 'unparseable', 'junk.t' || n / 2"
+        " FROM generate_series(1, %s::int) n",
+        [people[1], 3 * MOST],
+    )
+    with reading_as(EVERYBODY) as person:
+        seen = overview(person.scope)
+    assert (seen.tile("unknown").count, seen.tile("quarantined").count) == (1, 3 * MOST + 1)
+    assert {one.state for one in seen.causes if one.facts.name == JOB_TYPE} == {"unknown", "quarantined"}
+
+
+def test_many_healthy_claims_hide_no_stalled_one(
+    superuser: Any, people: tuple[str, str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(figures, "CAP", 2)
+    monkeypatch.setattr(figures, "OF_EACH_TYPE", 1)
+    for number in range(5):
+        make_item(State.CLAIMED, people[0], f"op-{number}")
+    superuser.execute("UPDATE work_item SET lease_expires_at = clock_timestamp() WHERE operation_id = 'op-4'")
+    for user_id in (NORTH, EVERYBODY):
+        assert [(one.state, one.count_text) for one in causes(user_id)] == [("stalled", "1")]

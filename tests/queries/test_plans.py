@@ -58,7 +58,7 @@ CASES: list[tuple[str, Filters, set[str], set[str]]] = [
     (
         "succeeded of a job type",
         Filters(states=(State.SUCCEEDED,), job_types=("other.job",)),
-        {DONE},
+        {DONE, DONE_OF_TENANT},
         {DONE, DONE_OF_TENANT},
     ),
 ]

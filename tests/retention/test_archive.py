@@ -93,8 +93,10 @@ def test_an_item_moves_after_the_days_of_the_rule_and_an_hour_after_its_tombston
     assert step() == (0, 0, True), "it rests for an hour"
     assert [archive_round(superuser), archive_round(superuser)] == [(1, 0), (0, 0)]
     hour_goes_by(superuser)
-    superuser.execute("UPDATE tombstone SET xid = (xid::text::bigint + 1000000)::text::xid8")
-    assert archive_round(superuser) == (0, 0), "a transaction from before the tombstone is still open"
+    with transaction.atomic(using="worker"):
+        enqueue(tenants[0], "slow")
+        superuser.execute("UPDATE tombstone SET xid = pg_current_xact_id()")
+        assert archive_round(superuser) == (0, 0), "a transaction from before the tombstone is still open"
     superuser.execute("UPDATE tombstone SET xid = '3'")
     assert archive_round(superuser) == (0, 1)
     assert archived(superuser) == {(tenants[0], "op-1")}
@@ -234,3 +236,13 @@ def test_nobody_changes_or_removes_an_archived_item_by_hand(tenants: tuple[str, 
     for statement in ("UPDATE archived_item SET fence = 0", "DELETE FROM archived_item", "TRUNCATE archived_item"):
         with pytest.raises(psycopg.Error, match="never"):
             superuser.execute(statement)
+
+
+def test_tombstones_from_the_dump_of_an_older_server_are_written_again(
+    tenants: tuple[str, str], superuser: Any
+) -> None:
+    make_item(State.SUCCEEDED, tenants[0])
+    make_ready(superuser)
+    for item_stays in (True, False):
+        superuser.execute("UPDATE tombstone SET xid = '999999999999', item_stays = %s", [item_stays])
+        assert archive_round(superuser) == (1, 0)

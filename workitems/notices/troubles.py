@@ -170,6 +170,11 @@ def troubles(scope: Scope, *, using: str = DEFAULT_DB_ALIAS) -> tuple[Trouble, .
     return _merged(common_troubles(using=using), _read(sql, [tenants], using=using))
 
 
+def troubles_beside_work() -> tuple[Trouble, ...]:
+    """Those troubles that need no look at the work table. An old snapshot may be the reason why that is too slow."""
+    return common_troubles() + _read("SELECT 'old_snapshot' AS kind, * FROM fencewatch.old_snapshot()", [])
+
+
 def troubles_for_notices(tenants: Sequence[bytes], *, using: str) -> tuple[Trouble, ...]:
     """The troubles that stop work, of all tenants or of these."""
     sql = "SELECT * FROM fencewatch.troubles_to_tell(%s::bytea[])"

@@ -78,6 +78,8 @@ BEGIN
        AND NOT EXISTS (SELECT FROM fencewatch.tombstone b
                         WHERE b.op_digest = w.op_digest
                           AND NOT b.item_stays
+                          -- A higher number comes from a dump of another server. It would never be old enough.
+                          AND b.xid < (SELECT pg_snapshot_xmax(pg_current_snapshot()))
                           AND b.state = w.state
                           AND b.fence = w.fence
                           AND b.outcome_code IS NOT DISTINCT FROM w.outcome_code)

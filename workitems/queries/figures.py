@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from fencewatch.workitems.protocol.statements import statements
-from fencewatch.workitems.queries.causes import STALLED, Waiting, causes
+from fencewatch.workitems.queries.causes import Waiting, causes
 from fencewatch.workitems.queries.cursors import BadCursor
 from fencewatch.workitems.queries.history import ClaimEpisode, Event
 from fencewatch.workitems.queries.item import Item, item
@@ -23,6 +23,9 @@ from fencewatch.workitems.queries.rows import Row, spell
 from fencewatch.workitems.queries.scope import (
     BEGUN,
     CAP,
+    LAPSED,
+    STALLED,
+    STALLED_SINCE,
     UNREGISTERED,
     WAITING,
     WINDOWS,
@@ -57,7 +60,7 @@ __all__ = [
     "spell",
 ]
 
-OF_EACH_TYPE = 100  # so many of the oldest claims of each job type are read, even if others have reached the cap
+OF_EACH_TYPE = 100  # so many stalled claims of each job type are read, even if others have reached the cap
 
 # The tiles in their order. One is marked if its oldest item is older than this, in seconds. None: it is never marked.
 THRESHOLDS: Mapping[str, float | None] = {
@@ -179,32 +182,30 @@ def _waiting(scope: Scope, *, at: datetime.datetime) -> _Counted:
 
 def _claimed(scope: Scope, params: dict[str, Any]) -> _Counted:
     """The tiles of claims, and the tallies of those that are stalled."""
-    columns = (
-        f"i.job_type, i.tenant_digest, i.claimed_at, {BEGUN} AS begun, i.lease_expires_at, i.waiting_in_worker,"
-        " coalesce(i.progress_at, i.claimed_at) AS moved_at"
-    )
-    flight = functools.partial(range_of(State.CLAIMED, scope).each, columns, ())
-    sample = flight(f"ORDER BY i.claimed_at LIMIT {CAP + 1}")
+    flight = range_of(State.CLAIMED, scope)
+    columns = f"i.job_type, i.tenant_digest, {LAPSED} AS lapsed, {STALLED_SINCE} AS since, {BEGUN} AS begun"
+    stalled = functools.partial(flight.each, columns, [STALLED])
+    sample = stalled(f"ORDER BY i.claimed_at LIMIT {CAP + 1}")
     if scope.sees_all:
-        first = flight(f"ORDER BY i.claimed_at LIMIT {OF_EACH_TYPE}")
-        more = flight(f"ORDER BY i.claimed_at OFFSET {OF_EACH_TYPE} LIMIT {CAP}")
+        first = stalled(f"ORDER BY i.claimed_at LIMIT {OF_EACH_TYPE}")
+        more = stalled(f"ORDER BY i.claimed_at OFFSET {OF_EACH_TYPE} LIMIT {CAP}")
         sample = f"({first}) UNION ALL ({more} LIMIT {CAP})"
-    rows = run(statements(_SQL)["claimed"].format(claimed=sample), params)
-    found = [Tally(*row[:-1]) for row in rows]
-    is_cut = sum(one.count for one in found) > CAP  # then only the oldest are counted, and more may be stalled
+    found = [Tally(*row) for row in run(statements(_SQL)["stalled"].format(stalled=sample), params)]
+    is_cut = sum(one.count for one in found) > CAP
 
-    def tile(key: str, of: Sequence[Tally], times: Iterable[datetime.datetime]) -> Tile:
+    def tile(key: str, of: Sequence[Tally]) -> Tile:
         count, begun = min(sum(one.count for one in of), CAP), min(sum(one.begun for one in of), CAP)
-        return _tile(key, count, min(times, default=None), begun, at=params["at"], capped=is_cut)
+        return _tile(key, count, min((one.since for one in of), default=None), begun, at=params["at"], capped=is_cut)
 
-    stalled = [one for one in found if one.condition != "held"]
-    alive = [one for one in found if one.condition == "without_progress"]
+    oldest = flight.each("i.claimed_at AS since", (), "ORDER BY i.claimed_at LIMIT 1")
+    sql = statements(_SQL)["claimed"].format(claimed=count_arm(flight, ()), oldest=oldest)
+    ((count, since),) = run(sql, params | {"cap": CAP})
     tiles = [
-        tile(STALLED, stalled, (one.since for one in stalled)),
-        tile("without_progress", alive, (one.since for one in alive)),
-        tile("claimed", found, (row[-1] for row in rows if row[-1])),
+        tile("stalled", found),
+        tile("without_progress", [one for one in found if one.condition == "without_progress"]),
+        _tile("claimed", min(count, CAP), since, None, at=params["at"], capped=count > CAP),
     ]
-    return tiles, stalled
+    return tiles, found
 
 
 def _queued(scope: Scope, params: dict[str, Any]) -> list[Tile]:

@@ -37,27 +37,23 @@ UNION
      WHERE walk.kind IS NOT NULL)
  SELECT kind FROM walk WHERE kind IS NOT NULL LIMIT 1000);
 
--- name: claimed
--- Claims by condition and job type, and when the oldest of them began. It reads the oldest claims of every job type,
--- and more of them up to the cap. Zero rows: nothing is claimed.
-WITH flight AS (
-    SELECT i.*, i.lease_expires_at < %(at)s AS lapsed,
-           CASE WHEN i.lease_expires_at < %(at)s THEN i.lease_expires_at
-                WHEN NOT i.waiting_in_worker THEN i.moved_at + make_interval(secs => j.progress_seconds)
-           END AS stalls_at
-      FROM ({claimed}) i
-      LEFT JOIN fencewatch.job_type j ON j.name = i.job_type),
-of_tenant AS MATERIALIZED (   -- grouped by hashing, without the order of the answer
-    SELECT CASE WHEN f.lapsed THEN 'lapsed' WHEN f.stalls_at < %(at)s THEN 'without_progress' ELSE 'held' END AS name,
-           f.job_type, f.tenant_digest, count(*) AS items, min(f.stalls_at) AS since, max(f.stalls_at) AS latest,
-           count(*) FILTER (WHERE f.begun) AS begun, min(f.claimed_at) AS claimed_at
-      FROM flight f
-     GROUP BY 3, 2, 1)
-SELECT c.name, c.job_type, '-', '', array_agg(c.tenant_digest), sum(c.items)::bigint, min(c.since), max(c.latest),
-       sum(c.begun)::bigint, min(c.claimed_at)
+-- name: stalled
+-- Stalled claims by condition and job type. It reads the oldest ones of every job type, and more of them up to the cap.
+-- Zero rows: nothing is stalled.
+WITH of_tenant AS MATERIALIZED (   -- grouped by hashing, without the order of the answer
+    SELECT i.tenant_digest, i.job_type, i.lapsed, count(*) AS items, min(i.since) AS since, max(i.since) AS latest,
+           count(*) FILTER (WHERE i.begun) AS begun
+      FROM ({stalled}) i
+     GROUP BY i.tenant_digest, i.job_type, i.lapsed)
+SELECT CASE WHEN c.lapsed THEN 'lapsed' ELSE 'without_progress' END, c.job_type, '-', '', array_agg(c.tenant_digest),
+       sum(c.items)::bigint, min(c.since), max(c.latest), sum(c.begun)::bigint
   FROM of_tenant c
- GROUP BY c.name, c.job_type
- ORDER BY c.name, c.job_type;
+ GROUP BY c.lapsed, c.job_type
+ ORDER BY c.lapsed DESC, c.job_type;
+
+-- name: claimed
+-- How many items are claimed, and since when the oldest of them is. Always one row.
+SELECT (SELECT count(*) FROM (SELECT FROM ({claimed}) i LIMIT %(cap)s + 1) c), (SELECT min(i.since) FROM ({oldest}) i);
 
 -- name: oldest
 -- Since when the oldest item of each state has been in it. Always three rows.

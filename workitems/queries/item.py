@@ -3,6 +3,7 @@
 import datetime
 import functools
 from dataclasses import dataclass
+from typing import Any
 
 from fencewatch.workitems.identifiers import full, show
 from fencewatch.workitems.models import Batch, WorkItem
@@ -41,10 +42,12 @@ class Item(Row):
 
     at: datetime.datetime
     left_out: tuple[str, ...]  # the parts that took too long
+    has_history: bool
+    has_details: bool  # the fields that have a default
     payload_hash: str
-    reference_digest: str
-    reference_short: str
-    provider_references: tuple[tuple[str, int], ...]  # short digests, each with the fence that noted it; newest first
+    reference_digest: str = ""
+    reference_short: str = ""
+    provider_references: tuple[tuple[str, int], ...] = ()  # short digests, with the fence that noted each; newest first
     available_at: datetime.datetime
     claimed_at: datetime.datetime | None
     first_effect_at: datetime.datetime | None
@@ -54,14 +57,14 @@ class Item(Row):
     claims_cut: bool
     events: tuple[Event, ...]
     older_events: int | None
-    runs: tuple[Run, ...]  # newest first
-    next_ask: NextAsk | None  # None: nobody asks by itself, so people decide
-    payload_check: CheckRun | None  # the newest look at its payload
-    requests: tuple[Request, ...]  # of a second person, newest first
-    replaced_by: str  # the digest of the operation that took its place; empty: none did
-    replaces: str  # and of the one whose place it took
-    twin_of: Row | None  # the earlier item with the same payload; None: it is no twin
-    batch: Batch | None  # in which it still has to have its turn
+    runs: tuple[Run, ...] = ()  # newest first
+    next_ask: NextAsk | None = None  # None: nobody asks by itself, so people decide
+    payload_check: CheckRun | None = None  # the newest look at its payload
+    requests: tuple[Request, ...] = ()  # of a second person, newest first
+    replaced_by: str = ""  # the digest of the operation that took its place; empty: none did
+    replaces: str = ""  # and of the one whose place it took
+    twin_of: Row | None = None  # the earlier item with the same payload; None: it is no twin
+    batch: Batch | None = None  # in which it still has to have its turn
     has_errors: bool  # what a handler or a reconciler raised is on record, for a reveal
     began_before_history: bool  # it came with a table that was adopted: what it did before is not on record
 
@@ -173,17 +176,16 @@ def item(scope: Scope, digest: bytes, *, before_event: int | None = None) -> Ite
     found = row.stored
     with in_parts() as parts:
         history = parts.read("the history", lambda: history_of(found, before=before_event))
+        details = parts.read("answers, requests and references", lambda: _details(found, at=at))
     newest, shown = history or ((), ())
-    reference, provider_references, next_ask, first_twin = _references_next_ask_and_twin(digest)
-    replaced_by, replaces = _links(found)
     return Item(
         **vars(row),
+        **details or {},
         at=at,
         left_out=parts.left_out,
+        has_history=history is not None,
+        has_details=details is not None,
         payload_hash=bytes(found.payload_hash).hex(),
-        reference_digest=full(reference) if reference else "",
-        reference_short=show(reference, prefix="ref") if reference else "",
-        provider_references=provider_references,
         available_at=found.available_at,
         claimed_at=found.claimed_at,
         first_effect_at=found.first_effect_at,
@@ -192,15 +194,7 @@ def item(scope: Scope, digest: bytes, *, before_event: int | None = None) -> Ite
         claims=claims_of(reversed(newest[:EVENTS_READ])),
         claims_cut=len(newest) > EVENTS_READ,
         events=tuple(shown[:EVENTS_SHOWN]),
-        runs=runs_of(found, at=at),
-        next_ask=next_ask,
-        payload_check=newest_check(found, at=at) if waits_for_producer(found) else None,
-        requests=requests_of(found, at=at),
-        replaced_by=replaced_by,
-        replaces=replaces,
-        twin_of=row_of(first_twin) if first_twin else None,
         older_events=shown[EVENTS_SHOWN - 1].event_id if len(shown) > EVENTS_SHOWN else None,
-        batch=waiting_batch(found.item_id),
         has_errors=any(event.verb == "error" for event in newest),
         began_before_history=history is not None
         and len(newest) <= EVENTS_READ
@@ -208,10 +202,8 @@ def item(scope: Scope, digest: bytes, *, before_event: int | None = None) -> Ite
     )
 
 
-def _references_next_ask_and_twin(
-    digest: bytes,
-) -> tuple[bytes | None, tuple[tuple[str, int], ...], NextAsk | None, bytes | None]:
-    """What only functions of the database know about an item, and the digest of the one whose twin it is."""
+def _details(found: Any, *, at: datetime.datetime) -> dict[str, Any]:
+    """The fields of Item that come from other tables, beside its history."""
     asked = (
         "SELECT fencewatch.reference_digest(own.digest), p.digests, p.fences, n.due_at, n.number, n.at_most,"
         " (SELECT t.first_digest FROM fencewatch.twin t WHERE t.op_digest = own.digest)"
@@ -219,10 +211,22 @@ def _references_next_ask_and_twin(
         " CROSS JOIN LATERAL fencewatch.provider_digests(own.digest) p"
         " LEFT JOIN LATERAL fencewatch.next_asks(ARRAY[own.digest]) n ON true"
     )
-    ((reference, digests, fences, due_at, number, at_most, first_twin),) = run(asked, {"digest": digest})
+    ((reference, digests, fences, due_at, number, at_most, first_twin),) = run(asked, {"digest": found.op_digest})
     at_provider = tuple((show(noted, prefix="ref"), fence) for noted, fence in zip(digests, fences, strict=True))
-    next_ask = None if due_at is None else NextAsk(due_at=due_at, number=number, at_most=at_most)
-    return reference, at_provider, next_ask, None if first_twin is None else bytes(first_twin)
+    replaced_by, replaces = _links(found)
+    return {
+        "reference_digest": full(reference) if reference else "",
+        "reference_short": show(reference, prefix="ref") if reference else "",
+        "provider_references": at_provider,
+        "runs": runs_of(found, at=at),
+        "next_ask": None if due_at is None else NextAsk(due_at=due_at, number=number, at_most=at_most),
+        "payload_check": newest_check(found, at=at) if waits_for_producer(found) else None,
+        "requests": requests_of(found, at=at),
+        "replaced_by": replaced_by,
+        "replaces": replaces,
+        "twin_of": row_of(first_twin) if first_twin else None,
+        "batch": waiting_batch(found.item_id),
+    }
 
 
 def _links(of_item: WorkItem) -> tuple[str, str]:

@@ -150,6 +150,8 @@ def _ranges(
 
 def _of_types(filters: Filters) -> tuple[str, list[str]]:
     """The job types that the filters name, by name or by target, as a condition on `i` and its list."""
+    if not filters.targets and len(filters.job_types) == 1:  # PostgreSQL 16 searches more indexes by `=` than by ANY
+        return "i.job_type = (%(types)s::text[])[1]", list(filters.job_types)
     if not filters.targets:
         return "i.job_type = ANY (%(types)s::text[])", list(filters.job_types)
     registered = JobType.objects.filter(target__in=filters.targets).values_list("name", flat=True)

@@ -29,11 +29,12 @@ UNFINISHED = (*WAITING, State.CLAIMED, State.QUEUED)
 UNREGISTERED = "?"  # shown as the target of job types that are not registered
 
 LAPSED = "i.lease_expires_at < %(at)s"
-WITHOUT_PROGRESS = (
-    "i.lease_expires_at >= %(at)s AND NOT i.waiting_in_worker AND coalesce(i.progress_at, i.claimed_at)"
-    " < %(at)s - make_interval("
-    "secs => (SELECT j.progress_seconds FROM fencewatch.job_type j WHERE j.name = i.job_type))"
+_PROGRESS_DUE = (
+    "coalesce(i.progress_at, i.claimed_at)"
+    " + make_interval(secs => (SELECT j.progress_seconds FROM fencewatch.job_type j WHERE j.name = i.job_type))"
 )
+WITHOUT_PROGRESS = f"i.lease_expires_at >= %(at)s AND NOT i.waiting_in_worker AND {_PROGRESS_DUE} < %(at)s"
+STALLED_SINCE = f"CASE WHEN {LAPSED} THEN i.lease_expires_at ELSE {_PROGRESS_DUE} END"
 STALLED = f"({LAPSED} OR {WITHOUT_PROGRESS})"
 # A failover may have lost a claim: since the enqueue the timeline has changed, and two persons have not confirmed that
 # nothing was lost. At type A this does not matter, because the effect was lost together with the claim.

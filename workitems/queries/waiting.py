@@ -10,7 +10,7 @@ from fencewatch.workitems.queries.reading import run
 from fencewatch.workitems.queries.scope import Scope
 from fencewatch.workitems.states import State
 
-MOST = 500  # tallies, since an outcome code may differ for each item
+MOST = 300  # tallies of each state, since an outcome code may differ for each item
 FEW = 5  # how many of the oldest unknown items of a job type are looked up in the schedule
 
 _SQL = Path(__file__).with_name("waiting.sql")

@@ -26,8 +26,13 @@ cause AS (
     WINDOW same_state AS (PARTITION BY o.state))
 SELECT c.state, c.job_type, c.because, c.fault, c.tenants, c.items, oldest.at, newest.at, c.begun, oldest.digests,
        c.all_items, c.all_begun
-  -- The largest of each job type come first, so that a job type with a thousand outcome codes hides no other.
-  FROM (SELECT * FROM cause ORDER BY place, items DESC, state, job_type LIMIT %(most)s) c
+  -- At most so many of each state. The largest one of each registered job type comes first, so that nobody hides it by
+  -- a thousand outcome codes or job types.
+  FROM (SELECT a.*,
+               row_number() OVER (PARTITION BY a.state
+                                  ORDER BY a.place, a.job_type NOT IN (SELECT j.name FROM fencewatch.job_type j),
+                                           a.items DESC, a.job_type) AS rank
+          FROM cause a) c
  CROSS JOIN LATERAL (
        SELECT min(f.updated_at) AS at, (array_agg(f.op_digest ORDER BY f.updated_at))[:%(few)s] AS digests
          FROM {ranges}
@@ -46,5 +51,5 @@ SELECT c.state, c.job_type, c.because, c.fault, c.tenants, c.items, oldest.at, n
                                AND CASE WHEN i.outcome_code IS NULL THEN '-' ELSE i.outcome_code END = c.because
                              ORDER BY i.updated_at DESC
                              LIMIT 1) f) newest
- WHERE oldest.at IS NOT NULL
+ WHERE c.rank <= %(most)s AND oldest.at IS NOT NULL
  ORDER BY oldest.at, c.state, c.job_type, c.because, c.fault;

@@ -94,6 +94,7 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
       -- LIMIT keeps the planner from reading the whole table
       LEFT JOIN LATERAL (SELECT * FROM fencewatch.tombstone b WHERE b.op_digest = n.op_digest LIMIT 1) t
         ON t.fence = n.fence   -- a finished item changes only with its fence
+       AND t.xid < (SELECT pg_snapshot_xmax(pg_current_snapshot()))   -- as in write_tombstones
      WHERE (n.state = 'succeeded' OR n.outcome_code = 'superseded')
        AND n.tenant_id NOT LIKE 'fencewatch-drill-%'
        AND n.tenant_id <> ALL (ARRAY(SELECT c.tenant_id FROM fencewatch.tenant c WHERE c.erased_since IS NOT NULL))

@@ -115,6 +115,8 @@ class Command(BaseCommand):
                 found = None if now is None else figures.item(person.scope, now)
             if found is None:
                 return self._write(options, NO_SUCH_ITEM, {"outcome": "no_such_item"}, why("no_such_item"))
+            if found.left_out:
+                raise CommandError(f"the database took too long for {'; '.join(found.left_out)}. Try again.")
             offers = actions.offers(found.digest)
             return self._write(options, 0, item_as_json(found, offers), item_as_text(found, offers))
         if options["verb"] == "requests":

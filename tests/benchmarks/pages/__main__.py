@@ -30,7 +30,7 @@ SELECT encode(op_digest, 'hex') FROM work_item
 def main() -> int:
     parser = argparse.ArgumentParser(prog="make bench-pages")
     parser.add_argument("--only", choices=["sizes", "crowd"])
-    parser.add_argument("--rounds", type=int, default=40)
+    parser.add_argument("--rounds", type=int, default=30)
     parser.add_argument(
         "--share", type=float, default=1, help="the share of finished and stuck items, for a quick look"
     )
@@ -66,10 +66,9 @@ def _sizes(server: servers.Postgres, sessions: Mapping[str, str], options: Any, 
         with ExitStack() as stack:
             ports = {size: stack.enter_context(served(size, log=LOG, settings=settings)) for size in sizes.SIZES}
             for person in (data.EVERY_TENANT, data.ONE_TENANT):
-                rounds = options.rounds if shared != "0" else options.rounds // 4 + 1
-                times = sizes.measure(ports, items=items, session=sessions[person], rounds=rounds)
+                times = sizes.measure(ports, items=items, session=sessions[person], rounds=options.rounds)
                 print(f"\nA person who sees {person}, {title}:\n\n{sizes.table(times, titles=titles)}", file=out)
-                missed += [f"{person}, {line}" for line in sizes.misses(times) if shared != "0"]
+                missed += [f"{person}, {title}, {line}" for line in sizes.misses(times, is_shared=shared != "0")]
     return missed
 
 

@@ -51,13 +51,13 @@ def table(times: Times, *, titles: Mapping[str, str]) -> str:
     return "\n".join(f"| {' | '.join(line)} |" for line in lines)
 
 
-def misses(times: Times) -> Iterator[str]:
-    """A line for each limit that is not kept."""
+def misses(times: Times, *, is_shared: bool) -> Iterator[str]:
+    """A line for each limit that is not kept. Where nothing is shared, only the growth with finished items has one."""
     for name in [name for name in times if name != "plain"]:
         of, most = times[name], PAGES[name][1] if name in PAGES else POLL_AT_MOST
         for size in (SMALL, LARGE):
-            if (ratio := of[size] / times["plain"][size]) > most:
+            if is_shared and (ratio := of[size] / times["plain"][size]) > most:
                 yield f"{name}, {size}: {ratio:.2f} times the plain page, limit {most}"
         for size, limit in GROWTH_AT_MOST.items():
-            if (ratio := of[size] / of[SMALL]) > limit:
+            if (is_shared or size == LARGE) and (ratio := of[size] / of[SMALL]) > limit:
                 yield f"{name}, {size}: {ratio:.2f} times the small database, limit {limit}"

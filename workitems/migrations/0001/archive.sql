@@ -47,6 +47,7 @@ CREATE UNIQUE INDEX archived_item_by_digest ON archived_item (op_digest);
 -- For lists.
 CREATE INDEX archived_item_ended ON archived_item (state, updated_at, op_digest);
 CREATE INDEX archived_item_ended_of_tenant ON archived_item (tenant_digest, state, updated_at, op_digest);
+CREATE INDEX archived_item_ended_of_type ON archived_item (job_type, state, updated_at);
 -- As work_item_shared_payload.
 CREATE INDEX archived_item_shared_payload ON archived_item (tenant_id, payload_ref)
     WHERE payload_ref <> operation_id AND substr(payload_ref, 27) <> operation_id;

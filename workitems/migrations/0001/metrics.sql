@@ -54,6 +54,7 @@ CREATE TABLE waiting_count (
     items            bigint  NOT NULL      -- below 0: so many wait no longer
 ) WITH (autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 1000,
         vacuum_truncate = off);            -- for that, VACUUM would lock workers out
+ALTER TABLE waiting_count REPLICA IDENTITY FULL;   -- without a key, a publication of all tables would forbid DELETE
 CREATE INDEX waiting_count_of_tenant ON waiting_count (tenant_digest);
 -- For a table that grew while no keeper ran, and whose pages are now mostly empty.
 CREATE INDEX waiting_count_of_state ON waiting_count (state);

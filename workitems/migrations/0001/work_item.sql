@@ -114,7 +114,7 @@ CREATE INDEX work_item_backlog_of_tenant ON work_item (tenant_digest, available_
 CREATE INDEX work_item_shared_payload ON work_item (tenant_id, payload_ref)
     WHERE payload_ref <> operation_id AND substr(payload_ref, 27) <> operation_id;
 -- For lists and for the move to the archive. A completion adds its entries at the end of a range, which is cheap.
-CREATE INDEX work_item_done ON work_item (updated_at) WHERE state = 'succeeded';
-CREATE INDEX work_item_done_of_tenant ON work_item (tenant_digest, updated_at) WHERE state = 'succeeded';
+CREATE INDEX work_item_done ON work_item (updated_at, job_type) WHERE state = 'succeeded';
+CREATE INDEX work_item_done_of_tenant ON work_item (tenant_digest, updated_at, job_type) WHERE state = 'succeeded';
 -- What changed lately, in any state.
 CREATE INDEX work_item_recent ON work_item USING brin (updated_at) WITH (pages_per_range = 32, autosummarize = on);
