@@ -56,8 +56,9 @@ AS $$ SELECT (state = 'quarantined' AND stamping_fence IS NOT DISTINCT FROM fenc
 -- arrive even after such an answer, and the key of a replacement would not stop it.
 CREATE OR REPLACE FUNCTION fencewatch.input_may_have_acted(w fencewatch.work_item, type fencewatch.job_type)
 RETURNS boolean
-LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT w.state = 'quarantined'
+LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN   -- PL/pgSQL keeps the plan over all parts of the history
+    RETURN w.state = 'quarantined'
        AND (w.effect_fence IS NOT NULL OR NOT fencewatch.may_repeat(w, type))
        AND ((w.effect_fence IS NOT NULL OR w.foreign_claimed)
             AND (type.target IS NULL
@@ -70,8 +71,8 @@ LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS 
                                        AND e.verb = 'reconcile'
                                        AND e.outcome_code = 'did_not_happen'))
             OR fencewatch.may_be_lost(CASE w.fence WHEN 0 THEN w.enqueue_timeline ELSE w.fence >> 32 END,
-                                      fencewatch.timeline()))
-$$;
+                                      fencewatch.timeline()));
+END $$;
 
 -- Approve: let a quarantined item run as it is, or an item whose first run needs an approval. The claim that found the
 -- fault did nothing, so it does not count as an attempt. If an earlier claim may have acted, the next one still asks

@@ -5,8 +5,9 @@
 -- the last claim, or after the end of the lease that a revoked claim had, whichever is latest. A failover may have lost
 -- a later claim; it was made before the first run of the present timeline.
 CREATE OR REPLACE FUNCTION fencewatch.settles_at(item fencewatch.work_item, settle_seconds int) RETURNS timestamptz
-LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT greatest(item.effect_at, item.updated_at,
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN   -- PL/pgSQL keeps the plan over all parts of the history
+    RETURN greatest(item.effect_at, item.updated_at,
                     (SELECT (e.detail ->> 'lease_until')::timestamptz FROM fencewatch.work_event e
                       WHERE e.item_id = item.item_id AND e.verb = 'revoke' ORDER BY e.event_id DESC LIMIT 1),
                     (SELECT min(r.started_at) FROM fencewatch.reconcile_run r
@@ -15,8 +16,8 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
                         AND NOT r.by_person
                         AND r.fence >> 32 = fencewatch.timeline()
                         AND fencewatch.may_be_lost(coalesce(item.stamping_fence, 0) >> 32, fencewatch.timeline())))
-           + make_interval(secs => settle_seconds)
-$$;
+           + make_interval(secs => settle_seconds);
+END $$;
 
 -- Why a verb cannot be used on an item now; null: it can. If it takes two persons, both have to have decided. This is
 -- volatile, so that within a write it sees what others have committed until then.
