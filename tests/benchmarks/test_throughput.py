@@ -68,7 +68,7 @@ def on_bare(statement: str) -> str:
     without_functions = re.sub(
         r"fencewatch\.(may_have_acted|window_from|acted_at)\(w, [^()]*\(SELECT fencewatch\.timeline\(\)\)\)",
         "NULL",
-        statement,
+        statement.replace("fencewatch.ran_beside_others(q)", "false"),
     )
     return without_functions.replace("fencewatch.work_item", "bare.work_item")
 
