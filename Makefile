@@ -33,12 +33,12 @@ test: $(if $(ARGS),venv,lint) ## the linters and the whole suite: ten minutes; A
 test-long: venv ## the tests marked long: endurance tests, 10 million rows, model checks
 	@exec $(PYTHON) -m pytest -n 0 -m long --timeout=0 $(ARGS)
 
-bench: venv .venv-peers/installed requirements/node_modules/.package-lock.json ## compare the speed with other queues, and measure the pages: 35 minutes; ARGS="--rounds 1 --share 0.2" is quicker
+bench: venv .venv-peers/installed requirements/node_modules/.package-lock.json ## compare the speed with other queues, and measure the pages: 45 minutes; ARGS="--rounds 1 --share 0.2" is quicker
 	@$(PYTHON) -m tests.benchmarks $(ARGS)
-	@$(if $(ARGS),,$(PYTHON) -m pytest -n 0 -m bench -s --timeout=0 -q tests/benchmarks)
-	@$(if $(ARGS),,$(PYTHON) -m tests.benchmarks.pages)
+	@$(if $(ARGS),,$(PYTHON) -m tests.benchmarks.pages; pages=$$?; \
+		$(PYTHON) -m pytest -n 0 -m bench -s --timeout=0 -q tests/benchmarks && exit $$pages)
 
-bench-pages: venv ## measure only the pages: 15 minutes, 20 GB of disk; ARGS="--share 0.05 --seconds 20" is quicker
+bench-pages: venv ## measure only the pages: 20 minutes, 30 GB of disk; ARGS="--share 0.05 --seconds 20" is quicker
 	@exec $(PYTHON) -m tests.benchmarks.pages $(ARGS)
 
 # The other queues have an environment of their own, since their packages need other versions of ours.

@@ -25,7 +25,7 @@ GROUP_VERBS = tuple(verb.code for verb in ON_PAYLOADS if verb.for_many)
 @knows()
 def inbox(request: PersonRequest) -> HttpResponse:
     """Everything that waits for producer teams, oldest first."""
-    teams = inboxes.own_teams()
+    teams = request.person.teams
     found = shared(request, ("inbox", teams), lambda: inboxes.inbox(request.person.scope, teams))
     if is_unchanged(request, found.stamp):
         return not_modified(request, found.stamp, at=found.at)

@@ -51,7 +51,7 @@ def see_to(request: PersonRequest) -> HttpResponse:
         about = named["source"] or named["type"]
         messages.success(request, f"Marked as seen: {about}.")
         return SeeOther(reverse("inbox"))
-    found = inboxes.inbox(request.person.scope, inboxes.own_teams())
+    found = inboxes.inbox(request.person.scope, request.person.teams)
     shown = {"answer": answer, "because": why(answer.because), "live_url": reverse("inbox"), "polls": True}
     return page(request, "inbox", inbox_context(request, found) | shown, status=status_of(answer))
 

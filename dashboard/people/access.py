@@ -44,7 +44,8 @@ _MEMBERSHIPS = "SELECT tenant_digest, role FROM fencewatch.membership WHERE user
 _ENTER = """
 SELECT ARRAY(SELECT (SELECT t.label FROM fencewatch.tenant t WHERE t.tenant_digest = own.digest)
                FROM unnest(%(tenants)s::bytea[]) AS own (digest)),
-       fencewatch.may_somewhere('read_audit')
+       fencewatch.may_somewhere('read_audit'),
+       ARRAY(SELECT m.team FROM fencewatch.team_member m WHERE m.user_id = %(person)s ORDER BY m.team)
   FROM set_config('fencewatch.context', %(context)s, true)
 """
 
@@ -87,6 +88,7 @@ class Person:
     user_id: int
     username: str = ""
     memberships: tuple[Membership, ...] = ()
+    teams: tuple[str, ...] = ()  # of producers
     sees_all: bool = False
     reads_audit: bool = False  # in at least one tenant
     since: float = 0.0  # by time.monotonic: when the context got its connection
@@ -199,7 +201,7 @@ def operator_context(user_id: int, *, username: str = "", writes: bool = False) 
             digests = [digest for digest, _ in rows]
             sees_all = None in digests
             context = signed(sees_all=sees_all, tenants=() if sees_all else set(digests))
-            ((labels, reads_audit),) = run(_ENTER, {"context": context, "tenants": digests})
+            ((labels, reads_audit, teams),) = run(_ENTER, {"context": context, "tenants": digests, "person": user_id})
             memberships = tuple(_membership(*row, label=label) for row, label in zip(rows, labels, strict=True))
             yield Person(
                 user_id=user_id,
@@ -207,6 +209,7 @@ def operator_context(user_id: int, *, username: str = "", writes: bool = False) 
                 memberships=memberships,
                 sees_all=sees_all,
                 reads_audit=reads_audit,
+                teams=tuple(teams),
                 since=since,
             )
     except OperationalError as error:

@@ -30,6 +30,7 @@ from fencewatch.dashboard.people import sign_in_limits
 from fencewatch.dashboard.people.sign_in_limits import Limit
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.queries.figures import spell
+from fencewatch.workitems.queries.reading import select
 
 COMMAND_LINE = "the command line"  # instead of an address, for commands
 BROWSER_SECONDS = 365 * 24 * 60 * 60
@@ -80,6 +81,10 @@ class LimitedTries(ModelBackend):
     def check(self, username: str, password: str) -> Any:
         """The user with this name and password, or None. Unknown names take as long as known ones."""
         return super().authenticate(None, username=username, password=password)
+
+    def get_user(self, user_id: int) -> Any:
+        """The user of a session or token; see sessions.py. None: the account is closed or deleted."""
+        return next(iter(select(get_user_model(), "WHERE i.id = %(id)s AND i.is_active", {"id": user_id})), None)
 
 
 def by_password(*, username: str, password: str) -> Any:

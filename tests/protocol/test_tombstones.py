@@ -167,7 +167,7 @@ DIFFERENCES = {
     "with another fence": ("fence = fence - 1", (1, 0)),
     "with another outcome": ("outcome_code = 'other'", (1, 0)),
     "written within the last hour": ("written_at = clock_timestamp()", (0, 0)),
-    "written by a transaction that may still run": ("xid = '9000000000000000000'", (0, 0)),
+    "written by a transaction that has not ended on this server": ("xid = '9000000000000000000'", (1, 0)),
 }
 
 

@@ -158,6 +158,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
       FROM fencewatch.notice_channel c
     UNION ALL
     SELECT 'counted_until_timestamp_seconds', NULL, '', extract(epoch FROM c.up_to) FROM fencewatch.counted c
+     WHERE isfinite(c.up_to)
 $$;
 
 -- All of it. Job types that nobody registered count together, since producers may send any text. Runs with its owner's

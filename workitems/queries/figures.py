@@ -188,7 +188,7 @@ def _claimed(scope: Scope, params: dict[str, Any]) -> _Counted:
     sample = stalled(f"ORDER BY i.claimed_at LIMIT {CAP + 1}")
     if scope.sees_all:
         first = stalled(f"ORDER BY i.claimed_at LIMIT {OF_EACH_TYPE}")
-        more = stalled(f"ORDER BY i.claimed_at OFFSET {OF_EACH_TYPE} LIMIT {CAP}")
+        more = stalled(f"ORDER BY i.claimed_at OFFSET {OF_EACH_TYPE} LIMIT (SELECT {CAP})")  # as count_arm
         sample = f"({first}) UNION ALL ({more} LIMIT {CAP})"
     found = [Tally(*row) for row in run(statements(_SQL)["stalled"].format(stalled=sample), params)]
     is_cut = sum(one.count for one in found) > CAP

@@ -119,11 +119,6 @@ class Members:
         )
 
 
-def own_teams() -> tuple[str, ...]:
-    """The producer teams of the person of the signed context."""
-    return tuple(team for (team,) in _run("teams", {}))
-
-
 def inbox(scope: Scope, teams: tuple[str, ...] = ()) -> Inbox:
     """What waits for these producer teams, or for all. It is the same for all people with this scope."""
     at = database_clock()

@@ -154,10 +154,3 @@ SELECT h.tenant, h.job_type, h.source, h.reason, counted.refusals, counted.oldes
                               ORDER BY r.last_at DESC
                               LIMIT %(named)s) found) newest
  ORDER BY counted.oldest_at, h.job_type, h.source, h.reason;
-
--- name: teams
--- The teams of the person who looks; none: shown are job types of every team.
-SELECT m.team
-  FROM fencewatch.team_member m
- WHERE m.user_id = (SELECT fencewatch.context_user())
- ORDER BY m.team;

@@ -212,8 +212,11 @@ def _count(
 
 
 def count_arm(index_range: IndexRange, conditions: Sequence[str]) -> str:
-    """SQL for the rows of a range, up to one more than the cap. The order keeps the planner on the range's index."""
-    return index_range.each("1 AS one", conditions, f"ORDER BY {index_range.since} LIMIT {CAP + 1}")
+    """SQL for the rows of a range, up to one more than the cap.
+
+    With an order, and a limit that it cannot see, the planner goes along the index and does not read the whole range.
+    """
+    return index_range.each("1 AS one", conditions, f"ORDER BY {index_range.since} LIMIT (SELECT {CAP + 1})")
 
 
 def _cursor(end: tuple[datetime.datetime, bytes], filters: Filters, *, back: bool) -> str:

@@ -8,15 +8,15 @@ import json
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from django.db import DEFAULT_DB_ALIAS, OperationalError, connections, models
+from django.db import DEFAULT_DB_ALIAS, OperationalError, connections, models, router
 from psycopg.errors import LockNotAvailable, QueryCanceled
 
 PART_MILLISECONDS = 1_000  # a part of a page is left out if one of its statements takes longer
 
 
-def run(sql: str, params: dict[str, Any]) -> list[tuple[Any, ...]]:
+def run(sql: str, params: dict[str, Any], *, using: str = DEFAULT_DB_ALIAS) -> list[tuple[Any, ...]]:
     """Read rows with a statement that the ORM cannot express well."""
-    with connections[DEFAULT_DB_ALIAS].cursor() as cursor:
+    with connections[using].cursor() as cursor:
         cursor.execute(sql, params)
         rows: list[tuple[Any, ...]] = cursor.fetchall()
         return rows
@@ -24,14 +24,15 @@ def run(sql: str, params: dict[str, Any]) -> list[tuple[Any, ...]]:
 
 def select[Row: models.Model](model: type[Row], rest: str, params: dict[str, Any]) -> list[Row]:
     """Read a model's rows, which `rest` calls `i`. The ORM takes longer to write such a statement than it runs."""
-    rows = run(f"SELECT {columns_of(model)} FROM {model._meta.db_table} i {rest}", params)  # noqa: S608
-    are_json = [isinstance(field, models.JSONField) for field in model._meta.concrete_fields]
-    return [
-        model(
-            *(json.loads(value) if is_json and value else value for value, is_json in zip(row, are_json, strict=True))
-        )
-        for row in rows
-    ]
+    using, fields = router.db_for_read(model), model._meta.concrete_fields
+    names, are_json = [field.attname for field in fields], [isinstance(field, models.JSONField) for field in fields]
+    found = []
+    for row in run(f"SELECT {columns_of(model)} FROM {model._meta.db_table} i {rest}", params, using=using):  # noqa: S608
+        values = [
+            json.loads(value) if is_json and value else value for value, is_json in zip(row, are_json, strict=True)
+        ]
+        found.append(model.from_db(using, names, values))
+    return found
 
 
 @functools.cache

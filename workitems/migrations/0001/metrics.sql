@@ -42,7 +42,7 @@ CREATE INDEX minute_total_in_time ON minute_total (minute);
 
 -- How many items are unknown, quarantined or failed, and not closed: the sum of `items` (metrics/waiting.sql).
 CREATE TABLE waiting_count (
-    tenant_digest    bytea   NOT NULL,
+    tenant_digest    bytea,                -- may be null as in work_item, so that a count never stops a write
     state            text    NOT NULL,
     job_type         text    NOT NULL,
     because          text    NOT NULL,     -- the outcome code; `-` for none
