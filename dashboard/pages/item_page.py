@@ -28,7 +28,7 @@ def item_context(
     given: Mapping[str, str] | None = None,
 ) -> dict[str, Any]:
     """Everything that the template needs. Call it inside the person's context."""
-    with in_parts() as parts:  # nobody should decide without the answers that there are
+    with in_parts() as parts:  # if the details were left out, the page offers no action
         offers = (parts.read(_OFFERS, lambda: actions.offers(item.digest)) if item.has_details else None) or ()
     before = request.GET.get("before", "")
     own = reverse("item", args=[item.full])
