@@ -39,14 +39,17 @@ from fencewatch.workitems.queries.second_person import requests_to_decide
 CONTEXT_SECONDS = 30
 STATEMENT_MILLISECONDS = 5_000
 TENANTS_LISTED = 500  # the most that a filter shows
-_MEMBERSHIPS = "SELECT tenant_digest, role FROM fencewatch.membership WHERE user_id = %(person)s ORDER BY membership_id"
-# Sets the context, and then reads with it.
-_ENTER = """
-SELECT ARRAY(SELECT (SELECT t.label FROM fencewatch.tenant t WHERE t.tenant_digest = own.digest)
-               FROM unnest(%(tenants)s::bytea[]) AS own (digest)),
-       fencewatch.may_somewhere('read_audit'),
+# Sets a context, and then reads with it.
+_RIGHTS = """
+SELECT ARRAY(SELECT m.tenant_digest FROM fencewatch.membership m WHERE m.user_id = %(person)s ORDER BY m.membership_id),
+       ARRAY(SELECT m.role FROM fencewatch.membership m WHERE m.user_id = %(person)s ORDER BY m.membership_id),
        ARRAY(SELECT m.team FROM fencewatch.team_member m WHERE m.user_id = %(person)s ORDER BY m.team)
   FROM set_config('fencewatch.context', %(context)s, true)
+"""
+_MENU = """
+SELECT ARRAY(SELECT (SELECT t.label FROM fencewatch.tenant t WHERE t.tenant_digest = own.digest)
+               FROM unnest(%(tenants)s::bytea[]) AS own (digest)),
+       fencewatch.may_somewhere('read_audit')
 """
 
 
@@ -77,8 +80,15 @@ class Membership:
     """A role in one tenant, or in all tenants if `tenant_digest` is None."""
 
     tenant_digest: bytes | None
-    label: str
     role: str
+
+
+@dataclass(frozen=True, kw_only=True)
+class Menu:
+    """What the frame of a page shows about a person."""
+
+    roles: tuple[tuple[str, str], ...]  # each with the name of its tenant
+    reads_audit: bool  # in at least one tenant
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -90,7 +100,6 @@ class Person:
     memberships: tuple[Membership, ...] = ()
     teams: tuple[str, ...] = ()  # of producers
     sees_all: bool = False
-    reads_audit: bool = False  # in at least one tenant
     since: float = 0.0  # by time.monotonic: when the context got its connection
     is_authenticated: bool = True
 
@@ -98,6 +107,16 @@ class Person:
     def roles(self) -> frozenset[str]:
         """Every role held anywhere."""
         return frozenset(membership.role for membership in self.memberships)
+
+    @functools.cached_property
+    def menu(self) -> Menu:
+        """It is read when the context opens; for a poll, only if something is drawn that needs it."""
+        ((labels, reads_audit),) = run(_MENU, {"tenants": [one.tenant_digest for one in self.memberships]})
+        roles = (
+            (one.role, _tenant(one.tenant_digest, label).label if one.tenant_digest else "all tenants")
+            for one, label in zip(self.memberships, labels, strict=True)
+        )
+        return Menu(roles=tuple(roles), reads_audit=reads_audit)
 
     @functools.cached_property
     def tenants(self) -> tuple[Tenant, ...]:
@@ -156,7 +175,9 @@ def mint(
 
 
 @contextlib.contextmanager
-def operator_context(user_id: int, *, username: str = "", writes: bool = False) -> Iterator[Person]:
+def operator_context(
+    user_id: int, *, username: str = "", writes: bool = False, is_poll: bool = False
+) -> Iterator[Person]:
     """Open a transaction that sees what this person may see.
 
     By default, it only reads, from one snapshot. `writes` is for functions that change something. The context ends with
@@ -194,24 +215,23 @@ def operator_context(user_id: int, *, username: str = "", writes: bool = False) 
                 backend_pid=backend_pid,
             )
             # first without tenants, to read the person's memberships; then with the tenants of these memberships
-            cursor.execute(
-                "SELECT FROM set_config('fencewatch.context', %s, true)", [signed(sees_all=False, tenants=())]
-            )
-            rows = run(_MEMBERSHIPS, {"person": user_id})
-            digests = [digest for digest, _ in rows]
+            own = {"context": signed(sees_all=False, tenants=()), "person": user_id}
+            ((digests, roles, teams),) = run(_RIGHTS, own)
             sees_all = None in digests
             context = signed(sees_all=sees_all, tenants=() if sees_all else set(digests))
-            ((labels, reads_audit, teams),) = run(_ENTER, {"context": context, "tenants": digests, "person": user_id})
-            memberships = tuple(_membership(*row, label=label) for row, label in zip(rows, labels, strict=True))
-            yield Person(
+            cursor.execute("SELECT FROM set_config('fencewatch.context', %s, true)", [context])
+            rights = zip(digests, roles, strict=True)
+            person = Person(
                 user_id=user_id,
                 username=username,
-                memberships=memberships,
+                memberships=tuple(Membership(tenant_digest=digest, role=role) for digest, role in rights),
                 sees_all=sees_all,
-                reads_audit=reads_audit,
                 teams=tuple(teams),
                 since=since,
             )
+            if not is_poll:
+                _ = person.menu  # the page "not found" is drawn after the context has ended
+            yield person
     except OperationalError as error:
         if isinstance(error.__cause__, QueryCanceled if writes else QueryCanceled | LockNotAvailable):
             raise TooSlow from error
@@ -223,10 +243,6 @@ def operator_context(user_id: int, *, username: str = "", writes: bool = False) 
 def _tenant(digest: bytes, label: str) -> Tenant:
     short = show(digest, prefix="tn")
     return Tenant(digest=digest, label=label or short, short=short)
-
-
-def _membership(digest: bytes | None, role: str, *, label: str) -> Membership:
-    return Membership(tenant_digest=digest, label=_tenant(digest, label).label if digest else "all tenants", role=role)
 
 
 def is_htmx(request: HttpRequest) -> bool:
@@ -300,7 +316,8 @@ def operator_view[**P](
         user = request.user
         if not user.is_authenticated or user.pk is None:
             return signed_out(request)
-        with operator_context(user.pk, username=user.get_username(), writes=request.method == "POST") as person:
+        writes, is_poll = request.method == "POST", is_htmx(request)
+        with operator_context(user.pk, username=user.get_username(), writes=writes, is_poll=is_poll) as person:
             request.person, request.read_at = person, person.since  # type: ignore[attr-defined]
             response = view(request, *args, **kwargs)  # type: ignore[arg-type]
             if isinstance(response, StreamingHttpResponse):

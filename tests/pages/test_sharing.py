@@ -155,6 +155,16 @@ def test_an_unchanged_poll_reads_no_item_and_logs_nothing(north: str, caplog: py
         caplog.clear()
         with CaptureQueriesContext(connections["default"]) as asked:
             assert ada.get(address, headers=poll | {"If-None-Match": tag}).status_code == 304
-        assert len(asked) <= 11
-        assert not [query for query in asked if "work_item" in query["sql"]]
+        assert len(asked) <= 9
+        assert not [query for query in asked if re.search("work_item|label|read_audit", query["sql"])]
         assert not caplog.records
+
+
+def test_the_menu_is_whole_wherever_it_is_drawn(north: str) -> None:
+    person = add_person("ada", north)
+    add_membership(user_id=person.pk, tenant_id=north, role="auditor")
+    ada, poll, not_found = signed_in(person), {"HX-Request": "true"}, f"/work/{digest_of(north)}/?before=x"
+    for answer in (ada.get("/work/find/"), ada.get("/work/find/", headers=poll), ada.get(not_found)):
+        assert "<li>Operator<span>North</span></li><li>Auditor<span>North</span></li>" in answer.text
+        assert 'href="/audit/"' in answer.text
+    assert ada.get(not_found, headers=poll).status_code == 404

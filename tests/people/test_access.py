@@ -82,6 +82,9 @@ FORGED: dict[str, Callable[[int], str]] = {
     "a bare bar": lambda pid: "||||||",
     "with something more at its end": lambda pid: context(pid) + "|more",
     "with its signature in capitals": lambda pid: context(pid)[:-64] + context(pid)[-64:].upper(),
+    "with half of its signature": lambda pid: context(pid)[:-32],
+    "with half a byte of its signature missing": lambda pid: context(pid)[:-1],
+    "with a longer signature": lambda pid: context(pid) + "00",
     "a quote": lambda pid: "1|1' OR true --|all|||0|",
     "huge": lambda pid: "1|" * 100_000,
     "a signature over the message of another purpose": lambda pid: (
@@ -224,7 +227,7 @@ def test_a_person_has_the_tenants_and_roles_of_the_memberships(work: tuple[str, 
     for user_id in (NORTH, SOUTH, BOTH, EVERYBODY, NOBODY):
         with operator_context(user_id) as person:
             found[user_id] = (sorted(tenant.label for tenant in person.tenants), person.sees_all, sorted(person.roles))
-            assert all(member.label for member in person.memberships)
+            assert all(tenant for _, tenant in person.menu.roles)
     assert found == {
         NORTH: (["North"], False, ["operator"]),
         SOUTH: (["South"], False, ["viewer"]),
