@@ -190,3 +190,22 @@ def test_a_database_of_another_version_is_told_to_migrate(superuser: Any) -> Non
     superuser.execute("UPDATE fencewatch.installed SET fingerprint = 'older'")
     with pytest.raises(CommandError, match="migrate"):
         call_command("drift")
+
+
+def test_rules_that_are_restored_from_a_dump_are_no_drift(superuser: Any) -> None:
+    """A dump has the text that PostgreSQL prints. From that, `a BETWEEN b AND c AND d` gets other brackets."""
+    dump = """
+        SELECT format('ALTER TABLE %s DROP CONSTRAINT %I, ADD CONSTRAINT %2$I %s', conrelid::regclass, conname,
+                      pg_get_constraintdef(oid))
+          FROM pg_constraint
+         WHERE connamespace = 'fencewatch'::regnamespace AND contype = 'c' AND conrelid <> 0 AND coninhcount = 0
+         UNION ALL
+        SELECT pg_get_functiondef(oid) FROM pg_proc
+         WHERE pronamespace = 'fencewatch'::regnamespace AND prosqlbody IS NOT NULL
+    """
+    with superuser.transaction(force_rollback=True):
+        before = set(superuser.execute(dump))
+        assert len(before) > 20
+        for (statement,) in before:
+            superuser.execute(statement)
+        assert set(superuser.execute(dump)) == before

@@ -174,6 +174,7 @@ def test_looking_for_late_work_reads_ranges_of_indexes(
     people: tuple[str, str], superuser: Any, cluster: Cluster, database: Database
 ) -> None:
     fill(superuser, rows=60_000)
+    superuser.execute("VACUUM work_item")
     (digest,) = superuser.execute("SELECT tenant_digest FROM tenant WHERE tenant_id = %s", [people[0]]).fetchone()
     plans: list[str] = []
     with cluster.connect(database=database.name) as session:
@@ -186,6 +187,7 @@ def test_looking_for_late_work_reads_ranges_of_indexes(
             assert len(found) == 1
     read = "\n".join(plans)
     assert "Seq Scan on work_item" not in read
+    assert "Index Only Scan using work_item_backlog_of_tenant" in read
     assert set(re.findall(r"work_item_\w+", read)) == {"work_item_queued", "work_item_backlog_of_tenant"}
 
 

@@ -5,7 +5,7 @@
 -- together with the tenant, and 2,550 one of payload_leftover. Retention would stop at an item that does not fit.
 CREATE OR REPLACE FUNCTION fencewatch.fits(operation text, payload_hash bytea, payload_ref text) RETURNS boolean
 LANGUAGE sql IMMUTABLE PARALLEL SAFE
-RETURN char_length(operation) BETWEEN 1 AND 1000 AND octet_length(operation) <= 2500
+RETURN octet_length(operation) <= 2500 AND char_length(operation) BETWEEN 1 AND 1000
        AND octet_length(payload_hash) BETWEEN 1 AND 64
        AND char_length(payload_ref) BETWEEN 1 AND 2000 AND octet_length(payload_ref) <= 2550;
 

@@ -62,8 +62,10 @@ BEGIN
     tombstones := fencewatch.write_tombstones(of_tenants, of_operations, for_archive => false);
 END $$;
 
--- Write the tombstones of these items, if they have ended, and return how many were written. One that was written for
--- the archive is written again before its item is removed. So people have an hour to correct a wrong rule there too.
+-- Write the tombstones of these items, if they have ended, and return how many were written.
+--
+-- Retention removes an item an hour after it wrote the tombstone, so that people can still correct a wrong rule. An
+-- item in the archive has an old tombstone already. Retention writes it again, and the hour starts then.
 CREATE OR REPLACE FUNCTION fencewatch.write_tombstones(
     of_tenants text[], of_operations text[], for_archive boolean, OUT tombstones bigint)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$

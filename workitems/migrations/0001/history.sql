@@ -83,7 +83,7 @@ CREATE TABLE provider_reference (
     fence     bigint      NOT NULL,                   -- of the claim or the run that noted it first
     at        timestamptz NOT NULL DEFAULT clock_timestamp(),
     PRIMARY KEY (item_id, reference),
-    CONSTRAINT reference_printable CHECK (char_length(reference) BETWEEN 1 AND 200 AND reference !~ '[[:cntrl:]]')
+    CONSTRAINT reference_printable CHECK (reference !~ '[[:cntrl:]]' AND char_length(reference) BETWEEN 1 AND 200)
 );
 
 -- The primary key of each item, also in the archive, by its digest. Only an enqueue, a rotation of keys and retention

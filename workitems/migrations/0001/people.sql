@@ -7,7 +7,7 @@ CREATE TABLE tenant (
     created_at    timestamptz NOT NULL DEFAULT clock_timestamp(),
     erased_since  timestamptz,                          -- it is being erased, and takes no new work
     CONSTRAINT tenant_digest_unique UNIQUE (tenant_digest),
-    CONSTRAINT tenant_id_bounded CHECK (char_length(tenant_id) BETWEEN 1 AND 100 AND octet_length(tenant_id) <= 128),
+    CONSTRAINT tenant_id_bounded CHECK (octet_length(tenant_id) <= 128 AND char_length(tenant_id) BETWEEN 1 AND 100),
     CONSTRAINT tenant_label_is_not_the_id CHECK (label <> tenant_id AND char_length(label) <= 60)
 );
 

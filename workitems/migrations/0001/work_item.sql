@@ -108,6 +108,7 @@ CREATE INDEX work_item_first_run ON work_item (tenant_digest, job_type, enqueued
 -- digest, so that no claim uses this index while statistics say that it is empty. Claimed items are few: pages read
 -- them all by work_item_in_flight.
 CREATE INDEX work_item_backlog_of_tenant ON work_item (tenant_digest, available_at, op_digest)
+    INCLUDE (job_type)   -- so that the overview says which work is late without reading the table
     WHERE state = 'queued' AND tenant_digest IS NOT NULL;
 -- Payloads that several operations may have, so that none is removed while another one needs it. Most references are an
 -- operation's own: its id, or 26 characters and its id. These are found by the id, and need no place here.
