@@ -1,0 +1,1 @@
+"""Old spellings: what format 1 offered under other names. docs/old-spellings.md lists them."""
