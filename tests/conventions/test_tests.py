@@ -10,16 +10,9 @@ ROOT = Path(__file__).parents[2]
 TESTS = ROOT / "tests"
 # These folders contain a kind of test that concerns many packages.
 KINDS_OF_TESTS = {
-    "abuse",
-    "benchmarks",
-    "browser",
-    "conventions",
-    "cutover",
-    "docs",
-    "faults",
-    "histories",
-    "model",
-} | {"mutants"}
+    *("abuse", "benchmarks", "browser", "compat", "conventions", "cutover", "docs", "faults", "histories", "model"),
+    *("mutants", "upgrades"),
+}
 SHARED = {"factories", "fixtures"}
 
 
