@@ -5,6 +5,7 @@ Otherwise a few slow clients could occupy all threads. An incomplete request nee
 """
 
 import socket
+import sys
 import time
 from collections.abc import Iterator
 from contextlib import suppress
@@ -33,6 +34,8 @@ HELD_BYTES = 160 * 1024 * 1024
 _READ_BYTES = 65_536
 _PARSED_BYTES = 8_192  # at a time, because the parser copies its buffer for each chunk
 _SEND_BUFFER_BYTES = 1024 * 1024  # larger than a page, so that no thread waits for a slow client
+# Some builds of Python, such as conda-forge's, lack this name, though the kernel has the option.
+_NOTSENT_LOWAT: int | None = getattr(socket, "TCP_NOTSENT_LOWAT", {"linux": 25, "darwin": 0x201}.get(sys.platform))
 
 
 class Connection(TConn):
@@ -201,8 +204,10 @@ def _body_seconds(conn: Connection) -> int:
 
 def _count_as_full(connection: socket.socket, *, above: int) -> None:
     """Set how many unsent bytes may wait before the connection counts as full. 0 means the whole buffer."""
+    if _NOTSENT_LOWAT is None:
+        return
     with suppress(OSError):  # Unix sockets have no such limit, and their client is a proxy
-        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, above)
+        connection.setsockopt(socket.IPPROTO_TCP, _NOTSENT_LOWAT, above)
 
 
 def _chunks(data: bytearray) -> Iterator[bytes]:
