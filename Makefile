@@ -1,9 +1,10 @@
 .DEFAULT_GOAL := help
 .PHONY: help venv wheel demo outage quick test test-long hosts bench bench-pages mutate lint types style imports bytecode templates migrations
-.PHONY: format manifest lock check sizing
+.PHONY: format manifest lock check sizing system-packages
 
 PYTHON := .venv/bin/python
 BOOTSTRAP := @sh deploy/bootstrap.sh
+DJADE := find templates -name '*.html' -print0 | xargs -0 .venv/bin/djade --target-version 6.1
 # Python's bytecode is stored outside the source tree. Without it each process that a test starts compiles Django again.
 unexport PYTHONDONTWRITEBYTECODE
 export PYTHONPYCACHEPREFIX := $(CURDIR)/.venv/bytecode
@@ -16,6 +17,9 @@ help: ## list the targets
 venv: ## make .venv from the hash-locked requirements
 	$(BOOTSTRAP) dev
 
+system-packages: ## as root, install the Debian packages that tests need and this machine lacks
+	@sh deploy/system_packages.sh
+
 demo: ## run the demo until Ctrl-C; FRESH=1 begins anew, PORT=8000 chooses the port
 	$(BOOTSTRAP) demo
 	@FENCEWATCH_DEMO=1 exec $(PYTHON) manage.py demo $(if $(filter-out 0,$(FRESH)),--fresh) $(if $(PORT),--port $(PORT))
@@ -27,10 +31,10 @@ outage: ## let the payment API of the running demo fail for some seconds, so tha
 quick: lint ## the linters, and all tests that start no other programs: two minutes
 	@exec $(PYTHON) -m pytest -n 3 -m "not long and not programs" $(ARGS)
 
-test: $(if $(ARGS),venv,lint) ## the linters and the whole suite: ten minutes; ARGS=tests/protocol runs only that folder
-	@exec $(PYTHON) -m pytest $(ARGS)
+test: system-packages $(if $(ARGS),venv,lint) ## the linters and the whole suite; ARGS=tests/protocol runs only that folder
+	@exec $(PYTHON) -m pytest $(if $(filter true,$(CI)),--durations=40) $(ARGS)
 
-test-long: venv ## the tests marked long: endurance tests, 10 million rows, model checks
+test-long: system-packages venv ## the tests marked long: endurance tests, 10 million rows, model checks
 	@exec $(PYTHON) -m pytest -n 0 -m long --timeout=0 $(ARGS)
 
 hosts: venv ## kill and cut off eleven hosts under load, as root: 20 minutes; FAULTS="db1 worker2:cut" RATE=20 is quicker
@@ -63,9 +67,9 @@ requirements/node_modules/.package-lock.json: requirements/package-lock.json
 mutate: venv ## remove each condition of the SQL in turn and check that a test fails; ARGS=workitems/guards/guard.sql
 	@exec $(PYTHON) -m tests.mutants $(ARGS)
 
-wheel: venv ## build dist/fencewatch-….whl
+wheel: venv ## build the sdist, and the wheel from it, in dist/
 	@rm -rf dist
-	@.uv/bin/uv build --quiet --wheel --out-dir dist && ls dist/*.whl
+	@.uv/bin/uv build --quiet --python $(PYTHON) --out-dir dist && ls dist/*
 
 lint: venv ## run the linters: ruff, mypy, import-linter, djade, missing migrations
 	@$(MAKE) --no-print-directory --jobs=2 --output-sync types style imports templates migrations $(COMPILE)
@@ -84,7 +88,7 @@ bytecode:
 	@$(PYTHON) -m pytest -n 0 -q --collect-only > /dev/null || true  # an error here shows again when the tests run
 
 templates:
-	@git ls-files -co --exclude-standard 'templates/*.html' | xargs -r .venv/bin/djade --check --target-version 6.1
+	@$(DJADE) --check
 
 migrations:
 	FENCEWATCH_DEMO=1 $(PYTHON) manage.py makemigrations --check --dry-run
@@ -92,7 +96,7 @@ migrations:
 format: venv ## format code and templates
 	$(PYTHON) -m ruff check --fix-only .
 	$(PYTHON) -m ruff format .
-	@git ls-files -co --exclude-standard 'templates/*.html' | xargs -r .venv/bin/djade --target-version 6.1
+	@$(DJADE)
 
 manifest: venv ## write the generated files: the catalog of a fresh database, and the tables in the documents
 	@FENCEWATCH_TEST_WRITE_MANIFEST=1 exec $(PYTHON) -m pytest -n 0 -q \

@@ -27,6 +27,7 @@ from tests.factories.people import add_person, digest_of
 from tests.faults.targets import ALL, break_off, long_text, pay_out
 from tests.faults.worker_programs import ended, is_stopped
 from tests.fixtures.processes import StartProcess, wait_until
+from tests.fixtures.skips import require
 
 # All on one runner, because each wrong clock needs a warm Python of its own.
 pytestmark = pytest.mark.xdist_group("clocks")
@@ -71,10 +72,7 @@ SKEWS = [
 
 
 def library() -> Path:
-    found = next(Path("/usr/lib").glob("*/faketime/libfaketime.so.1"), None)
-    if found is None:
-        pytest.fail("No libfaketime here: install the Debian package faketime (apt-get install faketime).")
-    return found
+    return require("faketime")
 
 
 @dataclass

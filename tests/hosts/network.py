@@ -189,7 +189,9 @@ def network(names: Sequence[str], *, folder: Path) -> Iterator[dict[str, Host]]:
 
 def _own_cgroup() -> Path:
     """The group of this process, below which each systemd gets its own. Skips the test where hosts cannot be made."""
-    if sys.platform == "linux" and subprocess.run(["unshare", "--net", "--mount", "true"], check=False).returncode == 0:
+    if not hasattr(os, "setns"):
+        pytest.skip("Hosts need a Python for Linux that has os.setns, such as Debian's.")
+    if subprocess.run(["unshare", "--net", "--mount", "true"], check=False).returncode == 0:
         own = Path("/proc/self/cgroup").read_text().rpartition("0::/")[2].strip()
         for mount in Path("/proc/mounts").read_text().splitlines():
             _, place, kind, *_ = mount.split()

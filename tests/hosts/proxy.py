@@ -6,6 +6,7 @@ import ssl
 
 import httpx
 
+from tests.fixtures.skips import require
 from tests.hosts.network import Host
 
 NAME = "ops.example"
@@ -13,6 +14,7 @@ CERTIFICATE = "/etc/haproxy/fencewatch.pem"
 
 
 def start_proxy(host: Host) -> None:
+    require("openssl")
     host.add_package("haproxy", "haproxy.service", folders=["/etc/haproxy", "/var/lib/haproxy/dev"])
     host.run(
         *("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes"),

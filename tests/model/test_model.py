@@ -3,7 +3,6 @@ Spin checks the model of the protocol in every order of steps. It holds, and it 
 """
 
 import re
-import shutil
 import subprocess
 from collections.abc import Mapping
 from pathlib import Path
@@ -11,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.fixtures.processes import ROOT
+from tests.fixtures.skips import require
 from tests.model.variants import DESIGN, MODEL, VARIANTS, Variant
 
 DOCUMENT = ROOT / "docs" / "model.md"
@@ -35,9 +35,8 @@ pytestmark = [pytest.mark.programs, pytest.mark.xdist_group("model")]  # one run
 @pytest.fixture(scope="module")
 def checker(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The program that Spin generates from the model."""
-    for program in ("spin", "gcc"):
-        if shutil.which(program) is None:
-            pytest.fail(f"{program} is missing; install Debian's package {program}.")
+    for package in ("spin", "gcc", "libc6-dev"):
+        require(package)
     folder = tmp_path_factory.mktemp("model")
     subprocess.run(["spin", "-a", MODEL], cwd=folder, check=True)
     # Without optimisation, which would take longer than all runs together. With REVERSE most faults are found sooner.
