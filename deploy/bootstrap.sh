@@ -19,6 +19,17 @@ stamp=.venv/.fencewatch
 say() { printf '%s\n' "$*" >&2; }
 fail() { say "Fencewatch cannot set up: $*"; exit 1; }
 
+# A source zip, or a clone without symbolic links, has a text file with the target in the place of each link.
+for link in deploy/package/fencewatch/*; do
+    case ${link##*/} in *.*) continue ;; esac
+    [ -f "$link" ] || continue
+    target=$(cat "$link")
+    [ -d "${link%/*}/$target" ] || fail "$link should link to the folder $target, which is missing."
+    ln -s "$target" "$link.new" ||
+        fail "this folder takes no symbolic links; move the checkout to a file system that does."
+    rm "$link" && mv "$link.new" "$link"
+done
+
 rank() { case $1 in dev) echo 3 ;; demo) echo 2 ;; base) echo 1 ;; *) echo 0 ;; esac; }
 
 # A virtual environment contains absolute paths, so the checksum includes the folder.

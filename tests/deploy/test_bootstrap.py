@@ -50,7 +50,7 @@ def with_uv(copy: Path) -> Path:
 def bootstrap(copy: Path, *arguments: str, path: Path, **variables: str) -> subprocess.CompletedProcess[str]:
     tools = copy.parent / "tools"
     tools.mkdir(exist_ok=True)
-    for name in ("sh", "sed", "cat", "grep", "cksum", "dirname", "pwd", "rm", "mkdir", "ln", "chmod"):
+    for name in ("sh", "sed", "cat", "grep", "cksum", "dirname", "pwd", "rm", "mkdir", "ln", "mv", "chmod"):
         if not (tools / name).exists():
             (tools / name).symlink_to(str(shutil.which(name)))
     environment = {"PATH": f"{path}:{tools}", "HOME": str(copy.parent / "home"), **variables}
@@ -96,6 +96,21 @@ def test_a_larger_set_of_packages_stays_when_a_smaller_one_is_requested(copy: Pa
         "demo.txt",
         "dev.txt",
     ]
+
+
+def test_links_that_have_become_text_files_are_restored_with_each_call(copy: Path, tmp_path: Path) -> None:
+    with_uv(copy)
+    link = copy / "deploy/package/fencewatch/workitems"
+    link.parent.mkdir(parents=True)
+    link.write_text("../../../workitems")
+    done = bootstrap(copy, "dev", path=tmp_path, FENCEWATCH_PYTHON=sys.executable)
+    assert (done.returncode, "which is missing" in done.stderr) == (1, True)
+    (copy / "workitems").mkdir()
+    for _ in range(2):  # the second call finds .venv complete
+        link.unlink()
+        link.write_text("../../../workitems")
+        assert bootstrap(copy, "dev", path=tmp_path, FENCEWATCH_PYTHON=sys.executable).returncode == 0
+        assert link.resolve() == copy / "workitems"
 
 
 def test_a_python_that_cannot_make_environments_names_the_debian_package(copy: Path, tmp_path: Path) -> None:
