@@ -1,0 +1,80 @@
+"""Find the source from which this Fencewatch was installed, by the record that installers keep (PEP 610).
+
+No requirement made here is a bare name: on a package index, `fencewatch` may be anybody's package.
+"""
+
+import hashlib
+import json
+from dataclasses import dataclass
+from importlib.metadata import distributions
+from pathlib import Path
+from typing import Any
+from urllib.parse import unquote, urlencode, urlsplit, urlunsplit
+
+import fencewatch
+
+PLACEHOLDER = "/path/to/fencewatch"
+
+
+@dataclass(frozen=True, kw_only=True)
+class Source:
+    """A path, or a URL without credentials. It is pinned if a commit or a hash proves that it is this very code."""
+
+    location: str
+    is_pinned: bool = False
+    is_editable: bool = False
+
+    def requirement(self, extras: str) -> str:
+        """Return what an installer takes for these extras, such as `web,traces`."""
+        if "://" in self.location:
+            return f"fencewatch[{extras}] @ {self.location}"
+        return f"{self.location}[{extras}]"
+
+
+def find() -> Source:
+    """Return the source of the running code, or a placeholder if that is unknown or gone."""
+    package = Path(fencewatch.__file__).resolve().parent
+    if package.parts[-3:-1] == ("deploy", "package"):
+        return Source(location=str(package.parents[2]), is_editable=True)
+    # Only beside the package: another Fencewatch may be installed further down the import path.
+    for installed in distributions(name="fencewatch", path=[str(Path(fencewatch.__file__).parents[1])]):
+        if recorded := installed.read_text("direct_url.json"):
+            return from_record(json.loads(recorded))
+    return Source(location=PLACEHOLDER)
+
+
+def from_record(record: dict[str, Any]) -> Source:
+    """Return the source that the content of a `direct_url.json` names."""
+    url = _without_credentials(record["url"])
+    path = Path(unquote(urlsplit(url).path)) if url.startswith("file:") else None
+    if path and not path.exists():
+        return Source(location=PLACEHOLDER)
+    subdirectory = record.get("subdirectory", "")
+    if vcs := record.get("vcs_info"):
+        url = f"{vcs['vcs']}+{url}@{vcs['commit_id']}"
+        return Source(location=_with_fragment(url, subdirectory=subdirectory), is_pinned=vcs["vcs"] == "git")
+    if path and path.is_dir():
+        return Source(location=str(path / subdirectory))
+    digest = _sha256(record.get("archive_info", {}))
+    if path and digest != hashlib.sha256(path.read_bytes()).hexdigest():
+        digest = ""
+    return Source(location=_with_fragment(url, sha256=digest, subdirectory=subdirectory), is_pinned=bool(digest))
+
+
+def _sha256(archive: dict[str, Any]) -> str:
+    """Older installers write only `hash`, as `sha256=…`."""
+    algorithm, _, digest = archive.get("hash", "").partition("=")
+    return str(archive.get("hashes", {}).get("sha256") or (digest if algorithm == "sha256" else ""))
+
+
+def _with_fragment(url: str, **fields: str) -> str:
+    fragment = urlencode({name: value for name, value in fields.items() if value}, safe="/")
+    return f"{url}#{fragment}" if fragment else url
+
+
+def _without_credentials(url: str) -> str:
+    """Drop the password, the query and the user, any of which may be a token. Only ssh needs its user."""
+    parts = urlsplit(url)
+    host = parts.netloc.rpartition("@")[2]
+    user = f"{parts.username}@" if parts.scheme == "ssh" and parts.username else ""
+    return urlunsplit((parts.scheme, user + host, parts.path, "", ""))
