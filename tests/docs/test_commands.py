@@ -11,6 +11,11 @@ from tests.docs.pages import PAGES, ROOT, code_of, name_of
 
 COMMAND = re.compile(r"(?:^|[\s`(])(?:manage\.py|fencewatch) (?!fencewatch|import)([a-z_]+)([^#|;)>\n]*)", re.MULTILINE)
 TARGET = re.compile(r"(?:^|[\s(`])make ([a-z][a-z-]*)(?!\S*=)")
+BY_NAME = re.compile(
+    r"""(?:(?:(?:pip[3x]?|tool) install|(?:uv|poetry|pdm) add)(?: [^\s`]+)*? |--(?:from|with)[ =]|(?:uvx|pipx run) )"""
+    r"""['"]?fencewatch(?![\w./\[-]| @)|(?<![\w/])fencewatch\[[^\]]*\](?! @)""",
+    re.IGNORECASE,
+)
 
 
 def parser_of(command: str) -> ArgumentParser:
@@ -46,3 +51,28 @@ def test_every_target_of_make_exists(page: Path) -> None:
     targets = set(re.findall(r"^([a-z-]+):", (ROOT / "Makefile").read_text(), re.MULTILINE))
     named = {target for code in code_of(page) for target in TARGET.findall(code)}
     assert named <= targets
+
+
+@pytest.mark.parametrize(
+    ("text", "is_by_name"),
+    [
+        ("pip install fencewatch", True),
+        ("uv pip install --upgrade django Fencewatch==0.1", True),
+        ('pip install "fencewatch[traces]"', True),
+        ("uvx --python 3.13 --from fencewatch fencewatch demo", True),
+        ("uvx fencewatch demo", True),
+        ("poetry add fencewatch", True),
+        ("Install `fencewatch[web]` there.", True),
+        ("pip install '/path/to/fencewatch[web]'", False),
+        ("pip install 'fencewatch[web] @ git+GIT_URL'", False),
+        ("uvx --from '/path/to/fencewatch[demo]' fencewatch demo", False),
+    ],
+)
+def test_an_install_by_name_is_recognized(text: str, is_by_name: bool) -> None:
+    assert bool(BY_NAME.search(text)) == is_by_name
+
+
+def test_no_document_installs_fencewatch_by_name() -> None:
+    """On a package index, that name finds nothing, or somebody else's package."""
+    files = [*PAGES, *(ROOT / "templates").rglob("*.html"), *(ROOT / "deploy").rglob("*.sh")]
+    assert {name_of(file): found for file in files if (found := BY_NAME.findall(file.read_text()))} == {}

@@ -26,7 +26,7 @@ pytestmark = [
     pytest.mark.xdist_group("project"),  # one runner, because the environments take seconds to make
 ]
 
-(INSTALL, SET_UP), (WORKER, WEB) = commands_of(YOUR_PROJECT)
+(_, SET_UP), (WORKER, WEB) = commands_of(YOUR_PROJECT)  # tests/deploy runs the command that installs
 EACH_DUTY = """
 from fencewatch.workitems.project import environment_file, host
 
@@ -59,7 +59,6 @@ def shop(request: pytest.FixtureRequest, server: Server, tmp_path: Path) -> Shop
 def test_nothing_can_double_a_refund(
     shop: Shop, bank: Provider, newest: Path, start: Callable[..., subprocess.Popen[bytes]]
 ) -> None:
-    assert INSTALL == "pip install fencewatch"  # the environments have the wheel
     said = shop.set_up(SET_UP)
     shop.write_files(YOUR_PROJECT, payments=bank.url)
     site = servers.free_port()
