@@ -4,8 +4,6 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
-import pytest
-
 ROOT = Path(__file__).parents[2]
 LONGEST_LINE = 120
 LONGEST_FUNCTION = 80
@@ -16,11 +14,15 @@ SQL = sorted(path for folder in ("workitems", "dashboard", "deploy") for path in
 FILES = [*SQL, *sorted(path for folder in PYTHON for path in (ROOT / folder).rglob("*.py"))]
 
 
-@pytest.mark.parametrize("path", FILES, ids=lambda path: str(path.relative_to(ROOT)))
-def test_no_line_is_longer_than_the_limit(path: Path) -> None:
-    lines = path.read_text().splitlines()
-    too_long = [number for number, line in enumerate(lines, start=1) if len(line) > LONGEST_LINE]
-    assert not too_long, f"{path.relative_to(ROOT)} has lines of over {LONGEST_LINE} characters: {too_long}"
+def test_no_line_is_longer_than_the_limit() -> None:
+    assert len(FILES) > len(SQL) > 0
+    too_long = [
+        f"{path.relative_to(ROOT)}:{number}"
+        for path in FILES
+        for number, line in enumerate(path.read_text().splitlines(), start=1)
+        if len(line) > LONGEST_LINE
+    ]
+    assert not too_long, f"these lines have over {LONGEST_LINE} characters: {too_long}"
 
 
 def functions(path: Path) -> Iterator[tuple[str, int]]:
@@ -33,7 +35,8 @@ def functions(path: Path) -> Iterator[tuple[str, int]]:
         yield start[1], whole[0].count("\n") + 1
 
 
-@pytest.mark.parametrize("path", SQL, ids=lambda path: str(path.relative_to(ROOT)))
-def test_no_sql_function_is_longer_than_a_page(path: Path) -> None:
-    for name, lines in functions(path):
-        assert lines <= LONGEST_FUNCTION, f"{name} has {lines} lines; split it"
+def test_no_sql_function_is_longer_than_a_page() -> None:
+    found = [function for path in SQL for function in functions(path)]
+    assert found
+    too_long = [f"{name} has {lines} lines" for name, lines in found if lines > LONGEST_FUNCTION]
+    assert not too_long, f"split these functions: {too_long}"

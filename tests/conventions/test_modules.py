@@ -4,8 +4,6 @@ import ast
 import re
 from pathlib import Path
 
-import pytest
-
 from fencewatch.workitems.states import DUPLICATE_RISK, TARGET_NAME, State, Target, next_owner
 
 ROOT = Path(__file__).parents[2]
@@ -16,25 +14,34 @@ NAMED_BY_DJANGO = {ROOT / "workitems/no_database/base.py"}  # Django imports a d
 MOST_LINES = 330
 
 
-@pytest.mark.parametrize("path", MODULES, ids=lambda path: str(path.relative_to(ROOT)))
-def test_a_module_has_a_meaningful_name_and_a_limited_length(path: Path) -> None:
-    assert path.stem not in VAGUE_NAMES or path in NAMED_BY_DJANGO, f"the name {path.name} does not say what is in it"
-    lines = len(path.read_text().splitlines())
-    assert lines <= MOST_LINES, f"{path.relative_to(ROOT)} has {lines} lines; split it by subject"
+def test_a_module_has_a_meaningful_name() -> None:
+    assert set(MODULES) > NAMED_BY_DJANGO
+    vague = [str(path.relative_to(ROOT)) for path in set(MODULES) - NAMED_BY_DJANGO if path.stem in VAGUE_NAMES]
+    assert not vague, f"these names do not say what is in the module: {vague}"
 
 
-@pytest.mark.parametrize(
-    "path",
-    [path for path in MODULES if "commands" not in path.parts and "migrations" not in path.parts],
-    ids=lambda path: str(path.relative_to(ROOT)),
-)
-def test_public_names_are_documented(path: Path) -> None:
-    if path.parts[-2] == "demo" or path.name in {"apps.py", "wsgi.py", "urls.py", "check_audit.py"}:
-        return
-    tree = ast.parse(path.read_text())
-    for node in tree.body:
-        if isinstance(node, ast.FunctionDef | ast.ClassDef) and not node.name.startswith("_"):
-            assert ast.get_docstring(node), f"{path.relative_to(ROOT)}:{node.lineno} {node.name} has no docstring"
+def test_a_module_has_a_limited_length() -> None:
+    lengths = {str(path.relative_to(ROOT)): len(path.read_text().splitlines()) for path in MODULES}
+    assert lengths
+    too_long = {name: lines for name, lines in lengths.items() if lines > MOST_LINES}
+    assert not too_long, f"split these modules by subject: {too_long}"
+
+
+def test_public_names_are_documented() -> None:
+    public = [
+        (path, node)
+        for path in MODULES
+        if not {"commands", "migrations"} & set(path.parts)
+        and path.parts[-2] != "demo"
+        and path.name not in {"apps.py", "wsgi.py", "urls.py", "check_audit.py"}
+        for node in ast.parse(path.read_text()).body
+        if isinstance(node, ast.FunctionDef | ast.ClassDef) and not node.name.startswith("_")
+    ]
+    assert public
+    bare = [
+        f"{path.relative_to(ROOT)}:{node.lineno} {node.name}" for path, node in public if not ast.get_docstring(node)
+    ]
+    assert not bare, f"these have no docstring: {bare}"
 
 
 def test_every_state_has_a_next_owner_and_a_row_in_the_documents() -> None:

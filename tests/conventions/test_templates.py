@@ -5,8 +5,6 @@ import re
 import tomllib
 from pathlib import Path
 
-import pytest
-
 from fencewatch import __version__
 
 ROOT = Path(__file__).parents[2]
@@ -27,32 +25,35 @@ FORBIDDEN = {
 }
 
 
-def name(path: Path) -> str:
-    return str(path.relative_to(ROOT))
-
-
-@pytest.mark.parametrize("path", TEMPLATES, ids=name)
-def test_a_template_obeys_the_content_policy_and_works_below_any_path(path: Path) -> None:
-    text = path.read_text()
-    found = [why for why, pattern in FORBIDDEN.items() if re.search(pattern, text, re.IGNORECASE)]
-    assert not found, f"{name(path)}: {'; '.join(found)}"
-
-
-@pytest.mark.parametrize("path", SCRIPTS, ids=name)
-def test_a_script_evaluates_no_code_and_contains_no_path(path: Path) -> None:
-    text = path.read_text()
-    assert not re.search(r"\beval\(|new Function|innerHTML|insertAdjacentHTML|document\.write", text), name(path)
-    assert not re.search(r"[\"'`]/(?:work|static|sign)", text), f"{name(path)} knows a path; take it from the page"
-
-
-@pytest.mark.parametrize("path", SHEETS, ids=name)
-def test_only_the_tokens_contain_colours(path: Path) -> None:
-    if path.name == "tokens.css":
-        return
-    found = [
-        line.strip() for line in path.read_text().splitlines() if re.search(r":[^;]*(?:#[0-9a-f]{3,8}\b|rgb|hsl)", line)
+def matches(pattern: str, paths: list[Path]) -> list[str]:
+    """The file and the line of each match."""
+    assert paths
+    return [
+        f"{path.relative_to(ROOT)}:{len(found.string[: found.start() + 1].splitlines())}"
+        for path in paths
+        for found in re.finditer(pattern, path.read_text())
     ]
-    assert not found, f"{name(path)}: name the colour in tokens.css, for both themes: {found}"
+
+
+def test_a_template_obeys_the_content_policy_and_works_below_any_path() -> None:
+    found = [f"{line}: {why}" for why, pattern in FORBIDDEN.items() for line in matches(f"(?i){pattern}", TEMPLATES)]
+    assert not found, "\n".join(found)
+
+
+def test_a_script_evaluates_no_code() -> None:
+    assert matches(r"\beval\(|new Function|innerHTML|insertAdjacentHTML|document\.write", SCRIPTS) == []
+
+
+def test_a_script_contains_no_path() -> None:
+    found = matches(r"[\"'`]/(?:work|static|sign)", SCRIPTS)
+    assert not found, f"take the path from the page: {found}"
+
+
+def test_only_the_tokens_contain_colours() -> None:
+    found = matches(r":[^;\n]*(?:#[0-9a-f]{3,8}\b|rgb|hsl)", SHEETS)
+    assert found
+    outside = [line for line in found if not line.startswith("static/css/tokens.css:")]
+    assert not outside, f"name the colour in tokens.css, for both themes: {outside}"
 
 
 def test_vendor_files_are_unchanged_and_have_a_licence() -> None:

@@ -3,8 +3,6 @@
 import re
 from pathlib import Path
 
-import pytest
-
 from tests.docs.pages import PAGES, ROOT, code_of, headings_of, name_of, prose_of
 
 FOLDERS = ("dashboard", "deploy", "docs", "requirements", "static", "templates", "tests", "workitems")
@@ -12,22 +10,30 @@ LINK = re.compile(r"\]\(([^)\s]+)\)")
 SEARCHED = re.compile(r"^\| .+ \| `([^`]+)` \| `([^`]+)` \|$", re.MULTILINE)
 
 
-@pytest.mark.parametrize("page", PAGES, ids=name_of)
-def test_every_link_leads_to_a_file_and_a_heading(page: Path) -> None:
-    for link in LINK.findall(prose_of(page)):
-        if not link.startswith("https://"):
-            path, _, heading = link.partition("#")
-            target = (page.parent / path).resolve() if path else page
-            assert target.is_file(), f"{link} leads to no file"
-            assert not heading or heading in headings_of(target), f"{link} leads to no heading"
+def test_every_link_leads_to_a_file_and_a_heading() -> None:
+    links = [(page, link) for page in PAGES for link in LINK.findall(prose_of(page)) if not link.startswith("https://")]
+    assert links
+    broken = [f"{name_of(page)}: {link}" for page, link in links if not _leads_somewhere(link, page)]
+    assert not broken, f"these links lead to no file or no heading: {broken}"
 
 
-@pytest.mark.parametrize("page", PAGES, ids=name_of)
-def test_every_file_that_is_named_is_there(page: Path) -> None:
-    named = [word for code in code_of(page) for word in re.findall(r"(?<![\w./:-])[\w-]+/[\w./-]*", code)]
-    for path in named:
-        if path.split("/")[0] in FOLDERS:
-            assert (ROOT / path).exists(), f"there is no {path}"
+def _leads_somewhere(link: str, page: Path) -> bool:
+    path, _, heading = link.partition("#")
+    target = (page.parent / path).resolve() if path else page
+    return target.is_file() and (not heading or heading in headings_of(target))
+
+
+def test_every_file_that_is_named_is_there() -> None:
+    named = [
+        (page, path)
+        for page in PAGES
+        for code in code_of(page)
+        for path in re.findall(r"(?<![\w./:-])[\w-]+/[\w./-]*", code)
+        if path.split("/")[0] in FOLDERS
+    ]
+    assert named
+    missing = [f"{name_of(page)}: {path}" for page, path in named if not (ROOT / path).exists()]
+    assert not missing, f"these files are not there: {missing}"
 
 
 def test_the_readme_leads_to_every_page() -> None:
@@ -43,12 +49,10 @@ def test_the_readme_leads_to_every_page() -> None:
     assert set(PAGES) <= reached
 
 
-@pytest.mark.parametrize("page", PAGES[1:], ids=name_of)
-def test_a_page_begins_with_what_the_reader_finds_there(page: Path) -> None:
-    title, nothing, first = page.read_text().split("\n")[:3]
-    assert title.startswith("# ")
-    assert not nothing
-    assert first.startswith(("This page ", "These pages ")), f"{name_of(page)} begins with {first!r}"
+def test_a_page_begins_with_what_the_reader_finds_there() -> None:
+    assert PAGES[1:]
+    wrong = [name_of(page) for page in PAGES[1:] if not re.match(r"# .*\n\n(This page|These pages) ", page.read_text())]
+    assert not wrong, f"these do not begin with a title, an empty line and 'This page' or 'These pages': {wrong}"
 
 
 def test_every_answer_of_where_to_find_it_is_there() -> None:
