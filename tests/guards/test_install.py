@@ -9,7 +9,7 @@ from django.core.management.base import CommandError
 from django.db import connections, transaction
 
 from fencewatch.workitems import protocol
-from fencewatch.workitems.guards import drift, install
+from fencewatch.workitems.guards import drift, install, locks
 from fencewatch.workitems.protocol import Answer
 from tests.factories.items import add_job_type, enqueue
 from tests.fixtures.cluster import Cluster, Database
@@ -53,13 +53,25 @@ def test_a_new_session_that_enqueues_waits_for_the_rules_and_goes_on(tenants: tu
     assert enqueued.result(timeout=60).outcome == Answer.ENQUEUED
 
 
-@pytest.mark.usefixtures("database")
-def test_a_function_that_returned_something_else_is_installed() -> None:
+@pytest.mark.parametrize(
+    ("earlier", "others_stay"),
+    [
+        ("duration_limits() RETURNS int", True),
+        ("archive(most int, more int) RETURNS int", True),  # beside it, the name alone would be ambiguous
+        ("is_fresh(told_at timestamptz DEFAULT NULL) RETURNS boolean", False),
+    ],
+)
+def test_a_function_with_another_signature_is_installed_and_running_sessions_keep_the_others(
+    superuser: Any, earlier: str, others_stay: bool
+) -> None:
     with connections["owner"].cursor() as cursor:
-        cursor.execute("DROP FUNCTION fencewatch.duration_limits()")
-        cursor.execute("CREATE FUNCTION fencewatch.duration_limits() RETURNS int LANGUAGE sql AS 'SELECT 1'")
+        cursor.execute(f"DROP FUNCTION fencewatch.{earlier.partition('(')[0]}")
+        cursor.execute(f"CREATE FUNCTION fencewatch.{earlier} LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END'")
+    enqueue_oid = "SELECT 'fencewatch.enqueue'::regproc::oid"
+    before = superuser.execute(enqueue_oid).fetchone()
     assert install.install(again=True)
     assert drift.differences() == ()
+    assert (superuser.execute(enqueue_oid).fetchone() == before) == others_stay
 
 
 def test_the_rules_are_installed_without_a_right_that_postgresql_16_does_not_have(superuser: Any) -> None:
@@ -73,7 +85,7 @@ def test_beside_a_long_transaction_the_tables_are_locked_only_once_and_its_sessi
     """Each attempt holds up all workers."""
     attempts = Mock(wraps=install.install_files)
     monkeypatch.setattr(install, "install_files", attempts)
-    monkeypatch.setattr(install, "PATIENCE_SECONDS", 1.2)
+    monkeypatch.setattr(locks, "PATIENCE_SECONDS", 1.2)
     with cluster.connect(database=database.name) as dump, dump.transaction():
         dump.execute("SELECT FROM payload")
         with pytest.raises(CommandError, match=rf"Long transactions.*: {dump.info.backend_pid}\)"):

@@ -2,8 +2,8 @@
 
 The table moves into our schema, and a view keeps its old name. Columns are added without rewriting the table. A trigger
 fills them and corrects each written row, and batches do the same for the old rows. Indexes are built while workers
-write. Then one short transaction installs the guard, the policies and the rights, and at last the constraints are
-validated.
+write. Now the table is that of migration 0001, and the later migrations run as on any other. Then one short
+transaction installs the guard, the policies and the rights, and at last the constraints are validated.
 """
 
 from collections.abc import Iterable
@@ -13,6 +13,7 @@ from typing import Any
 
 from django.core.management import call_command
 from django.db import connections
+from django.db.migrations.recorder import MigrationRecorder
 
 from fencewatch.workitems.adoption import rows as conversion
 from fencewatch.workitems.adoption import steps
@@ -22,6 +23,7 @@ from fencewatch.workitems.adoption.locks import Say, one_at_a_time
 from fencewatch.workitems.guards import install
 
 __all__ = ["CannotAdopt", "Report", "adopt", "report", "script"]
+FIRST_MIGRATION = "0001_tables"
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -137,18 +139,24 @@ def _convert(workers: tuple[str, ...], *, using: str, say: Say) -> None:
     if table.others:
         say(f"roles that will lose their rights on the table: {', '.join(table.others)}")
     steps.move(using=using, say=say)
-    _migrate(using)
+    # Once a later migration has run, the steps that lead to the first one would undo it.
+    is_past_first = _has_later_migrations(using=using)
+    if not is_past_first:
+        _migrate("workitems", FIRST_MIGRATION, using=using)
     with connections[using].cursor() as cursor:
         cursor.execute(
             "INSERT INTO fencewatch.adoption (workers, most_attempts) VALUES (%s::name[], %s)"
             " ON CONFLICT (only_row) DO UPDATE SET workers = excluded.workers, most_attempts = excluded.most_attempts",
             [list(workers), most],
         )
-    steps.add_columns(using=using, say=say)
-    conversion.add_tenants(using=using)
-    conversion.backfill(using=using, say=say)
-    steps.add_indexes(using=using, say=say)
-    steps.finish_rows(using=using, say=say)
+    if not is_past_first:
+        steps.add_columns(using=using, say=say)
+        conversion.add_tenants(using=using)
+        conversion.backfill(using=using, say=say)
+        steps.add_indexes(using=using, say=say)
+        steps.finish_rows(using=using, say=say)
+        steps.add_constraints(using=using, say=say)
+    _migrate(using=using)
     flip(using=using, say=say, workers=workers, others=table.others)
     say("guard, policies and rights are installed: from now on the database enforces the rules")
 
@@ -158,11 +166,16 @@ def _is_ours(cursor: Any) -> bool:
     return bool(cursor.fetchone()[0]) and not install.awaits_adoption(cursor)
 
 
-def _migrate(using: str) -> None:
+def _has_later_migrations(*, using: str) -> bool:
+    applied = MigrationRecorder(connections[using]).applied_migrations()
+    return any(app == "workitems" and name != FIRST_MIGRATION for app, name in applied)
+
+
+def _migrate(*target: str, using: str) -> None:
     with connections[using].cursor() as cursor:
         cursor.execute("SELECT set_config(%s, 'on', false)", [install.ADOPTING])
         try:
             # Django creates the tables before it records the migration. An earlier run may have been killed in between.
-            call_command("migrate", database=using, interactive=False, verbosity=0, fake_initial=True)
+            call_command("migrate", *target, database=using, interactive=False, verbosity=0, fake_initial=True)
         finally:
             cursor.execute("SELECT set_config(%s, '', false)", [install.ADOPTING])

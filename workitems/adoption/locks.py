@@ -6,45 +6,35 @@ run now are over.
 """
 
 import time
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
+from contextlib import AbstractContextManager
+from functools import cache
 from typing import Any
 
 from django.db import OperationalError, connections, transaction
-from psycopg.errors import DeadlockDetected, LockNotAvailable
 
 from fencewatch.workitems.adoption.inspection import CannotAdopt
+from fencewatch.workitems.guards.locks import LOCK_ERRORS, advisory_lock, is_lock_failure
 
 LOCK_MILLISECONDS = 300
 GAP_SECONDS = 30.0
 LONG_LOCK_MILLISECONDS = 5_000
 PATIENCE_SECONDS = 600.0
-_ONE_AT_A_TIME = "hashtextextended('fencewatch.adopt', 0)"
-_TRY_AGAIN = (LockNotAvailable, DeadlockDetected)
 
 type Say = Callable[[str], None]
 
 
-@contextmanager
-def one_at_a_time(*, using: str, say: Say) -> Iterator[None]:
+def one_at_a_time(*, using: str, say: Say) -> AbstractContextManager[None]:
     """Allow one adoption of a database at a time. The session of a killed run may still execute its last statement."""
     deadline = time.monotonic() + PATIENCE_SECONDS
-    reported = False
-    with connections[using].cursor() as cursor:
-        while True:
-            cursor.execute(f"SELECT pg_try_advisory_lock({_ONE_AT_A_TIME})")
-            if cursor.fetchone()[0]:
-                break
-            if time.monotonic() > deadline:
-                raise CannotAdopt("Another run of `fencewatch adopt` is at work on this database: let it end.")
-            if not reported:
-                say("waiting for another run of adopt, or for the last statement of one that was stopped")
-                reported = True
-            time.sleep(0.5)
-        try:
-            yield
-        finally:
-            cursor.execute(f"SELECT pg_advisory_unlock({_ONE_AT_A_TIME})")
+    say_once = cache(say)
+
+    def wait() -> None:
+        if time.monotonic() > deadline:
+            raise CannotAdopt("Another run of `fencewatch adopt` is at work on this database: let it end.")
+        say_once("waiting for another run of adopt, or for the last statement of one that was stopped")
+
+    return advisory_lock("fencewatch.adopt", using=using, while_waiting=wait)
 
 
 def patiently(
@@ -71,8 +61,8 @@ def patiently(
                 cursor.execute(f"LOCK TABLE {table} IN ACCESS EXCLUSIVE MODE")
                 step(cursor)
                 return
-        except (OperationalError, *_TRY_AGAIN) as error:
-            if not isinstance(error, _TRY_AGAIN) and not isinstance(error.__cause__, _TRY_AGAIN):
+        except (OperationalError, *LOCK_ERRORS) as error:
+            if not is_lock_failure(error):
                 raise
         now = holders(using)
         if time.monotonic() - started > PATIENCE_SECONDS:

@@ -13,6 +13,7 @@ from fencewatch.workitems.adoption.inspection import CannotAdopt, quoted
 from fencewatch.workitems.adoption.locks import PATIENCE_SECONDS, Say, holders, patiently
 from fencewatch.workitems.adoption.rows import UNFILLED, add_tenants, backfill
 from fencewatch.workitems.guards import install, sql
+from fencewatch.workitems.migrating.tables import create_index
 
 LEFT = "adopting_left"
 UNNUMBERED = "adopting_item_id"
@@ -89,31 +90,15 @@ def add_columns(*, using: str, say: Say) -> None:
     say("columns added; from now on every write fills them")
 
 
-def _create_index(name: str, definition: str, *, using: str) -> bool:
-    with connections[using].cursor() as cursor:
-        cursor.execute(
-            "SELECT x.indisvalid FROM pg_index x JOIN pg_class i ON i.oid = x.indexrelid WHERE i.relname = %s"
-            " AND i.relnamespace = 'fencewatch'::regnamespace",
-            [name],
-        )
-        found = cursor.fetchone()
-        if found is not None and found[0]:
-            return False
-        if found is not None:  # an invalid index from a run that was stopped
-            cursor.execute(f"DROP INDEX CONCURRENTLY fencewatch.{name}")
-        cursor.execute(definition.replace("INDEX ", "INDEX CONCURRENTLY ", 1))
-    return True
-
-
 def add_indexes(*, using: str, say: Say) -> None:
     """Create every index while workers write, and a temporary index on the rows that are not converted yet."""
     with transaction.atomic(using=using), connections[using].cursor() as cursor:
         wanted = template.read(cursor)
-    _create_index(
+    create_index(
         LEFT, f"CREATE INDEX {LEFT} ON fencewatch.work_item (tenant_id, operation_id) WHERE {UNFILLED}", using=using
     )
     for name, definition in wanted.indexes.items():
-        if _create_index(name, definition, using=using):
+        if create_index(name, definition, using=using):
             say(f"index {name} made")
     with connections[using].cursor() as cursor:
         cursor.execute(f"ALTER TABLE fencewatch.work_item SET ({', '.join(wanted.settings)})")
@@ -158,6 +143,40 @@ def finish_rows(*, using: str, say: Say) -> None:
         )
     if found is None or not found[0]:
         _validate([UNNUMBERED], using=using, say=say)
+
+
+def add_constraints(*, using: str, say: Say) -> None:
+    """Give the table its defaults, its constraints and the name of its key. `validate` checks the rows later."""
+
+    def step(cursor: Any) -> None:
+        wanted = template.read(cursor)
+        cursor.execute(
+            "SELECT conname, contype, pg_get_constraintdef(oid) FROM pg_constraint"
+            " WHERE conrelid = 'fencewatch.work_item'::regclass"
+        )
+        found = cursor.fetchall()
+        checks = {name: definition for name, kind, definition in found if kind == "c"}
+        changes = [
+            f"ALTER COLUMN {column.name} " + (f"SET DEFAULT {column.default}" if column.default else "DROP DEFAULT")
+            for column in wanted.columns
+            if not column.is_identity
+        ]
+        changes += [
+            f"DROP CONSTRAINT {quoted(name)}"
+            for name, definition in checks.items()
+            if name not in wanted.constraints and definition in wanted.constraints.values()
+        ]
+        changes += [
+            f"ADD CONSTRAINT {name} {definition} NOT VALID"
+            for name, definition in wanted.constraints.items()
+            if name not in checks
+        ]
+        cursor.execute(f"ALTER TABLE fencewatch.work_item {', '.join(changes)}")
+        for name, kind, _ in found:
+            if kind == "p" and name != "work_item_pkey":
+                cursor.execute(f"ALTER TABLE fencewatch.work_item RENAME CONSTRAINT {quoted(name)} TO work_item_pkey")
+
+    patiently(step, using=using, say=say)
 
 
 def _validate(names: list[str], *, using: str, say: Say) -> None:

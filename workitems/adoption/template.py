@@ -1,4 +1,4 @@
-"""The definition that an adopted table must get: read from an empty work table that exists only for a moment."""
+"""The work table of migration 0001, which an adopted table becomes: read from an empty one that exists for a moment."""
 
 from dataclasses import dataclass
 from typing import Any

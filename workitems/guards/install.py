@@ -2,16 +2,13 @@
 
 import hashlib
 import re
-import time
 from typing import Any
 
-from django.core.management.base import CommandError
 from django.db import connections, transaction
+from django.db.migrations.executor import MigrationExecutor
 from psycopg import ProgrammingError
-from psycopg.errors import DeadlockDetected, LockNotAvailable
 
-from fencewatch.workitems.guards import rights, sql, versions
-from fencewatch.workitems.guards.drift import MANIFEST
+from fencewatch.workitems.guards import HERE, drift, locks, rights, sql, versions
 from fencewatch.workitems.guards.page_rights import page_rights
 from fencewatch.workitems.verbs.rules import verb_functions_rights, verbs_function
 
@@ -88,19 +85,6 @@ FILES = (
 )
 
 
-PATIENCE_SECONDS = 60.0  # for the tables, while others use them
-# Open transactions that have one of our tables. Autovacuum has no user, and gives way by itself.
-_HOLDERS = """
-SELECT DISTINCT l.virtualtransaction, coalesce(l.pid::text, 'a prepared transaction')
-  FROM pg_locks l
-  JOIN pg_class c ON c.oid = l.relation AND c.relnamespace = 'fencewatch'::regnamespace
-  JOIN pg_database d ON d.oid = l.database AND d.datname = current_database()
- WHERE l.granted
-   AND NOT EXISTS (SELECT FROM pg_stat_activity a
-                    WHERE a.pid = l.pid AND (a.usesysid IS NULL OR a.pid = pg_backend_pid()))
-"""
-
-
 def make_schema(*, using: str) -> None:
     """Make the schema for all tables of Fencewatch and Django. The owner's search_path names no other schema."""
     with connections[using].cursor() as cursor:
@@ -110,8 +94,10 @@ def make_schema(*, using: str) -> None:
 def fingerprint() -> str:
     """A hash that differs between versions of the files."""
     # The manifest has the rights of the pages. They come from our models, which workers in other projects do not load.
-    manifest = MANIFEST.read_text(encoding="utf-8")
-    texts = [verbs_function(), *(sql(name) for name in FILES), verb_functions_rights(), manifest]
+    manifest = drift.MANIFEST.read_text(encoding="utf-8")
+    # Each migration is followed by an install, which also removes what a backfill has set up.
+    migrations = sorted(path.name for path in (HERE.parent / "migrations").glob("0*.py"))
+    texts = [verbs_function(), *(sql(name) for name in FILES), verb_functions_rights(), manifest, *migrations]
     return hashlib.sha256("\0".join(texts).encode()).hexdigest()
 
 
@@ -142,28 +128,25 @@ def install(*, using: str = "owner", again: bool = False) -> bool:
     While others use them, it tries again, for a minute.
     Raises: CommandError if it then gives up. It has changed nothing.
     """
-    deadline = time.monotonic() + PATIENCE_SECONDS
-    keeps_functions = True
-    while True:
-        try:
-            with transaction.atomic(using=using), connections[using].cursor() as cursor:
-                # Another version may install at this moment. Those who only read do not wait for this lock.
-                _run(cursor, "SET LOCAL lock_timeout = '3s'; LOCK TABLE fencewatch.installed IN EXCLUSIVE MODE")
-                if versions.is_newer(using=using):
-                    return False
-                if not again and _installed_version(cursor) == fingerprint():
-                    versions.write(cursor)
-                    return False
-                raised = "" if again else _raised_fence_base(cursor)
-                install_files(cursor, keeps_functions=keeps_functions)
-                _run(cursor, raised)
-            return True
-        except (LockNotAvailable, DeadlockDetected):
-            _let_others_finish(using=using, deadline=deadline)
-        except ProgrammingError:  # a function returns something else than before, so it cannot be replaced
-            if not keeps_functions:
-                raise
-            keeps_functions = False
+
+    def attempt(*, keeps_functions: bool) -> bool:
+        with transaction.atomic(using=using), connections[using].cursor() as cursor:
+            # Another version may install at this moment. Those who only read do not wait for this lock.
+            _run(cursor, "SET LOCAL lock_timeout = '3s'; LOCK TABLE fencewatch.installed IN EXCLUSIVE MODE")
+            if versions.is_newer(using=using):
+                return False
+            if not again and _installed_version(cursor) == fingerprint():
+                versions.write(cursor)
+                return False
+            raised = "" if again else _raised_fence_base(cursor)
+            install_files(cursor, keeps_functions=keeps_functions)
+            _run(cursor, raised)
+        return True
+
+    try:
+        return locks.retrying(lambda: attempt(keeps_functions=True), using=using)
+    except ProgrammingError:  # a function cannot be replaced, for example because somebody gave an argument a default
+        return locks.retrying(lambda: attempt(keeps_functions=False), using=using)
 
 
 def _raised_fence_base(cursor: Any) -> str:
@@ -174,24 +157,6 @@ def _raised_fence_base(cursor: Any) -> str:
         return ""
     cursor.execute("SELECT fencewatch.fence_base()")
     return str(definition) if cursor.fetchone()[0] else ""
-
-
-def _let_others_finish(*, using: str, deadline: float) -> None:
-    """Wait for the transactions that have our tables now. This asks for no lock, so nobody waits behind it."""
-    with connections[using].cursor() as cursor:
-        cursor.execute(_HOLDERS)
-        holders = set(cursor.fetchall())
-        while time.monotonic() < deadline:
-            time.sleep(0.5)  # those that waited behind the last attempt have their turn
-            cursor.execute(_HOLDERS)
-            holders &= set(cursor.fetchall())
-            if not holders:
-                return
-    named = f" (pid in pg_stat_activity: {', '.join(sorted(pid for _, pid in holders))})" if holders else ""
-    raise CommandError(
-        f"Long transactions, such as a dump, hold tables of Fencewatch{named}. The functions stay as they were, and"
-        " work goes on. Run this command again when those are over."
-    )
 
 
 # Statements for which PostgreSQL locks the work table, or one that is read while a worker writes to it, so that nobody
@@ -216,14 +181,28 @@ $former$
 """
 
 
+# Functions that cannot be replaced, since this version has none with the same arguments and result.
+_DROP_CHANGED = """
+SELECT 'DROP FUNCTION ' || string_agg(p.oid::regprocedure::text, ', ') || ' CASCADE'
+  FROM pg_proc p
+ WHERE p.pronamespace = 'fencewatch'::regnamespace
+   AND replace(format('%%s(%%s) %%s', p.proname, pg_get_function_identity_arguments(p.oid),
+                      pg_get_function_result(p.oid)), 'fencewatch.', '') <> ALL (%s)
+"""
+_SIGNATURE = re.compile(r"^function (.*) :: .*?, returns (.*), body ", re.MULTILINE)
+
+
 def install_files(cursor: Any, *, keeps_functions: bool) -> None:
     """Run every file on a cursor of the owner, within the caller's transaction.
 
-    `keeps_functions`: replace functions and do not drop them, so that a session that calls one goes on.
+    `keeps_functions`: replace each function that keeps its signature, so that a session that calls it goes on.
     """
     known = rights.known_verbs(cursor)
     cursor.execute("SELECT set_config('fencewatch.keeps_functions', %s, true)", ["on" if keeps_functions else ""])
     _run(cursor, sql(_CLEAR))
+    signatures = _SIGNATURE.findall(drift.MANIFEST.read_text(encoding="utf-8"))
+    cursor.execute(_DROP_CHANGED, [[" ".join(signature) for signature in signatures]])
+    _run(cursor, cursor.fetchone()[0] or "")
     install_while_written(cursor)
     install_on_work_table(cursor)
     _run(cursor, _DROP_FORMER)
@@ -284,11 +263,19 @@ def awaits_adoption(cursor: Any) -> bool:
     return bool(cursor.fetchone()[0])
 
 
+def pending_migrations(*, using: str = "owner") -> list[str]:
+    """Return the names of our migrations that this database lacks, in their order."""
+    executor = MigrationExecutor(connections[using])
+    plan = executor.migration_plan(executor.loader.graph.leaf_nodes("workitems"))
+    return [migration.name for migration, _ in plan if migration.app_label == "workitems"]
+
+
 def after_migrate(*, using: str, **ignored: Any) -> None:
-    """Install the files after a migration. Receiver of post_migrate."""
+    """Install the files after the last migration. Receiver of post_migrate."""
     if using.partition("@")[0] != "owner":
         return
     with connections[using].cursor() as cursor:
         if not _is_migrated(cursor) or awaits_adoption(cursor):
             return
-    install(using=using)
+    if not pending_migrations(using=using):  # the files name columns of the newest migration
+        install(using=using)

@@ -1,4 +1,4 @@
-"""Versions: which code may run with which schema. docs/upgrades.md has the rule.
+"""Versions: which code may run with which schema. docs/migrations.md has the rule.
 
 The numbers of a database stand in the comment of its schema. Every role can read that, and never waits for a lock.
 """
@@ -10,8 +10,8 @@ from typing import Any
 
 from django.db import connections
 
-SCHEMA = 1  # rises with each release that changes anything in the database
-SERVES_FROM = 1  # code that was made for this schema, or for a later one, can run with ours
+SCHEMA = 2  # rises with each release that changes anything in the database
+SERVES_FROM = 1  # code that was made for this schema, or for a later one, can run with ours; it never rises
 
 # Every other release reads this text, so its form never changes.
 _COMMENT = "Fencewatch schema {}, serves code from {}"

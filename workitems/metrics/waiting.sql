@@ -26,7 +26,8 @@ BEGIN
     INSERT INTO fencewatch.waiting_count
     SELECT c.tenant_digest, c.state, c.job_type, c.because, c.fault, c.is_stamped, c.enqueue_timeline, c.fence_timeline,
            -sum(c.items)
-      FROM (SELECT * FROM fencewatch.waiting_count
+      FROM (SELECT tenant_digest, state, job_type, because, fault, is_stamped, enqueue_timeline, fence_timeline, items
+              FROM fencewatch.waiting_count
              UNION ALL
             SELECT w.tenant_digest, w.state, w.job_type, coalesce(w.outcome_code, '-'), w.fault,
                    w.effect_fence IS NOT NULL OR w.foreign_claimed, w.enqueue_timeline,

@@ -72,3 +72,14 @@ STAYING = (
     *("audit_entry", "audit_text", "batch", "batch_item", "erasure", "erasure_item", "action_token", "taken_cause"),
     *("report", "report_part", "report_item", "minute_total", "tenant_move", "set_aside", "owed_erasure"),
 )
+OF_NO_TENANT = (
+    *("adoption", "archive_round", "audit_leaf", "audit_publication", "audit_seal", "audit_unsealed", "auth_group"),
+    *("auth_group_permissions", "auth_permission", "auth_user", "auth_user_groups", "auth_user_user_permissions"),
+    *("check_round", "context_key", "control_check", "counted", "decided", "django_content_type", "django_migrations"),
+    *("django_session", "drill", "duration_total", "event_total", "held_snapshot", "history_part", "history_round"),
+    *("installed", "intake_delivery", "job_type", "job_type_presence", "lossless_failover", "notice", "notice_channel"),
+    *("parcel_key", "personal_token", "probe", "replaced_task", "report_columns", "retention_count", "retention_round"),
+    *("retention_rule", "shadow_application", "shadow_finding", "shadow_period", "shadow_task", "shared_hold"),
+    *("sign_in_failure", "sign_in_limit", "statement", "team_member", "teams_decide", "this_database", "turn"),
+    *("twin_search", "verb_right", "worker_presence"),
+)

@@ -50,7 +50,10 @@ SELECT DISTINCT ON (job_type, kind) job_type, kind, says, made_by, made_at, expi
  WHERE job_type = ANY (%s)
  ORDER BY job_type, kind, statement_id DESC
 """
-_FAULTS = "SELECT d.* FROM unnest(%s::text[]) t (name), fencewatch.drill_results(t.name) d"
+_FAULTS = """
+SELECT d.job_type, d.fault, d.passed, d.says, d.ended_at
+  FROM unnest(%s::text[]) t (name), fencewatch.drill_results(t.name) d
+"""
 
 type _Rows = Mapping[tuple[str, str], SimpleNamespace]  # by job type and code
 

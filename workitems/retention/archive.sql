@@ -110,22 +110,22 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 $$;
 
 -- Move the items at these places, and return their number. The trigger require_tombstone checks each of them again.
+-- The columns come from the catalog: a later migration may have added some, and an adopted table has another order.
 CREATE OR REPLACE FUNCTION fencewatch.move_to_archive(places tid[]) RETURNS bigint
-LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
-    WITH gone AS (
-        DELETE FROM fencewatch.work_item w
-         WHERE w.ctid = ANY (places)
-        -- in the order of the archive; an adopted work table has another one
-        RETURNING tenant_id, operation_id, payload_hash, payload_ref, state, fence, lease_owner, lease_expires_at,
-                  attempts, max_attempts, outcome_code, updated_at, job_type, available_at, enqueued_at,
-                  enqueue_timeline, claimed_at, stamping_fence, foreign_claimed, unspent_attempts, timeline_shift,
-                  effect_fence, effect_at, first_effect_at, effect_system, progress, progress_at, waiting_in_worker,
-                  runs_alone, cleared_for_attempt, fault, closed, start_when_approved, traceparent, op_digest,
-                  tenant_digest, digest_key_version, item_id),
-    moved AS (
-        INSERT INTO fencewatch.archived_item SELECT * FROM gone RETURNING 1)
-    SELECT count(*) FROM moved
-$$;
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    moved bigint;
+BEGIN
+    EXECUTE format('WITH gone AS (DELETE FROM fencewatch.work_item w WHERE w.ctid = ANY ($1) RETURNING w.*)
+                    INSERT INTO fencewatch.archived_item (%1$s) SELECT %1$s FROM gone',
+                   (SELECT string_agg(quote_ident(a.attname), ', ')
+                      FROM pg_attribute a
+                     WHERE a.attrelid = 'fencewatch.archived_item'::regclass
+                       AND a.attnum > 0 AND NOT a.attisdropped AND a.attname <> 'archived_at'))
+      USING places;
+    GET DIAGNOSTICS moved = ROW_COUNT;
+    RETURN moved;
+END $$;
 
 -- An item in the archive gets a new digest from a rotation of keys (operations/rotation.sql), and nothing else.
 CREATE OR REPLACE FUNCTION fencewatch.guard_archived() RETURNS trigger

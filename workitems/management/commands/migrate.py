@@ -1,9 +1,10 @@
+from functools import cache, partial
 from typing import Any
 
 from django.core.management.base import CommandError, CommandParser
 from django.core.management.commands import migrate
 
-from fencewatch.workitems.guards import install, preconditions, versions
+from fencewatch.workitems.guards import install, locks, preconditions, versions
 from fencewatch.workitems.management.everywhere import chosen, usable
 from fencewatch.workitems.placement import courier, joining, reach
 
@@ -28,9 +29,14 @@ class Command(migrate.Command):
             raise CommandError(f"Not migrated: {', '.join(faults)}. {courier.about(faults)} Then run this again.")
 
     def _migrate(self, *args: Any, **options: Any) -> None:
-        preconditions.require(using=options["database"])
-        if versions.is_newer(using=options["database"]):
-            self.stdout.write(f"Nothing to do: {versions.NEWER}")
-            return
-        install.make_schema(using=options["database"])
-        super().handle(*args, **options)
+        using = options["database"]
+        preconditions.require(using=using)
+        say_once = cache(lambda: self.stderr.write("Waiting for another run that migrates this database ..."))
+        with locks.advisory_lock("fencewatch.migrate", using=using, while_waiting=say_once):
+            if versions.is_newer(using=using):
+                self.stdout.write(f"Nothing to do: {versions.NEWER}")
+                return
+            install.make_schema(using=using)
+            # No migration waits long for a lock, not even one of Django's: workers would queue up behind it.
+            with locks.timeout("3s", using=using):
+                locks.retrying(partial(super().handle, *args, **options), using=using)

@@ -1,4 +1,4 @@
-"""Job types and a producer that run under the last release and under today's code.
+"""Job types and a producer that run under earlier releases and under today's code.
 
 Each effect is a row of the table `effect`. Nothing there drops a second one, so it would show.
 """

@@ -1,0 +1,37 @@
+"""The code of earlier releases, from git."""
+
+import io
+import shutil
+import subprocess
+import tarfile
+import tempfile
+from contextlib import suppress
+from pathlib import Path
+
+import pytest
+
+from tests.fixtures.processes import ROOT
+
+FORMATS = {1: "1199ad57", 2: "41715c8e"}
+# A released commit with each earlier number of guards/versions.py. Add main's commit before you raise that number.
+SCHEMAS = {1: FORMATS[2]}
+
+
+def code_of(commit: str) -> Path:
+    """A folder with the files of this commit. It stays for later runs, so that they need not compile it again."""
+    folder = ROOT / ".test/releases" / commit
+    if folder.exists():
+        return folder
+    if not (shutil.which("git") and (ROOT / ".git").exists()):
+        pytest.skip(f"The release {commit} comes from git, and this is no clone.")
+    archive = subprocess.run(["git", "archive", commit, ":!tests"], cwd=ROOT, capture_output=True, check=False)
+    if archive.returncode:
+        pytest.skip(f"This clone lacks the release {commit}. Run `git fetch --unshallow`.")
+    folder.parent.mkdir(parents=True, exist_ok=True)
+    unpacked = Path(tempfile.mkdtemp(dir=folder.parent))
+    with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as files:
+        files.extractall(unpacked, filter="tar")
+    with suppress(OSError):  # another runner was first
+        unpacked.rename(folder)
+    shutil.rmtree(unpacked, ignore_errors=True)
+    return folder

@@ -1,0 +1,64 @@
+"""A rolling upgrade: the code of each earlier release works with today's schema, beside today's code."""
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import httpx
+import pytest
+from django.core.management import call_command
+
+from fencewatch.demo import servers
+from fencewatch.workitems.guards import drift, install
+from fencewatch.workitems.jobs.producer import Call, submit
+from tests.factories.items import let_leases_run_out
+from tests.factories.people import add_person, digest_of, signed_in
+from tests.fixtures.cluster import TENANTS, Database
+from tests.fixtures.processes import _answers, wait_until
+from tests.upgrades.hosts import Hosts, running_release
+from tests.upgrades.releases import SCHEMAS
+
+NORTH = next(iter(TENANTS))
+
+
+@pytest.fixture(params=SCHEMAS.values())
+def hosts(request: pytest.FixtureRequest, database: Database, tmp_path: Path) -> Iterator[Hosts]:
+    with running_release(request.param, database, folder=tmp_path) as running:
+        yield running
+
+
+@pytest.mark.long
+@pytest.mark.programs
+def test_old_processes_start_again_with_the_new_schema_and_a_new_worker_takes_over_from_one(hosts: Hosts) -> None:
+    call_command("migrate", verbosity=0)
+    assert drift.differences() == ()
+    for _ in range(20):
+        assert install.install(again=True)
+        hosts.see_working("old worker")
+    hosts.stop("old worker")
+    hosts.start_worker("old worker again")
+    hosts.start("old keeper", "fencewatch", "keeper")
+    address = f"127.0.0.1:{servers.free_port()}"
+    variables = {"FENCEWATCH_BIND": address, "FENCEWATCH_WEB_PROCESSES": "1"}
+    pages = hosts.start("old pages", "gunicorn", "--config", "python:fencewatch.dashboard.gunicorn_pages", **variables)
+    hosts.see_working("old worker again")
+    hosts.stop("old producer")
+    hosts.see_all_done()
+
+    submit([Call(operation_id="deadly", job_type="both.c", body=b'{"version": 1}')], tenant=NORTH, using="worker")
+    hosts.started["old worker again"].wait(120)
+    let_leases_run_out(hosts.database.superuser)
+    hosts.start_worker("new worker")
+    hosts.see_all_done()
+    assert hosts.ask("SELECT outcome_code, attempts FROM work_item WHERE operation_id = 'deadly'") == [("found", 2)]
+    hosts.require_each_effect_once(more=1)
+
+    cookies = {name: cookie.value for name, cookie in signed_in(add_person("ada", None)).cookies.items()}
+    wait_until(lambda: _answers(f"http://{address}"), what="the pages answer", process=pages)
+    for page in ("", "work/?state=succeeded", f"work/{digest_of(NORTH, 'deadly')}/", "job-types/", "requests/"):
+        assert httpx.get(f"http://{address}/{page}", cookies=cookies, timeout=60).status_code == 200, page
+    hosts.stop("new worker")
+    add_person("ben", NORTH)
+    wait_until(lambda: not hosts.ask("SELECT 1 FROM audit_unsealed"), what="the old keeper seals")
+    for name in ("old worker again", "old keeper", "old pages"):
+        assert '"level": "error"' not in hosts.log(name)
+    assert install.is_current()

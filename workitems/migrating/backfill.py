@@ -1,0 +1,135 @@
+"""Backfills: give each row a value in a new column, in small steps, past the guard of whichever release is installed."""
+
+import re
+import time
+from typing import Any
+
+from django.core.management.base import CommandError
+from django.db import connections, transaction
+
+from fencewatch.workitems.guards import locks
+from fencewatch.workitems.migrating.dependents import TRIGGERS
+from fencewatch.workitems.migrating.tables import OnlineOperation, execute, with_archive, with_work_table_locked
+
+PAGES = 32  # of the table in each transaction: some hundred items, for which workers wait meanwhile
+PAUSE = 0.25  # after a step, as a part of its duration
+_SETTING = "fencewatch.backfill"
+# Everybody can make the first setting. The second one takes a member of the owner's role.
+_IS_BACKFILL = (
+    f"(coalesce(current_setting('{_SETTING}', true), '') = 'on' AND current_setting('role') = 'fencewatch_owner')"
+)
+_ON_UPDATE = 16  # the bit in pg_trigger.tgtype
+_CONDITION = re.compile(r"(?: WHEN (\(.*\)))? EXECUTE FUNCTION ", re.DOTALL)
+_SIZE = """
+SELECT max(pg_relation_size(c.oid)) / current_setting('block_size')::int
+  FROM pg_class c
+ WHERE c.oid = %(table)s::regclass OR c.oid IN (SELECT relid FROM pg_partition_tree(%(table)s::regclass))
+"""
+
+
+class Backfill(OnlineOperation):
+    """Set a new column to `value`, an SQL expression that depends on the row alone. The work table includes its archive.
+
+    The running release knows nothing of the column, so a trigger fills it in each row that is written. The table's
+    own triggers and row security let this session pass. Both last until the new rules are installed, which from then on
+    must fill the column.
+    """
+
+    def __init__(self, table: str, column: str, value: str) -> None:
+        self.table, self.column, self.value = table, column, value
+
+    def run(self, *, using: str) -> None:
+        with connections[using].cursor() as cursor:
+            cursor.execute(
+                "SELECT format_type(atttypid, atttypmod), attnum FROM pg_attribute"
+                " WHERE attrelid = %s::regclass AND attname = %s",
+                [f"fencewatch.{self.table}", self.column],
+            )
+            kind, position = cursor.fetchone()
+        value = f"({self.value})::{kind}"
+        with_work_table_locked(lambda cursor: self._prepare(cursor, value, position=position), using=using)
+        for table in with_archive(self.table):
+            self._fill(table, value, using=using)
+
+    def _prepare(self, cursor: Any, value: str, *, position: int) -> None:
+        function = f"fencewatch.backfill_{self.table}_{position}"
+        execute(
+            cursor,
+            f"CREATE OR REPLACE FUNCTION {function}() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER"  # noqa: S608
+            " SET search_path = pg_catalog, fencewatch, pg_temp AS $fill$ #variable_conflict use_column\n"
+            f"BEGIN NEW.{self.column} := (SELECT {value} FROM (SELECT NEW.*) written); RETURN NEW; END $fill$",
+        )
+        for table in with_archive(self.table):
+            _let_backfills_pass(cursor, table, self.column)
+            # Triggers run in the order of their names: this one after the guard, and after those of earlier columns.
+            execute(
+                cursor,
+                f"CREATE OR REPLACE TRIGGER zz_fill_{position:04} BEFORE INSERT OR UPDATE ON {table} FOR EACH ROW"
+                f" WHEN (NOT {_IS_BACKFILL}) EXECUTE FUNCTION {function}();"
+                f"ALTER TABLE {table} ENABLE ALWAYS TRIGGER zz_fill_{position:04}",
+            )
+
+    def _fill(self, table: str, value: str, *, using: str) -> None:
+        """Go through the table until no row is left. A locked row is skipped, so that no worker waits behind its holder."""
+        unfilled = f"{self.column} IS DISTINCT FROM {value}"
+        deadline = None
+        while _as_backfill(f"SELECT FROM {table} WHERE {unfilled} LIMIT 1", using=using):
+            if deadline is not None:
+                if time.monotonic() > deadline:
+                    raise CommandError(
+                        f"Long transactions lock rows of {table}, so {self.column} is not filled in all of them. The"
+                        " installed release goes on working. Run this command again when those are over."
+                    )
+                time.sleep(0.2)
+            with connections[using].cursor() as cursor:
+                cursor.execute(_SIZE, {"table": table})
+                (size,) = cursor.fetchone()
+            for first in range(0, size, PAGES):
+                started = time.monotonic()
+                rows = f"ctid >= '({first},0)' AND ctid < '({first + PAGES},0)' AND {unfilled}"
+                _as_backfill(
+                    f"UPDATE {table} SET {self.column} = {value} WHERE {unfilled}"  # noqa: S608
+                    f" AND ctid = ANY (ARRAY(SELECT ctid FROM {table} WHERE {rows} FOR NO KEY UPDATE SKIP LOCKED))",
+                    using=using,
+                )
+                time.sleep(PAUSE * (time.monotonic() - started))
+            deadline = deadline or time.monotonic() + locks.PATIENCE_SECONDS
+
+
+def drop_triggers(cursor: Any) -> None:
+    """Drop the triggers that backfills have left. For a first install of the rules, which clears nothing by itself."""
+    cursor.execute(
+        "SELECT oid::regprocedure::text FROM pg_proc"
+        " WHERE pronamespace = 'fencewatch'::regnamespace AND proname ~ '^backfill_.*_[0-9]+$'"
+    )
+    for (function,) in cursor.fetchall():
+        execute(cursor, f"DROP FUNCTION {function} CASCADE")
+
+
+def _let_backfills_pass(cursor: Any, table: str, column: str) -> None:
+    """Exempt a backfill from the table's triggers, row security and rights. Installing the rules ends all three."""
+    triggers = (
+        f"SELECT dropped, made FROM ({TRIGGERS}) t WHERE tgrelid = '{table}'::regclass AND tgtype & {_ON_UPDATE} > 0"  # noqa: S608
+    )
+    for dropped, made in execute(cursor, triggers).fetchall():
+        if _SETTING not in made:
+            exempting = _CONDITION.sub(
+                lambda was: f" WHEN ({was[1] or 'true'} AND NOT {_IS_BACKFILL}) EXECUTE FUNCTION ", made, count=1
+            )
+            execute(cursor, f"{dropped}; {exempting}")
+    cursor.execute("SELECT row_security_active(%s), has_column_privilege(%s, %s, 'UPDATE')", [table, table, column])
+    hides_rows, may_update = cursor.fetchone()
+    if hides_rows:
+        execute(cursor, f"DROP POLICY IF EXISTS backfill ON {table}")
+        execute(cursor, f"CREATE POLICY backfill ON {table} TO fencewatch_owner USING {_IS_BACKFILL}")
+    if not may_update:
+        execute(cursor, f"GRANT UPDATE ({column}) ON {table} TO fencewatch_owner")
+
+
+def _as_backfill(statement: str, *, using: str) -> int:
+    """Run a statement in a transaction of its own, and return its count of rows."""
+    with transaction.atomic(using=using), connections[using].cursor() as cursor:
+        execute(cursor, f"SET LOCAL {_SETTING} = on")
+        rows = int(execute(cursor, statement).rowcount)
+        execute(cursor, f"SET LOCAL {_SETTING} = off")  # the caller may have a transaction around this one
+    return rows
