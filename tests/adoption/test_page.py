@@ -41,5 +41,5 @@ def test_the_page_says_that_the_history_before_the_adoption_is_not_on_record(ado
         assert worker.execute(CLAIM, {"worker": "old-1"}).fetchone() is not None
     fresh = page("live-1")
     assert "or earlier" not in fresh
-    assert "earlier history is not recorded" not in fresh
+    assert "The earlier history is not there" not in fresh
     assert "old-1" in fresh

@@ -45,11 +45,13 @@ def test_the_overview_says_afterwards_that_it_is_not_claimed_and_how_many_of_the
 def test_an_items_page_says_why_no_worker_takes_it_and_whose_turn_it_is(
     north: Any, tenants: tuple[str, str], superuser: Any
 ) -> None:
+    runs_by_itself = "A worker will claim it automatically"
+    assert runs_by_itself in north.get(f"/work/{digest_of(tenants[0])}/").content.decode()
     expire_key_records(superuser)
     page = north.get(f"/work/{digest_of(tenants[0])}/").content.decode()
     assert "No worker claims it: the key record of its job type expired on " in page
     assert "billing (service owner)" in page
-    assert "A worker takes it by itself" not in page
+    assert runs_by_itself not in page
 
 
 def test_a_lapsed_claim_says_why_nobody_takes_it_over(north: Any, tenants: tuple[str, str], superuser: Any) -> None:

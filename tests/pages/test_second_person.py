@@ -110,7 +110,7 @@ def test_a_verdict_that_goes_against_the_systems_answer_says_so(
     assert "Evidence “" + EVIDENCE in shown
     assert "System’s answer Not known: asked: by key" in shown
     assert "The item succeeds" in shown
-    assert "goes against" not in shown
+    assert "contradicts this answer" not in shown
     superuser.execute("UPDATE reconcile_run SET verdict = 'did_not_happen'")
     shown = unescape(text(signed_in(bob).get("/requests/")))
     assert "It did not happen: asked: by key. The requested verdict contradicts this answer." in shown

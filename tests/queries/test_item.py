@@ -174,7 +174,7 @@ def test_after_a_failover_every_item_may_have_acted(state: State, people: tuple[
         superuser.execute("UPDATE work_item SET enqueue_timeline = enqueue_timeline - 1")
     found = open_item(digest)
     assert (found.effect_at, found.foreign_claimed, found.failed_over, found.begun) == (None, False, True, True)
-    assert "not begun" not in found.reason
+    assert "has not acted" not in found.reason
     with reading_as(NORTH) as person:
         (listed,) = items(person.scope, Filters(begun=True)).rows
         assert items(person.scope, Filters(begun=False)).rows == ()
