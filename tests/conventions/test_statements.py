@@ -3,70 +3,85 @@
 import re
 from pathlib import Path
 
-import pytest
-
-from fencewatch.workitems.protocol.statements import statements
+from fencewatch.workitems import protocol
+from fencewatch.workitems.protocol.statements import PROTOCOL, statements
 
 ROOT = Path(__file__).parents[2]
-FILES = sorted(path for path in (ROOT / "workitems").rglob("*.sql") if "-- name:" in path.read_text())
-NAMED = [(path, name, body) for path in FILES for name, body in statements(path).items()]
-CHANGING = re.compile(r"^\s*(UPDATE|DELETE FROM)\s+work_item\b", re.MULTILINE)
-FUNCTION = re.compile(r"CREATE OR REPLACE FUNCTION (fencewatch\.\w+).*?\$\$(.*?)\$\$", re.DOTALL)
+FILES = sorted((ROOT / "workitems").rglob("*.sql"))
+NAMED = {f"{path.name}:{name}": body for path in FILES for name, body in statements(path).items()}
+UPDATE = re.compile(r"\bUPDATE\s+(?:fencewatch\.)?work_item\b.*?(?=\bRETURNING\b|;|\$\$|\Z)", re.DOTALL)
+STATE = re.compile(r"\bw\.state( \|\| '')? (=|IN) ")
+FENCE = re.compile(r"\bw\.fence = ")
+TENANT = re.compile(r"\bw\.tenant_id = |\(w\.tenant_id, w\.operation_id\) = ")
 
 
 def without_comments(text: str) -> str:
     return "\n".join(line.split("--")[0] for line in text.splitlines())
 
 
-@pytest.mark.parametrize(("path", "name", "body"), NAMED, ids=[f"{p.name}:{n}" for p, n, _ in NAMED])
-def test_a_statement_that_changes_an_item_checks_its_state_and_its_fence_or_lock(
-    path: Path, name: str, body: str
-) -> None:
-    code = without_comments(body)
-    if not CHANGING.search(code):
-        return
-    where = code[code.rindex("WHERE") :] if name != "claim" else code
-    assert re.search(r"\bstate( \|\| '')?\s*=\s*'", where), (
-        f"{name} in {path.name} does not name the state that it acts on"
-    )
-    locked = "FOR UPDATE SKIP LOCKED" in code and "ctid = ANY" in code
-    assert locked or ("tenant_id =" in where and "fence =" in where), (
-        f"{name} in {path.name} names neither tenant and fence nor rows it has locked"
-    )
+def condition_of(update: str) -> str:
+    """The statement's own WHERE, and not that of a sub-select."""
+    for found in re.finditer(r"\bWHERE\b", update):
+        if update.count("(", 0, found.start()) == update.count(")", 0, found.start()):
+            return update[found.end() :]
+    return ""
 
 
-@pytest.mark.parametrize(("path", "name", "body"), NAMED, ids=[f"{p.name}:{n}" for p, n, _ in NAMED])
-def test_a_statement_has_a_comment_with_its_purpose_and_the_meaning_of_zero_rows(
-    path: Path, name: str, body: str
-) -> None:
-    comment = " ".join(line[2:].strip() for line in body.splitlines() if line.startswith("--"))
-    assert comment, f"{name} in {path.name} has no sentence of purpose"
-    if CHANGING.search(without_comments(body)) or "FOR UPDATE" in body:
-        assert re.search(r"Zero rows|missing from the answer", comment), (
-            f"{name} in {path.name} does not say what zero rows mean"
-        )
+def test_a_workers_statement_that_changes_an_item_checks_its_state_and_its_fence_or_lock() -> None:
+    code = {name: without_comments(body) for name, body in NAMED.items()}
+    changing = [(name, update) for name, text in code.items() for update in UPDATE.findall(text)]
+    assert len(changing) >= 5
+    for name, update in changing:
+        condition = condition_of(update)
+        assert STATE.search(condition), f"{name} does not name the state that it acts on"
+        if name == "protocol.sql:claim":  # it has no fence yet
+            assert condition.count("SELECT q.ctid") == condition.count("FOR UPDATE SKIP LOCKED") > 0
+        else:
+            assert FENCE.search(condition), f"{name} does not name its fence"
+            assert TENANT.search(code[name]), f"{name} does not name its tenant"
 
 
-@pytest.mark.parametrize("path", sorted((ROOT / "workitems").rglob("*.sql")), ids=lambda path: path.name)
-def test_no_statement_uses_the_start_of_the_transaction_as_the_time(path: Path) -> None:
-    for number, line in enumerate(without_comments(path.read_text()).splitlines(), start=1):
-        if "require_recent(transaction_timestamp())" in line:  # how old the transaction is
-            continue
-        assert not re.search(r"\b(now|statement_timestamp|transaction_timestamp)\(\)|CURRENT_TIMESTAMP", line), (
-            f"{path.name}:{number} uses the start of the transaction"
-        )
+def test_a_function_that_changes_the_state_of_an_item_checks_its_tenant_state_and_fence() -> None:
+    changing = [
+        (path.name, update)
+        for path in FILES
+        if not statements(path)
+        for update in UPDATE.findall(without_comments(path.read_text()))
+        if re.search(r"(\bSET|,)\s+state = ", update)
+    ]
+    assert len(changing) >= 10
+    for name, update in changing:
+        assert all(part.search(condition_of(update)) for part in (TENANT, STATE, FENCE)), f"{name}: {update}"
+
+
+def test_a_statement_has_a_comment_with_its_purpose_and_the_meaning_of_zero_rows() -> None:
+    assert len(NAMED) > 10
+    for name, body in NAMED.items():
+        comment = " ".join(line[2:].strip() for line in body.splitlines() if line.startswith("--"))
+        assert comment, f"{name} has no sentence of purpose"
+        if UPDATE.search(without_comments(body)) or "FOR UPDATE" in body:
+            assert re.search(r"Zero rows|missing from the answer", comment), f"{name} does not say what zero rows mean"
+
+
+def test_no_statement_uses_the_start_of_the_transaction_as_the_time() -> None:
+    assert FILES
+    found = [
+        f"{path.name}:{number}"
+        for path in FILES
+        for number, line in enumerate(without_comments(path.read_text()).splitlines(), start=1)
+        if re.search(r"\b(now|statement_timestamp|transaction_timestamp)\(\)|CURRENT_TIMESTAMP", line)
+        and "require_recent(transaction_timestamp())" not in line  # how old the transaction is
+    ]
+    assert found == []
 
 
 def test_every_security_definer_function_sets_its_search_path() -> None:
-    for path in (ROOT / "workitems").rglob("*.sql"):
-        for statement in re.findall(r"CREATE OR REPLACE FUNCTION.*?AS \$\$", path.read_text(), re.DOTALL):
-            if "SECURITY DEFINER" in statement:
-                assert "SET search_path = pg_catalog, pg_temp" in statement, f"{path.name}: {statement.splitlines()[0]}"
+    head = re.compile(r"CREATE (?:OR REPLACE )?FUNCTION.*?(?:\$\$|BEGIN ATOMIC|\bRETURN\b)", re.DOTALL)
+    heads = [found for path in FILES for found in head.findall(without_comments(path.read_text()))]
+    definers = [found for found in heads if "SECURITY DEFINER" in found]
+    assert len(definers) > 100
+    assert [found.splitlines()[0] for found in definers if "SET search_path = pg_catalog, pg_temp" not in found] == []
 
 
 def test_every_statement_of_the_protocol_has_a_verb_of_the_same_name() -> None:
-    from fencewatch.workitems import protocol
-    from fencewatch.workitems.protocol.statements import PROTOCOL
-
-    for name in statements(PROTOCOL):
-        assert name == "finish" or hasattr(protocol, name), f"{name} is a statement without a function of its name"
+    assert {name for name in statements(PROTOCOL) if not hasattr(protocol, name)} == {"finish"}
