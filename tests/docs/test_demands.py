@@ -11,7 +11,7 @@ LINK = re.compile(r"\[([^]]+)\]\(([^)]+)\)")
 
 def test_every_demand_names_tests_that_exist() -> None:
     rows = ROW.findall(PAGE.read_text())
-    assert len(rows) > 45
+    assert len(rows) == len(re.findall(r"^\|(?! demand|---)", PAGE.read_text(), re.MULTILINE)) > 60
     for demand, shown_by in rows:
         tests = LINK.findall(shown_by)
         assert "; ".join(f"[{name}]({path})" for name, path in tests) == shown_by, f"{demand} names no test"

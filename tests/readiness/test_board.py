@@ -54,6 +54,21 @@ def test_a_job_type_with_all_evidence_is_a_go_for_the_pages_role_too() -> None:
     assert [found.is_go for found in board(job_type=JOB_TYPE, using="owner")] == [True]
 
 
+def test_any_one_missing_piece_is_enough_for_a_no_go(shown: Any) -> None:
+    pieces = [
+        *(("control_check", "code", code) for code in CHECKS),
+        *(("statement", "kind", kind) for kind in STATEMENTS),
+        *(("drill", "fault", fault) for fault in ALWAYS_DRILLED),
+    ]
+    for table, column, code in pieces:
+        shown.execute(f"CREATE TEMPORARY TABLE kept AS SELECT * FROM {table} WHERE {column} = '{code}'")
+        shown.execute(f"DELETE FROM {table} WHERE {column} = '{code}'")
+        assert not only().is_go, code
+        assert code in open_evidence()
+        shown.execute(f"INSERT INTO {table} OVERRIDING SYSTEM VALUE SELECT * FROM kept; DROP TABLE kept")
+    assert only().is_go
+
+
 def test_each_missing_piece_is_a_no_go_of_its_own(shown: Any) -> None:
     shown.execute("UPDATE control_check SET passed = false, says = 'It lies.' WHERE code = 'reconciler_answers'")
     shown.execute("UPDATE control_check SET passed = NULL WHERE code = 'target_refuses'")
