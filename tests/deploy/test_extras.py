@@ -91,17 +91,9 @@ def command_in(message: str) -> list[str]:
         (FROM_GIT | {"subdirectory": "vendor/fw"}, f"git+https://git.example/fw.git@{COMMIT}#subdirectory=vendor/fw"),
         ({"url": "ssh://git:secret@git.example:2222/fw", **GIT}, f"git+ssh://git@git.example:2222/fw@{COMMIT}"),
         ({"url": "https://secret@git.example/fw.git", **GIT}, f"git+https://git.example/fw.git@{COMMIT}"),
-        (
-            {"url": "https://me:secret@files.example/fw.zip?t=secret", "archive_info": {"hashes": {"sha256": DIGEST}}},
-            f"https://files.example/fw.zip#sha256={DIGEST}",
-        ),
-        (
-            {"url": "https://files.example/a.zip", "archive_info": {"hash": f"sha256={DIGEST}"}, "subdirectory": "fw"},
-            f"https://files.example/a.zip#sha256={DIGEST}&subdirectory=fw",
-        ),
     ],
 )
-def test_a_pinned_source_is_installed_and_named_without_credentials(
+def test_a_commit_is_installed_and_named_without_credentials(
     record: dict[str, Any], url: str, installed: Installed, monkeypatch: pytest.MonkeyPatch, capsys: Any
 ) -> None:
     installed.record(record)
@@ -112,6 +104,13 @@ def test_a_pinned_source_is_installed_and_named_without_credentials(
     message = installed.refusal()
     assert command_in(message)[-1] == f"fencewatch[web] @ {url}"
     assert "secret" not in message + capsys.readouterr().err.replace(str(installed.folder), "")
+
+
+@pytest.mark.parametrize("archive", [{"hashes": {"sha256": DIGEST}}, {"hash": f"sha256={DIGEST}"}])
+def test_an_archive_is_named_with_its_hash_and_without_credentials(archive: dict[str, Any]) -> None:
+    record = {"url": "https://me:secret@files.example/a.zip?t=secret", "archive_info": archive, "subdirectory": "fw"}
+    wanted = f"https://files.example/a.zip#sha256={DIGEST}&subdirectory=fw"
+    assert install_source.from_record(record) == install_source.Source(location=wanted, is_pinned=True)
 
 
 def test_uv_gets_neither_the_folder_nor_the_secrets_of_the_project(
@@ -152,7 +151,9 @@ def test_a_local_archive_is_used_only_while_it_has_its_hash(installed: Installed
     assert installed.noted("arguments") == []
     archive.write_bytes(b"then")
     installed.start()
-    assert installed.noted("arguments")[-1] == f"fencewatch[web] @ {archive.as_uri()}#sha256={digest}"
+    copy = Path(*installed.noted("folder"), "fw.zip")
+    assert installed.noted("arguments")[-1] == f"fencewatch[web] @ {copy.as_uri()}#sha256={digest}"
+    assert copy.read_bytes() == b"then"
 
 
 def test_a_source_that_may_have_changed_is_only_printed(installed: Installed) -> None:

@@ -8,6 +8,7 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Sequence
+from http.client import HTTPException
 from importlib.util import find_spec
 from pathlib import Path
 from typing import NoReturn
@@ -46,13 +47,14 @@ def run_with(extra: str, words: Sequence[str]) -> NoReturn:
     """
     extras = f"{extra},traces" if trace_export.is_wanted() else extra
     source, uv = install_source.find(), shutil.which("uv")
-    if uv and source.is_pinned and (program := _install(os.path.abspath(uv), source.requirement(extras))):
+    if uv and source.is_pinned and (program := _install(os.path.abspath(uv), source, extras)):
         os.execv(program, [program, *words[1:]])  # noqa: S606
     sys.exit(f"`fencewatch {words[1]}` needs the extra `{extras}`. {instructions(source, extras)}")
 
 
-def _install(uv: str, requirement: str) -> str | None:
+def _install(uv: str, source: Source, extras: str) -> str | None:
     """Make the environment, unless it exists. Return its command `fencewatch`, or None if that fails."""
+    requirement = source.requirement(extras)
     key = hashlib.sha256(f"{sys.executable} {requirement}".encode()).hexdigest()[:16]
     folder = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "fencewatch-extras", key).resolve()
     if folder in Path(sys.prefix).resolve().parents:
@@ -63,13 +65,14 @@ def _install(uv: str, requirement: str) -> str | None:
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         if not (folder / "bin/fencewatch").exists():
             sys.stderr.write(f"Installing {requirement} into {folder} ...\n")
+        requirement = source.verified(folder).requirement(extras)
         # `uv tool` reads the configuration of the user and of the system, but of no project.
         command = [uv, "tool", "install", "--quiet", "--python", sys.executable, requirement]
         subprocess.run(command, cwd=folder, env=variables, stdin=subprocess.DEVNULL, check=True)
     except subprocess.CalledProcessError:
         return None  # uv has said why
-    except OSError as error:
-        sys.stderr.write(f"{error}\n")
+    except (OSError, HTTPException) as error:
+        sys.stderr.write(f"That failed: {error}\n")
         return None
     return str(folder / "bin/fencewatch")
 

@@ -5,11 +5,13 @@ No requirement made here is a bare name: on a package index, `fencewatch` may be
 
 import hashlib
 import json
-from dataclasses import dataclass
+import os
+from dataclasses import dataclass, replace
 from importlib.metadata import distributions
 from pathlib import Path
 from typing import Any
-from urllib.parse import unquote, urlencode, urlsplit, urlunsplit
+from urllib.parse import parse_qs, unquote, urlencode, urlsplit, urlunsplit
+from urllib.request import urlopen
 
 import fencewatch
 
@@ -29,6 +31,24 @@ class Source:
         if "://" in self.location:
             return f"fencewatch[{extras}] @ {self.location}"
         return f"{self.location}[{extras}]"
+
+    def verified(self, folder: Path) -> "Source":
+        """Return a pinned archive as a checked copy in this folder, because `uv tool` ignores the hash in a URL.
+
+        Any other source is returned as it is. Raises OSError if the archive cannot be read, or has changed.
+        """
+        url = urlsplit(self.location)
+        wanted = parse_qs(url.fragment).get("sha256")
+        copy = folder / Path(unquote(url.path)).name
+        if wanted and not copy.exists():
+            with urlopen(self.location, timeout=60) as archive:  # noqa: S310  # a file is a valid source
+                content = archive.read()
+            if [hashlib.sha256(content).hexdigest()] != wanted:
+                raise OSError(f"{copy.name} has changed since Fencewatch was installed from it.")
+            partial = folder / f"partial-{os.getpid()}"
+            partial.write_bytes(content)
+            partial.replace(copy)
+        return replace(self, location=f"{copy.as_uri()}#{url.fragment}") if wanted else self
 
 
 def find() -> Source:
