@@ -12,6 +12,7 @@ CITATION = re.compile(r'(docs/[\w/-]+\.md)((?:(?:,| and) "[^"\n]+")*)')
 def test_every_page_and_heading_that_a_comment_cites_exists() -> None:
     cited = {citation for source in SOURCES for citation in CITATION.findall(source.read_text())}
     assert len(cited) > 10
+    assert any(titles for _, titles in cited)
     for page, titles in cited:
         assert (ROOT / page).is_file(), f"there is no {page}"
         for title in re.findall(r'"([^"]+)"', titles):

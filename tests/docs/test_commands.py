@@ -2,7 +2,6 @@
 
 import re
 from argparse import ArgumentParser, _SubParsersAction
-from pathlib import Path
 
 import pytest
 from django.core.management import get_commands, load_command_class
@@ -38,18 +37,19 @@ def unknown(command: str, words: list[str]) -> list[str]:
     return wrong
 
 
-@pytest.mark.parametrize("page", PAGES, ids=name_of)
-def test_every_command_exists_with_its_options(page: Path) -> None:
-    for command, rest in (found for code in code_of(page) for found in COMMAND.findall(code)):
-        assert command in get_commands(), f"there is no command {command}"
+def test_every_command_exists_with_its_options() -> None:
+    used = [(name_of(page), *found) for page in PAGES for code in code_of(page) for found in COMMAND.findall(code)]
+    assert len(used) > 100
+    for page, command, rest in used:
+        assert command in get_commands(), f"{page}: there is no command {command}"
         words = re.sub(r'"[^"]*"', "…", rest).split()
-        assert not unknown(command, words), f"{command} does not know {unknown(command, words)}"
+        assert not unknown(command, words), f"{page}: {command} does not know {unknown(command, words)}"
 
 
-@pytest.mark.parametrize("page", PAGES, ids=name_of)
-def test_every_target_of_make_exists(page: Path) -> None:
+def test_every_target_of_make_exists() -> None:
     targets = set(re.findall(r"^([a-z-]+):", (ROOT / "Makefile").read_text(), re.MULTILINE))
-    named = {target for code in code_of(page) for target in TARGET.findall(code)}
+    named = {target for page in PAGES for code in code_of(page) for target in TARGET.findall(code)}
+    assert "test" in named
     assert named <= targets
 
 

@@ -17,6 +17,7 @@ def test_each_query_asks_for_metrics_labels_and_values_that_exist() -> None:
     known = {metric.name: metric for metric in METRICS}
     asked = [found for query in [*queries(), *(alert["expr"] for alert in alerts)] for found in ASKED.findall(query)]
     assert len(asked) > 60
+    assert {label for _, conditions in asked for label, _ in CONDITION.findall(conditions)} > {"job"}
     for name, conditions in asked:
         assert name in known, f"there is no metric fencewatch_{name}"
         for label, values in CONDITION.findall(conditions):
