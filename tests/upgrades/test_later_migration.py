@@ -1,7 +1,9 @@
 """A later release adds a column, a backfill and an index to the work table, in each kind of database, under load."""
 
 import re
+import time
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
@@ -17,9 +19,12 @@ from fencewatch.workitems.migrating import AddIndex, backfill
 from fencewatch.workitems.states import State
 from tests.factories.archive import archive_items
 from tests.factories.items import add_job_type, make_item
+from tests.factories.many_items import fill
 from tests.factories.old_database import OldWorker, old_database
+from tests.factories.query_plans import nodes
 from tests.fixtures.cluster import Cluster, Database
 from tests.fixtures.processes import wait_until
+from tests.fixtures.threads import in_thread
 from tests.upgrades.hosts import running_release
 from tests.upgrades.releases import FORMATS, code_of
 
@@ -143,6 +148,39 @@ def test_the_archiving_of_format_2_loses_no_value_until_the_new_rules_are_instal
     (lane,) = superuser.execute("SELECT lane FROM work_item").fetchone()
     assert archive_items(superuser) == 1
     assert superuser.execute("SELECT lane FROM archived_item WHERE lane > 0").fetchall() == [(lane,)]
+
+
+@pytest.mark.long
+def test_at_a_million_items_each_step_reads_its_own_pages_and_a_worker_goes_on(
+    release: Callable[[], None], tenants: tuple[str, str], superuser: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    add_job_type()
+    add_job_type("other.job")
+    fill(superuser, rows=1_000_000)
+    pages, step, plans = backfill.PAGES, backfill._as_backfill, []
+    release()
+
+    def explained(statement: str, **options: Any) -> int:
+        if statement.startswith("UPDATE fencewatch.work_item") and not plans:
+            plans.append(superuser.execute(f"EXPLAIN (FORMAT JSON) {statement}".encode()).fetchone()[0][0]["Plan"])
+        return step(statement, **options)
+
+    monkeypatch.setattr(backfill, "PAGES", pages)
+    monkeypatch.setattr(backfill, "_as_backfill", explained)
+    took, started = [], time.monotonic()
+    with ThreadPoolExecutor() as threads:
+        upgrade = threads.submit(in_thread, migrate)
+        while wait([upgrade], timeout=0.05).not_done:
+            before = time.monotonic()
+            make_item(State.SUCCEEDED, tenants[0], f"meanwhile-{len(took)}", job_type="other.job")
+            took.append(time.monotonic() - before)
+    upgrade.result()
+    print(f"{time.monotonic() - started:.0f} s; meanwhile {len(took):,} items, the slowest in {max(took):.2f} s")
+    assert {node["Node Type"] for node in nodes(plans[0]) if "Scan" in node["Node Type"]} == {
+        "Tid Scan",
+        "Tid Range Scan",
+    }
+    require_upgraded(superuser, rows=1_000_000 + len(took))
 
 
 @pytest.fixture

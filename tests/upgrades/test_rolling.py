@@ -6,13 +6,14 @@ from pathlib import Path
 import httpx
 import pytest
 from django.core.management import call_command
+from psycopg import Rollback
 
 from fencewatch.demo import servers
 from fencewatch.workitems.guards import drift, install
 from fencewatch.workitems.jobs.producer import Call, submit
 from tests.factories.items import let_leases_run_out
 from tests.factories.people import add_person, digest_of, signed_in
-from tests.fixtures.cluster import TENANTS, Database
+from tests.fixtures.cluster import TENANTS, Cluster, Database
 from tests.fixtures.processes import _answers, wait_until
 from tests.upgrades.hosts import Hosts, running_release
 from tests.upgrades.releases import SCHEMAS
@@ -62,3 +63,25 @@ def test_old_processes_start_again_with_the_new_schema_and_a_new_worker_takes_ov
     for name in ("old worker again", "old keeper", "old pages"):
         assert '"level": "error"' not in hosts.log(name)
     assert install.is_current()
+
+
+@pytest.mark.long
+@pytest.mark.programs
+def test_an_upgrade_that_is_killed_with_the_tables_locked_leaves_the_old_release_as_it_was(
+    hosts: Hosts, cluster: Cluster, database: Database
+) -> None:
+    waits = "SELECT FROM pg_stat_activity WHERE usename = 'fencewatch_migrator' AND wait_event = 'object'"
+    with cluster.connect(database=database.name) as other, other.transaction():
+        other.execute("COMMENT ON SCHEMA fencewatch IS NULL")  # the last statement of the upgrade waits for this
+        upgrade = hosts.start("upgrade", "fencewatch", "migrate")
+        wait_until(lambda: hosts.ask(waits), what="it has installed all rules", process=upgrade)
+        upgrade.kill()
+        raise Rollback
+    hosts.see_working("old worker")
+    hosts.run("drift")
+    assert hosts.start("upgrade again", "fencewatch", "migrate").wait(300) == 0, hosts.log("upgrade again")
+    assert drift.differences() == ()
+    hosts.see_working("old worker")
+    hosts.stop("old producer")
+    hosts.see_all_done()
+    hosts.require_each_effect_once()
