@@ -7,6 +7,7 @@ from pathlib import Path
 from fencewatch.workitems.guards.drift import SEPARATOR
 
 CALLERS = "fencewatch_(?:web|accounts|worker|reconciler|keeper|intake|producer)"
+READ_WHOLE = ("drill", "enqueue_conflict", "twin")  # format 2's pages fail on a new column of these
 
 type Catalog = Mapping[str, str]
 
@@ -31,7 +32,11 @@ def breaches(old: Catalog, new: Catalog) -> Iterator[tuple[str, str]]:
                 yield given[1], "returns something else"
     for name in sorted(new.keys() - old.keys()):
         if column := re.fullmatch(r"column (\w+)\.\w+", name):
-            if f"table {column[1]}" in old and new[name].endswith("not null"):
+            if column[1] in READ_WHOLE:
+                yield name, "is new, in a table that is read with SELECT *"
+            elif column[1] == "job_type" and "not null" in new[name]:
+                yield name, "is new, and earlier rules insert null into it"
+            elif f"table {column[1]}" in old and new[name].endswith("not null"):
                 yield name, "is new, and needs a value"
         elif _is_rule(name, new[name]):
             named = {f"column {name.rpartition(' ')[2]}.{word}" for word in re.findall(r"\w+", new[name])} & new.keys()

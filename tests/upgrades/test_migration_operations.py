@@ -129,7 +129,8 @@ def test_running_sessions_and_installed_functions_go_on_when_every_table_gains_a
     objects = drift.manifest().objects
     tables = [name[6:] for name in objects if name.startswith("table ") and "a partition" not in objects[name]]
     run(*(AddColumn(table, "mark", "int") for table in tables if table != "archived_item"))
-    work("after")
+    work("under the old rules")
+    install.install(again=True)
     superuser.execute(
         "SELECT fmgr_sql_validator(p.oid) FROM pg_proc p JOIN pg_language l ON l.oid = p.prolang"
         " WHERE p.pronamespace = 'fencewatch'::regnamespace AND l.lanname = 'sql'"

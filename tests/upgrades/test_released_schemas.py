@@ -56,6 +56,9 @@ def test_the_schema_keeps_what_each_earlier_release_may_use(schema: int) -> None
         ("column work_item.colour", "text", True),
         ("column work_item.colour", "text not null default 'red'::text", True),
         ("column work_item.colour", "text not null", False),
+        ("column twin.colour", "text", False),
+        ("column job_type.colour", "text", True),
+        ("column job_type.colour", "text not null default 'red'::text", False),
         ("column work_item.attempts", None, False),
         ("column work_item.attempts", "bigint not null default 0", False),
         ("constraint few on work_item", "CHECK ((attempts < 3))", False),
@@ -107,3 +110,15 @@ def test_no_process_asks_a_function_for_all_columns_of_a_table() -> None:
     ]
     assert any("drill_results" in call for call in calls)
     assert [call for call in calls if re.search(r"[ .]\*", call)] == []
+
+
+def test_no_page_reads_all_columns_of_a_table() -> None:
+    """Pages have rights on single columns, so a new one would be denied to them."""
+    objects = drift.manifest().objects
+    files = [path for path in (ROOT / "workitems").rglob("*.sql") if "-- name:" in path.read_text()]
+    files += [path for folder in ("workitems", "dashboard") for path in (ROOT / folder).rglob("*.py")]
+    read = {
+        table for path in files for table in re.findall(r"SELECT \*[^()]*? FROM fencewatch\.(\w+)", path.read_text())
+    }
+    assert "waiting_count" in read
+    assert [table for table in read if "(" in objects.get(f"rights of fencewatch_web on {table}", "")] == []

@@ -98,7 +98,8 @@ SELECT h.tenant_digest, h.job_type, '', '', counted.refusals, counted.oldest_at,
                               LIMIT %(cap)s) found) counted
  CROSS JOIN LATERAL (SELECT array_agg(found.op_digest), array_agg(found.kept_hash), array_agg(found.offered_hash),
                             array_agg(found.times), array_agg(found.last_at)
-                       FROM (SELECT * FROM fencewatch.enqueue_conflict c
+                       FROM (SELECT c.op_digest, c.kept_hash, c.offered_hash, c.times, c.last_at
+                               FROM fencewatch.enqueue_conflict c
                               WHERE c.seen_to_at IS NULL
                                 AND c.tenant_digest = h.tenant_digest
                                 AND c.job_type = h.job_type

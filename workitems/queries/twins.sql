@@ -15,7 +15,7 @@ SELECT t.job_type, count(*), max(t.at)
 -- Items with the same payload: how many, and the digests of the first and the newest ones. Zero rows: there are none.
 SELECT t.job_type, count(*) + 1, array_prepend(t.first_digest, (array_agg(t.op_digest ORDER BY t.at DESC))[:%(named)s])
   FROM unnest(%(tenants)s::bytea[]) AS own (tenant)
- CROSS JOIN LATERAL (SELECT * FROM fencewatch.twin w
+ CROSS JOIN LATERAL (SELECT w.job_type, w.first_digest, w.op_digest, w.at FROM fencewatch.twin w
                       WHERE w.tenant_digest = own.tenant AND %(job_type)s IN ('', w.job_type)
                       ORDER BY w.at DESC
                       LIMIT %(read)s) t
