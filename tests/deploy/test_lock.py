@@ -3,6 +3,7 @@
 import os
 import shutil
 import subprocess
+import sys
 import zipfile
 from pathlib import Path
 
@@ -32,7 +33,9 @@ def test_locking_lists_packages_with_a_newer_release_even_outside_our_version_ra
     (tmp_path / "requirements").mkdir()
     for name in ("uv", "base", "demo", "dev", "peers", "project"):
         (tmp_path / f"requirements/{name}.in").write_text("alpha<2\nbeta\n")
-    index = {"UV_NO_INDEX": "1", "UV_FIND_LINKS": str(tmp_path / "packages"), "UV_NO_CONFIG": "1"}
+    (tmp_path / "uv.toml").write_text(f'no-index = true\noffline = true\nfind-links = ["{tmp_path}/packages"]\n')
+    # With a short PATH, because uv starts each Python that it finds there.
+    index = {"UV_CONFIG_FILE": str(tmp_path / "uv.toml"), "PATH": f"{Path(sys.executable).parent}:/usr/bin:/bin"}
     done = subprocess.run(
         ["sh", "deploy/lock.sh"], cwd=tmp_path, env=os.environ | index, capture_output=True, text=True, check=False
     )

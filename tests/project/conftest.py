@@ -1,7 +1,9 @@
 """Servers without anything of Fencewatch, and Python environments with its wheel."""
 
+import re
 import subprocess
 import sys
+import tomllib
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -54,6 +56,15 @@ def oldest(tmp_path_factory: pytest.TempPathFactory, wheel: Path) -> Path:
     """The programs of an environment with Django 5.2, and nothing that only the pages need."""
     requirements = ROOT / "requirements/project.txt"
     return install(tmp_path_factory.mktemp("oldest") / "venv", wheel=wheel, requirements=requirements)
+
+
+@pytest.fixture(scope="session")
+def lowest(tmp_path_factory: pytest.TempPathFactory, wheel: Path) -> Path:
+    """The programs of an environment with exactly the lower bounds of the core, and nothing else."""
+    folder = tmp_path_factory.mktemp("lowest")
+    declared = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["dependencies"]
+    (folder / "lowest.txt").write_text("\n".join(re.sub(r">=([\d.]+).*", r"==\1", line) for line in declared))
+    return install(folder / "venv", wheel=wheel, requirements=folder / "lowest.txt")
 
 
 @pytest.fixture

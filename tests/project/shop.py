@@ -40,8 +40,8 @@ def install(folder: Path, *, wheel: Path, requirements: Path | None) -> Path:
 
     uv("venv", "--no-project", "--python", sys.executable, folder)
     python = folder / "bin/python"
-    if requirements is not None:
-        uv("pip", "install", "--python", python, "--require-hashes", "--only-binary", ":all:", "-r", requirements)
+    if requirements is not None:  # uv checks the hashes of a locked file
+        uv("pip", "install", "--python", python, "--only-binary", ":all:", "-r", requirements)
     else:
         (site,) = folder.glob("lib/python*/site-packages")
         (packages,) = (ROOT / ".venv").glob("lib/python*/site-packages")

@@ -78,7 +78,9 @@ def test_a_second_set_up_keeps_passwords_keys_and_people(shop: Shop, server: Ser
     assert "Sign in as" not in second
 
 
-def test_nothing_changes_if_something_is_missing(shop: Shop, server: Server, refused: Callable[..., str]) -> None:
+def test_if_something_is_missing_nothing_changes_and_commands_say_what_to_do(
+    shop: Shop, server: Server, refused: Callable[..., str]
+) -> None:
     assert "may not create roles" in refused("fencewatch", "setup")
     assert "the administrator cannot connect" in refused(
         "fencewatch", "setup", "--admin-url", "postgresql://x@127.0.0.1:1/x"
@@ -89,6 +91,8 @@ def test_nothing_changes_if_something_is_missing(shop: Shop, server: Server, ref
         assert "there is a schema fencewatch already" in refused("fencewatch", "setup", "--admin-url", server.url)
         assert connection.execute(ROLES.encode()).fetchall() == []
     assert not (shop.folder / "fencewatch.env").exists()
+    for command in ("worker", "web"):
+        assert "fencewatch setup" in refused("fencewatch", command)
 
 
 @pytest.mark.long
@@ -155,8 +159,3 @@ def test_people_can_sign_in_with_the_accounts_of_the_project(shop: Shop, server:
         " print(by_password(username='ada@shop.example', password='lovelace'))"
     )
     assert "ada@shop.example" in shop.run("fencewatch", "shell", "-c", sign_in)
-
-
-def test_commands_without_a_set_up_say_what_to_do(refused: Callable[..., str], shop: Shop) -> None:
-    assert "fencewatch setup" in refused("fencewatch", "worker")
-    assert "fencewatch setup" in refused("fencewatch", "web")

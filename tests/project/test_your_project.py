@@ -42,7 +42,7 @@ for duty in duties.OF_WORKERS:
 """
 
 
-@pytest.fixture(params=["oldest", "newest"])
+@pytest.fixture(params=["oldest", *(pytest.param(name, marks=pytest.mark.long) for name in ("newest", "lowest"))])
 def shop(request: pytest.FixtureRequest, server: Server, tmp_path: Path) -> Shop:
     """The shop before it knows of Fencewatch, on each Django. It has two paid invoices."""
     made = make_shop(tmp_path / "shop", server=server, programs=request.getfixturevalue(request.param))
