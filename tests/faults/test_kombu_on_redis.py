@@ -7,8 +7,6 @@ A wake-up may get lost in this way, because the work table knows what is due. An
 
 import contextlib
 import signal
-import subprocess
-import sys
 from typing import Any
 
 import pytest
@@ -16,7 +14,8 @@ import redis
 from kombu import Connection, Consumer, Queue
 
 from tests.fixtures.brokers import Redis
-from tests.fixtures.processes import ROOT, wait_until
+from tests.fixtures.processes import wait_until
+from tests.fixtures.warm import run_python
 
 QUEUE = Queue("intake", routing_key="intake")
 # Takes one message without acknowledging it, and is killed before or after kombu notes it.
@@ -44,7 +43,7 @@ def publish(server: Redis, body: str) -> None:
 
 
 def take_and_die(server: Redis, *, moment: str) -> None:
-    ended = subprocess.run([sys.executable, "-c", CONSUMER, server.url, moment], cwd=ROOT, timeout=60, check=False)
+    ended = run_python("-c", CONSUMER, server.url, moment)
     assert ended.returncode == -signal.SIGKILL
 
 

@@ -4,7 +4,6 @@ import io
 import json
 import os
 import subprocess
-import sys
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -26,7 +25,7 @@ from tests.factories.actions import EVIDENCE, answer_check, answer_waiting_run, 
 from tests.factories.items import add_job_type, claim_one, enqueue, make_item, row
 from tests.factories.people import PASSWORD, add_person
 from tests.fixtures.cluster import Database
-from tests.fixtures.processes import ROOT
+from tests.fixtures.warm import run_python
 
 
 @pytest.fixture
@@ -240,10 +239,8 @@ def test_in_a_process_of_its_own_it_ends_with_the_code_and_one_sentence(
     held.write_text(os.environ["FENCEWATCH_TOKEN"] + "\n")
 
     def ended(*arguments: str) -> subprocess.CompletedProcess[str]:
-        return subprocess.run(
-            [sys.executable, "manage.py", "work", *arguments, "--token-file", str(held)],
-            cwd=ROOT, env={**database.environment, "FENCEWATCH_TOKEN": ""}, capture_output=True, text=True, timeout=60, check=False,
-        )  # fmt: skip
+        environment = {**database.environment, "FENCEWATCH_TOKEN": ""}
+        return run_python("manage.py", "work", *arguments, "--token-file", held, environment=environment)
 
     digest = claim.op_digest.hex()
     short = ended("revoke", digest[:16], "--fence", str(claim.fence), "--reason", "x")

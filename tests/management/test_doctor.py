@@ -27,6 +27,7 @@ from tests.factories.worker_reports import report, wait_minutes
 from tests.fixtures.cluster import PASSWORDS, ROLES, Cluster, Database
 from tests.fixtures.processes import ROOT, wait_until
 from tests.fixtures.standby import replicated
+from tests.fixtures.warm import run_python
 
 
 @pytest.fixture(autouse=True)
@@ -256,10 +257,7 @@ def shop(database: Database, superuser: Any, tmp_path: Path) -> Iterator[Run]:
     }
 
     def run(*words: str) -> subprocess.CompletedProcess[str]:
-        command = [sys.executable, "-P", "-m", "fencewatch", *words]
-        return subprocess.run(
-            command, cwd=folder, env=environment, capture_output=True, text=True, timeout=100, check=False
-        )
+        return run_python("-P", "-m", "fencewatch", *words, environment=environment, folder=folder)
 
     yield run
     superuser.execute(f"DROP OWNED BY {role}; DROP ROLE {role}")

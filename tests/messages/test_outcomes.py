@@ -2,8 +2,6 @@
 
 import json
 import os
-import subprocess
-import sys
 from io import StringIO
 from pathlib import Path
 from typing import Any
@@ -15,6 +13,7 @@ from django.test import override_settings
 from fencewatch.dashboard.processes.checks import check_files
 from tests.factories.items import add_job_type
 from tests.factories.outcomes import complete_items, end_leases
+from tests.fixtures.warm import run_python
 
 
 def run_command(*arguments: str) -> str:
@@ -64,9 +63,7 @@ def test_a_wrong_file_of_queues_is_reported_by_check_and_at_a_workers_start(bad_
         assert found.msg.startswith("FENCEWATCH_MESSAGES: the file messages.toml is wrong in [outcomes]")
     environment = {**os.environ, "FENCEWATCH_BROKER_URL": "redis://127.0.0.1:1/0", "FENCEWATCH_MESSAGES": str(bad_file)}
     for command in (["-m", "celery", "-A", "fencewatch.dashboard", "worker"], ["manage.py", "check"]):
-        ended = subprocess.run(
-            [sys.executable, *command], env=environment, capture_output=True, text=True, timeout=60, check=False
-        )
+        ended = run_python(*command, environment=environment)
         assert ended.returncode != 0
         assert "FENCEWATCH_MESSAGES: the file messages.toml is wrong in [outcomes]" in ended.stderr
         assert "Traceback" not in ended.stderr

@@ -6,8 +6,6 @@ import io
 import json
 import logging
 import os
-import subprocess
-import sys
 import threading
 from collections.abc import Callable
 from pathlib import Path
@@ -25,6 +23,7 @@ from fencewatch.workitems.notices import channels
 from fencewatch.workitems.notices.channels import BadNotices, Channel, Message
 from tests.factories.notice_receivers import SECRET, mail_server, webhook
 from tests.fixtures.processes import wait_until
+from tests.fixtures.warm import run_python
 
 GOOD = """
 [[channel]]
@@ -131,9 +130,7 @@ def test_check_and_the_start_of_a_worker_say_what_is_wrong(file: Callable[[str],
     path = file(GOOD.replace("json:", "jsonn:"))
     environment = {**os.environ, "FENCEWATCH_BROKER_URL": "redis://127.0.0.1:1/0", "FENCEWATCH_NOTICES": str(path)}
     for command in (["-m", "celery", "-A", "fencewatch.dashboard", "worker"], ["manage.py", "check"]):
-        ended = subprocess.run(
-            [sys.executable, *command], env=environment, capture_output=True, text=True, timeout=60, check=False
-        )
+        ended = run_python(*command, environment=environment)
         assert ended.returncode == 1
         assert "that apprise does not accept" in ended.stderr
         assert SECRET not in ended.stderr + ended.stdout
@@ -250,14 +247,9 @@ def test_nothing_of_an_address_is_logged_by_any_library_at_any_level(
     )
     with webhook(status=500) as broken, webhook() as good:
         refused = f"json://127.0.0.1:{servers.free_port()}/{SECRET}"
-        ended = subprocess.run(
-            [sys.executable, "-c", script, broken.url, good.url, refused],
-            env={**os.environ, "FENCEWATCH_LOG_LEVEL": "DEBUG"},
-            capture_output=True,
-            text=True,
-            check=True,
-            timeout=110,
-        )
+        environment = {**os.environ, "FENCEWATCH_LOG_LEVEL": "DEBUG"}
+        ended = run_python("-c", script, broken.url, good.url, refused, environment=environment)
+        assert ended.returncode == 0, ended.stderr
         assert len(good.got) == 1
         assert SECRET in good.paths[0]  # the control: the secret did travel
     assert "answered 500" in ended.stdout

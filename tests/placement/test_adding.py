@@ -1,8 +1,6 @@
 """An administrator sets up two empty servers with the real commands."""
 
 import os
-import subprocess
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -11,6 +9,7 @@ import pytest
 
 from fencewatch.demo import servers
 from tests.fixtures.cluster import FOLDER
+from tests.fixtures.warm import run_python
 
 pytestmark = [pytest.mark.programs, pytest.mark.long]
 
@@ -36,8 +35,7 @@ def test_one_command_adds_a_database_and_the_others_cover_it(
 ) -> None:
     def run(*words: str, code: int = 0) -> str:
         plain = {name: value for name, value in os.environ.items() if not name.startswith(("FENCEWATCH_", "DJANGO_"))}
-        command = [sys.executable, "-m", "fencewatch", *words]
-        done = subprocess.run(command, cwd=tmp_path, env=plain, capture_output=True, text=True, check=False)
+        done = run_python("-m", "fencewatch", *words, environment=plain, folder=tmp_path)
         assert done.returncode == code, done.stdout + done.stderr
         assert "Traceback" not in done.stderr
         return done.stdout + done.stderr * bool(code)

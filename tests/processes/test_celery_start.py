@@ -1,8 +1,8 @@
 import os
-import subprocess
-import sys
 
 import pytest
+
+from tests.fixtures.warm import run_python
 
 pytestmark = pytest.mark.programs
 
@@ -21,14 +21,7 @@ def test_celery_does_not_start_without_what_it_needs_and_names_it_in_one_sentenc
     command: str, variable: str, bad: bool
 ) -> None:
     environment = {**os.environ, "FENCEWATCH_BROKER_URL": "redis://127.0.0.1:1/0", variable: "nonsense" if bad else ""}
-    ended = subprocess.run(
-        [sys.executable, "-m", "celery", "-A", "fencewatch.dashboard", command],
-        env=environment,
-        capture_output=True,
-        text=True,
-        timeout=60,
-        check=False,
-    )
+    ended = run_python("-m", "celery", "-A", "fencewatch.dashboard", command, environment=environment)
     assert ended.returncode != 0
     last = ended.stderr.strip().splitlines()[-1]
     fault = "must " if bad else "is missing: "

@@ -2,8 +2,6 @@
 
 import re
 import secrets
-import subprocess
-import sys
 import threading
 from collections.abc import Iterator
 from typing import Any
@@ -20,7 +18,8 @@ from fencewatch.dashboard.processes.checks import check_roles
 from fencewatch.demo import servers
 from fencewatch.workitems.guards import drift, safe_roles
 from tests.fixtures.cluster import ADDRESS, Cluster, Database
-from tests.fixtures.processes import ROOT, StartProcess, wait_until
+from tests.fixtures.processes import StartProcess, wait_until
+from tests.fixtures.warm import run_python
 
 ALIASES = ("default", "accounts", "worker", "reconciler", "keeper", "intake")
 
@@ -146,18 +145,13 @@ def test_a_celery_worker_does_not_start_under_a_superuser(
     superuser: Any, database: Database, probe: str, variable: str
 ) -> None:
     superuser.execute(f"ALTER ROLE {probe} SUPERUSER")
-    ended = subprocess.run(
-        [sys.executable, "-m", "celery", "-A", "fencewatch.dashboard", "worker"],
-        cwd=ROOT,
-        env={
+    ended = run_python(
+        *("-m", "celery", "-A", "fencewatch.dashboard", "worker"),
+        environment={
             **database.environment,
             "FENCEWATCH_BROKER_URL": "redis://127.0.0.1:1/0",
             variable: as_superuser(database, probe),
         },
-        capture_output=True,
-        text=True,
-        timeout=60,
-        check=False,
     )
     assert ended.returncode != 0
     assert f"Fencewatch cannot start: the role {probe} in {variable} is a superuser" in ended.stderr

@@ -1,11 +1,8 @@
 """The children of a worker are not blocked if it forks while a report to the database hangs."""
 
-import subprocess
-import sys
-
 import pytest
 
-from tests.fixtures.processes import ROOT
+from tests.fixtures.warm import run_python
 
 FORKS = """
 import os, threading, time
@@ -34,7 +31,5 @@ os._exit(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]))
 
 @pytest.mark.programs
 def test_a_child_is_not_blocked_by_a_report_that_hangs_in_its_parent() -> None:
-    ended = subprocess.run(
-        [sys.executable, "-c", FORKS], cwd=ROOT, capture_output=True, text=True, check=False, timeout=60
-    )
+    ended = run_python("-c", FORKS)
     assert ended.returncode == 0, ended.stderr

@@ -1,13 +1,13 @@
 import json
 import os
 import subprocess
-import sys
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from fencewatch import __version__
+from tests.fixtures.warm import run_python
 
 pytestmark = pytest.mark.programs
 
@@ -32,15 +32,7 @@ def run(*arguments: str, **changes: str | None) -> subprocess.CompletedProcess[s
         name: value for name, value in os.environ.items() if not name.startswith(("FENCEWATCH_", "CELERY_", "DJANGO_"))
     }
     environment = inherited | {"DJANGO_SETTINGS_MODULE": "fencewatch.dashboard.settings"} | PRODUCTION | changes
-    return subprocess.run(
-        [sys.executable, *arguments],
-        cwd=ROOT,
-        env={name: value for name, value in environment.items() if value is not None},
-        capture_output=True,
-        text=True,
-        check=False,
-        timeout=60,
-    )
+    return run_python(*arguments, environment={name: value for name, value in environment.items() if value is not None})
 
 
 def settings(**changes: str | None) -> dict[str, Any]:

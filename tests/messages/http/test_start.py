@@ -2,7 +2,6 @@
 
 import json
 import subprocess
-import sys
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -12,7 +11,8 @@ from fencewatch.workitems.tenancy import add_tenant
 from tests.factories.http_producers import add_sender, message, send
 from tests.factories.items import add_job_type
 from tests.fixtures.cluster import Cluster, Database
-from tests.fixtures.processes import ROOT, StartIntake, wait_until
+from tests.fixtures.processes import StartIntake, wait_until
+from tests.fixtures.warm import run_python
 
 pytestmark = pytest.mark.programs
 
@@ -62,14 +62,9 @@ def run_until_it_ends(**changes: str | None) -> subprocess.CompletedProcess[str]
         "FENCEWATCH_ALLOWED_HOSTS": "intake.example",
         **changes,
     }
-    return subprocess.run(
-        [sys.executable, "-m", "gunicorn", "--config", "python:fencewatch.dashboard.gunicorn_intake"],
-        cwd=ROOT,
-        env={name: value for name, value in environment.items() if value is not None},
-        capture_output=True,
-        text=True,
-        timeout=60,
-        check=False,
+    return run_python(
+        *("-m", "gunicorn", "--config", "python:fencewatch.dashboard.gunicorn_intake"),
+        environment={name: value for name, value in environment.items() if value is not None},
     )
 
 
