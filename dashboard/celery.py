@@ -9,6 +9,7 @@ import sys
 from multiprocessing.sharedctypes import RawArray, RawValue
 from typing import Any
 
+import click
 from celery import Celery, signals
 from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
@@ -42,6 +43,10 @@ app.conf.update(
         for name in ("wake", *PACKAGES)
     },
 )
+# Celery prefers the variable CELERY_BROKER_URL, which is an old spelling or belongs to a host project. `--broker` wins.
+_command = click.get_current_context(silent=True)
+if settings.CELERY_BROKER_URL and not (_command and _command.find_root().params.get("broker")):
+    app.conf.update(broker_read_url=settings.CELERY_BROKER_URL, broker_write_url=settings.CELERY_BROKER_URL)
 
 
 def send_wake_up(task: str) -> None:

@@ -9,12 +9,14 @@ If a variable is missing or invalid, the process does not start. Give each proce
 """
 
 import secrets
+import sys
 from pathlib import Path
 
 from django.conf import global_settings
 from django.core.exceptions import ImproperlyConfigured
 from django.utils.csp import CSP
 
+from fencewatch.compat import CHECKOUT
 from fencewatch.dashboard.celery_settings import *  # noqa: F403
 from fencewatch.dashboard.processes import logs
 from fencewatch.workitems import databases, environment
@@ -24,6 +26,8 @@ from fencewatch.workitems.work_settings import CONTEXT_KEY, PEOPLE_TABLE
 ROOT = Path(__file__).resolve().parent.parent
 IS_FENCEWATCH = True  # see workitems/options.py
 DATABASE = "worker"  # in this project, jobs are enqueued by workers
+if CHECKOUT and str(CHECKOUT) not in sys.path:
+    sys.path.append(str(CHECKOUT))  # job modules may lie there, and may import `workitems`
 
 DEBUG = environment.flag("FENCEWATCH_DEBUG", "tests: 1 shows Django's debug pages")
 DEMO = environment.flag("FENCEWATCH_DEMO", "demo: 1 adds the demo's app")

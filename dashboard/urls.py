@@ -2,6 +2,7 @@ from typing import ClassVar
 
 from django.urls import path, register_converter
 
+from fencewatch.compat import routes
 from fencewatch.dashboard.pages import (
     actions,
     audit,
@@ -91,13 +92,14 @@ register_converter(BatchVerb, "batch_verb")
 register_converter(Decision, "decision")
 
 urlpatterns = [
+    *routes.patterns(),
     path("", overview.overview, name="overview"),
     path("causes/take/", overview.take, name="take"),
     path("causes/leave/", overview.leave, name="leave"),
     path("health/", views.health, name="health"),
     path("alive/", views.alive, name="alive"),
     path("metrics", metrics.metrics, name="metrics"),
-    path("work/", views.work, name="work"),
+    path("work/", routes.with_old_filters(views.work), name="work"),
     path("work/find/", search.find, name="find"),
     path("work/<digest:digest>/", views.item, name="item"),
     path("work/<digest:digest>/<verb:verb>/", actions.act, name="act"),

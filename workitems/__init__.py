@@ -1,1 +1,10 @@
 """The work: its table, its protocol, its job types, and what owners look at. Knows no HTTP and no templates."""
+
+if __name__ == "workitems":  # format 1's name, in a checkout
+    import sys
+    from pathlib import Path
+
+    sys.path.append(str(Path(__file__).parents[1] / "deploy/package"))
+    from fencewatch.compat.imports import alias
+
+    alias(__name__)

@@ -38,15 +38,15 @@ def required(name: str, *, because: str) -> str:
     return value
 
 
-def flag(name: str, about: str) -> bool:
+def flag(name: str, about: str = "", default: bool = False) -> bool:
     """True for 1, False for 0."""
-    value = text(name, about, "0").lower()
+    value = text(name, about, str(int(default))).lower()
     if value not in {"0", "1", "true", "false", "yes", "no", "on", "off"}:
         raise ImproperlyConfigured(f"{name} must be 1 or 0.")
     return value in {"1", "true", "yes", "on"}
 
 
-def number(name: str, about: str, default: int, *, least: int = 1, most: int = 3600) -> int:
+def number(name: str, about: str = "", default: int = 1, *, least: int = 1, most: int = 3600) -> int:
     """A whole number from `least` to `most`."""
     value = text(name, about, str(default))
     if not re.fullmatch(r"[0-9]{1,9}", value) or not least <= int(value) <= most:
@@ -54,7 +54,7 @@ def number(name: str, about: str, default: int, *, least: int = 1, most: int = 3
     return int(value)
 
 
-def words(name: str, about: str, default: str = "") -> list[str]:
+def words(name: str, about: str = "", default: str = "") -> list[str]:
     """A list with commas."""
     return [word.strip() for word in text(name, about, default).split(",") if word.strip()]
 

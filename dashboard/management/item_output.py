@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from typing import Any
 
+from fencewatch.compat.commands import condition
 from fencewatch.workitems.operations.actions import Offer
 from fencewatch.workitems.operations.sentences import why
 from fencewatch.workitems.queries.figures import Item, Row
@@ -18,7 +19,7 @@ def row_as_json(row: Row) -> dict[str, Any]:
         "tenant": row.tenant_label,
         "job_type": row.job_type,
         "state": str(row.state),
-        "condition": row.condition or None,
+        "condition": condition(row.condition) or None,
         "fence": row.fence,
         "attempts": row.attempts,
         "max_attempts": row.max_attempts,

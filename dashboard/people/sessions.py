@@ -15,6 +15,7 @@ from django.contrib.sessions.models import Session
 from django.db import DatabaseError, OperationalError
 from django.utils import timezone
 
+from fencewatch.compat.sessions import with_new_backend
 from fencewatch.workitems.placement import reach
 from fencewatch.workitems.queries.reading import run, select
 
@@ -36,7 +37,7 @@ class SessionStore(db.SessionStore):
         found = _in_each(lambda: select(Session, "WHERE i.session_key = %(key)s AND i.expire_date > %(now)s", wanted))
         copies = [copy for of_one in found for copy in of_one]
         if copies and all(copy.session_data for copy in copies):
-            return self.decode(max(copies, key=lambda copy: copy.expire_date).session_data)
+            return with_new_backend(self.decode(max(copies, key=lambda copy: copy.expire_date).session_data))
         if any(copy.session_data for copy in copies):
             self.delete()
         self._session_key = None

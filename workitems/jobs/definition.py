@@ -53,6 +53,7 @@ class JobType:
     `approve_first_run`: no item runs before a person has approved it.
     `hold_twins`: how long after an item another one with the same payload waits for an approval; None: it never waits.
     `together`: the handler gets a list of items, which share one transaction.
+    `batch`: how many items format 1's `run_batch` claims at once.
     `publish_outcomes`: the outbox tells other systems how each item ended.
     `runbook`: the address of its own runbook; empty: none.
     `former`: the definition that hands its operations over to the Celery task that it replaces, if there is one.
@@ -64,7 +65,7 @@ class JobType:
     owner: str
     producer_team: str
     system_owner: str
-    system: str
+    system: str = ""
     lease: int
     progress: int
     max_attempts: int
@@ -74,13 +75,14 @@ class JobType:
     answer_valid: int
     settle: int
     foreign_claims: bool
-    together: bool
+    together: bool = False
+    batch: int = 1
     reasons: tuple[str, ...]
     second_person: tuple[str, ...]
     approve_first_run: bool
-    hold_twins: timedelta | None
+    hold_twins: timedelta | None = None
     publish_outcomes: bool
-    runbook: str
+    runbook: str = ""
     no_reconciler_because: str
     schema: Mapping[int, JsonSchema]
     key: KeyRecord | None

@@ -121,6 +121,7 @@ def _faults_of_limits(job: JobType) -> Iterator[tuple[str, str]]:
         "backoff": (0, _DAY),
         "answer_valid": (1, 30 * _DAY),
         "settle": (0, 30 * _DAY),
+        "batch": (1, 1_000),
     }
     for field, (low, high) in limits.items():
         if not _is_whole(getattr(job, field), low=low, high=high):
@@ -180,6 +181,8 @@ def _faults_of_plain_external(job: JobType) -> Iterator[tuple[str, str]]:
         yield "max_attempts", "must be 1 for target D: a second attempt is a person's decision."
     if job.auto_redrives != 0:
         yield "auto_redrives", "must be 0 for target D: every redrive is a person's decision."
+    if job.batch != 1:
+        yield "batch", "must be 1 for target D, which is claimed one at a time."
 
 
 def _faults_of_key(job: JobType) -> Iterator[tuple[str, str]]:

@@ -10,6 +10,7 @@ from datetime import timedelta
 from importlib import import_module
 from typing import Any
 
+from fencewatch.compat import warn
 from fencewatch.workitems.errors import BadJobType
 from fencewatch.workitems.jobs.definition import Handler, JobType, JsonSchema, KeyRecord, Reconciler
 from fencewatch.workitems.jobs.definition_faults import check
@@ -58,6 +59,7 @@ def job_type(
     publish_outcomes: bool = False,
     runbook: str = "",
     instead_of: object = None,
+    batch: int | None = None,
 ) -> Callable[[Handler], JobType]:
     """Register a handler as a job type. The decorated name becomes the `JobType`.
 
@@ -79,10 +81,13 @@ def job_type(
     `api`: for `work.post`, which `job` offers; see `api.Api`.
     `instead_of`: the Celery task that this job replaces. Until its cut-over, each operation is handed over
     to that task; see docs/cutover.md.
+    `batch`: an old spelling; see docs/old-spellings.md.
 
     The handler gets a `Work` and returns an outcome code.
     Raises: BadJobType if the definition contradicts itself.
     """
+    if batch is not None:
+        warn("job_type(batch=…)", "no batch: workers choose how many items they claim at once", in_code=True)
 
     def register(handler: Handler) -> JobType:
         definition = JobType(
@@ -103,6 +108,7 @@ def job_type(
             settle=settle,
             foreign_claims=foreign_claims,
             together=together,
+            batch=1 if batch is None else batch,
             reasons=tuple(reasons),
             second_person=tuple(second_person),
             approve_first_run=approve_first_run,

@@ -11,6 +11,7 @@ from urllib.parse import urlsplit
 from django.db import connections
 from django.db.backends.utils import CursorWrapper
 
+from fencewatch.compat.names import restore
 from fencewatch.workitems import options
 from fencewatch.workitems.errors import BadItem, FencewatchError, LivesElsewhere, UnknownTenant
 from fencewatch.workitems.identifiers import check_reference, check_tenant_id
@@ -126,3 +127,6 @@ def digest_of(body: bytes) -> bytes:
     if len(body) > LIMIT_BYTES:
         raise BadItem(f"the payload has {len(body):,} bytes; the limit is {LIMIT_BYTES:,}.")
     return hashlib.sha256(body).digest()
+
+
+restore(__name__)  # the names of format 1

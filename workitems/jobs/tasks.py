@@ -12,6 +12,7 @@ from threading import Lock
 
 from django.db import connections, transaction
 
+from fencewatch.compat.names import restore
 from fencewatch.workitems import options, protocol, wake_ups
 from fencewatch.workitems.jobs import checker, reconciler, registry
 from fencewatch.workitems.jobs.definition import JobType
@@ -184,3 +185,5 @@ class SideWork:
 
 
 side_work = SideWork()
+
+restore(__name__)  # the names of format 1

@@ -9,6 +9,7 @@ from typing import Any
 
 from django.db import connections
 
+from fencewatch.compat.names import restore
 from fencewatch.workitems import protocol, traces
 from fencewatch.workitems.errors import FencewatchError, InputRefused, OwnershipLost, Terminal
 from fencewatch.workitems.identifiers import identity_key
@@ -324,3 +325,6 @@ def kind_of(error: BaseException) -> str:
     """The kind of an exception as part of an outcome code: its class name, never its message."""
     kind = error.kind if isinstance(error, InDoubt) else type(error).__name__
     return _KIND.sub("_", kind)[:80]
+
+
+restore(__name__)  # the names of format 1

@@ -11,6 +11,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
+from fencewatch.compat.names import restore
 from fencewatch.workitems import protocol, traces
 from fencewatch.workitems.jobs import job_type_table
 from fencewatch.workitems.jobs.attempt import Ended, carry_out
@@ -137,3 +138,6 @@ def end_rescuers() -> None:
         process.terminate()
     for process in _rescuers:
         process.wait()
+
+
+restore(__name__)  # the names of format 1

@@ -11,6 +11,7 @@ from django.db import OperationalError
 from django.utils.connection import ConnectionDoesNotExist
 
 from fencewatch import __version__
+from fencewatch.compat import variables
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.management import extras
 from fencewatch.workitems.management.everywhere import decided
@@ -96,12 +97,17 @@ def _run(words: list[str]) -> None:
         load_command_class("fencewatch.demo", command).run_from_argv(words)
         return
     if command == "demo":
+        for name in variables.RENAMED:  # the demo's programs must not find another database or broker
+            os.environ.pop(name, None)
         os.environ |= {"FENCEWATCH_DEMO": "1", "DJANGO_SETTINGS_MODULE": "fencewatch.dashboard.settings"}
         execute_from_command_line(words)
         return
+    variables.rename_settings()
     is_for_project = command in OF_PROJECT
     project = host.settings_module() or environment_file.read().get("FENCEWATCH_PROJECT") if is_for_project else None
+    started_with = set(os.environ)
     environment_file.load(process=command)
+    variables.adopt(started_with)
     if project:
         host.join(project)
         load_command_class("fencewatch.workitems", command).run_from_argv(words)

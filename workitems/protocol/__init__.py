@@ -1,5 +1,6 @@
 """The lease-plus-fence protocol: what producers and workers do to the work table. Each write carries its condition."""
 
+from fencewatch.compat.names import restore
 from fencewatch.workitems.protocol.enqueue import Answer, Enqueued, NewItem, enqueue, enqueue_many
 from fencewatch.workitems.protocol.fence import (
     begin,
@@ -52,3 +53,5 @@ __all__ = [
     "sweep",
     "write",
 ]
+
+restore(__name__)  # the names of format 1

@@ -13,6 +13,7 @@ from django.conf import settings
 from django.core.management import call_command
 from django.core.management.base import BaseCommand, CommandError
 
+from fencewatch.compat.variables import without_old
 from fencewatch.workitems.management.side_by_side import Program, run
 from fencewatch.workitems.project.environment_file import needed_by
 
@@ -41,12 +42,13 @@ class Command(BaseCommand):
             self.stdout.write(
                 f"The pages are at {settings.URL or settings.BIND or 'http://127.0.0.1:8000'}. Ctrl-C ends them."
             )
-            # Each gets only its own secrets.
-            programs = {"the pages": Program(PAGES, needed_by("pages", os.environ))}
+            # Each gets only its own secrets. Those under old names have been copied, or belong to a host project.
+            variables = without_old(os.environ)
+            programs = {"the pages": Program(PAGES, needed_by("pages", variables))}
             if not alone:
-                programs["the keeper"] = Program((*FENCEWATCH, "keeper"), needed_by("keeper", os.environ))
+                programs["the keeper"] = Program((*FENCEWATCH, "keeper"), needed_by("keeper", variables))
             if settings.CELERY_BROKER_URL and not alone:
-                programs["beat"] = Program(BEAT, needed_by("keeper", os.environ))
+                programs["beat"] = Program(BEAT, needed_by("keeper", variables))
             try:
                 run(programs, tell=self.stderr.write)
             except subprocess.CalledProcessError as error:

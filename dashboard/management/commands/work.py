@@ -13,6 +13,7 @@ from uuid import UUID, uuid4
 
 from django.core.management.base import BaseCommand, CommandError, CommandParser
 
+from fencewatch.compat import commands as old
 from fencewatch.dashboard.management.caller import Caller, has_item
 from fencewatch.dashboard.management.item_output import (
     item_as_json,
@@ -54,7 +55,9 @@ class VerbParser(CommandParser):
         """Raises: CommandError, or ends the process, where an option is not known."""
         found, unknown = super().parse_known_args(args, namespace)
         if unknown:
-            known = ", ".join(name for name in self._option_string_actions if name.startswith("--"))
+            known = ", ".join(
+                name for name in self._option_string_actions if name.startswith("--") and name not in old.FLAGS["work"]
+            )
             self.error(f"unknown option {' '.join(unknown)}. Options: {known}")
         return found, unknown
 
@@ -199,7 +202,7 @@ class Command(BaseCommand):
 
     def _write(self, options: dict[str, Any], code: int, output: dict[str, Any], text: str) -> int:
         if options["json"]:
-            self.stdout.write(json.dumps(output, ensure_ascii=False))
+            self.stdout.write(json.dumps(old.with_old_keys("work", output), ensure_ascii=False))
         else:
             (self.stderr if code else self.stdout).write(text)
         return code
@@ -214,13 +217,17 @@ def _is_here(options: dict[str, Any], person: Person) -> bool:
 
 def _add_options(parser: ArgumentParser, verb: Verb) -> None:
     """Add the options of a verb."""
-    states = [*verb.states, *([State.QUEUED] if verb.before_first_run else [])]
+    states = [str(state) for state in (*verb.states, *([State.QUEUED] if verb.before_first_run else []))]
     parser.add_argument("digest", help="all 64 digits of the digest, as `list` prints them")
     parser.add_argument(
         "--fence", type=int, required=True, help="the fence that you saw. If it changed, nothing is done"
     )
     parser.add_argument(
-        "--state", choices=[str(state) for state in states], default=str(states[0]), help="the state that you saw"
+        "--state",
+        choices=[*states, *old.STATES.get(verb.code, ())],
+        metavar=f"{{{','.join(states)}}}",
+        default=states[0],
+        help="the state that you saw",
     )
     parser.add_argument("--reason", required=True)
     parser.add_argument(
@@ -228,6 +235,7 @@ def _add_options(parser: ArgumentParser, verb: Verb) -> None:
     )
     if verb.for_two:
         parser.add_argument("--request", action="store_true", help="send a request to a second person")
+        old.add_flags("work", parser)
     for field in verb.inputs:
         parser.add_argument(
             f"--{field.name.replace('_', '-')}",

@@ -5,6 +5,7 @@ from typing import Any
 
 from django.core.management.base import BaseCommand, CommandError
 
+from fencewatch.compat.commands import add_flags
 from fencewatch.workitems.guards import drift, install, versions
 from fencewatch.workitems.management.everywhere import usable
 from fencewatch.workitems.placement import courier, reach
@@ -29,6 +30,7 @@ class Command(BaseCommand):
             action="store_true",
             help="for developers: write the manifest from this fresh database",
         )
+        add_flags("drift", parser)
 
     def handle(self, *args: Any, **options: Any) -> None:
         names, faults = usable()

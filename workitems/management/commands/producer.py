@@ -6,6 +6,7 @@ from typing import Any
 
 from django.core.management.base import BaseCommand, CommandError
 
+from fencewatch.compat.commands import with_old_keys
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.identifiers import full, show
 from fencewatch.workitems.management.everywhere import usable
@@ -102,7 +103,7 @@ def _everywhere() -> tuple[list[tuple[str, Listed]], dict[str, str]]:
 
 
 def _facts(producer: Listed) -> dict[str, Any]:
-    return {
+    facts = {
         "producer": producer.producer_id,
         "tenant": full(producer.tenant_digest),
         "job_type": producer.job_type,
@@ -111,6 +112,7 @@ def _facts(producer: Listed) -> dict[str, Any]:
         "expires_at": producer.expires_at.isoformat(timespec="seconds"),
         "status": producer.status,
     }
+    return with_old_keys("producer list", facts)
 
 
 def _as_line(producer: Listed) -> str:

@@ -12,6 +12,7 @@ from django.core.exceptions import ImproperlyConfigured
 from django.core.management.base import BaseCommand, CommandError
 from django.db import connections
 
+from fencewatch.compat import commands, variables
 from fencewatch.workitems import environment, options, trace_export
 from fencewatch.workitems.errors import BadJobType
 from fencewatch.workitems.guards.safe_roles import require_safe_roles
@@ -54,8 +55,12 @@ class Command(BaseCommand):
         parser.add_argument(
             "--overdue", action="store_true", help="only run the items whose lease ran out, one at a time, and end"
         )
+        commands.add_scope_verbs(parser)
 
-    def handle(self, *args: Any, concurrency: int, overdue: bool, **_: Any) -> None:
+    def handle(self, *args: Any, concurrency: int, overdue: bool, **more: Any) -> None:
+        if more["what"]:
+            commands.run_scope_verb(more)
+            return
         if concurrency < 1:
             raise CommandError("--concurrency takes a number of handlers, from 1.")
         for variable, because in NEEDS.items():
@@ -139,7 +144,7 @@ class Command(BaseCommand):
         for alias in [alias for alias in connections.settings if alias.partition("@")[0] == "owner"]:
             connections[alias].close()
             del connections[alias], connections.settings[alias]
-        os.environ.pop("FENCEWATCH_OWNER_DATABASE_URL", None)
+        variables.drop("FENCEWATCH_OWNER_DATABASE_URL")
 
     def _write(self, job_types: Mapping[str, JobType]) -> None:
         found = sync(job_types, reason="a worker with this code started")

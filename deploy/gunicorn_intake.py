@@ -1,0 +1,12 @@
+"""Format 1's path of the gunicorn configuration `python:fencewatch.dashboard.gunicorn_intake`."""
+
+import sys
+from pathlib import Path
+
+sys.path.append(str(Path(__file__).parent / "package"))
+
+from fencewatch.compat import warn
+
+warn("deploy/gunicorn_intake.py", "python:fencewatch.dashboard.gunicorn_intake")
+
+from fencewatch.dashboard.gunicorn_intake import *  # noqa: E402, F403 - gunicorn reads its settings from this module

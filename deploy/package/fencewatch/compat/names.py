@@ -1,0 +1,83 @@
+"""Names that format 1 had in a module. They are looked up when a program asks for them."""
+
+import sys
+from collections.abc import Callable
+from functools import partial
+from pkgutil import resolve_name
+from typing import Any
+
+from fencewatch.compat import warn
+
+_SEND = "protocol.send([Write(…), …])"
+_MANY = {
+    f"{verb}_many": (f"compat.protocol:{verb}_many", _SEND)
+    for verb in ("complete", "fail", "park", "quarantine", "release")
+}
+_LEASES = {
+    "heartbeat_many": ("compat.protocol:heartbeat_many", _SEND),
+    "extend_waiting": ("compat.protocol:extend_waiting", "protocol.heartbeat"),
+}
+_HOLD = {"hold": ("compat.protocol:hold", "protocol.lock")}
+
+NAMES: dict[str, dict[str, str | tuple[str, str]]] = {
+    "workitems.protocol": {**_HOLD, **_MANY, **_LEASES},
+    "workitems.protocol.fence": {**_HOLD, **_MANY, "fault_of": "workitems.protocol.writes:fault_of"},
+    "workitems.protocol.lease": {**_LEASES, "heartbeat": "workitems.protocol:heartbeat"},
+    "workitems.jobs.work": {
+        "KEY_LABEL": "workitems.identifiers:KEY_LABEL",
+        "Work.take_turn": ("compat.batches:take_turn", "Work.start"),
+    },
+    "workitems.jobs.worker": {
+        "run_batch": ("compat.batches:run_batch", "worker.work_until_idle"),
+        "Waiting": ("compat.batches:Waiting", "worker.work_until_idle"),
+        "see_to": "workitems.jobs.attempt:carry_out",
+    },
+    "workitems.jobs.tasks": {"look_on_commit": "workitems.jobs.tasks:check_on_commit"},
+    "workitems.jobs.stores": {name: f"workitems.jobs.s3_payloads:{name}" for name in ("S3Payloads", "key_of", "s3")},
+    "workitems.jobs.payloads": {name: f"workitems.jobs.validator:{name}" for name in ("VALIDATOR", "FORMATS")},
+    "workitems.jobs.checker": {
+        "Look": "workitems.jobs.checker:TakenCheck",
+        "see_to": "workitems.jobs.checker:carry_out",
+    },
+    "workitems.jobs.reconciler": {"see_to": "workitems.jobs.reconciler:carry_out"},
+    "workitems.states": {
+        "HONEST_CLAIM": "workitems.states:DUPLICATE_RISK",
+        "QUARANTINE_REASON": ("workitems.faults:_REASONS", "the functions of fencewatch.workitems.faults"),
+        "TAKES_TWO": "workitems.verbs:TAKES_TWO",
+    },
+    "workitems.guards.safe_roles": {"require_bound_roles": "workitems.guards.safe_roles:require_safe_roles"},
+    "dashboard": {"VERSION": ":__version__"},
+}
+"""By module and old name: where the object is now, below `fencewatch`; and what to use, if not that object."""
+
+
+def restore(module_name: str) -> None:
+    """Let a module of the package `fencewatch` answer to its old names."""
+    module, key = sys.modules[module_name], module_name.removeprefix("fencewatch.")
+    vars(module)["__getattr__"] = partial(_find, key)
+    for name in NAMES[key]:
+        owner, _, method = name.rpartition(".")
+        if owner:
+            setattr(getattr(module, owner), method, _method(key, name))
+
+
+def advice(module: str, name: str) -> str:
+    """What to use instead of an old name."""
+    entry = NAMES[module][name]
+    return _place(entry).replace(":", ".") if isinstance(entry, str) else entry[1]
+
+
+def _find(module: str, name: str) -> Any:
+    if name not in NAMES[module]:
+        raise AttributeError(f"module 'fencewatch.{module}' has no attribute {name!r}")
+    warn(f"{module}.{name}", advice(module, name), in_code=True)
+    entry = NAMES[module][name]
+    return resolve_name(_place(entry if isinstance(entry, str) else entry[0]))
+
+
+def _place(entry: str) -> str:
+    return f"fencewatch.{entry}".replace(".:", ":")
+
+
+def _method(module: str, name: str) -> Callable[..., Any]:
+    return lambda *arguments, **options: _find(module, name)(*arguments, **options)

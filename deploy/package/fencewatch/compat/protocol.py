@@ -1,0 +1,102 @@
+"""The functions of format 1's protocol. Each write has the same condition on its claim as today's."""
+
+from collections.abc import Iterable, Sequence
+
+from django.db import connections
+
+from fencewatch.workitems import protocol
+from fencewatch.workitems.protocol import Claim, Verb, Write
+from fencewatch.workitems.protocol.writes import keys_of
+from fencewatch.workitems.states import QuarantineReason, State
+
+# Extend the leases of claims in a batch whose handlers have not started. `is_new` marks them as waiting, so that they
+# cost no attempt if the process dies. A row is missing from the answer if its claim is over or has started.
+_WAIT = """
+WITH mine AS MATERIALIZED (
+    SELECT w.tenant_id, w.operation_id, w.fence, mine.lease_seconds, mine.place
+      FROM unnest(%(tenants)s::text[], %(operations)s::text[], %(fences)s::bigint[], %(owners)s::text[],
+                  %(leases)s::int[])
+           WITH ORDINALITY AS mine (tenant_id, operation_id, fence, owner, lease_seconds, place)
+      JOIN fencewatch.work_item w USING (tenant_id, operation_id, fence)
+     WHERE w.state = 'claimed' AND w.lease_owner = mine.owner
+       AND w.progress = 0 AND w.effect_fence IS DISTINCT FROM w.fence
+       AND (%(is_new)s OR w.waiting_in_worker OR NOT w.runs_alone)
+     ORDER BY mine.place
+       FOR UPDATE OF w)
+UPDATE fencewatch.work_item w
+   SET lease_expires_at = clock_timestamp() + make_interval(secs => mine.lease_seconds),
+       waiting_in_worker = w.waiting_in_worker OR %(is_new)s
+  FROM mine
+ WHERE (w.tenant_id, w.operation_id, w.fence) = (mine.tenant_id, mine.operation_id, mine.fence) AND w.state = 'claimed'
+RETURNING mine.place
+"""
+
+
+def claim_batch(
+    *, job_type: str, worker: str, limit: int, fingerprint: str | None = None, using: str = "worker"
+) -> list[Claim]:
+    """Claim items that will run one after the other. Those whose lease ran out come first."""
+    claims = protocol.claim(
+        job_type=job_type, worker=worker, limit=limit, alone=True, fingerprint=fingerprint, using=using
+    )
+    held = _wait(claims, is_new=True, using=using)
+    return [claim for claim in claims if claim in held]
+
+
+def extend_waiting(claims: Sequence[Claim], *, using: str = "worker") -> set[Claim]:
+    """Extend the leases of claims in a batch whose turn has not come. Returns those that still hold."""
+    return _wait(claims, is_new=False, using=using)
+
+
+def _wait(claims: Sequence[Claim], *, is_new: bool, using: str) -> set[Claim]:
+    if not claims:
+        return set()
+    order = sorted(claims, key=lambda claim: (claim.tenant_id, claim.operation_id))  # as all writers lock their rows
+    with connections[using].cursor() as cursor:
+        cursor.execute(_WAIT, {**keys_of(order), "leases": [claim.lease_seconds for claim in order], "is_new": is_new})
+        return {order[place - 1] for (place,) in cursor.fetchall()}
+
+
+def hold(claim: Claim, *, using: str = "worker") -> None:
+    """Lock the item inside the caller's transaction. Raises: as `protocol.lock`."""
+    protocol.lock(claim, using=using)
+
+
+def heartbeat_many(marks: Sequence[tuple[Claim, int]], *, using: str = "worker") -> list[bool]:
+    """Extend several leases. False: the claim is over, or made no progress."""
+    return _written((Write(Verb.HEARTBEAT, claim, progress=mark) for claim, mark in marks), using=using)
+
+
+def complete_many(outcomes: Sequence[tuple[Claim, str]], *, using: str = "worker") -> list[bool]:
+    """Complete several claims. False: the claim is over."""
+    return _written((Write(Verb.COMPLETE, claim, str(code)) for claim, code in outcomes), using=using)
+
+
+def fail_many(outcomes: Sequence[tuple[Claim, str]], *, using: str = "worker") -> list[bool]:
+    """Fail several claims. False: the claim is over."""
+    return _written((Write(Verb.FAIL, claim, str(code)) for claim, code in outcomes), using=using)
+
+
+def park_many(outcomes: Sequence[tuple[Claim, str]], *, using: str = "worker") -> list[bool]:
+    """Park several claims. False: the claim is over."""
+    return _written((Write(Verb.PARK, claim, str(code)) for claim, code in outcomes), using=using)
+
+
+def quarantine_many(
+    outcomes: Sequence[tuple[Claim, QuarantineReason]], *, faults: Sequence[str] = (), using: str = "worker"
+) -> list[bool]:
+    """Quarantine several claims, each with its fault if any are given. False: the claim is over, or has begun."""
+    writes = (
+        Write(Verb.QUARANTINE, claim, str(reason), detail={"path": faults[place] if faults else ""})
+        for place, (claim, reason) in enumerate(outcomes)
+    )
+    return _written(writes, using=using)
+
+
+def release_many(claims: Sequence[Claim], *, waiting: bool = False, using: str = "worker") -> list[State | None]:
+    """Release several claims, and return their new states. None: the claim is over, or has begun."""
+    return protocol.send([Write(Verb.RELEASE, claim, waiting=waiting) for claim in claims], using=using)
+
+
+def _written(writes: Iterable[Write], *, using: str) -> list[bool]:
+    return [state is not None for state in protocol.send(list(writes), using=using)]

@@ -1,0 +1,162 @@
+"""Addresses and forms of format 1's pages. A form that was open during the upgrade can still be sent."""
+
+import re
+from collections.abc import Callable, Iterable
+from functools import wraps
+from typing import Any
+from uuid import UUID, uuid5
+
+from django.contrib import messages
+from django.http import HttpRequest, HttpResponseBase, QueryDict
+from django.urls import URLPattern, path, reverse
+
+from fencewatch.compat import warn
+from fencewatch.dashboard.pages import actions, inbox, new_batch, second_person
+from fencewatch.dashboard.pages.action_forms import _signature, read_token, request_subject, seen_by, texts_of
+from fencewatch.dashboard.pages.frame import missing, page
+from fencewatch.dashboard.people.access import operator_context
+from fencewatch.workitems.jobs.tasks import ask_on_commit, check_on_commit, wake_on_commit
+from fencewatch.workitems.operations import approvals
+from fencewatch.workitems.operations.actions import Acted, Seen
+from fencewatch.workitems.operations.press import request_agreement, use
+from fencewatch.workitems.operations.sentences import why
+from fencewatch.workitems.queries.find import current
+from fencewatch.workitems.queries.inbox import SHOWN
+
+type View = Callable[..., HttpResponseBase]
+type Act = Callable[[Any, str, int, UUID], Acted]  # takes a person, the key and fence of one tick, and its token
+
+FILTERS = {"lying": "without_progress"}
+"""The new name of each filter of `/work/`."""
+
+
+def with_old_filters(view: View) -> View:
+    """Let the list of work take its old filters."""
+
+    @wraps(view)
+    def inner(request: HttpRequest) -> HttpResponseBase:
+        for old in FILTERS.keys() & request.GET.keys():
+            warn(f"/work/?{old}=", f"/work/?{FILTERS[old]}=")
+            query = request.GET.copy()
+            query.setlistdefault(FILTERS[old], query.pop(old))
+            request.GET = query  # type: ignore[assignment]
+        return view(request)
+
+    return inner
+
+
+def _ask(request: HttpRequest, digest: bytes, verb: str) -> HttpResponseBase:
+    """Send a request to a second person. Old forms have a token for the verb `ask`."""
+    user_id, subject = request.user.pk or 0, request_subject(digest.hex(), verb)
+    seen = seen_by(request.POST, user_id=user_id, verb="ask", subject=subject)
+    if seen.token is not None:
+        signature = _signature(seen.token, user_id, "request", subject, seen.state, seen.fence)
+        _change_form(request, token=f"{seen.token}.{signature}")
+    return actions.send_request(request, digest, verb)
+
+
+def _decide(request: HttpRequest, decision: str) -> HttpResponseBase:
+    """Decide about one request, or about several that one form has made."""
+    ticks = _ticks(request.POST, "[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}")
+    form = _token(request, decision, request.POST.get("of", ""))
+    if len(ticks) < 2 or form is None:
+        return second_person.decide(request, decision)
+
+    def act(person: Any, key: str, fence: int, token: UUID) -> Acted:
+        return approvals.decide(UUID(key), decision, reason=texts_of(request.POST)["reason"], token=token)
+
+    return _each(request, ticks, act, form=form, then=reverse("requests"))
+
+
+def _group(request: HttpRequest, verb: str) -> HttpResponseBase:
+    """Use a verb on the ticked items of a group, as the page showed them. Without a token, lead to a batch."""
+    group, ticks = inbox.group_in(request.POST), _ticks(request.POST, "[0-9a-f]{64}")
+    query = inbox._query(group)
+    asks = _token(request, "ask", f"group/{query}/{verb}")
+    form = asks or _token(request, verb, f"group/{query}")
+    if request.method == "POST" and request.user.is_authenticated and not ticks:
+        return _refused(request, "Select at least one item.", status=422)
+    if form is None:
+        _change_form(request, verb=verb, of="group")
+        return new_batch.new(request)
+
+    def act(person: Any, key: str, fence: int, token: UUID) -> Acted:
+        state, digest = "queued" if group.first_run else "quarantined", bytes.fromhex(key)
+        seen = Seen(state=state, fence=fence, reason=texts_of(request.POST)["reason"], token=token)
+        return (request_agreement if asks else use)(verb, current(person.scope, digest) or digest, seen)
+
+    return _each(request, ticks, act, form=form, then=f"{reverse('group')}?{query}")
+
+
+def _each(request: Any, ticks: dict[str, int], act: Act, *, form: UUID, then: str) -> HttpResponseBase:
+    """Act on each tick in its own transaction, with its own token. So the same form again gets the same answers."""
+    answers = []
+    for key, fence in ticks.items():
+        with operator_context(request.user.pk, username=request.user.get_username(), writes=True) as person:
+            answers.append(act(person, key, fence, uuid5(form, f"{key}:{fence}")))
+    others = [answer for answer in answers if answer.outcome != "applied"]
+    reasons = " ".join(dict.fromkeys(why(answer.because) for answer in others))
+    if all(answer.because in ("no_such_item", "no_such_request") for answer in answers):
+        return missing(request)
+    if others == answers:
+        return _refused(request, reasons, status=actions.status_of(others[0]))
+    for wake in (wake_on_commit, ask_on_commit, check_on_commit):
+        wake(using="default")
+    text = f"Done for {len(answers) - len(others)} of {len(answers)}. {reasons}"
+    messages.add_message(request, messages.WARNING if others else messages.SUCCESS, text.strip())
+    return actions.SeeOther(then)
+
+
+def _refused(request: Any, text: str, *, status: int) -> HttpResponseBase:
+    with operator_context(request.user.pk, username=request.user.get_username()) as request.person:
+        return page(request, "batch_refused", {"why": text}, status=status)
+
+
+def _ticks(data: QueryDict, key: str) -> dict[str, int]:
+    found = (re.fullmatch(rf"({key}):([0-9]{{1,18}})", text) for text in data.getlist("item")[:SHOWN])
+    return {tick[1]: int(tick[2]) for tick in found if tick}
+
+
+def _token(request: HttpRequest, verb: str, subject: str) -> UUID | None:
+    text = request.POST.get("token", "")
+    return read_token(text, user_id=request.user.pk or 0, verb=verb, subject=subject, state="", fence=None)
+
+
+def _change_form(request: HttpRequest, **fields: str) -> None:
+    form = request.POST.copy()
+    form.update(fields)
+    request.POST = form  # type: ignore[assignment]
+
+
+def _of_group(verb: str) -> View:
+    return lambda request: _group(request, verb)
+
+
+ROUTES: dict[str, tuple[View, str, str]] = {
+    "approvals/": (second_person.requests, "requests", "requests/"),
+    "approvals/<decision:decision>/": (_decide, "decide", "requests/<decision>/"),
+    "work/<digest:digest>/ask/<verb:verb>/": (_ask, "request", "work/<digest>/request/<verb>/"),
+    **{
+        f"inbox/items/{verb}/": (_of_group(verb), "batch-new", "batches/new/")
+        for verb in ("check", "approve", "reject")
+    },
+}
+"""By old route: its view, and the name and address of the new route."""
+
+
+def spelled(route: str) -> str:
+    """Write a route as an address, without the types of its parts."""
+    return "/" + re.sub(r"<\w+:", "<", route)
+
+
+def patterns() -> Iterable[URLPattern]:
+    """The old routes. They have the names of the new ones and must come first, because `reverse` takes the last."""
+    return [path(old, _warns(view, old, new), name=name) for old, (view, name, new) in ROUTES.items()]
+
+
+def _warns(view: View, old: str, new: str) -> View:
+    def inner(request: HttpRequest, **parts: Any) -> HttpResponseBase:
+        warn(spelled(old), spelled(new))
+        return view(request, **parts)
+
+    return inner
