@@ -8,4 +8,4 @@ from tests.docs.surface import commands, imports, services  # noqa: E402
 from tests.docs.surface.comparison import SNAPSHOT  # noqa: E402
 
 released = SNAPSHOT.read_text().splitlines()
-print(*commands.lines(), *services.lines(), *imports.lines(), *imports.of_released(released), sep="\n")
+print(*commands.lines(), *services.lines(), *imports.lines(released), sep="\n")

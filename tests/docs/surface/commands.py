@@ -18,7 +18,8 @@ from fencewatch.workitems.management.command_line import main
 from tests.docs.pages import ROOT
 
 OF_DJANGO = ("changepassword", "check", "collectstatic", "createsuperuser")  # the documents use them
-CHECKERS = ("workitems/audit/check_audit.py",)
+CHECKERS = ("workitems/audit/check_audit.py", "deploy/check_audit.py")
+OF_GUNICORN = ("deploy/gunicorn.py", "deploy/gunicorn_intake.py")  # format 1 named its configurations by path
 
 
 def lines() -> Iterator[str]:
@@ -32,6 +33,7 @@ def lines() -> Iterator[str]:
     yield from _before_the_command()
     for path in CHECKERS:
         yield from _of_script(path)
+    yield from (f"script {path}" for path in ("manage.py", *OF_GUNICORN) if (ROOT / path).is_file())
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
     yield from (f"package: extra {name}" for name in project["optional-dependencies"])
     yield from (f"package: script {name}" for name in project["scripts"])

@@ -12,6 +12,7 @@ from importlib import import_module
 from typing import Any
 from unittest import mock
 
+from fencewatch.compat.names import NAMES as OLD_NAMES
 from tests.docs.pages import PAGES, code_of
 
 JOBS = "fencewatch.workitems.jobs"
@@ -34,30 +35,46 @@ PATHS = (
     "fencewatch.dashboard.people.host_sign_in:HostAccounts",
     "fencewatch.dashboard.people.sign_in:LimitedTries",
 )
+# Format 1's public modules. They are today's modules under another name, so their contents are not listed twice.
+OLD_PATHS = (
+    *(f"workitems.{name}" for name in ("errors", "identifiers", "jobs", "protocol", "states", "tenancy")),
+    *(f"workitems.jobs.{name}" for name in ("definition", "payloads", "stores", "tasks", "work", "worker")),
+    *(f"workitems.jobs.targets.{name}" for name in ("conditional_store", "idempotent_api", "plain_external")),
+    *(
+        "workitems.jobs.targets.same_database",
+        "dashboard.celery:app",
+        "dashboard.settings",
+        "dashboard.intake_settings",
+    ),
+    *("dashboard.wsgi:application", "dashboard.intake_wsgi:application"),
+)
 _MISSING = object()
 
 
-def lines() -> Iterator[str]:
-    """The lines of all names that are offered today."""
+def lines(released: Sequence[str]) -> Iterator[str]:
+    """The lines of today's names and of those released: a name stays public when it moves, or leaves the documents."""
     targets = import_module(f"{JOBS}.targets")
     modules = [*MODULES, *(module.name for module in pkgutil.iter_modules(targets.__path__, f"{JOBS}.targets."))]
     offered = {f"{module}:{name}" for module in modules for name in _names_of(import_module(module))}
-    return _of({*offered, *NAMES, *_in_documents()}, paths=PATHS)
+    old_names = {f"{module}:{name.partition('.')[0]}" for module, names in OLD_NAMES.items() for name in names}
+    subjects = {
+        *(("python", name) for name in (*offered, *NAMES, *_in_documents(), *old_names)),
+        *(("path", path) for path in (*PATHS, *OLD_PATHS)),
+    }
+    return of_subjects(subjects | subjects_of(released))
 
 
-def of_released(released: Sequence[str]) -> Iterator[str]:
-    """Today's lines of the names in these lines. A name stays public when it moves, or leaves the documents."""
-
-    def subjects(kind: str) -> set[str]:
-        return {found[1] for line in released if (found := re.match(rf"{kind} ([\w.]+(:\w+)?)", line))}
-
-    return _of(subjects("python"), paths=subjects("path"))
+def subjects_of(released: Iterable[str]) -> set[tuple[str, str]]:
+    return {(found[1], found[2]) for line in released if (found := re.match(r"(python|path) ([\w.]+(:\w+)?)", line))}
 
 
-def _of(names: Iterable[str], *, paths: Iterable[str]) -> Iterator[str]:
-    yield from (f"path {path}" for path in paths if find(path) is not _MISSING)
-    for name in names:
-        yield from describe(name)
+def of_subjects(subjects: Iterable[tuple[str, str]]) -> Iterator[str]:
+    """Old spellings come last, since their import adds to the modules."""
+    for kind, name in sorted(subjects, key=lambda subject: (not subject[1].startswith("fencewatch"), subject)):
+        if kind == "python":
+            yield from describe(name)
+        elif find(name) is not _MISSING:
+            yield f"path {name}"
 
 
 def _names_of(module: Any) -> list[str]:
@@ -134,11 +151,13 @@ def _signature(function: Any, *, skip: int = 0) -> str:
     """The parameters without their types and the values of their defaults. Empty for what is no function."""
     if not inspect.isfunction(inspect.unwrap(function)) and not inspect.ismethod(function):
         return ""
+    given = list(inspect.signature(function).parameters.values())
+    skip = 0 if given and given[0].kind is given[0].VAR_POSITIONAL else skip  # then `self` is one of many
     parameters = [
         parameter.replace(
             annotation=parameter.empty, default=parameter.empty if parameter.default is parameter.empty else ...
         )
-        for parameter in list(inspect.signature(function).parameters.values())[skip:]
+        for parameter in given[skip:]
     ]
     text = str(inspect.Signature(parameters)).replace("=Ellipsis", "=...")
     return f"{text} async" if inspect.iscoroutinefunction(function) else text

@@ -9,6 +9,7 @@ from celery.app.utils import find_app
 from django.conf import settings
 from django.urls import URLResolver, get_resolver
 
+from fencewatch.compat import variables
 from fencewatch.workitems import environment
 from fencewatch.workitems.metrics.exposition import METRICS
 from tests.docs.pages import ROOT
@@ -44,7 +45,8 @@ def _words(regex: str) -> list[str]:
 
 
 def _variables() -> set[str]:
-    """Those of the settings, and those that single commands read."""
+    """Those of the settings, those that single commands read, and those of format 1."""
     sources = [path for folder in ("workitems", "dashboard") for path in (ROOT / folder).rglob("*.py")]
     read = re.compile(r'"(FENCEWATCH_\w*[A-Z])"')
-    return {*environment.DOCUMENTED, *(name for path in sources for name in read.findall(path.read_text()))}
+    named = {name for path in sources for name in read.findall(path.read_text())}
+    return {*environment.DOCUMENTED, *named, *variables.RENAMED, *variables.IGNORED}
