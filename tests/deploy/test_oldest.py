@@ -1,0 +1,124 @@
+"""Parts of the suite on the oldest that Fencewatch declares: packages, Python and PostgreSQL.
+
+The core on Django 5.2 with its lowest packages is in tests/project/test_your_project.py.
+"""
+
+import os
+import re
+import secrets
+import shutil
+import subprocess
+import sys
+import tempfile
+import tomllib
+from collections.abc import Iterator
+from pathlib import Path
+
+import psycopg
+import pytest
+
+from fencewatch.demo import servers
+from fencewatch.demo.servers.processes import as_user, await_answer
+from tests.deploy.sources import UV, new_environment, run
+from tests.fixtures.processes import ROOT
+
+pytestmark = [pytest.mark.long, pytest.mark.programs]
+
+PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+TOOLS = ("hypothesis", "playwright", "pytest", "pytest-timeout", "pytest-xdist", "pyyaml", "standardwebhooks")
+# Together these use each package of the extras.
+WITH_LOWEST_PACKAGES = (
+    *("tests/audit/test_checkpoints.py", "tests/demo/test_demo.py", "tests/jobs/test_real_payloads.py"),
+    *("tests/jobs/test_stores.py", "tests/jobs/test_validator.py", "tests/messages/test_sources.py"),
+    *("tests/notices/test_channels.py", "tests/pages/test_pages.py", "tests/pages/test_runbooks.py"),
+    *("tests/pages/test_reports.py", "tests/people/test_host_people.py", "tests/processes"),
+    "tests/workitems/test_trace_export.py",
+)
+ON_POSTGRESQL_16 = (
+    *("tests/protocol", "tests/guards/test_install.py", "tests/guards/test_drift.py", "tests/operations"),
+    *("tests/queries", "tests/retention", "tests/audit", "tests/adoption", "tests/jobs/test_engine.py"),
+    "tests/pages/test_pages.py",
+    # The statements of these two tests themselves need a newer server: the right MAINTAIN, and min(bytea).
+    *("-k", "not postgresql_16_does_not_have and not conflicts_stay_until_somebody_has_seen"),
+)
+ON_CONDA_FORGE = ("tests/processes/test_gunicorn_worker.py",)
+
+
+def run_tests(python: str | Path, selection: tuple[str, ...], **variables: str) -> None:
+    """Run these tests in one process, because they may share one server and its roles."""
+    output = run(python, "-m", "pytest", "-n", "0", "-q", "--tb=short", *selection, cwd=ROOT, **variables)
+    print(output)
+    assert re.search(r"\d+ passed", output)
+
+
+@pytest.fixture
+def public_folder() -> Iterator[Path]:
+    """PostgreSQL does not run as root, and no other user can enter pytest's folders."""
+    with tempfile.TemporaryDirectory(prefix="fencewatch-oldest-") as folder:
+        Path(folder).chmod(0o755)
+        yield Path(folder)
+
+
+def from_conda_forge(package: str, folder: Path) -> Path:
+    """Install a package there. Returns its folder of programs."""
+    program = shutil.which("micromamba") or shutil.which("conda")
+    if program is None:
+        pytest.skip(f"{package} comes from conda-forge: install micromamba or conda.")
+    run(program, "create", "--yes", "--prefix", folder, "--override-channels", "--channel", "conda-forge", package)
+    return folder / "bin"
+
+
+def test_the_extras_work_with_their_lowest_versions(tmp_path: Path) -> None:
+    extras = PROJECT["optional-dependencies"]
+    declared = [*PROJECT["dependencies"], *extras["demo"], *extras["traces"]]
+    bounds = [re.fullmatch(r"([\w-]+)(\[.*\])?>=([\d.]+).*", line) for line in declared]
+    lowest = {bound[1]: f"{bound[1]}{bound[2] or ''}=={bound[3]}" for bound in bounds if bound}  # an extra's bound wins
+    assert len(lowest) > len(extras["demo"])
+    tools = re.findall(rf"^(?:{'|'.join(TOOLS)})==\S+", (ROOT / "requirements/dev.txt").read_text(), re.MULTILINE)
+    python = new_environment(tmp_path / "venv")
+    install = (UV, "pip", "install", "--python", python)
+    run(*install, "--only-binary", ":all:", *lowest.values(), *tools)
+    (site,) = tmp_path.glob("venv/lib/*/site-packages")
+    (site / "fencewatch.pth").write_text(f"{ROOT}/deploy/package\n")
+    run_tests(python, WITH_LOWEST_PACKAGES)
+
+
+def test_the_pages_answer_on_the_oldest_python_of_conda_forge(public_folder: Path) -> None:
+    """It is built for an old Linux, so its modules lack some constants and functions."""
+    programs = from_conda_forge(f"python={PROJECT['requires-python'].removeprefix('>=')}", public_folder / "python")
+    python = programs / "python"
+    run(UV, "pip", "install", "--python", python, "--requirement", ROOT / "requirements/dev.txt")
+    run_tests(python, ON_CONDA_FORGE, PYTHONPATH=str(ROOT / "deploy/package"))
+
+
+@pytest.fixture
+def postgresql_16(public_folder: Path) -> Iterator[str]:
+    """The superuser's URL of a new server, from Debian's package if that is installed."""
+    programs = Path("/usr/lib/postgresql/16/bin")
+    if not (programs / "initdb").exists():
+        programs = from_conda_forge("postgresql=16", public_folder / "programs")
+    user = "nobody" if os.geteuid() == 0 else None
+    data, secret, log = public_folder / "data", public_folder / "password", public_folder / "log"
+    password, port = secrets.token_hex(16), servers.free_port()
+    data.mkdir(mode=0o700)
+    secret.touch(mode=0o600)
+    secret.write_text(password)
+    if user:
+        shutil.chown(data, user)
+        shutil.chown(secret, user)
+    options = ("--username=postgres", f"--pwfile={secret}", "--auth=scram-sha-256", "--locale=C.UTF-8", "--no-sync")
+    subprocess.run([programs / "initdb", *options, data], cwd="/", check=True, **as_user(user))
+    settings = ("--listen_addresses=127.0.0.1", "--unix_socket_directories=", "--fsync=off", "--autovacuum=off")
+    command = [programs / "postgres", "-D", data, f"--port={port}", "--max_connections=200", *settings]
+    server = servers.spawn(command, log=log, folder=Path("/"), os_user=user)
+    try:
+        await_answer(server, lambda: "ready to accept" in log.read_text(), name="PostgreSQL 16", log=log)
+        yield f"postgresql://postgres:{password}@127.0.0.1:{port}/postgres"
+    finally:
+        servers.end(server)
+
+
+def test_the_database_works_on_postgresql_16(postgresql_16: str) -> None:
+    with psycopg.connect(postgresql_16) as connection:
+        assert connection.info.server_version // 10_000 == 16
+    run_tests(sys.executable, ON_POSTGRESQL_16, FENCEWATCH_TEST_SUPERUSER_URL=postgresql_16)
