@@ -26,6 +26,8 @@ NAMES = (
     "tenant_digest", "op_digest", "state_before", "state_after", "fence_before", "fence_after", "subject",
     "second_person", "batch", "request_id", "software_version", "text_hash",
 )  # fmt: skip
+# The first release wrote `said_by` for `os_user`. A leaf holds the values in their order, and no names.
+FORMER_NAMES = tuple("said_by" if name == "os_user" else name for name in NAMES)
 SEAL = "fencewatch-checkpoint 2"
 SEAL_FIELDS = ("seal", "entries", "entries-total", "root", "previous", "chained", "time")
 DASH = "\N{EM DASH} "
@@ -45,11 +47,10 @@ def sha256(data):
 
 def leaf_of(entry):
     """The entry's leaf by RFC 6962: 0x00, a label, then each field with its length before it; null has its own mark."""
-    if not isinstance(entry, dict) or tuple(entry) != NAMES:
+    if not isinstance(entry, dict) or tuple(entry) not in (NAMES, FORMER_NAMES):
         raise Wrong("an entry does not have the fields of format 1, in their order")
     parts = [b"\x00fencewatch/entry/1"]
-    for name in NAMES:
-        value = entry[name]
+    for name, value in entry.items():
         if value is None:
             parts.append(b"\x00")
         elif isinstance(value, str):
