@@ -6,7 +6,7 @@ from typing import Any
 from django.core.management.base import CommandError
 from django.db import DatabaseError, OperationalError, connections
 
-from fencewatch.workitems.guards import sql, versions
+from fencewatch.workitems.guards import formats, sql, versions
 from fencewatch.workitems.guards.install import ADOPTING, UNADOPTED, awaits_adoption
 
 OLDEST_SERVER = 16
@@ -59,6 +59,8 @@ def _why_not(cursor: Any) -> str | None:
         return (
             f"This server is PostgreSQL {server}. Fencewatch needs {OLDEST_SERVER} or newer: upgrade the server first."
         )
+    if wrong_format := formats.why_not_migrate(cursor):  # first: the script of the roles is no step for such a database
+        return wrong_format
     cursor.execute(_MISSING, {"roles": list(ROLES)})
     if missing := [what for (what,) in cursor.fetchall()]:
         return f"Missing: {', '.join(missing)}. {_ASK_DBA}"

@@ -3,6 +3,43 @@
 -- filled in for the {{names}}; the demo and the tests run the same text. A second run changes only the passwords that
 -- it gets.
 
+-- Format 1 has its tables in the schema public, and knows no role fencewatch_producer. The search paths below hold for
+-- the whole server. So each database of format 1 gets paths of its own, with which that release goes on working until
+-- `fencewatch setup` upgrades it and removes them. Handlers keep a path that a DBA gave them.
+DO $format_1$
+DECLARE
+    found record;
+BEGIN
+    FOR found IN SELECT r.rolname, d.datname,
+                        (SELECT substr(entry, length('search_path=') + 1)
+                           FROM pg_db_role_setting s, unnest(s.setconfig) entry
+                          WHERE s.setrole IN (r.oid, 0) AND s.setdatabase IN (d.oid, 0) AND entry ^@ 'search_path='
+                          ORDER BY s.setrole = 0, s.setdatabase = 0
+                          LIMIT 1) AS path
+                   FROM pg_roles r, pg_database d
+                  WHERE r.rolname ~ '^fencewatch_(migrator|web|accounts|worker|reconciler|keeper|intake)$'
+                    AND CASE WHEN d.datname = current_database()
+                             THEN EXISTS (SELECT FROM pg_tables
+                                           WHERE (schemaname, tablename, tableowner)
+                                                 = ('public', 'django_migrations', 'fencewatch_owner'))
+                             ELSE to_regrole('fencewatch_producer') IS NULL
+                                  AND EXISTS (SELECT FROM pg_shdepend o
+                                               WHERE o.dbid = d.oid AND o.refobjid = to_regrole('fencewatch_owner'))
+                        END LOOP
+        IF found.rolname NOT IN ('fencewatch_worker', 'fencewatch_reconciler') THEN
+            EXECUTE format('ALTER ROLE %I IN DATABASE %I SET search_path = fencewatch, public',
+                           found.rolname, found.datname);
+        ELSIF found.path !~ '(^|, )fencewatch$' THEN
+            -- Quoted name by name, since the owner of a database can put any text into its setting.
+            EXECUTE format('ALTER ROLE %I IN DATABASE %I SET search_path = %s, fencewatch',
+                           found.rolname, found.datname,
+                           (SELECT string_agg(quote_literal(coalesce(replace(part[1], '""', '"'), part[2])), ', ')
+                              FROM regexp_matches(found.path, '"((?:[^"]|"")*)"|([^", ]+)', 'g') part));
+        END IF;
+    END LOOP;
+END
+$format_1$;
+
 DO $roles$
 DECLARE
     wanted record;
@@ -152,6 +189,7 @@ BEGIN
             'Other programs than Fencewatch: may do what everybody may in a database without it';
     END IF;
     -- Other programs are all roles but superusers, the server's own roles, ours, and workers that see some tenants.
+    -- In a database of format 1 such workers had these rights, and may be whole applications.
     neighbours := ARRAY(
         SELECT r.rolname
           FROM pg_roles r
@@ -160,7 +198,10 @@ BEGIN
            AND NOT pg_has_role(r.oid, 'beside_fencewatch', 'USAGE')
            AND r.rolname !~ '^fencewatch_(owner|actions|keeping|reconciling|producer|migrator|web|accounts|worker'
                             '|reconciler|keeper|intake)$'
-           AND NOT pg_has_role(r.oid, 'fencewatch_worker', 'USAGE'));
+           AND (NOT pg_has_role(r.oid, 'fencewatch_worker', 'USAGE')
+                OR EXISTS (SELECT FROM pg_tables
+                            WHERE (schemaname, tablename, tableowner)
+                                  = ('public', 'django_migrations', 'fencewatch_owner'))));
     FOR given IN SELECT format('%s ON %s', o.may, o.what) AS permission, o.may,
                         pg_has_role(o.owner, 'USAGE') AS can_be_closed
                    FROM (SELECT 'EXECUTE', format('FUNCTION %s', oid::regprocedure), proowner,
@@ -225,3 +266,22 @@ $database$;
 GRANT USAGE, CREATE ON SCHEMA public TO fencewatch_owner;
 GRANT USAGE ON SCHEMA public TO fencewatch_worker, fencewatch_reconciler;
 GRANT USAGE ON SCHEMA public TO fencewatch_accounts;   -- people may have their accounts in a table there
+
+-- Format 1 gave more roles the schema public, which they need only until the upgrade, and took large objects from all.
+DO $rights_of_format_1$
+DECLARE
+    role text;
+BEGIN
+    FOR role IN SELECT pg_get_userbyid(a.grantee)
+                  FROM pg_namespace n, aclexplode(n.nspacl) a
+                 WHERE n.nspname = 'public'
+                   AND pg_get_userbyid(a.grantee)
+                       ~ '^fencewatch_(migrator|actions|keeping|reconciling|web|keeper|intake)$'
+                   AND has_schema_privilege('public', n.oid, 'USAGE') LOOP
+        EXECUTE format('REVOKE USAGE ON SCHEMA public FROM %I', role);
+    END LOOP;
+    IF current_setting('is_superuser') = 'on' THEN
+        GRANT EXECUTE ON FUNCTION lo_from_bytea, lo_creat, lo_create, lo_put TO fencewatch_owner;
+    END IF;
+END
+$rights_of_format_1$;

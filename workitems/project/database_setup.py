@@ -8,14 +8,16 @@ from typing import Any
 from urllib.parse import quote, urlencode
 
 import psycopg
-from psycopg.conninfo import conninfo_to_dict
+from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
 from fencewatch.workitems.errors import FencewatchError
+from fencewatch.workitems.guards import formats
 from fencewatch.workitems.guards.preconditions import OLDEST_SERVER, ROLES
 from fencewatch.workitems.guards.role_script import script as role_script
 from fencewatch.workitems.project import table_rights
 from fencewatch.workitems.project.description import Project
 
+APPLICATION = "fencewatch setup"  # in pg_stat_activity
 # The variable with the address of each role that signs in.
 VARIABLES = {
     "migrator": "FENCEWATCH_OWNER_DATABASE_URL",
@@ -86,12 +88,39 @@ def statements(project: Project | None, of_roles: Mapping[str, str], *, database
     return [role_script(passwords=of_roles), table_rights.script(producers)]
 
 
+def connect(address: str) -> psycopg.Connection[Any]:
+    """A connection in autocommit, which an upgrade does not take for one of a running process."""
+    return psycopg.connect(address, connect_timeout=5, autocommit=True, application_name=APPLICATION)
+
+
+def administrator(at: Mapping[str, str]) -> psycopg.Connection[Any]:
+    """The administrator's connection. Raises: CannotSetUp."""
+    try:
+        return connect(make_conninfo(**at))
+    except psycopg.OperationalError as error:
+        raise CannotSetUp(f"the administrator cannot connect: {' '.join(str(error).split())}") from None
+
+
+def become_owner(connection: psycopg.Connection[Any]) -> str:
+    """Act as fencewatch_owner in this transaction. Returns the statements that end it.
+
+    An administrator who is no superuser becomes a member of that role meanwhile.
+    """
+    undo = "SET LOCAL ROLE NONE"
+    if connection.execute("SELECT pg_has_role('fencewatch_owner', 'SET')").fetchone() != (True,):
+        me = table_rights.quoted(connection.info.user)
+        connection.execute(f"GRANT fencewatch_owner TO {me} WITH INHERIT FALSE, SET TRUE GRANTED BY {me}".encode())
+        undo += f"; REVOKE fencewatch_owner FROM {me} GRANTED BY {me}"
+    connection.execute("SET LOCAL ROLE fencewatch_owner")
+    return undo
+
+
 def is_prepared(variables: Mapping[str, str], project: Project | None) -> bool:
     """Whether all roles are there, sign in and have their rights, so that no administrator is needed."""
     try:
         for variable in VARIABLES.values():
-            psycopg.connect(variables[variable], connect_timeout=5).close()
-        with psycopg.connect(variables[VARIABLES["migrator"]], connect_timeout=5) as connection:
+            connect(variables[variable]).close()
+        with connect(variables[VARIABLES["migrator"]]) as connection:
             connection.execute("SET ROLE fencewatch_owner")
             asked = {"roles": list(ROLES), "project": project.role if project else None}
             return connection.execute(_IS_PREPARED, asked).fetchone() == (True,)
@@ -99,8 +128,8 @@ def is_prepared(variables: Mapping[str, str], project: Project | None) -> bool:
         return False
 
 
-def check(connection: psycopg.Connection[Any], *, knows_passwords: bool) -> str | None:
-    """Find out whether this administrator can do all of it.
+def check(connection: psycopg.Connection[Any], *, knows_passwords: bool, upgrades: bool = False) -> str | None:
+    """Find out whether this administrator can do all of it. Only a caller that `upgrades` may have format 1.
 
     Returns the role that the administrator has to become a member of meanwhile, if any: the owner of the database.
     Raises: CannotSetUp.
@@ -125,6 +154,8 @@ def check(connection: psycopg.Connection[Any], *, knows_passwords: bool) -> str 
         raise CannotSetUp(
             f"there is a schema fencewatch already, and it belongs to {owner_of_schema}. Rename it first."
         )
+    if not upgrades and (wrong_format := formats.why_not_migrate(connection.cursor())):
+        raise CannotSetUp(wrong_format)
     if "fencewatch_migrator" in roles and not knows_passwords:
         raise CannotSetUp(
             "this server has the roles of Fencewatch already, so another database uses them, or fencewatch.env was lost."

@@ -25,12 +25,19 @@ from fencewatch.workitems.project import database_setup, description, environmen
 from fencewatch.workitems.project.description import Project
 from fencewatch.workitems.retention.rules import name_owner
 from fencewatch.workitems.tenancy import add_membership, add_tenant, install_context_key
+from fencewatch.workitems.upgrades import format_1, survey
+from fencewatch.workitems.upgrades import variables as former
 
 FIRST_TENANT = "main"
 OF_FIRST_PERSON = ("operator", "approver", "auditor")
+OWNER = database_setup.VARIABLES["migrator"]
+NO_DATABASE = (
+    "there is no manage.py in this folder. Go to the folder of your project; or name a database without one by"
+    " --admin-url postgresql://postgres:...@host/database."
+)
 # For the first look, on this machine only. docs/running.md says what a server needs.
+LOCAL_HOSTS = {"FENCEWATCH_ALLOWED_HOSTS": "127.0.0.1,localhost"}
 ON_THIS_MACHINE = {
-    "FENCEWATCH_ALLOWED_HOSTS": "127.0.0.1,localhost",
     "FENCEWATCH_BIND": "127.0.0.1:8100",
     "FENCEWATCH_URL": "http://127.0.0.1:8100",
     "FENCEWATCH_INSECURE_HTTP": "1",
@@ -40,7 +47,8 @@ ON_THIS_MACHINE = {
 class Command(BaseCommand):
     help = (
         "Prepare the database of the project in this folder: roles, tables, keys, the first tenant and the first person."
-        " It checks everything before it changes anything. To repeat it does no harm."
+        " It also upgrades the database of an earlier release. It checks everything before it changes anything. To"
+        " repeat it does no harm."
     )
     requires_system_checks: list[str] = []
 
@@ -82,35 +90,56 @@ class Command(BaseCommand):
             # Passwords and keys hold for another project on this server too, but not its people.
             known = {name: value for name, value in known.items() if "_PEOPLE_" not in name}
         project = description.read(module) if module else None
-        at = self._place(options["admin_url"], project)
+        environment = former.of_environment(in_project=project is not None)
+        owners = [source[OWNER] for source in (known, environment) if OWNER in source]
+        at = self._place(options["admin_url"], project, owners)
         if options["people"] == "project" and not (project and project.people and options["person"]):
             raise CommandError(
                 "--people project needs a project with a user model, and --person with a name from there."
             )
         people = project.people if project and options["people"] == "project" else {}
-        of_roles = database_setup.passwords(known)
+        place = {**at, **_place_of(project)}
+        is_format_1 = survey.is_format_1(at, owners=owners)
+        if is_format_1:
+            (self.stderr if options["print"] else self.stdout).write(format_1.NEEDS_A_STOP)
+            if ON_THIS_MACHINE.items() <= known.items():  # left by a set-up of format 2 that failed
+                known = {name: value for name, value in known.items() if name not in ON_THIS_MACHINE}
+            known, to_set = former.inherit(environment, known, place=place, may_replace=options["new_passwords"])
+        else:
+            if not (options["admin_url"] or project or OWNER in known):
+                raise CommandError(NO_DATABASE)
+            to_set = database_setup.passwords(known)
+        defaults = LOCAL_HOSTS | ({} if known else ON_THIS_MACHINE)  # an installation that has https keeps it
         variables = {
-            **ON_THIS_MACHINE,
-            **database_setup.new_secrets(),
             **known,
+            **{name: value for name, value in (defaults | database_setup.new_secrets()).items() if name not in known},
             **people,
             **({"FENCEWATCH_PROJECT": module} if module else {}),
-            **database_setup.addresses({**at, **_place_of(project)}, of_roles, known=known),
+            **database_setup.addresses(place, to_set, known=known),
         }
-        if variables["FENCEWATCH_OWNER_DATABASE_URL"] != known.get("FENCEWATCH_OWNER_DATABASE_URL"):
-            variables.pop("FENCEWATCH_OTHER_DATABASES", None)  # the file was copied from another installation
-        scripts = database_setup.statements(project, of_roles, database=at["dbname"])
+        if variables[OWNER] != known.get(OWNER):
+            variables.pop(survey.OTHERS, None)  # the file was copied from another installation
+        survey.require_others_known(variables)
+        scripts = database_setup.statements(project, to_set, database=at["dbname"])
         if options["print"]:
-            environment_file.write(variables)
+            environment_file.write(format_1.storable(variables) if is_format_1 else variables)
             rights = table_rights.script(table_rights.of_workers(project)) if project else ""
-            self.stdout.write("\n".join([*scripts, rights]))
+            script = "\n".join([*scripts, rights])
+            self.stdout.write(survey.unless_format_1(script) if is_format_1 is None else script)
             self.stderr.write(
                 f"Let a DBA run this in the database {at['dbname']}. Then run `fencewatch setup` here, without --print."
+                + (format_1.about_script(to_set) if is_format_1 else "")
             )
             return
-        if not database_setup.is_prepared(variables, project):
-            self._prepare(at, scripts, knows_passwords=bool(known) or options["new_passwords"], variables=variables)
-        environment_file.write(variables)
+        if is_format_1:
+            format_1.upgrade(
+                at, scripts, variables, project=project, may_replace=options["new_passwords"], say=self.stdout.write
+            )
+        else:
+            if not database_setup.is_prepared(variables, project):
+                self._prepare(at, scripts, knows_passwords=bool(known) or options["new_passwords"], variables=variables)
+            environment_file.write(variables)
+        format_1.forget_search_paths(variables)
         self._connect(variables)
         self.stdout.write("Making the tables ...")
         call_command("migrate", verbosity=0)
@@ -126,15 +155,14 @@ class Command(BaseCommand):
             self.stderr.write(courier.not_yet(faults))
         self._say_what_is_next(project, variables)
 
-    def _place(self, admin_url: str | None, project: Project | None) -> dict[str, str]:
-        """Where the administrator connects. The database is always that of the project."""
+    def _place(self, admin_url: str | None, project: Project | None, owners: list[str]) -> dict[str, str]:
+        """Where the administrator connects. The database is always that of the project; without one, of the owner."""
         if admin_url is None:
-            if project is None:
-                raise CommandError(
-                    "there is no manage.py in this folder. Go to the folder of your project; or name a database without one"
-                    " by --admin-url postgresql://postgres:...@host/database."
-                )
-            return project.connection
+            if project is not None:
+                return project.connection
+            if not owners:
+                raise CommandError(NO_DATABASE)
+            return {name: str(value) for name, value in conninfo_to_dict(owners[0]).items()}
         try:
             given = {name: str(value) for name, value in conninfo_to_dict(admin_url).items()}
         except psycopg.ProgrammingError:
@@ -148,11 +176,7 @@ class Command(BaseCommand):
     def _prepare(
         self, at: dict[str, str], scripts: list[str], *, knows_passwords: bool, variables: dict[str, str]
     ) -> None:
-        try:
-            connection = psycopg.connect(make_conninfo(**at), connect_timeout=5, autocommit=True)
-        except psycopg.OperationalError as error:
-            raise CommandError(f"the administrator cannot connect: {' '.join(str(error).split())}") from None
-        with connection:
+        with database_setup.administrator(at) as connection:
             owner = database_setup.check(connection, knows_passwords=knows_passwords)
             environment_file.write(variables)  # first, so that no password is lost if something fails now
             self.stdout.write(f"Making the roles, as {connection.info.user} ...")
@@ -249,13 +273,14 @@ class Command(BaseCommand):
         )
 
     def _say_what_is_next(self, project: Project | None, variables: dict[str, str]) -> None:
+        url = variables.get("FENCEWATCH_URL")
         if file := _keep_out_of_git():
             self.stdout.write(f"Added {environment_file.NAME} to {file}, because it holds passwords.")
         self.stdout.write(
             "Programs that get a database role later also need: GRANT beside_fencewatch TO their_role;"
             f"\n\nReady. The addresses and passwords are in {environment_file.path()}; keep it private.\n\n"
             "  fencewatch worker   runs the jobs\n"
-            f"  fencewatch web      shows them at {variables['FENCEWATCH_URL']}\n"
+            f"  fencewatch web      shows them{f' at {url}' if url else ''}\n"
         )
 
 

@@ -1,0 +1,1 @@
+"""The upgrade of a database of format 1 (docs/upgrade-from-format-1.md). Later formats need only migrations."""
