@@ -16,6 +16,7 @@ from tests.factories.items import let_leases_run_out
 from tests.factories.people import PASSWORD
 from tests.fixtures.processes import _answers, wait_until
 from tests.upgrades.company import Company, company_in
+from tests.upgrades.format_1 import new_variables
 from tests.upgrades.releases import FORMATS, code_of
 
 pytestmark = [pytest.mark.browser, pytest.mark.programs]
@@ -74,6 +75,29 @@ def test_on_data_of_format_2(company: Company, page: Page) -> None:
     wait_until(old_worker_is_done, what=f"the old worker goes on (see {log})", process=old_worker)
     servers.end(old_worker, seconds=60)
     assert old_worker.returncode == 0, log.read_text()
+
+    carry_on(company, page, fencewatch)
+
+
+@pytest.mark.long
+def test_on_data_of_format_1(company: Company, page: Page) -> None:
+    checkout = code_of(FORMATS[1])
+    variables = new_variables(company.admin_url) | {"FENCEWATCH_STATIC_ROOT": str(company.folder / "static")}
+    old = variables | {
+        "PYTHONPATH": f"{checkout}:{company.folder}",
+        "PAYOUTS_PACKAGE": "workitems",
+        "DJANGO_SETTINGS_MODULE": "dashboard.settings",
+        "FENCEWATCH_SUPERUSER_URL": company.admin_url,
+        "FENCEWATCH_JOB_MODULES": "",
+    }
+    for command in ("roles --execute", "migrate --database=owner", "context_key", "tenant add north"):
+        company.run(sys.executable, checkout / "manage.py", *command.split(), **old)
+    keep_old_seals(company, company.run(sys.executable, "payouts.py", **old))
+    assert company.states() == FILLED
+    fencewatch = company.install_as_the_readme_says()
+
+    variables["FENCEWATCH_WEB_DATABASE_URL"] = variables.pop("DATABASE_URL")  # only a checkout reads the old name
+    assert "needs a stop" in company.run(fencewatch, "setup", "--admin-url", company.admin_url, **variables)
 
     carry_on(company, page, fencewatch)
 
