@@ -20,6 +20,30 @@ OPTIONS = {
     "everything": {"resultTypes": ["violations"]},
     "colours": {"resultTypes": ["violations"], "runOnly": ["color-contrast", "link-in-text-block"]},
 }
+# Measuring contrasts takes most of axe's time. A text is not measured again if an equal one has passed on this page: one
+# with the same tags, classes and styles from the root down to it, as in the next row of a table, or at another width.
+MEASURE_ONCE = """() => {
+    const check = axe._audit.checks['color-contrast'], measure = check.evaluate, passed = new Set();
+    const STYLES = ['color', 'background', 'opacity', 'position', 'font-size', 'font-weight', 'text-shadow'];
+    const looks = new WeakMap();  // by axe's own nodes, which are new in each run
+    const look = node => {
+        if (!node) return '';
+        if (!looks.has(node)) {
+            const element = node.actualNode, style = getComputedStyle(element);
+            const own = [element.tagName, element.getAttribute('class'), ...STYLES.map(name => style[name])];
+            looks.set(node, `${look(node.parent)}>${own}`);
+        }
+        return looks.get(node);
+    };
+    const rule = axe.utils.getRule('color-contrast'), applies = rule.matches;
+    rule.matches = (element, node, context) => !passed.has(look(node)) && applies.call(rule, element, node, context);
+    check.evaluate = function (element, options, node) {
+        if (passed.has(look(node))) return true;
+        const result = measure.call(this, element, options, node);
+        if (result === true && axe.commons.dom.isVisibleOnScreen(node)) passed.add(look(node));
+        return result;
+    };
+}"""
 OVERFLOW = "document.documentElement.scrollWidth - document.documentElement.clientWidth"
 SERIOUS = frozenset({"serious", "critical"})
 ANY = SERIOUS | {"minor", "moderate"}
@@ -41,6 +65,7 @@ def faults(page: Page, reading: str) -> list[dict[str, Any]]:
     """What axe finds on the page as it is shown now."""
     if not page.evaluate("'axe' in window"):
         page.evaluate(AXE_SCRIPT)
+        page.evaluate(MEASURE_ONCE)
     found: list[dict[str, Any]] = page.evaluate(
         "options => axe.run(options).then(found => found.violations)", OPTIONS[reading]
     )
@@ -55,4 +80,4 @@ def assert_fits_and_is_readable(page: Page, *, impacts: Collection[str] = SERIOU
         assert page.evaluate(OVERFLOW) <= 0, f"{page.url} is wider than {width} pixels"
         found = faults(page, reading) if reading else []
         grave = [(fault["id"], fault["nodes"][0]["html"]) for fault in found if fault["impact"] in impacts]
-        assert grave == [], (page.url, theme, width)
+        assert grave == [], f"{page.url}, {theme}, {width} pixels: {grave}"
