@@ -37,8 +37,12 @@ SELECT t.tenant_id, 'bulk-' || n, '\\x01', 'ref', s.state, s.fence,
 """
 
 
-def fill(superuser: Any, *, rows: int, types: tuple[str, ...] = ("test.job",)) -> None:
-    """Insert items spread over a day. Of a tenant's 64 items one is in each unfinished state; the others succeeded."""
+def fill(superuser: Any, *, rows: int, types: tuple[str, ...] = ("test.job",), payload_ref: str = "'ref'") -> None:
+    """
+    Insert items spread over a day. Of a tenant's 64 items one is in each unfinished state; the others succeeded.
+
+    ``payload_ref`` is an SQL expression, in which `n` is the item's number.
+    """
     with guard_off(superuser):
-        superuser.execute(FILL, {"rows": rows, "types": list(types)})
+        superuser.execute(FILL.replace("'ref'", payload_ref), {"rows": rows, "types": list(types)})
     superuser.execute("VACUUM ANALYZE work_item")

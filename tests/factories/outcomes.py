@@ -11,7 +11,7 @@ from fencewatch.workitems import protocol
 from fencewatch.workitems.messages.configuration import Destination
 from fencewatch.workitems.messages.relay import relay
 from fencewatch.workitems.protocol import Verb
-from tests.factories.items import JOB_TYPE, enqueue, write_all
+from tests.factories.items import HASH, JOB_TYPE, write_all
 from tests.fixtures.brokers import Broker, RabbitMQ
 
 QUEUE = "outcomes"
@@ -35,8 +35,8 @@ def declare(rabbitmq: RabbitMQ, name: str, *, durable: bool, arguments: dict[str
 
 def complete_items(tenant_id: str, number: int) -> None:
     """Complete `number` items of a job type that publishes outcomes, in one commit."""
-    for position in range(number):
-        enqueue(tenant_id, f"op-{position:03}")
+    alike = {"tenant_id": tenant_id, "payload_hash": HASH, "payload_ref": "ref", "job_type": JOB_TYPE}
+    protocol.enqueue_many([protocol.NewItem(operation_id=f"op-{position:03}", **alike) for position in range(number)])
     claims = protocol.claim(job_type=JOB_TYPE, worker="host/1/aaaa", limit=number)
     assert all(write_all(Verb.COMPLETE, claims, outcome_code="done"))
     assert len(claims) == number

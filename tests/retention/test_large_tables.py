@@ -6,11 +6,12 @@ import pytest
 from django.db import connections
 
 from fencewatch.workitems.protocol import Answer
-from tests.factories.items import add_job_type, enqueue, guard_off, let_leases_run_out
+from tests.factories.items import add_job_type, enqueue, let_leases_run_out
 from tests.factories.many_items import fill
 from tests.retention.erasing import agree, digest, preview, start
 
 ITEMS = 60_000
+EACH_ITS_OWN, FEW = "'bulk-' || n", "'form ' || length('bulk-' || n || 'ref')"  # references of payloads
 
 
 def rows_read(superuser: Any) -> int:
@@ -23,17 +24,10 @@ def rows_read(superuser: Any) -> int:
     return int(rows)
 
 
-def fill_with(superuser: Any, payload_ref: str) -> None:
-    fill(superuser, rows=ITEMS)
-    with guard_off(superuser):
-        superuser.execute(f"UPDATE work_item SET payload_ref = {payload_ref}")
-    superuser.execute("VACUUM FULL ANALYZE work_item")
-
-
-@pytest.mark.parametrize("payload_ref", ["operation_id", "'form ' || length(operation_id || payload_ref)"])
+@pytest.mark.parametrize("payload_ref", [EACH_ITS_OWN, FEW], ids=["each its own", "few"])
 def test_the_list_of_payloads_to_delete(tenants: tuple[str, str], superuser: Any, payload_ref: str) -> None:
     """After the first round there are as many as there were due items. The keeper asks every two seconds."""
-    fill_with(superuser, payload_ref)
+    fill(superuser, rows=ITEMS, payload_ref=payload_ref)
     superuser.execute(
         "INSERT INTO payload_leftover (tenant_id, payload_ref, due_at)"
         " SELECT %s, 'x' || n, clock_timestamp() FROM generate_series(1, 30000) n",
@@ -50,8 +44,8 @@ def test_the_list_of_payloads_to_delete(tenants: tuple[str, str], superuser: Any
 def test_an_enqueue_that_is_repeated_with_another_payload(tenants: tuple[str, str], superuser: Any) -> None:
     """It looks whether any item has that payload."""
     add_job_type()
-    enqueue(tenants[0], "order-1")
-    fill_with(superuser, "'form ' || length(operation_id || payload_ref)")
+    enqueue(tenants[0], "order-1", payload_ref="form 10")
+    fill(superuser, rows=ITEMS, payload_ref=FEW)
     before = rows_read(superuser)
     for name in "abc":
         assert enqueue(tenants[0], "order-1", payload_ref=name).outcome == Answer.REPLAY
@@ -60,7 +54,7 @@ def test_an_enqueue_that_is_repeated_with_another_payload(tenants: tuple[str, st
 
 
 def test_the_erasure_of_a_tenant(olga: Any, otto: Any, tenants: tuple[str, str], superuser: Any) -> None:
-    fill_with(superuser, "operation_id")
+    fill(superuser, rows=ITEMS, payload_ref=EACH_ITS_OWN)
     superuser.execute(
         "INSERT INTO payload (tenant_id, payload_ref, body)"
         " SELECT tenant_id, 'x' || n, 'x' FROM tenant, generate_series(1, 3000) n"
