@@ -81,11 +81,10 @@ def test_a_broker_that_is_away_lets_operations_wait(
     for number in (1, 2):
         enqueue(refund, tenants[0], number)
     assert run(refund) == Ended.COMPLETED  # this leaves a connection behind
-    broker.kill()
-    assert run(refund) == Ended.AWAY
-    assert state_and_outcome(tenants[0], "shop.refund/2") == ("queued", "away:broker")
+    with broker.away():
+        assert run(refund) == Ended.AWAY
+        assert state_and_outcome(tenants[0], "shop.refund/2") == ("queued", "away:broker")
 
-    broker.start()
     make_due(superuser)
     assert run(refund) == Ended.COMPLETED
     assert ("shop.tasks.refund", {"invoice_id": 2}) in sent()
@@ -99,7 +98,7 @@ def test_a_broker_that_is_full_lets_operations_wait(
 
     def limit(*, is_full: bool) -> None:
         if isinstance(broker, RabbitMQ):
-            broker.command("set_vm_memory_high_watermark", "0" if is_full else "0.95")
+            broker.limit_memory(0 if is_full else 0.95)
         else:
             with Connection(broker.url) as connection:
                 connection.default_channel.client.config_set("maxmemory", int(is_full))

@@ -135,14 +135,12 @@ def test_a_publisher_gives_up_when_rabbitmq_is_down_and_publishes_again_later(
 ) -> None:
     assert publish().unsent == 0
 
-    rabbitmq.save_queues()
-    rabbitmq.kill()
-    for number in (1, 2):
-        answer = publish()
-        assert answer.unsent == number
-        assert answer.seconds < MOST_SECONDS
+    with rabbitmq.away():
+        for number in (1, 2):
+            answer = publish()
+            assert answer.unsent == number
+            assert answer.seconds < MOST_SECONDS
 
-    rabbitmq.start()
     assert publish().unsent == 2
 
 

@@ -134,8 +134,8 @@ def test_while_the_broker_is_down_outcomes_wait_and_the_log_has_one_line(
 ) -> None:
     complete_items(publishing_tenant, 3)
     caplog.set_level(logging.DEBUG)
-    broker.kill()
-    assert run_relay(destination(broker)) == 0
+    with broker.away():
+        assert run_relay(destination(broker)) == 0
     (line,) = [record.getMessage() for record in caplog.records if record.name.startswith("fencewatch.workitems")]
     assert line.startswith("3 outcomes are not sent yet: ")
     assert not re.search(rf"\b{broker.port}\b", caplog.text)
@@ -144,7 +144,6 @@ def test_while_the_broker_is_down_outcomes_wait_and_the_log_has_one_line(
     assert superuser.execute(
         "SELECT DISTINCT tries, leased_until < clock_timestamp() + '5 s' FROM outbox"
     ).fetchall() == [(1, True)]
-    broker.start()
     end_leases(superuser)
     assert run_relay(destination(broker)) == 3
     assert len(read_outcomes(broker)) == 3
@@ -236,12 +235,12 @@ def test_a_broker_that_blocks_publishers_is_given_up(
     rabbitmq: RabbitMQ, publishing_tenant: str, superuser: Any, caplog: pytest.LogCaptureFixture
 ) -> None:
     complete_items(publishing_tenant, 2)
-    rabbitmq.command("set_vm_memory_high_watermark", "0.000001")
+    rabbitmq.limit_memory(0.000001)
     try:
         with broker_timeout(1):
             assert run_relay(destination(rabbitmq)) == 0
     finally:
-        rabbitmq.command("set_vm_memory_high_watermark", "0.95")
+        rabbitmq.limit_memory(0.95)
     assert "2 outcomes are not sent yet" in caplog.text
     assert count_waiting(superuser) == 2
 

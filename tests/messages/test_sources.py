@@ -16,7 +16,7 @@ from fencewatch.workitems.messages.configuration import Source
 from fencewatch.workitems.messages.sources import Delivery, Queue, SourceUnreachable, open_queue
 from fencewatch.workitems.messages.sources import sqs as sqs_source
 from tests.factories.messages import message
-from tests.fixtures.brokers import RabbitMQ, Redis
+from tests.fixtures.brokers import Broker, RabbitMQ, Redis
 from tests.fixtures.processes import wait_until
 
 type Send = Callable[[bytes], None]
@@ -165,23 +165,26 @@ def open_when_ready(source: Source) -> Queue:
     return found[0]
 
 
-def test_a_killed_broker_ends_the_connection_and_keeps_its_messages(rabbitmq: RabbitMQ, redis_server: Redis) -> None:
-    for server in (redis_server, rabbitmq):
-        source = source_of(server.url)
-        queue = open_queue(source)
-        for number in range(3):
-            kombu_producer(source)(message("north", f"op-{number}"))
-        held = receive_until(queue, 3)
-        rabbitmq.save_queues()
-        server.kill()
-        with pytest.raises(SourceUnreachable):
-            use(queue, held)
-        queue.close()
-        server.start()
-        with closing(open_when_ready(source)) as again:
-            assert sorted(delivery.body for delivery in receive_until(again, 3)) == sorted(
-                delivery.body for delivery in held
-            )
+# For RabbitMQ only in `make test-long`: tests/faults/test_intake.py shows that a killed RabbitMQ loses no message.
+@pytest.mark.parametrize("name", [pytest.param("rabbitmq", marks=pytest.mark.long), "redis_server"])
+def test_a_killed_broker_ends_the_connection_and_keeps_its_messages(name: str, request: pytest.FixtureRequest) -> None:
+    broker: Broker = request.getfixturevalue(name)
+    source = source_of(broker.url)
+    queue = open_queue(source)
+    for number in range(3):
+        kombu_producer(source)(message("north", f"op-{number}"))
+    held = receive_until(queue, 3)
+    if isinstance(broker, RabbitMQ):
+        broker.save_queues()
+    broker.kill()
+    with pytest.raises(SourceUnreachable):
+        use(queue, held)
+    queue.close()
+    broker.start()
+    with closing(open_when_ready(source)) as again:
+        assert sorted(delivery.body for delivery in receive_until(again, 3)) == sorted(
+            delivery.body for delivery in held
+        )
 
 
 def test_a_new_queue_of_rabbitmq_survives_the_loss_of_a_node(rabbitmq: RabbitMQ) -> None:
