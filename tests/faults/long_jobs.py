@@ -1,5 +1,6 @@
 """Job types whose handlers take longer than their lease of one second. Some make progress, others make none."""
 
+import ctypes
 import time
 from contextlib import suppress
 from threading import Event
@@ -59,4 +60,9 @@ def defies(work: Work) -> str:
 def seizes(work: Work) -> str:
     work.begin()
     _hangs.wait(0.8)  # otherwise this may end the process between the claim of `long.hangs` and its `begin`
-    return str(sum(range(10**15)))  # one long call; until it ends, Python handles no signal
+    # A call that never returns and keeps the interpreter's lock, so Python handles no signal. It needs no processor time.
+    libc, mutex = ctypes.PyDLL(None), ctypes.create_string_buffer(128)
+    libc.pthread_mutex_init(mutex, None)
+    libc.pthread_mutex_lock(mutex)
+    libc.pthread_mutex_lock(mutex)
+    return "never"
