@@ -148,7 +148,7 @@ def new_variables(admin_url: str) -> dict[str, str]:
         },
         "FENCEWATCH_SECRET_KEY": secrets.token_urlsafe(64),
         "FENCEWATCH_CONTEXT_KEY": secrets.token_hex(32),
-        "FENCEWATCH_ALLOWED_HOSTS": "127.0.0.1, localhost",
+        "FENCEWATCH_ALLOWED_HOSTS": "127.0.0.1, localhost, ops.example",
         "FENCEWATCH_INSECURE_HTTP": "1",
     }
 

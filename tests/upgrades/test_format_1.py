@@ -18,9 +18,9 @@ type Rows = dict[str, list[dict[str, Any]]]
 
 RENAMED = {"said_by": "os_user", "foreign_held": "foreign_claimed", "looked_at": "checked_at"}
 GONE = {"job_type": "synced_at", "action_token": "batch", "second_person_request": "batch"}
-# The upgrade adds rows to these, or replaces them. Other tests look at rights and sessions.
+# The upgrade adds rows to these, or replaces them. Another test looks at the rights.
 GROW = {"audit_entry", "audit_text", "audit_unsealed", "auth_permission", "django_content_type", "verb_right"}
-REPLACED = {"installed", "django_migrations", "django_session"}
+REPLACED = {"installed", "django_migrations"}
 PASSWORDS = "SELECT rolname, rolpassword FROM pg_authid WHERE rolpassword IS NOT NULL ORDER BY 1"
 SEQUENCES = "SELECT sequencename, last_value FROM pg_sequences WHERE last_value IS NOT NULL"
 
@@ -120,7 +120,7 @@ def test_passwords_keys_and_settings_stay_and_a_second_call_changes_nothing(upgr
     written = (shop.folder / "fencewatch.env").read_text()
     assert f"FENCEWATCH_WEB_DATABASE_URL={shop.variables['DATABASE_URL']}\n" in written
     assert f"FENCEWATCH_SECRET_KEY={shop.variables['FENCEWATCH_SECRET_KEY']}\n" in written
-    assert "FENCEWATCH_ALLOWED_HOSTS=127.0.0.1,localhost\n" in written
+    assert "FENCEWATCH_ALLOWED_HOSTS=127.0.0.1,localhost,ops.example\n" in written
     assert "FENCEWATCH_BIND" not in written
     before = shop.everything()
     assert "Ready." in shop.new("setup")

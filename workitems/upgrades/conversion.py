@@ -3,8 +3,6 @@
 from importlib import import_module
 from typing import Any
 
-from django.contrib.auth import BACKEND_SESSION_KEY
-from django.core import signing
 from django.core.management import call_command
 
 from fencewatch.workitems.audit_context import audit_context
@@ -21,8 +19,6 @@ FIRST_RIGHTS = {
 }
 # Format 1 removed none of these by itself. Its programs may also read finished items in the work table.
 KEPT_FOR_EVER = ("work", "payload", "history", "message", "conflict", "reason", "work_table")
-SIGNED_IN_BY = "fencewatch.dashboard.people.sign_in.LimitedTries"
-_SESSION_SALT = "django.contrib.sessions.SessionStore"
 
 
 def obstacles(cursor: Any) -> list[str]:
@@ -35,7 +31,7 @@ def obstacles(cursor: Any) -> list[str]:
     return [sentence for (sentence,) in cursor.fetchall()]
 
 
-def convert(cursor: Any, *, secret_key: str) -> None:
+def convert(cursor: Any) -> None:
     """Convert to the tables of the first migration, then migrate on and install the rules."""
     cursor.execute("SELECT set_config('fencewatch.format_1_tables', %s::text[]::text, true)", [names.TABLES])
     cursor.execute("SET CONSTRAINTS ALL IMMEDIATE")  # a table with deferred checks cannot be altered
@@ -47,7 +43,6 @@ def convert(cursor: Any, *, secret_key: str) -> None:
     had = _rights(cursor, "public")
     first = _rights(cursor, "fencewatch_0001")
     _run(cursor, sql("upgrades/tables.sql"))
-    _keep_sessions(cursor, secret_key)
     call_command("migrate", verbosity=0)
     cursor.execute("SELECT fencewatch.recount_waiting()")
     _settle_rights(cursor, had=had, first=first)
@@ -76,20 +71,6 @@ def _settle_rights(cursor: Any, *, had: set[tuple[str, str]], first: set[tuple[s
     decided = had | {(role, verb) for role, verbs in FIRST_RIGHTS.items() for verb in verbs.split()}
     with audit_context(reason="upgrade from format 1, which did not have this right"):
         cursor.executemany("SELECT fencewatch.give_right(%s, %s)", sorted((given | first) - decided))
-
-
-def _keep_sessions(cursor: Any, secret_key: str) -> None:
-    """Keep people signed in. A session names the class that checked the password, and Django ends it without that."""
-    cursor.execute("SELECT session_key, session_data FROM django_session WHERE expire_date > clock_timestamp()")
-    for key, signed in cursor.fetchall():
-        try:
-            session = signing.loads(signed, key=secret_key, salt=_SESSION_SALT)
-        except signing.BadSignature:  # of another key, so the pages do not accept it either
-            continue
-        if BACKEND_SESSION_KEY in session:
-            session[BACKEND_SESSION_KEY] = SIGNED_IN_BY
-            renewed = signing.dumps(session, key=secret_key, salt=_SESSION_SALT, compress=True)
-            cursor.execute("UPDATE django_session SET session_data = %s WHERE session_key = %s", [renewed, key])
 
 
 def _run(cursor: Any, text: str) -> None:

@@ -71,7 +71,7 @@ def upgrade(
             step_down = database_setup.become_owner(cursor.connection)
             _require_convertible(cursor, context_key=None if may_replace else variables["FENCEWATCH_CONTEXT_KEY"])
             say("Upgrading, in one transaction ...")
-            conversion.convert(cursor, secret_key=variables["FENCEWATCH_SECRET_KEY"])
+            conversion.convert(cursor)
             cursor.execute("SELECT EXISTS (SELECT FROM fencewatch.teams_decide)")
             (has_teams,) = cursor.fetchone()
             cursor.connection.execute(step_down.encode())
