@@ -1,6 +1,6 @@
 """Items and signed-in people for the tests in a browser."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any
 
 import pytest
@@ -8,12 +8,33 @@ from playwright.sync_api import Page
 
 from fencewatch.workitems import identifiers, protocol
 from fencewatch.workitems.states import QuarantineReason
+from tests.browser.kept_pages import KeptPages, end_sessions
 from tests.browser.sign_in import Shown, give_session
 from tests.factories.items import add_job_type, claim_one, enqueue, guard_off
 from tests.factories.people import add_person, digest_of
+from tests.fixtures.cluster import Database
 from tests.fixtures.processes import Pages
 
 LONG = "settlement." + "x" * 89
+
+
+@pytest.fixture(scope="package")
+def kept_pages(tmp_path_factory: pytest.TempPathFactory) -> Iterator[KeptPages]:
+    kept = KeptPages(log=tmp_path_factory.mktemp("pages") / "log")
+    yield kept
+    kept.stop()
+
+
+@pytest.fixture(autouse=True)
+def _sessions_end_last(database: Database) -> Iterator[None]:
+    """After the browser has left the pages."""
+    yield
+    end_sessions(database)
+
+
+@pytest.fixture
+def pages(kept_pages: KeptPages, database: Database) -> Pages:
+    return kept_pages.take(database)
 
 
 @pytest.fixture
