@@ -123,6 +123,7 @@ def test_claim_and_complete_have_at_least_seventy_percent_of_a_bare_tables_speed
 
 
 @pytest.mark.bench
+@pytest.mark.long  # in `make test`, tests/protocol/test_plans.py shows it with fewer heartbeats
 def test_heartbeats_are_hot_updates(both: tuple[str, str], superuser: Any) -> None:
     fill(superuser, both[0], 0)
     claim, heartbeat = STATEMENTS["claim"], STATEMENTS["heartbeat"]

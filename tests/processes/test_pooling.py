@@ -23,8 +23,6 @@ from tests.fixtures.cluster import ADDRESS, Database
 from tests.fixtures.poolers import SERVER_CONNECTIONS, Pooler
 from tests.fixtures.processes import Pages
 
-REQUESTS = 120
-
 
 @pytest.fixture(params=["pgbouncer", "pool", "persistent"])
 def through(request: pytest.FixtureRequest, database: Database) -> dict[str, str]:
@@ -40,8 +38,13 @@ def read(url: str, cookie: str) -> str:
         return str(answer.read().decode())
 
 
+@pytest.mark.parametrize("requests", [36, pytest.param(120, marks=pytest.mark.long)])
 def test_interleaved_requests_of_two_tenants_show_each_only_its_own_items(
-    tenants: tuple[str, str], start_pages: Callable[..., Pages], through: dict[str, str], database: Database
+    tenants: tuple[str, str],
+    start_pages: Callable[..., Pages],
+    through: dict[str, str],
+    database: Database,
+    requests: int,
 ) -> None:
     add_job_type()
     people = []
@@ -59,8 +62,8 @@ def test_interleaved_requests_of_two_tenants_show_each_only_its_own_items(
         return label, other, read(f"{pages.url}/{path}", cookie)
 
     with concurrent.futures.ThreadPoolExecutor(8) as threads:
-        answers = list(threads.map(look, range(REQUESTS)))
-    assert len(answers) == REQUESTS
+        answers = list(threads.map(look, range(requests)))
+    assert len(answers) == requests
     for label, other, body in answers:
         assert re.search(rf"\b{label}\b", body)
         assert not re.search(rf"\b{other}\b", body)
