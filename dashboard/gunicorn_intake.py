@@ -35,7 +35,7 @@ def on_starting(server: Any) -> None:
 
 
 wsgi_app = "fencewatch.dashboard.intake_wsgi"
-worker_class = "fencewatch.dashboard.processes.gunicorn_worker.WholeRequests"
+worker_class = "fencewatch.dashboard.processes.gunicorn_worker.WholeMessages"
 worker_connections = 500
 timeout = 30
 # Longer than the role's statement_timeout, so that requests that have begun still get an answer.

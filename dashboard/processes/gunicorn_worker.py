@@ -4,6 +4,7 @@ Otherwise a few slow clients could occupy all threads. An incomplete request nee
 `worker_connections`. If these run out, the worker closes the connection that waited longest or sent most.
 """
 
+import json
 import socket
 import sys
 import time
@@ -99,9 +100,13 @@ class WholeRequests(ThreadWorker):
             with suppress(OSError):
                 seconds = _body_seconds(conn) if conn.incoming.has_head else HEAD_SECONDS
                 text = f"The request took more than {seconds} seconds. Send it again."
-                util.write_error(conn.sock, 408, "Request Timeout", text)
+                self.say_too_slow(conn.sock, text)
             self._forget(conn)
             self._finish(conn)
+
+    def say_too_slow(self, client: socket.socket, text: str) -> None:
+        """Answer with 408, without waiting for the client."""
+        util.write_error(client, 408, "Request Timeout", text)
 
     def _cap_keepalive(self, deadline: float) -> None:
         """When the worker stops, wait only for requests that have begun."""
@@ -196,6 +201,16 @@ class WholeRequests(ThreadWorker):
         self._forget(conn)
         self.nr_conns -= 1
         conn.close()
+
+
+class WholeMessages(WholeRequests):
+    """The worker of the intake, whose producers read JSON."""
+
+    def say_too_slow(self, client: socket.socket, text: str) -> None:
+        """Answer with 408, in the form of the intake's other refusals."""
+        body = json.dumps({"outcome": "refused", "reason": "too_slow", "detail": text})
+        head = "HTTP/1.1 408 Request Timeout\r\nConnection: close\r\nContent-Type: application/json\r\n"
+        util.write_nonblock(client, f"{head}Content-Length: {len(body)}\r\n\r\n{body}".encode())
 
 
 def _body_seconds(conn: Connection) -> int:

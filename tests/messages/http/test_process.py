@@ -1,10 +1,11 @@
 """The intake over HTTP as it runs in production: sizes, many senders, a lost database, and processes that die."""
 
+import json
 import socket
 from collections import Counter
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from http.client import HTTPException
+from http.client import HTTPException, HTTPResponse
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
@@ -115,7 +116,9 @@ def test_a_body_that_does_not_arrive_is_given_up(start_intake: StartIntake, send
     )
     body = message()
     stuck = send_raw(intake, sender.signed(body), body[:5], Content_Length=str(len(body)))
-    assert " 408 " in first_line(stuck)
+    answer = HTTPResponse(stuck)
+    answer.begin()
+    assert (answer.status, json.loads(answer.read())["reason"]) == (408, "too_slow")
     assert sender.post(intake.url, body).status == 201
 
 
