@@ -34,7 +34,7 @@ def start(process: str) -> None:
         from opentelemetry.sdk.trace import TracerProvider
         from opentelemetry.sdk.trace.export import BatchSpanProcessor
     except ImportError:
-        log.warning("no traces are sent: install fencewatch[traces]")
+        log.warning("no traces are sent: install Fencewatch with its extra `traces`, from the same source")
         return
     if not isinstance(trace.get_tracer_provider(), trace.ProxyTracerProvider):
         return

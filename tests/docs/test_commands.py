@@ -72,7 +72,8 @@ def test_an_install_by_name_is_recognized(text: str, is_by_name: bool) -> None:
     assert bool(BY_NAME.search(text)) == is_by_name
 
 
-def test_no_document_installs_fencewatch_by_name() -> None:
+def test_no_document_or_message_installs_fencewatch_by_name() -> None:
     """On a package index, that name finds nothing, or somebody else's package."""
     files = [*PAGES, *(ROOT / "templates").rglob("*.html"), *(ROOT / "deploy").rglob("*.sh")]
+    files += [file for top in ("dashboard", "deploy", "workitems") for file in (ROOT / top).rglob("*.py")]
     assert {name_of(file): found for file in files if (found := BY_NAME.findall(file.read_text()))} == {}

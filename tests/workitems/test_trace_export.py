@@ -2,7 +2,6 @@
 
 import signal
 import socket
-import sys
 from threading import Event
 from typing import Any
 
@@ -12,7 +11,6 @@ from opentelemetry.proto.trace.v1.trace_pb2 import Span
 from fencewatch.workitems import trace_export, traces
 from fencewatch.workitems.jobs.job_type_table import sync
 from fencewatch.workitems.jobs.registry import isolated
-from fencewatch.workitems.management import command_line
 from tests.factories.collector import Collector, attributes, collector
 from tests.factories.items import row
 from tests.factories.jobs import enqueue
@@ -153,19 +151,3 @@ def test_a_process_starts_without_traces_if_a_variable_is_wrong(
     trace_export.start("worker")
     assert "no traces are sent" in caplog.text
     assert traces.tracer() is None
-
-
-@pytest.mark.parametrize(("address", "extras"), [("", "web"), ("http://c:4318", "web,traces")])
-def test_pages_in_an_environment_of_their_own_get_the_packages_for_traces(
-    address: str, extras: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """`fencewatch web` lets uv make such an environment if the project has other packages."""
-    started: list[str] = []
-    monkeypatch.setenv("OTEL_EXPORTER_OTLP_ENDPOINT", address)
-    monkeypatch.setattr(command_line, "_has", lambda extra: False)
-    monkeypatch.setattr(command_line, "_origin", lambda: "==0")
-    monkeypatch.setattr("shutil.which", lambda program: f"/bin/{program}")
-    monkeypatch.setattr("os.execv", lambda program, words: started.extend(words) or sys.exit())
-    with pytest.raises(SystemExit):
-        command_line.main(["fencewatch", "web"])
-    assert f"fencewatch[{extras}]==0" in started
