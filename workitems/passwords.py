@@ -1,5 +1,6 @@
 """Passwords of people who have their accounts here: how they are hashed."""
 
+import re
 import threading
 
 from django.contrib.auth.hashers import Argon2PasswordHasher
@@ -24,3 +25,7 @@ class OneAtATime(Argon2PasswordHasher):
         """Whether this is the password."""
         with HASHING:
             return super().verify(password, encoded)
+
+    def must_update(self, encoded: str) -> bool:
+        """Whether the hash is weaker than today's. More threads are no reason: a new hash ends the person's tokens."""
+        return super().must_update(re.sub(r",p=\d+\$", f",p={self.parallelism}$", encoded))

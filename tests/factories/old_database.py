@@ -90,10 +90,11 @@ class OldWorker:
     """
     A producer and worker with plain statements in a thread of its own.
 
-    Its lock_timeout is a second: a statement that waited longer for a lock fails, and ends the thread with its error.
+    A statement that waits longer than `lock_timeout` for a lock fails, and ends the thread with its error.
     """
 
     address: str
+    lock_timeout: str = "1s"
     inserted: set[tuple[str, str]] = field(default_factory=set)
     completed: dict[tuple[str, str], int] = field(default_factory=dict)
     fences: dict[tuple[str, str], list[int]] = field(default_factory=lambda: defaultdict(list))
@@ -103,7 +104,9 @@ class OldWorker:
 
     def run(self, name: str) -> None:
         try:
-            with psycopg.connect(self.address, autocommit=True, options="-c lock_timeout=1s") as connection:
+            with psycopg.connect(
+                self.address, autocommit=True, options=f"-c lock_timeout={self.lock_timeout}"
+            ) as connection:
                 chance = random.Random(name)
                 number = 0
                 while not self._over.wait(PAUSE_SECONDS):

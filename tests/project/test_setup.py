@@ -78,6 +78,23 @@ def test_a_second_set_up_keeps_passwords_keys_and_people(shop: Shop, server: Ser
     assert "Sign in as" not in second
 
 
+@pytest.mark.long
+def test_an_upgrade_by_a_script_overrules_no_refusal_and_needs_no_file(shop: Shop, server: Server) -> None:
+    shop.run("python", "manage.py", "migrate", "--verbosity", "0")
+    shop.run("fencewatch", "setup", "--admin-url", server.url, "--tables", "no")
+    shop.run("fencewatch", "setup")
+    file = shop.folder / "fencewatch.env"
+    (owner,) = re.findall(r"FENCEWATCH_OWNER_DATABASE_URL=(.*)", file.read_text())
+    file.unlink()
+    with server.connect("shop") as connection:
+        may_read = "SELECT has_table_privilege('fencewatch_worker', 'billing_invoice', 'SELECT')"
+        assert connection.execute(may_read).fetchone() == (False,)
+        connection.execute("UPDATE fencewatch.installed SET fingerprint = 'older'")
+        shop.run("fencewatch", "setup", FENCEWATCH_OWNER_DATABASE_URL=owner)
+        assert connection.execute("SELECT fingerprint <> 'older' FROM fencewatch.installed").fetchone() == (True,)
+    assert not file.exists()
+
+
 def test_if_something_is_missing_nothing_changes_and_commands_say_what_to_do(
     shop: Shop, server: Server, refused: Callable[..., str]
 ) -> None:

@@ -135,7 +135,6 @@ def test_people_stay_signed_in_and_each_page_shows_what_was_stored(shop: Install
     assert json.loads(said) == dict.fromkeys(paths, 200) | {"sign in": 302}
 
 
-@pytest.mark.xfail(reason="passwords.OneAtATime hashes a password of format 1 again, which counts as a change")
 def test_the_first_sign_in_ends_no_token(shop: Installation) -> None:
     shop.python(str(HERE / "format_1_pages.py"), DJANGO_SETTINGS_MODULE="fencewatch.dashboard.settings")
     assert shop.ask("SELECT ended_as FROM personal_token WHERE revoked_at IS NOT NULL") == []

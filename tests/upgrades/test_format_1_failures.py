@@ -54,10 +54,7 @@ def test_it_names_the_variables_that_it_lacks(shop: Installation) -> None:
     assert "is not the key of this database" in refusal(shop, FENCEWATCH_CONTEXT_KEY="00" * 32)
 
 
-ADOPT = pytest.param("adopt --worker exporter", marks=pytest.mark.xfail(reason="adopt does not ask guards/formats.py"))
-
-
-@pytest.mark.parametrize("command", ["migrate", ADOPT])
+@pytest.mark.parametrize("command", ["migrate", "adopt --worker exporter"])
 def test_other_commands_name_the_format_and_the_next_step(shop: Installation, command: str) -> None:
     before = shop.everything()
     said = shop.new(*command.split(), status=1, FENCEWATCH_OWNER_DATABASE_URL=shop.variables["OWNER_DATABASE_URL"])

@@ -189,7 +189,7 @@ def plain_table(cluster: Cluster) -> Iterator[tuple[Any, Callable[[], Any], Call
     with ExitStack() as stack:
         old = stack.enter_context(old_database(cluster, rows=400))
         old.run_printed_scripts()
-        worker = stack.enter_context(OldWorker(old.address).working())
+        worker = stack.enter_context(OldWorker(old.address, lock_timeout="0").working())
 
         def see_working() -> None:
             done = len(worker.completed)

@@ -68,7 +68,7 @@ def test_on_data_of_format_2(company: Company, page: Page) -> None:
 
     enqueue()
     wait_until(old_worker_is_done, what=f"the old worker works (see {log})", process=old_worker)
-    setup, said = company.start(fencewatch, "setup", "--admin-url", company.admin_url)
+    setup, said = company.start(fencewatch, "setup")
     wait_until(lambda: enqueue() or setup.poll() is not None, what="the upgrade has ended")
     assert setup.returncode == 0, said.read_text()
     enqueue()

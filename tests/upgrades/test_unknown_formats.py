@@ -14,6 +14,7 @@ from fencewatch.workitems.guards import formats
 from fencewatch.workitems.upgrades import conversion, names
 from fencewatch.workitems.upgrades.variables import of_environment
 from tests.fixtures.cluster import Cluster, Database
+from tests.fixtures.several import Three
 from tests.upgrades.releases import FORMATS, code_of
 
 NO_COMMENT = "COMMENT ON SCHEMA fencewatch IS NULL;"
@@ -148,3 +149,12 @@ def test_what_the_code_knows_of_both_formats_is_what_they_released() -> None:
     assert set(re.findall(r"\('(\w+)', '(\w+)'\)", given)) == {
         (role, verb) for role, verbs in conversion.FIRST_RIGHTS.items() for verb in verbs.split()
     }
+
+
+def test_migrate_changes_no_database_if_another_one_has_an_unknown_format(three: Three) -> None:
+    main, _, west = three.superusers.values()
+    main.execute("UPDATE installed SET fingerprint = 'older'")
+    west.execute(MIGRATION.format("fencewatch", "0002_between"))
+    with pytest.raises(CommandError, match="does not know the migrations 0002_between"):
+        call_command("migrate", verbosity=0)
+    assert main.execute("SELECT fingerprint FROM installed").fetchone() == ("older",)

@@ -20,7 +20,7 @@ from fencewatch.workitems.adoption import steps
 from fencewatch.workitems.adoption.flip import flip
 from fencewatch.workitems.adoption.inspection import CannotAdopt, inspect, inspect_rows, quoted
 from fencewatch.workitems.adoption.locks import Say, one_at_a_time
-from fencewatch.workitems.guards import install
+from fencewatch.workitems.guards import formats, install
 
 __all__ = ["CannotAdopt", "Report", "adopt", "report", "script"]
 FIRST_MIGRATION = "0001_tables"
@@ -110,6 +110,9 @@ def adopt(*, workers: Iterable[str], using: str = "owner", say: Say = print) -> 
     run.
     """
     named = tuple(dict.fromkeys(workers))
+    with connections[using].cursor() as cursor:
+        if wrong_format := formats.why_not_migrate(cursor):
+            raise CannotAdopt(wrong_format)
     with one_at_a_time(using=using, say=say):
         so_far = report(using=using)
         if so_far is None or so_far.flipped_at is None:

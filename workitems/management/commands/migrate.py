@@ -18,6 +18,9 @@ class Command(migrate.Command):
 
     def handle(self, *args: Any, **options: Any) -> None:
         names, faults = usable()
+        for name in names:  # all of them first, so that a refusal changes none
+            with reach.inside(name):
+                preconditions.require(using=options["database"])
         for name in names:
             if options["verbosity"] and reach.are_several():
                 self.stdout.write(f"The database {name}:")
@@ -30,7 +33,6 @@ class Command(migrate.Command):
 
     def _migrate(self, *args: Any, **options: Any) -> None:
         using = options["database"]
-        preconditions.require(using=using)
         say_once = cache(lambda: self.stderr.write("Waiting for another run that migrates this database ..."))
         with locks.advisory_lock("fencewatch.migrate", using=using, while_waiting=say_once):
             if versions.is_newer(using=using):

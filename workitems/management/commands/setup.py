@@ -105,6 +105,10 @@ class Command(BaseCommand):
             if ON_THIS_MACHINE.items() <= known.items():  # left by a set-up of format 2 that failed
                 known = {name: value for name, value in known.items() if name not in ON_THIS_MACHINE}
             known, to_set = former.inherit(environment, known, place=place, may_replace=options["new_passwords"])
+        elif not (known or options["print"] or options["new_passwords"]) and _names(os.environ.get(OWNER), at):
+            call_command("migrate", verbosity=0)
+            self.stdout.write("The tables are up to date. Your addresses and keys stay in the environment.")
+            return
         else:
             if not (options["admin_url"] or project or OWNER in known):
                 raise CommandError(NO_DATABASE)
@@ -144,9 +148,9 @@ class Command(BaseCommand):
         self.stdout.write("Making the tables ...")
         call_command("migrate", verbosity=0)
         install_context_key(key=bytes.fromhex(variables["FENCEWATCH_CONTEXT_KEY"]))
-        self._first_tenant(options["tenant"])
+        is_new = self._first_tenant(options["tenant"]) or module != known.get("FENCEWATCH_PROJECT")
         if project:
-            self._give_tables(project, options["tables"])
+            self._give_tables(project, options["tables"], unattended="yes" if is_new else "no")
         if people:
             self._give_people(project, options["person"])
         else:
@@ -203,23 +207,28 @@ class Command(BaseCommand):
                 f" (scram-sha-256): {' '.join(str(error).split())}"
             ) from None
 
-    def _first_tenant(self, tenant: str) -> None:
+    def _first_tenant(self, tenant: str) -> bool:
+        """Add the tenant if there is none. Returns whether it did."""
         with connections["owner"].cursor() as cursor:
             cursor.execute("SELECT count(*) FROM fencewatch.tenant")
             if cursor.fetchone()[0]:
-                return
+                return False
         add_tenant(tenant_id=tenant)
         self.stdout.write(f"Added the tenant {tenant}. While it is the only one, no job has to name it.")
+        return True
 
-    def _give_tables(self, project: Project, answer: str) -> None:
-        """Let workers use the tables of the project, as the role that owns them."""
+    def _give_tables(self, project: Project, answer: str, *, unattended: str) -> None:
+        """Let workers use the tables of the project, as the role that owns them.
+
+        `unattended`: the answer if there is no terminal. An upgrade by a script must not overrule an earlier no.
+        """
         rights = table_rights.of_workers(project)
         if answer == "ask":
             self.stdout.write(
                 f"\nJobs with same_database=True write the tables of {project.settings}. May workers read and write them"
                 f" ({len(project.tables)} now, and those of later migrations)?\n  {', '.join(project.tables)}"
             )
-            answer = self._answer()
+            answer = self._answer() if sys.stdin.isatty() else unattended
         if answer in ("n", "no"):
             self.stdout.write("Workers got no new rights on them. `fencewatch setup --tables yes` gives them later.")
             return
@@ -235,8 +244,6 @@ class Command(BaseCommand):
         self.stdout.write("Workers may use the tables of the project.")
 
     def _answer(self) -> str:
-        if not sys.stdin.isatty():
-            return "yes"
         try:
             return input("[Y/n] ").strip().lower()
         except EOFError:
@@ -282,6 +289,11 @@ class Command(BaseCommand):
             "  fencewatch worker   runs the jobs\n"
             f"  fencewatch web      shows them{f' at {url}' if url else ''}\n"
         )
+
+
+def _names(address: str | None, at: dict[str, str]) -> bool:
+    """Return whether there is an address, and it names this database."""
+    return conninfo_to_dict(address or "").get("dbname") == at["dbname"]
 
 
 def _keep_out_of_git() -> Path | None:
