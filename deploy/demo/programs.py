@@ -152,6 +152,7 @@ def shell_exports(addresses: Addresses, *, keys: Keys) -> str:
         "FENCEWATCH_DEMO_DIR": str(addresses.folder),
         "FENCEWATCH_JOB_MODULES": "fencewatch.demo.drills",
     }
+    exported["WORKER_DATABASE_URL"] = exported["FENCEWATCH_WORKER_DATABASE_URL"]  # scripts for format 1 give it to psql
     for username, shell_name in SHELL_NAMES.items():
         exported[f"FENCEWATCH_DEMO_{shell_name}_USER"] = username
         exported[f"FENCEWATCH_DEMO_{shell_name}_PASSWORD"] = keys.people[username]
