@@ -37,7 +37,8 @@ WITH_LOWEST_PACKAGES = (
 ON_POSTGRESQL_16 = (
     *("tests/protocol", "tests/guards/test_install.py", "tests/guards/test_drift.py", "tests/operations"),
     *("tests/queries", "tests/retention", "tests/audit", "tests/adoption", "tests/jobs/test_engine.py"),
-    "tests/pages/test_pages.py",
+    *("tests/pages/test_pages.py", "tests/upgrades/test_later_migration.py"),
+    "tests/upgrades/test_migration_operations.py",
     # The statements of these two tests themselves need a newer server: the right MAINTAIN, and min(bytea).
     *("-k", "not postgresql_16_does_not_have and not conflicts_stay_until_somebody_has_seen"),
 )
