@@ -10,7 +10,6 @@ import pytest
 from django.core.exceptions import ImproperlyConfigured
 from django.core.management import CommandError, call_command
 from django.test import override_settings
-from moto import mock_aws
 
 from fencewatch.workitems import environment
 from fencewatch.workitems.audit import publication, seals, tasks
@@ -146,6 +145,8 @@ def test_a_failed_publication_is_logged_and_stops_nothing(
 
 
 def test_a_bucket_stores_each_note_once_and_refuses_to_replace_it(database: Any, key_file: Path) -> None:
+    from moto import mock_aws  # slow to import, and most runners need none of it
+
     with mock_aws():
         client = boto3.client("s3", region_name="us-east-1", aws_access_key_id="x", aws_secret_access_key="x")
         client.create_bucket(Bucket="published")

@@ -13,7 +13,6 @@ from fencewatch.workitems.jobs.registry import job_types
 from fencewatch.workitems.jobs.stores import store
 from fencewatch.workitems.jobs.worker import Ended, run_one
 from fencewatch.workitems.protocol import Claim
-from tests.factories.actions import act, seen
 from tests.factories.items import guard_off, row
 
 SCHEMA = {
@@ -149,4 +148,6 @@ def parked(tenant_id: str, job: Any, operation_id: str = "op-1") -> Claim:
 
 
 def request_reconcile(ada: Any, claim: Claim) -> None:
+    from tests.factories.actions import act, seen  # it imports the pages, which workers of the tests do not need
+
     assert act(ada, "reconcile", claim.op_digest, seen(claim.tenant_id, claim.operation_id)).outcome == "applied"

@@ -4,7 +4,6 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
-from moto.dynamodb.models.table import Table
 
 from fencewatch.workitems.jobs.targets.conditional_store import ACTED
 from tests.factories.conditional_store import store, table
@@ -20,6 +19,8 @@ def store_url() -> Iterator[str]:
 @pytest.fixture
 def written(store_url: str, monkeypatch: pytest.MonkeyPatch) -> Iterator[list[int]]:
     """Make a table in the store. Returns the fences of the writes that it accepts."""
+    from moto.dynamodb.models.table import Table  # slow to import, and most runners need none of it
+
     fences: list[int] = []
     put = Table.put_item
 

@@ -10,7 +10,6 @@ import boto3
 import pytest
 from django.core.management import CommandError, call_command
 from django.test import override_settings
-from moto import mock_aws
 
 from fencewatch.demo.descendants import all_processes, descendants
 from fencewatch.workitems.audit.signing_keys import make_key, write_key
@@ -132,6 +131,8 @@ def test_all_logs_are_published_at_one_address_and_verified_together(bucket: str
     write_key(tmp_path / "key", key)
     (tmp_path / "trusted").write_text(key.public.line)
     verify = ("verify", "--published", place, "--keys", str(tmp_path / "trusted"))
+    from moto import mock_aws  # slow to import, and most runners need none of it
+
     with mock_aws(), override_settings(AUDIT_PUBLISH=place, AUDIT_KEY_FILE=str(tmp_path / "key")):
         boto3.client("s3", region_name="us-east-1").create_bucket(Bucket="published")
         for _ in range(2):
