@@ -2,6 +2,8 @@
 
 import os
 import signal
+from collections.abc import Callable
+from contextlib import AbstractContextManager
 from pathlib import Path
 from threading import Barrier, Event
 from typing import Any
@@ -67,8 +69,17 @@ def holder(superuser: Any) -> int:
     return int(owner.split("/")[1])
 
 
-@pytest.mark.parametrize("broker", ["valkey", "rabbitmq"], indirect=True)
+@pytest.mark.parametrize(
+    ("broker", "away"),
+    [
+        pytest.param("valkey", Broker.away, id="valkey"),
+        pytest.param("rabbitmq", RabbitMQ.away, id="the connections of rabbitmq"),
+        pytest.param("rabbitmq", Broker.away, id="rabbitmq", marks=pytest.mark.long),
+    ],
+    indirect=["broker"],
+)
 def test_a_broker_that_is_killed_loses_and_repeats_no_work(
+    away: Callable[[Any], AbstractContextManager[None]],
     tenants: tuple[str, str],
     jobs: dict[str, JobType],
     bank: Provider,
@@ -90,16 +101,15 @@ def test_a_broker_that_is_killed_loses_and_repeats_no_work(
 
     if isinstance(broker, RabbitMQ):
         broker.save_queues()
-    broker.kill()
-    for number in range(20):
-        for tenant in tenants:
-            for job in jobs.values():
-                with transaction.atomic(using="worker"):
-                    enqueue(tenant, f"{job.name} {number}", job=job)
-                    tasks.wake_on_commit()
-    assert tasks.publish.unsent == unsent + 80
+    with away(broker):
+        for number in range(20):
+            for tenant in tenants:
+                for job in jobs.values():
+                    with transaction.atomic(using="worker"):
+                        enqueue(tenant, f"{job.name} {number}", job=job)
+                        tasks.wake_on_commit()
+        assert tasks.publish.unsent == unsent + 80
 
-    broker.start()
     wait_until(lambda: states(superuser) == {"succeeded": 81}, what=f"every item completed (see {celery})")
 
     assert len(bank.effects) == 41

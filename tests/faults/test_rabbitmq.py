@@ -7,11 +7,12 @@ import signal
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 from typing import Any
 
 import pytest
+from amqp import NotFound
 from kombu import Connection, Queue
 
 from tests.fixtures.brokers import RabbitMQ
@@ -95,6 +96,13 @@ def count_waiting(rabbitmq: RabbitMQ) -> int:
         return int(connection.default_channel.queue_declare(QUEUE, passive=True).message_count)
 
 
+def count_consumers(rabbitmq: RabbitMQ) -> int | None:
+    """The number of the queue's consumers, or None if there is no queue. rabbitmqctl would take a second for it."""
+    with Connection(rabbitmq.url) as connection, suppress(NotFound):
+        return int(connection.default_channel.queue_declare(QUEUE, passive=True).consumer_count)
+    return None
+
+
 def test_a_worker_and_beat_make_one_quorum_queue_and_prefetch_one_wake_up_for_each_child(
     rabbitmq: RabbitMQ, start_on_rabbitmq: StartProcess
 ) -> None:
@@ -102,7 +110,7 @@ def test_a_worker_and_beat_make_one_quorum_queue_and_prefetch_one_wake_up_for_ea
     _, log = start_on_rabbitmq("worker", "--concurrency", "2")
     wait_until(lambda: "celery@" in log.read_text() and "ready." in log.read_text(), what=f"the worker ran (see {log})")
 
-    wait_until(lambda: rabbitmq.ask("list_consumers", "prefetch_count"), what="it consumed")
+    wait_until(lambda: count_consumers(rabbitmq), what="it consumed")
     assert [row["prefetch_count"] for row in rabbitmq.ask("list_consumers", "prefetch_count")] == [2]
     (queue,) = rabbitmq.ask("list_queues", "name", "type", "durable")
     assert queue == {"name": QUEUE, "type": "quorum", "durable": True}
@@ -190,7 +198,7 @@ def test_a_classic_queue_with_the_same_name_ends_a_worker_with_the_reason_in_its
 
 def test_a_worker_goes_on_after_rabbitmq_was_frozen(rabbitmq: RabbitMQ, start_on_rabbitmq: StartProcess) -> None:
     _, beat_log = start_on_rabbitmq("beat")
-    wait_until(lambda: rabbitmq.ask("list_queues"), what=f"beat sent something (see {beat_log})")
+    wait_until(lambda: count_consumers(rabbitmq) is not None, what=f"beat sent something (see {beat_log})")
     worker, log = start_on_rabbitmq("worker", "--concurrency", "1")
     wait_until(lambda: "ready." in log.read_text(), what=f"the worker ran (see {log})")
 
@@ -198,7 +206,7 @@ def test_a_worker_goes_on_after_rabbitmq_was_frozen(rabbitmq: RabbitMQ, start_on
     wait_until(lambda: "task not sent" in beat_log.read_text(), what=f"beat gave up a wake-up (see {beat_log})")
     rabbitmq.thaw()
 
-    wait_until(lambda: rabbitmq.ask("list_consumers"), what=f"a worker consumed (see {log})")
+    wait_until(lambda: count_consumers(rabbitmq), what=f"a worker consumed (see {log})")
     with Connection(rabbitmq.url) as connection:
         connection.Producer().publish({}, routing_key=QUEUE)
     wait_until(lambda: count_waiting(rabbitmq) == 0, what=f"the worker took the wake-up (see {log})")
