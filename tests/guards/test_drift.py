@@ -80,6 +80,7 @@ RULES = (  # a change, the object that must be named, and whether installing the
     ("GRANT USAGE ON LANGUAGE plpgsql TO PUBLIC", "rights of PUBLIC on what the server brings", False),
 )
 # Roles belong to the whole server: a change, its repair, and the object that must be named.
+REPAIRED = [change for change, _, is_repaired in RULES if is_repaired]
 ROLES = (
     ("ALTER ROLE fencewatch_keeper BYPASSRLS", "ALTER ROLE fencewatch_keeper NOBYPASSRLS", "role fencewatch_keeper"),
     ("ALTER ROLE fencewatch_actions LOGIN", "ALTER ROLE fencewatch_actions NOLOGIN", "role fencewatch_actions"),
@@ -132,14 +133,25 @@ def test_installing_the_rules_again_changes_nothing() -> None:
     assert drift.live() == before
 
 
-@pytest.mark.parametrize(("change", "object_", "is_repaired"), RULES, ids=[change[:60] for change, _, _ in RULES])
-def test_a_changed_rule_is_named(change: str, object_: str, is_repaired: bool, shared: Database) -> None:
+@pytest.mark.parametrize(("change", "object_"), [rule[:2] for rule in RULES], ids=[rule[0][:60] for rule in RULES])
+def test_a_changed_rule_is_named(change: str, object_: str, shared: Database) -> None:
     with changed(change.replace("{database}", f'"{shared.name}"')):
         found = changed_objects(DBA)
         assert any(name.startswith(object_) for name in found), found
-        if is_repaired:
-            install.install(using=DBA, again=True)
-            assert changed_objects(DBA) == []
+
+
+@pytest.mark.parametrize(
+    "changes",
+    [
+        pytest.param(REPAIRED, id="all at once"),
+        *(pytest.param([change], id=change[:60], marks=pytest.mark.long) for change in REPAIRED),
+    ],
+)
+def test_installing_the_rules_again_repairs_a_change(changes: list[str], shared: Database) -> None:
+    with changed("; ".join(changes).replace("{database}", f'"{shared.name}"')):
+        assert changed_objects(DBA)
+        install.install(using=DBA, again=True)
+        assert changed_objects(DBA) == []
 
 
 @pytest.mark.parametrize(("change", "repair", "object_"), ROLES, ids=[change for change, _, _ in ROLES])

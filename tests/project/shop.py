@@ -11,7 +11,7 @@ from urllib.parse import urlsplit
 
 import psycopg
 
-from tests.fixtures.processes import ROOT, WAIT_SECONDS
+from tests.fixtures.processes import LESS_COLLECTING, ROOT, WAIT_SECONDS
 
 UV = ROOT / ".uv/bin/uv"
 YOUR_PROJECT = ROOT / "docs/your-project.md"
@@ -40,10 +40,11 @@ def install(folder: Path, *, wheel: Path, requirements: Path | None) -> Path:
 
     uv("venv", "--no-project", "--python", sys.executable, folder)
     python = folder / "bin/python"
+    (site,) = folder.glob("lib/python*/site-packages")
+    (site / "quick.pth").write_text(LESS_COLLECTING)
     if requirements is not None:  # uv checks the hashes of a locked file
         uv("pip", "install", "--python", python, "--only-binary", ":all:", "-r", requirements)
     else:
-        (site,) = folder.glob("lib/python*/site-packages")
         (packages,) = (ROOT / ".venv").glob("lib/python*/site-packages")
         (site / "packages.pth").write_text(f"{packages}\n")
     uv("pip", "install", "--python", python, "--no-deps", wheel)

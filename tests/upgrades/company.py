@@ -17,7 +17,7 @@ import psycopg
 
 from fencewatch.demo import servers
 from tests.factories.people import PASSWORD
-from tests.fixtures.processes import ROOT, WAIT_SECONDS
+from tests.fixtures.processes import LESS_COLLECTING, ROOT, WAIT_SECONDS
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -48,7 +48,7 @@ class Company:
         venv = self.folder / "venv"
         self.run(sys.executable, "-m", "venv", "--without-pip", venv)
         (site,) = venv.glob("lib/python*/site-packages")
-        (site / "packages.pth").write_text(sysconfig.get_path("purelib"))
+        (site / "packages.pth").write_text(LESS_COLLECTING + sysconfig.get_path("purelib"))
         arguments = [word.replace("/path/to/fencewatch", str(ROOT)) for word in shlex.split(command[1], comments=True)]
         assert any(str(ROOT) in word for word in arguments)
         pip = (ROOT / ".uv/bin/python", "-m", "pip", "--python", venv / "bin/python")
