@@ -170,8 +170,9 @@ def test_heartbeats_and_begins_are_heap_only_updates(busy: list[protocol.Claim],
     superuser = shared.database.superuser
 
     def updates() -> tuple[int, int]:
-        with connections["worker"].cursor() as cursor:
-            cursor.execute("SELECT pg_stat_force_next_flush()")
+        # An idle session reports the updates of earlier tests only after ten seconds.
+        for session in (superuser, *(one.connection for one in connections.all() if one.connection)):
+            session.execute("SELECT pg_stat_force_next_flush()")
         superuser.execute("SELECT pg_stat_clear_snapshot()")
         found: tuple[int, int] = superuser.execute(
             "SELECT n_tup_upd, n_tup_hot_upd FROM pg_stat_user_tables WHERE relname = 'work_item'"
