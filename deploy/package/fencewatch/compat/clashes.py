@@ -18,7 +18,7 @@ CALLS = {
     "Work(deadline=…, moved_on=…)": "Work(claim._replace(deadline=…), …)",
     "the Celery methods of jobs.tasks.wake, sweep, reconcile and check": 'app.send_task("fencewatch.wake")',
 }
-"""What to use, by the old call."""
+"""The replacement that a warning names, for each old call."""
 _TRANSACTION, _CLAIM, _WORK, _TASK = (partial(warn, old, new, in_code=True) for old, new in CALLS.items())
 
 

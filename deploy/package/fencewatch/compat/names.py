@@ -62,7 +62,7 @@ def restore(module_name: str) -> None:
 
 
 def advice(module: str, name: str) -> str:
-    """What to use instead of an old name."""
+    """Return the replacement that the warning about an old name recommends."""
     entry = NAMES[module][name]
     return _place(entry).replace(":", ".") if isinstance(entry, str) else entry[1]
 

@@ -21,7 +21,7 @@ RENAMED = {
 }
 """The new name of each variable, by its old name."""
 IGNORED = {"FENCEWATCH_WAKE_SOFT_LIMIT_SECONDS": "the `lease` of the job type, which ends a handler without progress"}
-"""What replaces each variable that has no effect now."""
+"""The replacement for each variable that has no effect now."""
 SETTINGS = ("dashboard.settings", "dashboard.intake_settings")
 
 used: set[str] = set()
