@@ -1,6 +1,6 @@
 #!/bin/sh
 # Writes requirements/*.txt from *.in, and lists the locked packages that have a newer release.
-# The npm packages of `make bench` are locked by `npm install` in requirements/.
+# npm packages are locked by `npm install --package-lock-only`, in each folder of requirements/ with a package.json.
 # Arguments are passed to uv: sh deploy/lock.sh --upgrade, or --upgrade-package django
 # The files contain only versions and hashes: no address of a package index, no path and no header.
 set -eu
