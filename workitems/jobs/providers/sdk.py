@@ -1,39 +1,162 @@
-"""SDKs: turn what an official SDK returns or raises back into the provider's HTTP reply, for the classifier."""
+"""SDKs: turn what an official SDK returns or raises back into the provider's HTTP reply, for the classifier.
+
+No SDK is imported here. Each is known by the package of its classes, so that another library's error with a `status`
+is never taken for the provider's refusal.
+"""
 
 import json
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Any
 
 import httpx
 
-_REQUEST = httpx.Request("POST", "https://sdk.invalid/")
+UNKNOWN_REQUEST = httpx.Request("POST", "https://sdk.invalid/")
+"""The request of a reply whose SDK does not say what it has sent."""
+
+# They describe the bytes on the wire, which the SDK has decoded.
+_OF_THE_WIRE = frozenset({"content-encoding", "content-length", "transfer-encoding"})
+# AWS reports most rate limits with the HTTP status 400.
+_THROTTLED = ("Throttl", "TooManyRequests", "RequestLimitExceeded", "ProvisionedThroughputExceeded", "SlowDown")
+
+type _Reader = Callable[[Any], httpx.Response | None]
 
 
 def reply_of_result(result: Any) -> httpx.Response | None:
     """The reply behind what an SDK returned. None: it has no form that is known here."""
-    if (reply := http_reply(result)) is not None:
-        return reply
-    if (last := getattr(result, "last_response", None)) is not None:  # stripe
-        return _reply(last.code, last.body, last.headers)
-    return _reply(200, result, {}) if isinstance(result, Mapping) else None
+    return _read(result, _of_package(result, _RESULTS), _of_client, _of_data)
 
 
 def reply_of_error(error: Exception) -> httpx.Response | None:
     """The reply behind what an SDK raised. None: there was none, or the error does not have it."""
-    raised: Any = error
-    if isinstance(getattr(error, "http_status", None), int):  # stripe
-        return _reply(raised.http_status, raised.http_body, raised.headers)
-    return http_reply(getattr(error, "response", None))
+    return _read(error, _of_package(error, _ERRORS) or (lambda raised: _of_client(raised.response)))
 
 
 def http_reply(value: Any) -> httpx.Response | None:
     """The value as a reply of httpx, if it is the reply of an HTTP client such as httpx or requests."""
-    if isinstance(getattr(value, "status_code", None), int) and isinstance(getattr(value, "content", None), bytes):
-        return _reply(value.status_code, value.content, getattr(value, "headers", None))
+    return _read(value, _of_client)
+
+
+def _read(value: Any, *readers: _Reader | None) -> httpx.Response | None:
+    for reader in filter(None, readers):
+        try:
+            if (reply := reader(value)) is not None:
+                return reply
+        except Exception:  # noqa: BLE001, S112 another version of an SDK may have any form; no reply means doubt
+            continue
     return None
 
 
-def _reply(status: int, body: Any, headers: Any) -> httpx.Response:
-    kept = {str(name): str(value) for name, value in dict(headers or {}).items() if name.lower() != "content-encoding"}
+def _of_package(value: Any, readers: Mapping[str, _Reader]) -> _Reader | None:
+    packages = (str(kind.__module__).partition(".")[0] for kind in type(value).__mro__)
+    return next((readers[package] for package in packages if package in readers), None)
+
+
+def _reply(status: Any, body: Any, headers: Any = None, request: Any = None) -> httpx.Response | None:
+    if not isinstance(status, int) or not 100 <= status < 600:
+        return None
+    kept = [
+        (str(name).encode(), str(value).encode())
+        for name, value in (headers or {}).items()
+        if str(name).lower() not in _OF_THE_WIRE
+    ]
     content = body if isinstance(body, str | bytes | None) else json.dumps(body, default=str)
-    return httpx.Response(status, headers=kept, content=content, request=_REQUEST)
+    return httpx.Response(status, headers=kept, content=content, request=_request(request))
+
+
+def _request(sent: Any) -> httpx.Request:
+    """Only the method and the path, since the rest may hold a secret."""
+    method = getattr(sent, "method", None) or getattr(sent, "http_method", None)
+    url = getattr(sent, "url", None) or getattr(sent, "query_url", None)
+    if not (isinstance(method, str) and url):
+        return UNKNOWN_REQUEST
+    return httpx.Request(method, UNKNOWN_REQUEST.url.copy_with(path=httpx.URL(str(url)).path))
+
+
+def _of_client(reply: Any) -> httpx.Response | None:
+    """httpx and requests have `content`, PayPal's SDK has `text`, and urllib3 has `data`."""
+    status = getattr(reply, "status_code", None) or reply.status
+    headers = reply.headers
+    try:
+        bodies = (getattr(reply, name, None) for name in ("content", "text", "body", "data"))
+        body = next(body for body in bodies if isinstance(body, str | bytes))
+    except (StopIteration, RuntimeError):
+        body = "unread"  # a stream, as from urllib and aiohttp: its status still tells a failure
+    return _reply(status, body, headers, getattr(reply, "request", None))
+
+
+def _of_data(result: Any) -> httpx.Response | None:
+    """A dict, or a model of pydantic: the SDKs of Square and Mollie return these, and raise after any error."""
+    if hasattr(result, "model_dump"):
+        result = result.model_dump(mode="json", by_alias=True, exclude_none=True, warnings=False)
+    if not isinstance(result, Mapping):
+        return None
+    if "ResponseMetadata" not in result:
+        return _reply(200, dict(result))
+    about = result["ResponseMetadata"]
+    body = {name: value for name, value in result.items() if name != "ResponseMetadata"}
+    # Most replies of AWS have neither an id nor a status. Its request id shows that AWS has answered, and no proxy.
+    status = 201 if about.get("RequestId") else about["HTTPStatusCode"]
+    return _reply(status, body, about.get("HTTPHeaders"))
+
+
+def _of_stripe(result: Any) -> httpx.Response | None:
+    return _reply(result.last_response.code, result.last_response.body, result.last_response.headers)
+
+
+def _of_gocardless(result: Any) -> httpx.Response | None:
+    return _reply(result.api_response.status_code, result.api_response.body, result.api_response.headers)
+
+
+def _of_twilio(result: Any) -> httpx.Response | None:
+    instance = result.data if hasattr(result, "status_code") else result  # `create_with_http_info` wraps it
+    return _reply(200, {name: value for name, value in vars(instance).items() if not name.startswith("_")})
+
+
+def _of_square(result: Any) -> httpx.Response | None:
+    return _of_data(result.data if hasattr(result, "status_code") else result)  # `with_raw_response` wraps it
+
+
+def _of_gocardless_error(error: Any) -> httpx.Response | None:
+    # After a 409 the SDK fetches what was created. An error of that request says nothing of the effect.
+    if type(error.__context__).__name__ == "IdempotentCreationConflictError":
+        error = error.__context__
+    if hasattr(error, "error"):
+        return _reply(error.code, {"error": error.error})
+    return _reply(error.status_code, error.response)
+
+
+def _of_mollie_error(error: Any) -> httpx.Response | None:
+    if hasattr(error, "raw_response"):  # mollie-api-py
+        return _of_client(error.raw_response)
+    return _reply(error.status, {"status": error.status, "detail": str(error), "field": error.field})
+
+
+def _of_twilio_error(error: Any) -> httpx.Response | None:
+    message = getattr(error, "msg", None) or getattr(error, "detail", None)
+    return _reply(error.status, {"status": error.status, "code": error.code, "message": message})
+
+
+def _of_boto_error(error: Any) -> httpx.Response | None:
+    about, said = error.response["ResponseMetadata"], error.response["Error"]
+    if about.get("RetryAttempts"):
+        return None  # this is only the last of several replies, and an earlier request may have acted
+    is_throttled = any(word in str(said.get("Code")) for word in _THROTTLED)
+    return _reply(429 if is_throttled else about["HTTPStatusCode"], {"Error": said}, about.get("HTTPHeaders"))
+
+
+_RESULTS: dict[str, _Reader] = {
+    "Adyen": lambda result: _reply(result.status_code, result.raw_response),
+    "gocardless_pro": _of_gocardless,
+    "square": _of_square,
+    "stripe": _of_stripe,
+    "twilio": _of_twilio,
+}
+_ERRORS: dict[str, _Reader] = {
+    "Adyen": lambda error: _reply(error.status_code, error.raw_response, error.headers),
+    "botocore": _of_boto_error,
+    "gocardless_pro": _of_gocardless_error,
+    "mollie": _of_mollie_error,
+    "square": lambda error: _reply(error.status_code, error.body, error.headers),
+    "stripe": lambda error: _reply(error.http_status, error.http_body, error.headers),
+    "twilio": _of_twilio_error,
+}
