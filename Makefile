@@ -99,9 +99,9 @@ format: venv ## format code and templates
 	@$(DJADE)
 
 manifest: venv ## write the generated files: the catalog, checksums of migrations, the public surface, tables in the documents
+	@FENCEWATCH_TEST_WRITE_MANIFEST=1 $(PYTHON) -m pytest -n 0 -q tests/guards/test_drift.py -k fresh_database  # the rest reads it
 	@FENCEWATCH_TEST_WRITE_MANIFEST=1 exec $(PYTHON) -m pytest -n 0 -q \
-		tests/guards/test_drift.py tests/upgrades/test_released_schemas.py tests/docs tests/conventions/test_verbs.py \
-		-k 'fresh_database or checksums or documents'
+		tests/upgrades/test_released_schemas.py tests/docs tests/conventions/test_verbs.py -k 'checksums or documents'
 	@git --no-pager diff --stat workitems/guards/manifest.txt
 
 check: venv ## run Django's deployment check on the settings in the environment

@@ -106,6 +106,18 @@ class InputRefused(FencewatchError):
         self.path = path
 
 
+class InDoubt(FencewatchError):
+    """The target's answer does not say whether the effect happened. The item is reconciled, or parked."""
+
+    def __init__(self, kind: str) -> None:
+        super().__init__(f"in doubt: {kind}")
+        self.kind = kind
+
+
+class BadHandler(FencewatchError):
+    """A handler broke a rule of its target type; the message says which. After `begin`, the outcome is in doubt."""
+
+
 class BadJobType(FencewatchError):
     """The definition of a job type is invalid. The message names the job type and the field."""
 

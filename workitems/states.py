@@ -27,6 +27,8 @@ ARROWS: tuple[tuple[State, str, State], ...] = (
     (State.QUEUED, "approve", State.QUEUED),
     (State.QUEUED, "reject", State.FAILED_TERMINAL),
     (State.QUEUED, "reject", State.UNKNOWN),
+    (State.QUEUED, "webhook", State.SUCCEEDED),
+    (State.QUEUED, "webhook", State.FAILED_TERMINAL),
     (State.CLAIMED, "takeover", State.CLAIMED),
     (State.CLAIMED, "begin", State.CLAIMED),
     (State.CLAIMED, "heartbeat", State.CLAIMED),
@@ -40,8 +42,13 @@ ARROWS: tuple[tuple[State, str, State], ...] = (
     (State.CLAIMED, "sweep", State.UNKNOWN),
     (State.CLAIMED, "revoke", State.QUEUED),
     (State.CLAIMED, "revoke", State.UNKNOWN),
+    (State.CLAIMED, "webhook", State.SUCCEEDED),
+    (State.CLAIMED, "webhook", State.FAILED_TERMINAL),
     (State.UNKNOWN, "reconcile", State.UNKNOWN),
     (State.UNKNOWN, "reconcile", State.SUCCEEDED),
+    (State.UNKNOWN, "reconcile", State.FAILED_TERMINAL),
+    (State.UNKNOWN, "webhook", State.SUCCEEDED),
+    (State.UNKNOWN, "webhook", State.FAILED_TERMINAL),
     (State.UNKNOWN, "redrive", State.QUEUED),
     (State.UNKNOWN, "verdict", State.UNKNOWN),
     (State.UNKNOWN, "verdict", State.SUCCEEDED),
@@ -89,6 +96,11 @@ class QuarantineReason(StrEnum):
     PAYLOAD_MISSING = "payload_missing"
     HANDLER_REFUSED = "handler_refused"
 
+
+PENDING = "pending"
+"""The outcome code of a queued item that its provider has taken, and has not finished."""
+RATE_LIMITED = "away:rate_limited"
+"""The outcome code of a queued item whose provider has asked for a pause."""
 
 AWAY: dict[str, str] = {
     "away:payloads": "The payload store did not answer",

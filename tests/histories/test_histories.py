@@ -32,7 +32,7 @@ pytestmark = pytest.mark.timeout(900)  # shortening a history that breaks a rule
 def simulation(cluster: Cluster) -> Iterator[Simulation]:
     with cluster.database() as database, pytest.MonkeyPatch.context() as patch:
         patch.setattr(
-            "fencewatch.workitems.jobs.attempt.sleep", lambda seconds: None
+            "fencewatch.workitems.jobs.last_write.sleep", lambda seconds: None
         )  # time passes by a history's own steps
         operators = [add_person(name, TENANT) for name in ("ada", "ben")]
         approvers = [add_person(name, TENANT, role="approver") for name in ("pat", "quinn")]

@@ -54,7 +54,8 @@ def test_a_request_is_sent_once(tenants: tuple[str, str], bank: Provider, troubl
         async_http(base_url=bank.url, timeout=0.5), reconcile=None, no_reconciler_because="not asked here"
     )
     enqueue(tenants[0], job=job)
-    assert work_until_idle([job], seconds=30, concurrency=5) == {Ended.PARKED: 1}
+    ends = Ended.RELEASED if trouble in ("429", "a challenge") else Ended.PARKED
+    assert work_until_idle([job], seconds=30, concurrency=5) == {ends: 1}
     assert len(bank.requests) == 1
 
 

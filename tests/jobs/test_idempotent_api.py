@@ -41,7 +41,7 @@ def test_each_tenant_has_its_own_key(tenants: tuple[str, str], bank: Provider, j
     assert [run_once(job) for _ in tenants] == [Ended.COMPLETED] * 2
 
     assert len(bank.effects) == 2
-    assert all(len(key) == 64 and "op-1" not in key for key in bank.effects)
+    assert all(len(key) == 36 and "op-1" not in key for key in bank.effects)
 
 
 def test_after_a_missing_answer_the_key_is_looked_up(
@@ -94,7 +94,7 @@ def test_a_takeover_after_the_effect_looks_it_up_and_does_not_call_again(
     assert state_and_outcome(tenants[0]) == ("succeeded", "paid")
 
 
-@pytest.mark.parametrize("status", [400, 422])
+@pytest.mark.parametrize("status", [400, 402, 422])
 def test_a_final_refusal_fails_the_item(tenants: tuple[str, str], bank: Provider, job: JobType, status: int) -> None:
     bank.answers = [answer(status)]
     enqueue(tenants[0], job=job)
@@ -104,7 +104,7 @@ def test_a_final_refusal_fails_the_item(tenants: tuple[str, str], bank: Provider
     assert len(bank.requests) == 1
 
 
-@pytest.mark.parametrize("status", [401, 403, 404, 408, 409, 429, 500, 502, 503, 302])
+@pytest.mark.parametrize("status", [404, 408, 409, 500, 502, 503, 302])
 def test_any_other_answer_is_doubt_and_the_request_is_not_repeated(
     tenants: tuple[str, str], bank: Provider, job: JobType, status: int
 ) -> None:

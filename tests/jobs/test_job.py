@@ -266,7 +266,7 @@ def test_the_reference_in_an_answer_or_a_look_up_is_kept(tenants: tuple[str, str
         return work.post("/payments", json={})
 
     ready(pay_back)
-    paid, found = answer(201, {"id": "re_1"}), answer(200, {"id": "re_2"})
+    paid, found = answer(201, {"id": "re_1"}), answer(200, {"id": "re_2", "status": "paid"})
     for key, answers in {"paid": [paid], "lost": [act_and_hang_up, found]}.items():
         bank.answers += answers
         pay_back.enqueue(tenant=tenants[0], key=key)
@@ -291,7 +291,7 @@ def test_what_follows_a_call_runs_also_after_a_lost_answer_or_a_dead_worker(
         after.append(answer.json()["id"])
 
     ready(pay_back)
-    paid, found = answer(201, {"id": "re_1"}), answer(200, {"id": "re_1"})
+    paid, found = answer(201, {"id": "re_1"}), answer(200, {"id": "re_1", "status": "paid"})
     bank.answers += [act_and_hang_up, found]
     pay_back.enqueue(tenant=tenants[0], key="lost")
     assert getattr(run_one(pay_back.definition), "ended", None) == Ended.COMPLETED
@@ -322,7 +322,7 @@ def test_an_error_after_the_call_is_no_success_and_calls_nobody_again(
 
     api = Api(bank.url, look_up="/payments/{key}")
     pay_back = ready(job(api=api, owner="billing", max_attempts=2)(pay_back_later if is_async else pay_back_now))
-    bank.answers += [answer(201, {"id": "re_1"}), *[answer(200, {"id": "re_1"})] * 2]
+    bank.answers += [answer(201, {"id": "re_1"}), *[answer(200, {"id": "re_1", "status": "paid"})] * 2]
     pay_back.enqueue(tenant=tenants[0], key="1")
 
     assert getattr(run_one(pay_back.definition), "ended", None) == Ended.LEFT
@@ -351,7 +351,7 @@ def ends(made: Job) -> Ended | None:
 def test_without_a_look_up_a_lost_call_is_sent_again_under_its_key(
     tenants: tuple[str, str], bank: Provider, superuser: Any
 ) -> None:
-    @job(api=Api(bank.url), owner="billing")
+    @job(api=Api(bank.url, remembers_keys=timedelta(hours=1)), owner="billing")
     def pay_back(work: Work) -> Any:
         return work.post("/payments", json={})
 
@@ -400,21 +400,19 @@ def test_while_the_look_up_gets_no_answer_the_job_waits_and_then_runs_to_its_end
     assert (after, len(bank.effects), bank.repeats) == ([200], 1, 0)
 
 
-def test_a_found_effect_whose_status_is_no_plain_success_is_left_to_a_person(
-    tenants: tuple[str, str], bank: Provider
-) -> None:
+def test_a_found_effect_whose_status_is_not_known_is_left_to_a_person(tenants: tuple[str, str], bank: Provider) -> None:
     @job(api=Api(bank.url, look_up="/payments/{key}"), owner="billing")
     def pay_back(work: Work) -> Any:
         return work.post("/payments", json={})
 
-    bank.answers += [act_and_hang_up, answer(200, {"id": "re_1", "status": "failed"})]
+    bank.answers += [act_and_hang_up, answer(200, {"id": "re_1", "status": "reversed?"})]
     ready(pay_back).enqueue(tenant=tenants[0], key="7")
     assert ends(pay_back) == Ended.PARKED
 
 
 @pytest.mark.filterwarnings("ignore:.*never awaited")
 def test_no_function_can_hide_that_its_call_failed(tenants: tuple[str, str], bank: Provider) -> None:
-    @job(api=Api(bank.url, look_up="/payments/{key}"), owner="billing")
+    @job(api=Api(bank.url, look_up="/payments/{key}", remembers_keys=timedelta(hours=1)), owner="billing")
     def hides(work: Work) -> None:
         with suppress(Exception):
             work.post("/payments", json={})

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from django.db import OperationalError, connections
 
-from fencewatch.workitems.jobs import Target, Work, attempt
+from fencewatch.workitems.jobs import Target, Work, last_write
 from fencewatch.workitems.jobs.attempt import Ended
 from fencewatch.workitems.jobs.stores import StoreUnreachable, payload_store
 from fencewatch.workitems.jobs.watchdog import StoodStill
@@ -81,7 +81,7 @@ def test_a_worker_waits_for_the_database_to_write_its_outcome(
             goes_away()
             return super().get()
 
-    monkeypatch.setattr(attempt, "sleep", comes_back)
+    monkeypatch.setattr(last_write, "sleep", comes_back)
     job = define_and_sync(Target.D, pays)
     enqueue(tenants[0], job=job)
     run_one(job, store=StoreThatEndsTheConnection(trouble) if trouble else None)  # type: ignore[arg-type]

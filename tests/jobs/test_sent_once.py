@@ -78,8 +78,10 @@ def test_our_client_sends_a_request_once_and_leaves_doubt(
 ) -> None:
     more = {"a redirect": answer(307, headers={"Location": "/payments"}), "a challenge": answer(401)}
     bank.answers = [{**TROUBLE, **more}[trouble]]
+    is_turned_away = target == Target.C and trouble in ("429", "a challenge")
     with http(base_url=bank.url, timeout=0.3) as client:
-        assert run_handler(target, handler_of(client), tenants[0]) == Ended.PARKED
+        ended = run_handler(target, handler_of(client), tenants[0])
+    assert ended == (Ended.RELEASED if is_turned_away else Ended.PARKED)
     assert len(bank.requests) == 1
     assert bank.effects == {}
 
@@ -107,9 +109,7 @@ def test_the_repeat_of_a_plain_call_is_stopped(tenants: tuple[str, str], bank: P
     assert bank.effects == {}
 
 
-@pytest.mark.parametrize(
-    "setting", [setting for setting in REPEATING if setting.startswith(("a transport", "a sign-in"))]
-)
+@pytest.mark.parametrize("setting", [setting for setting in REPEATING if setting.startswith("a transport")])
 def test_the_repeat_of_a_call_by_key_is_stopped_with_any_client(
     tenants: tuple[str, str], bank: Provider, setting: str
 ) -> None:

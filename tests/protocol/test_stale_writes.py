@@ -42,7 +42,7 @@ def test_in_a_batch_only_the_lost_claim_is_refused(
     winner = claim_one("winner")
     taken_over = row(tenants[0], "m")
     assert winner.operation_id == "m"
-    writes = [protocol.Write(verb, claim, "code", progress=1) for claim in batch]
+    writes = [protocol.Write(verb, claim, "pending", progress=1) for claim in batch]
     states = protocol.send(writes, using="worker", waits=waits)
     assert [state is not None for state in states] == [c.operation_id != "m" for c in batch]
     assert row(tenants[0], "m") == taken_over

@@ -15,11 +15,14 @@ RETURN CASE WHEN pg_is_in_recovery() AND current_setting('fencewatch.timeline', 
 CREATE OR REPLACE FUNCTION fencewatch.fence_base() RETURNS bigint
 LANGUAGE sql IMMUTABLE PARALLEL SAFE RETURN 0::bigint;
 
--- The job types of which nothing is claimed now: they are on hold, or their key record ran out.
+-- The job types of which nothing is claimed now: they are on hold, their key record ran out, or their provider has
+-- asked for a pause.
 CREATE OR REPLACE FUNCTION fencewatch.held_types() RETURNS text[]
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-    SELECT coalesce(array_agg(name), '{}') FROM fencewatch.job_type
-     WHERE held_until > clock_timestamp() OR key_expires_on <= (clock_timestamp() AT TIME ZONE 'UTC')::date
+    SELECT ARRAY(SELECT name FROM fencewatch.job_type
+                  WHERE held_until > clock_timestamp() OR key_expires_on <= (clock_timestamp() AT TIME ZONE 'UTC')::date
+                 UNION ALL
+                 SELECT job_type FROM fencewatch.rate_limit WHERE until > clock_timestamp())
 $$;
 
 -- The job types that workers may claim which stamp no effects. Both lists are small, and are read once for a statement.
@@ -49,6 +52,24 @@ BEGIN
         RAISE EXCEPTION 'a digest changes by rotation only, and nothing with it' USING ERRCODE = 'FW002';
     END IF;
     RETURN NEW;
+END $$;
+
+-- A worker from before schema 3 does not say `knows_pending` in its claim. It sends keys of the old form, and takes a
+-- pending reply for a success. If nothing was sent yet, the item gets such a key. Otherwise the worker must not act.
+CREATE OR REPLACE FUNCTION fencewatch.for_old_worker(item fencewatch.work_item) RETURNS fencewatch.work_item
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF item.idempotency_key IS NULL AND item.pending_since IS NULL THEN
+        RETURN item;
+    END IF;
+    IF (item.effect_fence IS NOT NULL OR fencewatch.may_be_lost(item.enqueue_timeline, fencewatch.timeline()))
+       AND EXISTS (SELECT FROM fencewatch.job_type t WHERE t.name = item.job_type AND t.target IN ('B', 'C')) THEN
+        item.effect_system := '?';
+        item.cleared_for_attempt := NULL;
+    ELSE
+        item.idempotency_key := NULL;
+    END IF;
+    RETURN item;
 END $$;
 
 -- A claim of a queued item, or a takeover of a claimed item whose lease ran out. If nothing may be claimed, the row is
@@ -90,7 +111,6 @@ BEGIN
     IF OLD.start_when_approved IS NOT NULL OR NEW.start_when_approved IS NOT NULL OR NEW.fault <> '' THEN
         RAISE EXCEPTION 'its first run waits for a person to approve it' USING ERRCODE = 'FW002';
     END IF;
-
     -- A failover may lose a claim. A plain fence + 1 would then be given out twice; the timeline makes it new.
     NEW.fence := greatest(NEW.fence, ((timeline + OLD.timeline_shift) << 32) + 1, fencewatch.fence_base() + 1);
     IF NEW.stamping_fence IS DISTINCT FROM OLD.stamping_fence THEN
@@ -119,6 +139,12 @@ BEGIN
           AND (fencewatch.may_be_lost((OLD.fence >> 32) - OLD.timeline_shift, timeline)
                OR fencewatch.moved_since(OLD, OLD.updated_at)) THEN
         NEW.cleared_for_attempt := NULL;   -- the answer no longer counts: see fencewatch.still_cleared
+    END IF;
+    IF OLD.attempts = 0 AND OLD.effect_system = '' AND OLD.job_type <> 'legacy' THEN   -- enqueued before its job type
+        NEW.max_attempts := greatest(1, (SELECT max_attempts FROM fencewatch.job_type WHERE name = OLD.job_type));
+    END IF;
+    IF NEW.outcome_code IS DISTINCT FROM 'knows_pending' AND NEW.stamping_fence = NEW.fence THEN
+        NEW := fencewatch.for_old_worker(NEW);
     END IF;
     NEW.lease_owner := left(coalesce(nullif(NEW.lease_owner, ''), '?'), 200);   -- foreign workers may have any name
     NEW.claimed_at := clock;
@@ -170,6 +196,10 @@ BEGIN
         NEW.updated_at := clock;
     END IF;
     IF NEW.effect_fence IS DISTINCT FROM OLD.effect_fence OR NEW.effect_at IS DISTINCT FROM OLD.effect_at THEN
+        IF current_user = 'fencewatch_owner' AND OLD.effect_fence = OLD.fence
+           AND coalesce(NEW.effect_fence < OLD.fence, OLD.first_effect_at >= OLD.claimed_at) THEN
+            RETURN NEW;   -- fencewatch.withdraw_stamp
+        END IF;
         IF NEW.effect_fence IS DISTINCT FROM NEW.fence THEN
             RAISE EXCEPTION 'an effect is stamped with the fence of its claim' USING ERRCODE = 'FW002';
         END IF;
@@ -188,7 +218,9 @@ BEGIN
     IF OLD.state <> 'claimed' THEN
         RAISE EXCEPTION 'no arrow from % to %', OLD.state, NEW.state USING ERRCODE = 'FW002';
     END IF;
-    IF NEW.state IN ('queued', 'quarantined') AND OLD.effect_fence = OLD.fence THEN
+    IF NEW.state IN ('queued', 'quarantined') AND OLD.effect_fence = OLD.fence
+       AND (current_user = 'fencewatch_owner' AND NEW.outcome_code IN ('pending', 'away:rate_limited'))
+           IS NOT TRUE THEN   -- fencewatch.defer
         RAISE EXCEPTION 'begun under this claim: neither released nor quarantined, the effect may have happened'
             USING ERRCODE = 'FW002';
     END IF;
@@ -209,7 +241,7 @@ BEGIN
             USING ERRCODE = 'FW002';
     END IF;
 
-    IF NEW.unspent_attempts > OLD.unspent_attempts THEN
+    IF NEW.unspent_attempts > OLD.unspent_attempts AND OLD.effect_fence IS DISTINCT FROM OLD.fence THEN
         NEW.cleared_for_attempt := fencewatch.still_cleared(OLD, fencewatch.timeline());
     END IF;
     IF NEW.state = 'unknown' AND fencewatch.started_unstamped(OLD) THEN
@@ -224,8 +256,9 @@ BEGIN
     RETURN NEW;
 END $$;
 
--- A verb of a person or of a reconcile (operations/). It raises the fence, so that the former worker can no longer
--- write. The guard checks the same rule as the verb's function, so that no other way to the table allows more.
+-- A verb of a person, a reconcile (operations/) or a webhook (jobs/webhooks.sql). It raises the fence, so that the
+-- former worker can no longer write. The guard checks the same rule as the verb's function, so that no other way to the
+-- table allows more.
 CREATE OR REPLACE FUNCTION fencewatch.guard_verb() RETURNS trigger
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -239,14 +272,17 @@ DECLARE
     did_nothing boolean := NEW.state = 'queued'
     AND (OLD.state = 'claimed' OR OLD.state = 'quarantined' AND OLD.stamping_fence IS NOT DISTINCT FROM OLD.fence);
 BEGIN
-    IF NEW.fence < OLD.fence
+    IF by_verb = 'webhook' AND current_user = 'fencewatch_owner' AND NEW.fence > OLD.fence THEN
+        IF OLD.state NOT IN ('queued', 'claimed', 'unknown') OR NEW.state NOT IN ('succeeded', 'failed_terminal') THEN
+            RAISE EXCEPTION 'no arrow from % to % by a webhook', OLD.state, NEW.state USING ERRCODE = 'FW002';
+        END IF;
+    ELSIF NEW.fence < OLD.fence
        OR OLD.state = 'succeeded'
        OR OLD.state = 'claimed' AND NEW.state NOT IN ('queued', 'unknown')
        OR current_user <> 'fencewatch_actions'
           AND (current_user <> 'fencewatch_reconciling' OR OLD.state <> 'unknown') THEN
         RAISE EXCEPTION 'only a claim moves the fence' USING ERRCODE = 'FW002';
-    END IF;
-    IF NOT fencewatch.verb_may(by_verb, NEW.state, OLD.op_digest, OLD.fence) THEN
+    ELSIF NOT fencewatch.verb_may(by_verb, NEW.state, OLD.op_digest, OLD.fence) THEN
         RAISE EXCEPTION 'no arrow from % to % by this verb, as the item stands', OLD.state, NEW.state
             USING ERRCODE = 'FW002';
     END IF;
@@ -285,7 +321,10 @@ BEGIN
     END IF;
     NEW.outcome_code := left(nullif(NEW.outcome_code, ''), 100);
     NEW.closed := CASE NEW.state WHEN 'unknown' THEN OLD.state = 'unknown' AND NEW.closed
-                                 ELSE NEW.state = 'failed_terminal' END;
+                                 ELSE NEW.state = 'failed_terminal' AND by_verb NOT IN ('reconcile', 'webhook') END;
+    IF OLD.state = 'unknown' AND NEW.state = 'queued' THEN
+        NEW.pending_since := NULL;   -- it did not happen after all
+    END IF;
     NEW.fault := '';
     NEW.start_when_approved := NULL;
     NEW.lease_owner := NULL;

@@ -43,8 +43,9 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
                   '{}')
 $$;
 
--- One event for each row whose state, fence or effect stamp changed. A heartbeat leaves none. A change by a person or a
--- reconcile also gets an audit entry: only such a change raises the fence of an item that is not claimed afterwards.
+-- One event for each row whose state, fence or effect stamp changed. A heartbeat and a withdrawn stamp leave none. A
+-- change by a person, a reconcile or a webhook also gets an audit entry: only such a change raises the fence of an item
+-- that is not claimed afterwards.
 --
 -- Without enable_nestloop = off, PostgreSQL would keep the plan that it made for a statement of one row. For a batch of
 -- 200 rows that plan compares 40,000 pairs.
@@ -79,7 +80,8 @@ BEGIN
            (SELECT fencewatch.open_part())
       FROM changed n
       JOIN former o ON o.item_id = n.item_id
-     WHERE n.state <> o.state OR n.fence <> o.fence OR n.effect_at IS DISTINCT FROM o.effect_at;
+     WHERE n.state <> o.state OR n.fence <> o.fence
+        OR n.effect_at IS DISTINCT FROM o.effect_at AND n.effect_fence = n.fence;
     IF NOT FOUND THEN
         RETURN NULL;   -- heartbeats
     END IF;

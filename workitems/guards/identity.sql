@@ -18,12 +18,6 @@ RETURN fencewatch.keyed_digest(inner_pad, outer_pad,
                                'fencewatch/item/1'::bytea || fencewatch.length_prefixed(of_tenant)
                                || fencewatch.length_prefixed(of_operation));
 
--- The idempotency key of an item at its provider. jobs/work.py computes the same one.
-CREATE OR REPLACE FUNCTION fencewatch.identity_key(of_tenant text, of_operation text) RETURNS text
-LANGUAGE sql STABLE STRICT PARALLEL SAFE
-RETURN encode(sha256('fencewatch/key/1'::bytea || fencewatch.length_prefixed(of_tenant)
-                     || fencewatch.length_prefixed(of_operation)), 'hex');
-
 -- Fill in the digest of a row's tenant.
 CREATE OR REPLACE FUNCTION fencewatch.identify_member() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$

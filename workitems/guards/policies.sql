@@ -121,7 +121,7 @@ GRANT EXECUTE ON FUNCTION
     fencewatch.fence_base(), fencewatch.timeline(), fencewatch.held_types(), fencewatch.foreign_types(),
     fencewatch.may_be_lost(bigint, bigint), fencewatch.may_repeat(work_item, job_type),
     fencewatch.may_have_acted(work_item, job_type, bigint), fencewatch.started_unstamped(work_item),
-    fencewatch.ran_beside_others(work_item),
+    fencewatch.ran_beside_others(work_item), fencewatch.for_old_worker(work_item),
     fencewatch.with_start_stamped(work_item, work_item), fencewatch.still_cleared(work_item, bigint),
     fencewatch.moved_since(work_item, timestamptz), fencewatch.may_still_land(work_item, job_type, bigint),
     fencewatch.window_from(work_item, text, bigint), fencewatch.acted_at(work_item, job_type, bigint)

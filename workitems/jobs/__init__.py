@@ -5,8 +5,10 @@ from fencewatch.workitems.jobs.api import Api
 from fencewatch.workitems.jobs.async_work import AsyncWork
 from fencewatch.workitems.jobs.definition import JobType, KeyRecord
 from fencewatch.workitems.jobs.function_job import Job, job
+from fencewatch.workitems.jobs.providers.outcome import Outcome
 from fencewatch.workitems.jobs.reconcile import Answer, cannot_tell, did_not_happen, happened
 from fencewatch.workitems.jobs.registry import job_type
+from fencewatch.workitems.jobs.webhooks import Settled
 from fencewatch.workitems.jobs.work import InDoubt, Work
 from fencewatch.workitems.states import SideEffect, Target
 
@@ -20,7 +22,9 @@ __all__ = [
     "Job",
     "JobType",
     "KeyRecord",
+    "Outcome",
     "OwnershipLost",
+    "Settled",
     "SideEffect",
     "Target",
     "Terminal",

@@ -1,99 +1,76 @@
-"""Api: a system that is reached over HTTP and drops repeats of a key, such as a payment provider."""
+"""Api: a provider that jobs call over HTTP, by `work.post` or by its SDK. See docs/providers.md."""
 
+import inspect
 import re
 from collections.abc import Callable, Collection, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from dataclasses import replace
 from datetime import timedelta
 from functools import cached_property, partial
 from typing import Any
-from urllib.parse import quote
 
 import httpx
 
-from fencewatch.workitems.errors import BadJobType
-from fencewatch.workitems.jobs.definition import KeyRecord
-from fencewatch.workitems.jobs.reconcile import Answer, cannot_tell, did_not_happen, happened
-from fencewatch.workitems.jobs.targets.idempotent_api import (
-    FINAL,
-    KEY_HEADER,
-    async_http,
-    async_idempotent_call,
-    http,
-    idempotent_call,
-    look_up,
-)
-from fencewatch.workitems.jobs.work import BadHandler, Work
-from fencewatch.workitems.states import Verdict
-
-FOUND = "found_by_look_up"
-"""The outcome of a job that was unknown until its effect was found. What follows its call has not run."""
-
-
-# What a `status` may say if the effect has happened. Any other one may mean that it is under way, or that it failed.
-SUCCESS = frozenset(
-    {"accepted", "complete", "completed", "delivered", "done", "ok", "paid", "processed", "refunded"}
-) | {
-    *("sent", "succeeded", "success", "successful"),
-}
-
-
-def read_found(found: httpx.Response) -> Answer:
-    """What a look-up tells, unless `Api` gets another reader: an object with an `id` is the effect.
-
-    Anything else tells nothing, such as an empty list, or a `status` that is not plainly a success.
-    """
-    if reference_in(found) is None:
-        return cannot_tell(answer="it has no id")
-    status = found.json().get("status", "ok")
-    return happened(FOUND) if str(status).lower() in SUCCESS else cannot_tell(answer="its status is no plain success")
-
-
-def reference_in(response: httpx.Response) -> str | None:
-    """The provider's own reference: the `id` of a JSON object."""
-    try:
-        body = response.json()
-    except ValueError:
-        return None
-    found = body.get("id") if isinstance(body, dict) else None
-    return str(found) if isinstance(found, str | int) and not isinstance(found, bool) and found != "" else None
+from fencewatch.workitems.errors import BadHandler, BadJobType, InDoubt
+from fencewatch.workitems.jobs.api_look_up import LookUp, Path, Reader, reference_of
+from fencewatch.workitems.jobs.definition import PENDING_FOR, KeyRecord
+from fencewatch.workitems.jobs.providers import classifier
+from fencewatch.workitems.jobs.providers.outcome import Classifier, Outcome
+from fencewatch.workitems.jobs.providers.sdk import reply_of_error, reply_of_result
+from fencewatch.workitems.jobs.reach import ignores_key
+from fencewatch.workitems.jobs.replies import MAX_REPLY_BYTES, Exchange, error_of, judge, request_of, with_key
+from fencewatch.workitems.jobs.targets.idempotent_api import FINAL, KEY_HEADER, async_http, http, refuse_final
+from fencewatch.workitems.jobs.targets.sent_once import refuse_repeats
+from fencewatch.workitems.jobs.work import Work
 
 
 class Api:
-    """An API that takes an idempotency key with each call, and does nothing if it knows the key already.
+    """An API that jobs call with an idempotency key. `fencewatch.providers` has presets.
 
-    `look_up`: the path at which the API says what became of a key, as in `/refunds/by-key/{key}`. 404 means that it did
-    not happen. Without it, the same call is sent again after a lost answer, as long as the API remembers its key.
-    `read`: turns another successful answer of the look-up into `happened`, `did_not_happen` or `cannot_tell`.
-    `remembers_keys`: how long the API remembers a key. After that time nothing is sent again by itself. An hour is less
-    than what most providers promise.
-    `checked`: what the provider promises in detail, and who has read it. This replaces `remembers_keys`.
-    `final`: the answers by which it refuses a request for good.
-    All other options are those of httpx.Client, such as `headers` and `auth`. Each request is sent once.
+    `remembers_keys`: for how long it drops repeats of a key. Without this or `checked`, no call is ever repeated.
+    `checked`: what the provider promises in detail, and who has read it.
+    `key_header`: None if the job puts `work.identity_key` into the request itself.
+    `classify`: turns a reply of the call or the look-up into an `Outcome`.
+    `look_up`: where the API says what became of an operation: a path with `{key}` or `{reference}`, or a function that
+    gets the `Work` and returns a path or None.
+    `pending_for`: after this time, a pending item becomes unknown.
+    `max_reply_bytes`: a larger reply is doubt.
+    `final`: the HTTP statuses that refuse for good, for the default classifier.
+    `read`: turns a successful reply of the look-up into `happened`, `did_not_happen` or `cannot_tell`.
+    All other options are those of httpx.Client, such as `headers` and `auth`.
     """
 
     def __init__(
         self,
         base_url: str,
         *,
-        look_up: str | None = None,
-        read: Callable[[httpx.Response], Answer] = read_found,
-        remembers_keys: timedelta = timedelta(hours=1),
+        look_up: Path | None = None,
+        read: Reader | None = None,
+        classify: Classifier | None = None,
+        remembers_keys: timedelta | None = None,
         checked: KeyRecord | None = None,
-        key_header: str = KEY_HEADER,
+        key_header: str | None = KEY_HEADER,
         final: Collection[int] = FINAL,
+        pending_for: timedelta = PENDING_FOR,
+        max_reply_bytes: int = MAX_REPLY_BYTES,
         timeout: float = 10.0,
         **of_client: Any,
     ) -> None:
-        if not re.match("https?://.", base_url):
-            raise BadJobType(f"Api: {base_url} is no address; write it as in https://payments.example.")
-        if look_up is not None and "{key}" not in look_up:
-            raise BadJobType("Api: look_up must contain {key}, as in /refunds/by-key/{key}.")
-        self.key = checked or KeyRecord(window=remembers_keys, source=base_url)
+        _check(base_url, look_up=look_up, classify=classify, pending_for=pending_for, max_reply_bytes=max_reply_bytes)
+        self.drops_repeats = remembers_keys is not None or checked is not None
+        # Without a promise the window is never used. It is part of the fingerprint, and so it stays an hour.
+        window = timedelta(hours=1) if remembers_keys is None else remembers_keys
+        self.key = checked or KeyRecord(window=window, source=base_url)
+        refusals = classifier.REFUSALS if final is FINAL else {*final, 402}
+        self.classify: Classifier = classify or partial(classifier.classify, final=refusals)
+        self.pending_for = pending_for
         # A part of the definition of its jobs. The address is left out, since staging may have another one.
-        self.usage = {"key_header": key_header, "look_up": look_up, "final": sorted(final)}
-        self._call: dict[str, Any] = {"header": key_header, "final": final}
+        self.usage = {"key_header": key_header, "look_up": _name(look_up), "final": sorted(final)}
+        if classify is not None:
+            self.usage["classify"] = _name(classify)
+        self.reconcile = None if look_up is None else LookUp(self, look_up, read)
+        self._key_header, self._final, self._limit = key_header, final, max_reply_bytes
         self._of_client: dict[str, Any] = {"base_url": base_url, "timeout": timeout, **of_client}
-        self.reconcile = None if look_up is None else partial(self._ask, look_up, read)
 
     @cached_property
     def client(self) -> httpx.Client:
@@ -105,8 +82,17 @@ class Api:
         """For `async def` handlers."""
         return async_http(**self._of_client)
 
-    def send(self, work: Work, method: str, url: str, json: Any) -> httpx.Response:
-        """Call the API once with the operation's key, and keep the `id` in its answer. See `idempotent_call`.
+    def prepare(self, options: dict[str, Any], key: str) -> dict[str, Any]:
+        """The httpx options of a call as they are sent. A preset encodes the body here."""
+        return options
+
+    def get(self, url: str) -> httpx.Response:
+        """Read from the API once, within the size limit. Raises: InDoubt; httpx.HTTPError."""
+        refuse_repeats(self.client)
+        return Exchange(request_of(self.client, "GET", url), limit=self._limit).send(self.client)
+
+    def send(self, work: Work, method: str, url: str, json: Any, **options: Any) -> httpx.Response:
+        """Make the call of `work.post`.
 
         If the effect happened already, this sends nothing and returns what the look-up has found. So the handler can
         run again to its end.
@@ -114,33 +100,156 @@ class Api:
         with _only_call(work) as found:
             if found is not None:
                 return found
-            response = idempotent_call(work, client=self.client, url=url, json=json, method=method, **self._call)
-        if (reference := reference_in(response)) is not None:
-            work.refer_to(reference)
-        return response
+            exchange = self._exchange(work, self.client, method, url, {"json": json, **options})
+            with work.effect(), exchange.noting_unsent(work):
+                reply = exchange.send(self.client)
+                if created := self._judge(work, reply):
+                    with suppress(httpx.HTTPError, InDoubt):
+                        reply = self._created(work, reply, self.get(created))
+            if reference := _reference(work, reply):
+                work.refer_to(reference)
+            return self._conclude(work, reply)
 
-    async def send_async(self, work: Any, method: str, url: str, json: Any) -> httpx.Response:
+    async def send_async(self, work: Any, method: str, url: str, json: Any, **options: Any) -> httpx.Response:
         """As `send`, for `async def` handlers."""
+        client = self.async_client
         with _only_call(work.sync) as found:
             if found is not None:
                 return found
-            response = await async_idempotent_call(
-                work, client=self.async_client, url=url, json=json, method=method, **self._call
-            )
-        if (reference := reference_in(response)) is not None:
-            await work.refer_to(reference)
-        return response
+            exchange = self._exchange(work.sync, client, method, url, {"json": json, **options})
+            async with work.effect():
+                with exchange.noting_unsent(work.sync):
+                    reply = await exchange.send_async(client)
+                if created := self._judge(work.sync, reply):
+                    with suppress(httpx.HTTPError, InDoubt):
+                        fetch = Exchange(request_of(client, "GET", created), limit=self._limit)
+                        reply = self._created(work.sync, reply, await fetch.send_async(client))
+            if reference := _reference(work.sync, reply):
+                await work.refer_to(reference)
+            return self._conclude(work.sync, reply)
 
-    def _ask(self, path: str, read: Callable[[httpx.Response], Answer], work: Work) -> Answer:
-        """The reconciler: what became of the operation's key. The key is the door, so this only has to look."""
-        found = look_up(client=self.client, url=path.replace("{key}", quote(work.identity_key)))
-        if found is None:
-            return did_not_happen(asked="by key", status=404)
-        if (reference := reference_in(found)) is not None:
-            work.refer_to(reference)
-        answer = read(found)
-        work.call.found = found if answer.verdict == Verdict.HAPPENED else None
-        return answer
+    def call_sdk(self, work: Work, call: Callable[[str], Any]) -> httpx.Response:
+        """Make the call of `work.call_sdk`. See `send`."""
+        with _only_call(work) as found:
+            if found is not None:
+                return found
+            self._refuse_keyless(call)
+            with work.effect():
+                try:
+                    result, raised = call(work.identity_key), None
+                except Exception as error:  # noqa: BLE001 - it may hold the provider's reply
+                    result, raised = None, error
+                reply = self._of_sdk(work, result, raised)
+            if reference := _reference(work, reply):
+                work.refer_to(reference)
+            return self._conclude(work, reply, cause=raised)
+
+    async def call_sdk_async(self, work: Any, call: Callable[[str], Any]) -> httpx.Response:
+        """As `call_sdk`, for `async def` handlers."""
+        with _only_call(work.sync) as found:
+            if found is not None:
+                return found
+            self._refuse_keyless(call)
+            async with work.effect():
+                try:
+                    result, raised = call(work.identity_key), None
+                    result = await result if inspect.isawaitable(result) else result
+                except Exception as error:  # noqa: BLE001 - it may hold the provider's reply
+                    result, raised = None, error
+                reply = self._of_sdk(work.sync, result, raised)
+            if reference := _reference(work.sync, reply):
+                await work.refer_to(reference)
+            return self._conclude(work.sync, reply, cause=raised)
+
+    def _exchange(self, work: Work, client: Any, method: str, url: str, options: dict[str, Any]) -> Exchange:
+        """The request. All that can be wrong with it shows here, before the stamp."""
+        refuse_repeats(client)
+        refuse_final(self._final)
+        key = work.identity_key
+        options = self.prepare({name: value for name, value in options.items() if value is not None}, key)
+        auth = options.pop("auth", httpx.USE_CLIENT_DEFAULT)
+        if options.pop("follow_redirects", False):
+            raise BadHandler("a call that follows redirects is sent again by itself; leave follow_redirects out.")
+        headers = httpx.Headers(options.pop("headers", None))
+        if "files" in options:  # httpx would choose another boundary for each attempt, and so another body
+            headers.setdefault("Content-Type", f"multipart/form-data; boundary={key}")
+        if self._key_header is not None:
+            headers = with_key(headers, self._key_header, key)
+        elif self.drops_repeats and key not in f"{url} {options} {list(headers.values())}":
+            raise BadHandler("this Api has no key_header, so the request itself must hold work.identity_key.")
+        return Exchange(request_of(client, method, url, headers=headers, **options), limit=self._limit, auth=auth)
+
+    def _refuse_keyless(self, call: Callable[[str], Any]) -> None:
+        if not callable(call):
+            raise BadHandler("call_sdk takes a function, as in work.call_sdk(lambda key: …).")
+        if self.drops_repeats and ignores_key(call):
+            raise BadHandler("the function of call_sdk must pass its argument to the SDK, as the idempotency key.")
+
+    def _of_sdk(self, work: Work, result: Any, raised: Exception | None) -> httpx.Response:
+        reply = reply_of_result(result) if raised is None else reply_of_error(raised)
+        if reply is None:
+            if raised is not None:
+                raise raised
+            work.call.outcome = Outcome.doubt("unreadable_sdk_result", repeat=False)
+            raise InDoubt(work.call.outcome.code)
+        self._judge(work, reply)
+        return reply
+
+    def _judge(self, work: Work, reply: httpx.Response) -> str | None:
+        """Note the outcome. If an error reply only names what an earlier call has created, returns its address."""
+        outcome = work.call.outcome = judge(reply, self.classify, work)
+        if reply.is_success or outcome.kind != "pending" or not re.fullmatch(r"[\w-]+", outcome.reference or ""):
+            return None
+        return str(reply.request.url.copy_with(query=None)).rstrip("/") + f"/{outcome.reference}"
+
+    def _created(self, work: Work, reply: httpx.Response, fetched: httpx.Response) -> httpx.Response:
+        outcome = judge(fetched, self.classify, work)
+        if not fetched.is_success or outcome.kind == "doubt" or outcome.reference != _reference(work, reply):
+            return reply
+        work.call.outcome = outcome
+        return fetched
+
+    def _conclude(self, work: Work, reply: httpx.Response, *, cause: Exception | None = None) -> httpx.Response:
+        """Return the reply of a success, and raise for any other.
+
+        A function that raises Terminal after its call reads the reply itself. It also gets one that says no with a
+        2xx, and the error is raised when it ends.
+        """
+        call = work.call
+        assert call.outcome is not None
+        if call.retry_after is not None and call.outcome.kind == "try_later":
+            call.outcome = replace(call.outcome, pauses=True)
+        call.error = error_of(call.outcome)
+        is_readable = reply.is_success and call.outcome.kind != "pending" and classifier.json_of(reply) is not None
+        if call.error is not None and not (is_readable and work.job.reach.judges_reply):
+            raise call.error from cause
+        call.is_returned = True
+        return reply
+
+
+def _reference(work: Work, reply: httpx.Response) -> str | None:
+    return (work.call.outcome and work.call.outcome.reference) or reference_of(reply)
+
+
+def _check(base_url: str, *, look_up: object, classify: object, pending_for: object, max_reply_bytes: object) -> None:
+    if not re.match("https?://.", base_url):
+        raise BadJobType(f"Api: {base_url} is no address; write it as in https://payments.example.")
+    if not (look_up is None or callable(look_up) or re.search(r"\{(key|reference)\}", str(look_up))):
+        raise BadJobType("Api: look_up must contain {key} or {reference}, as in /refunds/by-key/{key}.")
+    if not (classify is None or callable(classify)):
+        raise BadJobType("Api: classify must be a function that gets the reply and returns an Outcome.")
+    if not isinstance(pending_for, timedelta) or pending_for < timedelta(0):
+        raise BadJobType("Api: pending_for must be a timedelta, such as timedelta(days=3).")
+    if not isinstance(max_reply_bytes, int) or max_reply_bytes < 1:
+        raise BadJobType("Api: max_reply_bytes must be a whole number above 0.")
+
+
+def _name(given: Any) -> str | None:
+    """A path as it is, and a function by its name."""
+    if given is None or isinstance(given, str):
+        return given
+    function = getattr(given, "func", given)
+    return str(getattr(function, "__name__", type(function).__name__))
 
 
 @contextmanager

@@ -12,16 +12,17 @@ from django.db import connections
 
 from fencewatch.workitems import traces
 from fencewatch.workitems.errors import OwnershipLost
+from fencewatch.workitems.jobs.api_call import Calls
 from fencewatch.workitems.jobs.definition import AsyncHandler
 from fencewatch.workitems.jobs.work import Work, meaning_of
-from fencewatch.workitems.protocol import Claim, Verb, Write
+from fencewatch.workitems.protocol import Claim, Write
 from fencewatch.workitems.states import State
 
 _loops: dict[int, asyncio.AbstractEventLoop] = {}  # by process
 _starting = Lock()
 
 
-class AsyncWork:
+class AsyncWork(Calls):
     """One claim, as its `async def` handler sees it. It is like `Work`, but what writes to the database is awaited.
 
     After `OwnershipLost`, stop at once and repeat nothing. Do not block the event loop: other handlers run in it too.
@@ -72,11 +73,9 @@ class AsyncWork:
         """See `Work.key`."""
         return self._work.key
 
-    def post(self, url: str, *, json: Any, method: str = "POST") -> Awaitable[Any]:
-        """See `Work.post`. Await it."""
+    def _call_api(self, way: str, /, *arguments: Any, **options: Any) -> Any:
         self._work.call.is_asked = True
-        answer: Awaitable[Any] = self._work.api.send_async(self, method, url, json)
-        return answer
+        return getattr(self._work.api, f"{way}_async")(self, *arguments, **options)
 
     @property
     def payload(self) -> Mapping[str, Any]:
@@ -89,10 +88,7 @@ class AsyncWork:
 
     async def begin(self) -> None:
         """Stamp in the database that an outside effect may start now. See `Work.begin`."""
-        work = self._work
-        work.check_begin()
-        work.has_begun = True
-        await self._own(Write(Verb.BEGIN, work.claim))
+        await self._own(self._work.next_stamp())
 
     async def heartbeat(self, progress: int) -> bool:
         """Extend the lease because work moved on. See `Work.heartbeat`."""

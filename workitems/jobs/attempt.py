@@ -3,8 +3,6 @@
 import logging
 from collections.abc import Sequence
 from contextlib import suppress
-from enum import StrEnum
-from time import sleep
 from typing import Any
 
 import psycopg
@@ -14,7 +12,9 @@ from psycopg.pq import TransactionStatus
 from fencewatch.workitems import protocol, traces
 from fencewatch.workitems.errors import InputRefused, OwnershipLost, Terminal
 from fencewatch.workitems.identifiers import show
-from fencewatch.workitems.jobs import async_work, evidence, handler_errors
+from fencewatch.workitems.jobs import async_work, evidence, handler_errors, pauses, provider_steps
+from fencewatch.workitems.jobs.last_write import Ended as Ended
+from fencewatch.workitems.jobs.last_write import write
 from fencewatch.workitems.jobs.payloads import NotUnderstood
 from fencewatch.workitems.jobs.reconcile import ask, clearance_holds, door_may_be_open, may_send_again
 from fencewatch.workitems.jobs.stores import StoreUnreachable
@@ -23,25 +23,9 @@ from fencewatch.workitems.jobs.targets.same_database import cursors_of_project, 
 from fencewatch.workitems.jobs.watchdog import StoodStill, watchdog
 from fencewatch.workitems.jobs.work import BadHandler, PayloadRefused, Work, is_code, kind_of
 from fencewatch.workitems.protocol import Verb, Write
-from fencewatch.workitems.protocol.statements import is_cut_off
 from fencewatch.workitems.states import Target, Verdict
 
 log = logging.getLogger(__name__)
-
-_PAUSES = (0, 1, 2, 4, *[8] * 30)  # seconds between tries to write an outcome
-
-
-class Ended(StrEnum):
-    """How a worker's claim ended."""
-
-    COMPLETED = "completed"
-    FAILED = "failed"
-    RELEASED = "released"
-    PARKED = "parked"
-    QUARANTINED = "quarantined"
-    LOST = "lost"  # a newer claim exists, or the item has moved on: nothing was written
-    AWAY = "away"  # released, because payload store, database or code was missing
-    LEFT = "left"  # the lease runs out; the next claim has a higher fence, and asks first
 
 
 def carry_out(work: Work) -> Ended:
@@ -77,18 +61,23 @@ def asked_first(work: Work) -> Ended | None:
     if not work.claim.must_reconcile and clearance_holds(work):
         return None
     if work.job.reconcile is None:
-        if work.job.api is not None and may_send_again(work):
-            return None
-        return write(work, Write(Verb.PARK, work.claim, "no_reconciler"))
+        is_pending = provider_steps.was_pending(work)
+        last = provider_steps.pending(work) if is_pending else Write(Verb.PARK, work.claim, "no_reconciler")
+        return None if may_send_again(work) else write(work, last)  # the reply to a repeat tells how it stands
     answer = ask(work.job.reconcile, work)
-    if answer.verdict == Verdict.HAPPENED and work.call.found is None:
-        return write(work, Write(Verb.COMPLETE, work.claim, answer.outcome_code))
-    if answer.verdict == Verdict.CANNOT_TELL:
-        # Later this function can still run to its end. If the item was parked, a person would only settle the effect.
-        if work.job.api is not None and work.call.is_unanswered:
-            return write(work, Write(Verb.RELEASE, work.claim))
-        return write(work, Write(Verb.PARK, work.claim, "cannot_tell"))
-    return None  # with `work.call.found`, the handler runs again to its end, and sends nothing
+    if answer.verdict == Verdict.HAPPENED:
+        # With `work.call.found`, the handler runs again to its end, and sends nothing.
+        return (
+            None if work.call.found is not None else write(work, Write(Verb.COMPLETE, work.claim, answer.outcome_code))
+        )
+    if step := provider_steps.after_answer(answer, work):
+        return write(work, step)
+    if answer.verdict == Verdict.DID_NOT_HAPPEN or (work.call.found_nothing and may_send_again(work)):
+        return None
+    # Later this function can still run to its end. If the item was parked, a person would only settle the effect.
+    if work.job.api is not None and work.call.is_unanswered:
+        return write(work, Write(Verb.RELEASE, work.claim))
+    return write(work, Write(Verb.PARK, work.claim, "cannot_tell"))
 
 
 def carry_out_together(works: Sequence[Work]) -> list[Ended]:
@@ -139,7 +128,9 @@ def _call(work: Work) -> object:
 
 
 def outcome(work: Work, returned: object) -> Write:
-    """What to write after a handler has returned this. Raises: BadHandler."""
+    """What to write after a handler has returned this. Raises: BadHandler; what its call raised."""
+    if work.call.error is not None:
+        raise work.call.error
     code = _code(returned)
     if work.job.target == Target.D and not work.has_begun:
         # Without a stamp, nobody can say whether the call was made.
@@ -165,7 +156,10 @@ def settle(error: Exception, work: Work) -> Ended:
         if isinstance(error, PayloadRefused):
             return _quarantine(work, error.fault)
         if isinstance(error, InputRefused):
+            provider_steps.before_quarantine(work)
             return _quarantine(work, work.refusal(error))
+        if isinstance(work.call.error, Terminal) and not isinstance(error, Terminal):
+            error = work.call.error  # whatever the function made of the refusal
         return _after(error, work)
     except OwnershipLost:
         evidence.keep_loss(work)
@@ -177,10 +171,14 @@ def _after(error: Exception, work: Work) -> Ended:
     if work.is_lost:
         raise OwnershipLost
     is_final = isinstance(error, Terminal) and is_code(error.outcome_code)
-    if not work.has_started or isinstance(error, BrokerAway):
+    if isinstance(error, pauses.Paused) or provider_steps.is_asked_to_wait(work):
+        log.info("%s of %s waits for its provider", show(work.claim.op_digest), work.job.name)
+    elif not work.has_started or isinstance(error, BrokerAway):
         log.warning("%s of %s raised", show(work.claim.op_digest), work.job.name, exc_info=error)
-    elif not is_final or error.__context__ is not None:  # otherwise the outcome code says it all
+    elif not is_final or (error.__cause__ or error.__context__) is not None:  # otherwise the outcome code says it all
         handler_errors.keep(error, work, work.job.handler)
+    if work.job.target == Target.C and (step := provider_steps.after_error(error, work)):
+        return write(work, step)
     if isinstance(error, Terminal) and is_final:
         if door_may_be_open(work):
             return write(work, Write(Verb.PARK, work.claim, f"ambiguous:{error.outcome_code}"[:100]))
@@ -189,11 +187,17 @@ def _after(error: Exception, work: Work) -> Ended:
         return write(work, Write(Verb.PARK, work.claim, "cannot_tell"))
     if not work.has_begun and not (work.has_started and work.job.target == Target.D):
         return write(work, Write(Verb.RELEASE, work.claim, away=_away(error, work)))
+    return _in_doubt(error, work)
+
+
+def _in_doubt(error: Exception, work: Work) -> Ended:
     doubt = Write(Verb.PARK, work.claim, f"ambiguous:{kind_of(error)}")
     if isinstance(error, BadHandler) and work.job.api is not None:
         return write(work, doubt)  # it would do the same again
     if work.job.reconcile is None:
-        return write(work, doubt) if work.job.api is None else Ended.LEFT  # the next claim sends the same again
+        return (
+            Ended.LEFT if provider_steps.may_repeat(work) else write(work, doubt)
+        )  # the next claim sends the same again
     try:
         answer = ask(work.job.reconcile, work)
     except OwnershipLost:
@@ -204,18 +208,21 @@ def _after(error: Exception, work: Work) -> Ended:
         # would have to.
         log.warning("the answer on %s is not on record", show(work.claim.op_digest), exc_info=fault)
         return Ended.LEFT
-    match answer.verdict:
-        case Verdict.HAPPENED:
-            if work.call.found is not None:
-                return _run_to_the_end(work)
-            return write(work, Write(Verb.COMPLETE, work.claim, answer.outcome_code))
-        case Verdict.DID_NOT_HAPPEN:
-            # The write of this claim may still be under way, and its own fence does not stop it.
-            return Ended.LEFT
-        case Verdict.CANNOT_TELL:
-            if work.job.api is not None and work.call.is_unanswered:
-                return Ended.LEFT  # the next claim asks again
-            return write(work, doubt)
+    if answer.verdict == Verdict.HAPPENED:
+        if work.call.found is not None and not work.call.is_unseen and work.call.is_made:
+            return _run_to_the_end(work)
+        return write(work, Write(Verb.COMPLETE, work.claim, answer.outcome_code))
+    if step := provider_steps.after_answer(answer, work):
+        return write(work, step)
+    # The write of this claim may still be under way, and its own fence does not stop it. So the next claim asks again.
+    if work.job.api is None:
+        return Ended.LEFT if answer.verdict == Verdict.DID_NOT_HAPPEN else write(work, doubt)
+    is_missing = answer.verdict == Verdict.DID_NOT_HAPPEN or work.call.found_nothing
+    return (
+        Ended.LEFT
+        if work.call.is_unanswered or (is_missing and provider_steps.may_repeat(work))
+        else write(work, doubt)
+    )
 
 
 def _run_to_the_end(work: Work) -> Ended:
@@ -228,6 +235,8 @@ def _run_to_the_end(work: Work) -> Ended:
         last = outcome(work, _call(work))
     except OwnershipLost:
         raise
+    except Terminal as error:  # the job has read the answer, and knows better
+        last = Write(Verb.FAIL, work.claim, error.outcome_code if is_code(error.outcome_code) else "refused")
     except Exception as error:  # noqa: BLE001 - the effect has happened, so this is no doubt
         handler_errors.keep(error, work, work.job.handler)
         return Ended.LEFT
@@ -266,50 +275,3 @@ def _quarantine(work: Work, fault: NotUnderstood) -> Ended:
     if work.has_begun or door_may_be_open(work):
         return write(work, Write(Verb.PARK, work.claim, f"ambiguous:{fault.reason}"))
     return write(work, Write(Verb.QUARANTINE, work.claim, fault.reason, detail=fault.detail))
-
-
-def write(work: Work, last: Write) -> Ended:
-    """Write an outcome, on the condition that the claim still holds.
-
-    If the write finds no row, it is never tried again. If the connection breaks, the write is sent again, for some
-    minutes at most and only while the lease lasts. The first one may have arrived, but its condition makes a second one
-    harmless. Otherwise a person would have to find out what this worker knows. If the database itself refuses the
-    write, that is final, and the lease runs out.
-    """
-    traces.outcome(work, last.outcome_code)
-    if work.is_lost:  # the handler caught OwnershipLost and went on
-        evidence.keep(work, last.verb, last.outcome_code)
-        return Ended.LOST
-    for pause in _PAUSES:
-        try:
-            work.send(last)
-        except OwnershipLost:
-            evidence.keep(work, last.verb, last.outcome_code)
-            return Ended.LOST
-        except (OperationalError, InterfaceError) as error:
-            if not is_cut_off(error):
-                log.error("the database refused the outcome of %s", show(work.claim.op_digest), exc_info=error)
-                return Ended.LEFT
-            log.warning("outcome of %s not written yet", show(work.claim.op_digest), exc_info=error)
-            with suppress(Exception):
-                connections[work.using].close()
-            if pause and work.seconds_left() <= pause:
-                break
-            sleep(pause)
-        else:
-            return ends_as(last)
-    return Ended.LEFT
-
-
-def ends_as(last: Write) -> Ended:
-    """How a claim ended whose last write this was."""
-    return Ended.AWAY if last.away else _ENDS[last.verb]
-
-
-_ENDS = {
-    Verb.COMPLETE: Ended.COMPLETED,
-    Verb.FAIL: Ended.FAILED,
-    Verb.PARK: Ended.PARKED,
-    Verb.QUARANTINE: Ended.QUARANTINED,
-    Verb.RELEASE: Ended.RELEASED,
-}

@@ -62,7 +62,8 @@ class Clerk:
 
     def ask(self, write: Write, reply: Reply) -> None:
         """Write this soon. `reply` is called in another thread, with the new state or with what `send` would raise."""
-        if write.verb == Verb.QUARANTINE:  # it comes with a note in the same transaction
+        # The first comes with a note in the same transaction, and the others skip no locked row.
+        if write.verb in (Verb.QUARANTINE, Verb.WITHDRAW, Verb.DEFER):
             self._single.add([(write, reply)])
         elif write.verb in _HANDLERS_WAIT:
             self._urgent.put((write, reply))

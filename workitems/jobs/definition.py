@@ -3,12 +3,13 @@
 import hashlib
 import json
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import date, timedelta
 from functools import cached_property
 from inspect import iscoroutinefunction
 from typing import TYPE_CHECKING, Any
 
+from fencewatch.workitems.jobs.reach import Reach, reach_of
 from fencewatch.workitems.states import SideEffect, Target
 
 if TYPE_CHECKING:
@@ -21,6 +22,8 @@ type TogetherHandler = Callable[[Sequence[Work]], str]
 type AsyncHandler = Callable[[AsyncWork], Awaitable[str]]
 type Reconciler = Callable[[Work], Answer]
 type JsonSchema = Mapping[str, Any]
+
+PENDING_FOR = timedelta(days=3)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -56,6 +59,7 @@ class JobType:
     `batch`: how many items format 1's `run_batch` claims at once.
     `publish_outcomes`: the outbox tells other systems how each item ended.
     `runbook`: the address of its own runbook; empty: none.
+    `only_through_work`: its author says that it reaches its API only through `work`.
     `former`: the definition that hands its operations over to the Celery task that it replaces, if there is one.
     """
 
@@ -87,6 +91,7 @@ class JobType:
     schema: Mapping[int, JsonSchema]
     key: KeyRecord | None
     api: Any = field(default=None, repr=False)  # api.Api: `work.post` calls it
+    only_through_work: bool = False
     handler: Handler | AsyncHandler | TogetherHandler = field(repr=False)
     reconcile: Reconciler | None = field(repr=False)
     former: "JobType | None" = field(default=None, repr=False)
@@ -98,6 +103,14 @@ class JobType:
     def is_async(self) -> bool:
         """Whether the handler is `async def`."""
         return iscoroutinefunction(self.handler)
+
+    @cached_property
+    def reach(self) -> Reach:
+        """What the handler of a job with an API uses besides `work`. Other handlers stamp their effects themselves."""
+        if self.api is None:
+            return Reach()
+        found = reach_of(getattr(self.handler, "function", self.handler))
+        return replace(found, clients=set(), unknown=set()) if self.only_through_work else found
 
     @property
     def definitions(self) -> "tuple[JobType, ...]":

@@ -69,7 +69,7 @@ def _faults_of_reasons(job: JobType) -> Iterator[tuple[str, str]]:
 def _faults_of_second_person(job: JobType) -> Iterator[tuple[str, str]]:
     if len(set(job.second_person)) != len(job.second_person) or not set(job.second_person) <= set(TAKES_TWO):
         yield "second_person", f"must name verbs, each once, of {', '.join(TAKES_TWO)}."
-    for field in ("approve_first_run", "publish_outcomes", "together"):
+    for field in ("approve_first_run", "publish_outcomes", "together", "only_through_work"):
         if not _is_a(bool, getattr(job, field)):
             yield field, "must be True or False."
     if job.approve_first_run and job.foreign_claims:

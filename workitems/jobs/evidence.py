@@ -19,6 +19,11 @@ def keep_loss(work: Work) -> None:
         keep(work, "park", "refused_by_target")
 
 
+def keep_write(work: Work, last: protocol.Write) -> None:
+    """Keep the last write of a claim, which found no row."""
+    keep(work, protocol.Verb.RELEASE if last.verb == protocol.Verb.DEFER else last.verb, last.outcome_code)
+
+
 def keep(work: Work, tried: str, code: object = None) -> None:
     """Keep the verb that found no row, and its outcome code if it had one. If this fails, nothing else changes."""
     if not tried:

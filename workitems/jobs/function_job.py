@@ -7,18 +7,23 @@ import inspect
 from collections.abc import Callable, Mapping
 from datetime import datetime
 from functools import update_wrapper
-from typing import Any, cast
+from typing import Any, Literal, cast
 
 from asgiref.sync import sync_to_async
 from django.apps import apps
 from django.utils import timezone, translation
 
-from fencewatch.workitems.errors import BadItem, BadJobType, Conflict
+from fencewatch.workitems.errors import BadItem, BadJobType, Conflict, InDoubt
+from fencewatch.workitems.jobs import webhooks
 from fencewatch.workitems.jobs.api import Api
 from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.jobs.payloads import canonical
 from fencewatch.workitems.jobs.producer import Call, submit, tenant_is
+from fencewatch.workitems.jobs.providers.classifier import classify
+from fencewatch.workitems.jobs.providers.sdk import http_reply, reply_of_result
 from fencewatch.workitems.jobs.registry import job_type
+from fencewatch.workitems.jobs.replies import error_of, is_plainly_no_success, judge
+from fencewatch.workitems.jobs.webhooks import Settled
 from fencewatch.workitems.jobs.work import BadHandler, is_code
 from fencewatch.workitems.protocol import Answer, Enqueued
 from fencewatch.workitems.states import SideEffect, Target
@@ -71,6 +76,29 @@ class Job:
         """As `enqueue`, for `async def` views."""
         return await sync_to_async(self.enqueue)(**arguments)
 
+    def settle(
+        self,
+        result: Literal["succeeded", "failed"],
+        *,
+        key: str | None = None,
+        reference: str | None = None,
+        tenant: str | None = None,
+        code: str | None = None,
+    ) -> Settled:
+        """End a job that was sent as its provider's webhook says. Verify the sender first.
+
+        Name the job by `key`, which is that of `enqueue` or the idempotency key, or by the provider's `reference`. It
+        may be pending, unknown or still running. It never runs again, so what follows its call may not have run.
+        `tenant` is as for `enqueue`. `code`: the outcome code. To repeat the call does no harm.
+
+        Raises: BadItem for wrong arguments; the errors of `enqueue` about tenants and databases.
+        """
+        return webhooks.settle(self.definition.name, result, key=key, reference=reference, tenant=tenant, code=code)
+
+    async def asettle(self, result: Literal["succeeded", "failed"], **arguments: Any) -> Settled:
+        """As `settle`, for `async def` views."""
+        return await sync_to_async(self.settle)(result, **arguments)
+
     def body(self, given: Mapping[str, Any]) -> bytes:
         """The payload that these arguments make. Raises: BadItem."""
         signature = inspect.signature(self._function)
@@ -110,7 +138,7 @@ def job(
     Say where it acts, so that it can be repeated safely:
 
     - `same_database=True`: only in this database. All it does is one transaction, which a late worker cannot commit.
-    - `api=Api(...)`: at an API that drops repeats of a key. Call it with `work.post`.
+    - `api=Api(...)`: at a provider. Call it with `work.post` or `work.call_sdk`; see docs/providers.md.
     - `harmless=True`: a repeat does no harm, as with a cache.
     - nothing of these: it runs at most once. If nobody knows how it ended, a person decides.
 
@@ -184,6 +212,7 @@ def _handler(function: Callable[..., Any], target: Target) -> Callable[[Any], An
 
     chosen: Any = handle_async if inspect.iscoroutinefunction(function) else handle
     update_wrapper(chosen, function)
+    chosen.function = function  # for `JobType.reach`
     chosen.__signature__ = inspect.Signature([inspect.Parameter("work", inspect.Parameter.POSITIONAL_ONLY)])
     return cast("Callable[[Any], Any]", chosen)
 
@@ -209,7 +238,26 @@ def _end(work: Any, returned: object) -> str:
         raise work.call.error
     if work.call.is_asked and not work.call.is_made:
         raise BadHandler("the function did not await work.post, so nothing was sent.")
-    return str(returned) if is_code(returned) else DONE
+    if is_code(returned):
+        return str(returned)
+    if returned is not None and not work.call.is_made:
+        _refuse_error_reply(work, returned)
+    return DONE
+
+
+def _refuse_error_reply(work: Any, returned: object) -> None:
+    """Raise if the function has returned the reply to a call of its own, and that is no success."""
+    api = work.job.api
+    reply = http_reply(returned) if api is None else reply_of_result(returned)
+    if reply is None:
+        return
+    outcome = judge(reply, classify if api is None else api.classify, work)
+    if not is_plainly_no_success(reply, outcome):
+        return
+    if api is None:  # the function may have done more than this call, so a refusal is no proof either
+        raise InDoubt(f"http_{reply.status_code}" if not reply.is_success else outcome.code or outcome.kind)
+    work.call.outcome = outcome
+    raise error_of(outcome) or InDoubt(outcome.code)
 
 
 def _schema_of(function: Callable[..., Any], name: str) -> dict[str, Any]:

@@ -60,7 +60,9 @@ def sync(job_types: Mapping[str, JobType], *, reason: str = "", using: str = "ow
     refused = []
     with audit_context(reason=reason, using=using):
         found = difference(job_types, using=using)
-        for name in sorted((*found.added, *found.changed)):  # workers write in this order too
+        # Whether an API drops repeats is no part of the fingerprint. The database changes only a row that differs.
+        with_api = [name for name in found.unchanged if job_types[name].api is not None]
+        for name in sorted((*found.added, *found.changed, *with_api)):  # workers write in this order too
             job = job_types[name]
             former = job.former and _definition(job.former)
             with run("put_job_type", {"definition": _definition(job), "former": former}, using=using) as cursor:
@@ -71,7 +73,8 @@ def sync(job_types: Mapping[str, JobType], *, reason: str = "", using: str = "ow
 
 
 def _definition(job: JobType) -> str:
-    return json.dumps({**job.row, "fingerprint": job.fingerprint}, default=str)
+    drops_repeats = None if job.api is None else job.api.drops_repeats
+    return json.dumps({**job.row, "fingerprint": job.fingerprint, "drops_repeats": drops_repeats}, default=str)
 
 
 def hold(name: str, *, until: datetime, reason: str, using: str = "owner") -> bool:

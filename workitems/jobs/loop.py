@@ -11,8 +11,9 @@ from fencewatch.workitems import traces
 from fencewatch.workitems.errors import OwnershipLost
 from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.jobs.async_work import AsyncWork, event_loop
-from fencewatch.workitems.jobs.attempt import Ended, asked_first, ends_as, outcome, settle, write
+from fencewatch.workitems.jobs.attempt import asked_first, outcome, settle
 from fencewatch.workitems.jobs.clerk import Clerk
+from fencewatch.workitems.jobs.last_write import Ended, ends_as, write
 from fencewatch.workitems.jobs.threads import RETURNED, SLOTS, Threads
 from fencewatch.workitems.jobs.watchdog import StoodStill
 from fencewatch.workitems.jobs.work import Work
@@ -107,7 +108,7 @@ class Loop:
             if claim.payload is None:
                 await self._in_thread(getattr, work, "payload")
             _ = work.payload
-            if work.job.target == Target.D:
+            if work.job.target == Target.D or not work.job.reach.is_only_work:  # the start is written
                 await self._in_thread(work.start)
             else:
                 work.start()

@@ -59,10 +59,15 @@ def submit(calls: Sequence[Call], *, tenant: str | None, using: str | None = Non
     for call in calls:
         check_operation_id(call.operation_id)
         check_time(call.at, name="at")
-    tenant = tenant or _of_running_job.get() or _of_caller()
+    tenant = present_tenant(tenant)
     if using:
         return _submit(calls, tenant, using)
     return routes.send(tenant, partial(_submit, calls, tenant), using=options.DATABASE)
+
+
+def present_tenant(named: str | None) -> str | None:
+    """The tenant that a call names, or that of the running job, or the one that the option TENANT gives."""
+    return named or _of_running_job.get() or _of_caller()
 
 
 def database_of(tenant: str) -> str:

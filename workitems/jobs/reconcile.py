@@ -27,11 +27,18 @@ class Answer:
 
     Evidence holds facts that identify nobody, such as a status or a count. Everybody who sees the item can read it, so
     a provider's own reference belongs into `Work.refer_to` instead.
+    `is_pending`: the system has the operation, and has not finished it.
     """
 
     verdict: Verdict
     outcome_code: str = ""
     evidence: Evidence = field(default_factory=dict)
+    is_pending: bool = False
+
+    @property
+    def is_refusal(self) -> bool:
+        """Whether the system has refused the operation for good: it did not happen, and there is an outcome code."""
+        return self.verdict == Verdict.DID_NOT_HAPPEN and bool(self.outcome_code)
 
 
 def happened(outcome_code: str, **evidence: str | int | float | bool | None) -> Answer:
@@ -79,15 +86,20 @@ def door_may_be_open(work: Work) -> bool:
 def answer_of(reconciler: Reconciler, work: Work) -> Answer:
     """Run the reconciler of a job type, and return an answer that is safe to act on. This writes nothing.
 
-    Two answers of "it did not happen" would be wrong, and become "cannot tell". The job type may have moved to another
-    system, which never saw the effect. Or a foreign worker had the item, and acted under a key that we do not know.
+    Some answers of "it did not happen" would be wrong, and become "cannot tell". The job type may have moved to another
+    system, which never saw the effect. A foreign worker or the job itself may have acted under a key that we do not
+    know. Or the provider has called the operation pending, so that only a refusal can end it.
     Raises: OwnershipLost if the target has seen a higher fence.
     """
     if work.claim.acted_elsewhere and not work.has_begun:
         return cannot_tell(error="the job type acts at another system now")
     answer = _within_key_window(_answer_or_doubt(reconciler, work), work)
-    if answer.verdict == Verdict.DID_NOT_HAPPEN and work.claim.held_by_others and not work.has_begun:
-        answer = cannot_tell(**{**answer.evidence, "held_by": "a worker of another kind, under a key of its own"})
+    if answer.verdict == Verdict.DID_NOT_HAPPEN:
+        if work.claim.pending_seconds is not None:
+            answer = answer if answer.is_refusal else cannot_tell(**{**answer.evidence, "earlier": "pending"})
+        elif work.call.is_unseen or (work.claim.held_by_others and not work.has_begun):
+            who = "a worker of another kind" if work.job.reach.is_only_work else "code that acts past `work`"
+            answer = cannot_tell(**{**answer.evidence, "held_by": f"{who}, under a key of its own"})
     return replace(answer, evidence=_fit_for_record(answer.evidence, work))
 
 
@@ -98,6 +110,8 @@ def clearance_holds(work: Work) -> bool:
     """
     key, first = work.job.key, work.claim.window_from
     if not work.claim.cleared or work.job.target != Target.C or key is None or first is None:
+        return True
+    if work.job.api is not None and not work.job.api.drops_repeats:  # a person's verdict has cleared it, not the key
         return True
     asked_at = time.monotonic()
     left = key.window.total_seconds() - _seconds_since(first, work)
@@ -110,7 +124,9 @@ def may_send_again(work: Work) -> bool:
 
     This is so within the window of its key, if nobody else can have acted with another key or at another system.
     """
-    return answer_of(lambda _: did_not_happen(), work).verdict == Verdict.DID_NOT_HAPPEN
+    if work.job.api is None or work.claim.acted_elsewhere or not work.may_run_again:
+        return False
+    return _within_key_window(did_not_happen(), work).verdict == Verdict.DID_NOT_HAPPEN
 
 
 def _answer_or_doubt(reconciler: Reconciler, work: Work) -> Answer:
@@ -124,15 +140,17 @@ def _answer_or_doubt(reconciler: Reconciler, work: Work) -> Answer:
         return cannot_tell(error=kind_of(error))
     if not isinstance(answer, Answer):
         return cannot_tell(error="reconciler returned no Answer")
-    if answer.verdict == Verdict.HAPPENED and not is_code(answer.outcome_code):
+    if (answer.verdict == Verdict.HAPPENED or answer.is_refusal) and not is_code(answer.outcome_code):
         return cannot_tell(error="reconciler named no outcome code")
     return answer
 
 
 def _within_key_window(answer: Answer, work: Work) -> Answer:
     key, first = work.job.key, work.claim.window_from
-    if answer.verdict != Verdict.DID_NOT_HAPPEN or work.job.target != Target.C or key is None:
+    if answer.verdict != Verdict.DID_NOT_HAPPEN or answer.is_refusal or work.job.target != Target.C or key is None:
         return answer
+    if work.job.api is not None and not work.job.api.drops_repeats:  # then the key is no door
+        return cannot_tell(**{**answer.evidence, "repeats": "nobody has said that the provider drops them"})
     if first is None and not work.claim.must_reconcile:  # this claim itself has begun, and asked afterwards
         return answer
     if first is None:

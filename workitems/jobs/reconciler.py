@@ -19,7 +19,7 @@ from django.db import connections
 from fencewatch.workitems import traces
 from fencewatch.workitems.errors import JobTypesDiffer, OwnershipLost
 from fencewatch.workitems.identifiers import show
-from fencewatch.workitems.jobs import job_type_table
+from fencewatch.workitems.jobs import job_type_table, pauses
 from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.jobs.reconcile import Answer, answer_of, cannot_tell
 from fencewatch.workitems.jobs.stores import PayloadStore, payload_store
@@ -36,12 +36,18 @@ class Landed(StrEnum):
     """What a verdict changed."""
 
     SUCCEEDED = "succeeded"
+    FAILED = "failed"  # the provider has refused it for good
     REDRIVEN = "redriven"
     UNKNOWN = "unknown"  # written down, and people decide
     OVERTAKEN = "overtaken"  # the item has changed, or another run has it: nothing was written
 
 
-_LANDED = {State.SUCCEEDED.value: Landed.SUCCEEDED, State.QUEUED.value: Landed.REDRIVEN, None: Landed.OVERTAKEN}
+_LANDED = {
+    State.SUCCEEDED.value: Landed.SUCCEEDED,
+    State.FAILED_TERMINAL.value: Landed.FAILED,
+    State.QUEUED.value: Landed.REDRIVEN,
+    None: Landed.OVERTAKEN,
+}
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -70,7 +76,7 @@ def take(job_types: Mapping[str, JobType], *, owner: str, using: str = "reconcil
         raise RuntimeError("take() was called inside a transaction; a run must be taken for all to see before it asks.")
     before = time.monotonic()
     with connections[using].cursor() as cursor:
-        cursor.execute("SELECT * FROM fencewatch.take_run(%s, %s)", [list(job_types), owner])
+        cursor.execute("SELECT * FROM fencewatch.take_reconcile_run(%s, %s)", [list(job_types), owner])
         names = [column.name for column in cursor.description or ()]
         rows = cursor.fetchall()
     if not rows:
@@ -102,8 +108,10 @@ def carry_out(run: Run, job: JobType, *, store: PayloadStore | None = None, usin
     reached; the run then expires.
     """
     work = Work(run.claim, job, store=store or payload_store(using), using=using)
+    work.call.only_asks = True
     with traces.reconcile(work) as span:
         answer = _ask(work)
+        pauses.begin(work)
         landed = land(run, answer, using=using)
         traces.note(span, verdict=answer.verdict, landed=landed)
     return landed
@@ -129,7 +137,7 @@ def _ask(work: Work) -> Answer:
 
 def land(run: Run, answer: Answer, *, using: str = "reconciler") -> Landed:
     """Write a verdict under its run's fence. Returns what it changed."""
-    code = answer.outcome_code if answer.verdict == Verdict.HAPPENED else None
+    code = answer.outcome_code if answer.verdict == Verdict.HAPPENED or answer.is_refusal else None
     with connections[using].cursor() as cursor:
         cursor.execute(
             "SELECT fencewatch.land_verdict(%s, %s, %s, %s, %s::jsonb)",

@@ -48,6 +48,7 @@ def job_type(
     settle: int = 60,
     reconcile: Reconciler | None = None,
     api: Any = None,
+    only_through_work: bool = False,
     no_reconciler_because: str = "",
     key: KeyRecord | None = None,
     foreign_claims: bool = False,
@@ -79,6 +80,8 @@ def job_type(
     `publish_outcomes`: the relay tells other systems how each item ended.
     `runbook`: the address of a page that says what to do if its work goes wrong. Pages and notices link to it.
     `api`: for `work.post`, which `job` offers; see `api.Api`.
+    `only_through_work`: the handler reaches its API only through `work`, although its code does not show this. Then
+    an error before its call is no doubt.
     `instead_of`: the Celery task that this job replaces. Until its cut-over, each operation is handed over
     to that task; see docs/cutover.md.
     `batch`: an old spelling; see docs/old-spellings.md.
@@ -119,6 +122,7 @@ def job_type(
             schema=schema,
             key=key,
             api=api,
+            only_through_work=only_through_work,
             handler=handler,
             reconcile=reconcile,
         )

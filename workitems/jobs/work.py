@@ -1,6 +1,5 @@
 """Work: what a handler gets for one claim. It knows whether the claim still holds, and whether it has begun."""
 
-import re
 import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
@@ -11,31 +10,21 @@ from django.db import connections
 
 from fencewatch.compat.names import restore
 from fencewatch.workitems import protocol, traces
+from fencewatch.workitems.errors import BadHandler as BadHandler
 from fencewatch.workitems.errors import FencewatchError, InputRefused, OwnershipLost, Terminal
+from fencewatch.workitems.errors import InDoubt as InDoubt
 from fencewatch.workitems.identifiers import identity_key
-from fencewatch.workitems.jobs import payloads
-from fencewatch.workitems.jobs.api_call import ApiCall
+from fencewatch.workitems.jobs import pauses, payloads
+from fencewatch.workitems.jobs.api_call import ApiCall, Calls
+from fencewatch.workitems.jobs.codes import is_code as is_code
+from fencewatch.workitems.jobs.codes import kind_of as kind_of
+from fencewatch.workitems.jobs.codes import refusal_of, secrets_in
 from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.jobs.payloads import NotUnderstood
 from fencewatch.workitems.jobs.references import References
 from fencewatch.workitems.jobs.stores import PayloadStore
 from fencewatch.workitems.protocol import Claim, Verb, Write
-from fencewatch.workitems.states import QuarantineReason, State, Target
-
-_KIND = re.compile(r"[^A-Za-z0-9_.:-]")
-_CODE = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.:-]{0,99}")
-
-
-class InDoubt(FencewatchError):
-    """The target's answer does not say whether the effect happened. The item is reconciled, or parked."""
-
-    def __init__(self, kind: str) -> None:
-        super().__init__(f"in doubt: {kind}")
-        self.kind = kind
-
-
-class BadHandler(FencewatchError):
-    """A handler broke a rule of its target type; the message says which. After `begin`, the outcome is in doubt."""
+from fencewatch.workitems.states import State, Target
 
 
 class PayloadRefused(FencewatchError):
@@ -46,7 +35,7 @@ class PayloadRefused(FencewatchError):
         self.fault = fault
 
 
-class Work:
+class Work(Calls):
     """One claim, as its handler and its reconciler see it.
 
     After `OwnershipLost`, stop at once and repeat nothing.
@@ -101,25 +90,22 @@ class Work:
 
     @property
     def identity_key(self) -> str:
-        """64 hexadecimal digits that stand for tenant and operation at a target. They are the same for every attempt.
-
-        It is the SHA-256 of both, each with its length before it.
-        """
-        return identity_key(tenant_id=self.claim.tenant_id, operation_id=self.claim.operation_id)
+        """The idempotency key: a UUID, or 64 hexadecimal digits in an upgraded installation. No attempt has another."""
+        return self.claim.idempotency_key or identity_key(tenant_id=self.tenant_id, operation_id=self.operation_id)
 
     @property
     def key(self) -> str:
         """The key of this job, as `enqueue` got it. Jobs that follow from this one can use it too, each as its own."""
         return self.claim.operation_id.removeprefix(f"{self.job.name}/")
 
-    def post(self, url: str, *, json: Any, method: str = "POST") -> Any:
-        """Call the API of this job once, and return its answer. Every attempt sends the same idempotency key.
-
-        Raises: Terminal if the API refuses the request for good; InDoubt if nobody knows what became of it. Do not
-        catch them. BadHandler without an API.
-        """
+    def _call_api(self, way: str, /, *arguments: Any, **options: Any) -> Any:
         self.call.is_asked = True
-        return self.api.send(self, method, url, json)
+        return getattr(self.api, way)(self, *arguments, **options)
+
+    @property
+    def may_run_again(self) -> bool:
+        """Whether the handler can be repeated without acting past `work`, under a key of its own."""
+        return not self.job.reach.clients and not self.claim.held_by_others
 
     @property
     def api(self) -> Any:
@@ -150,36 +136,27 @@ class Work:
         """
         yield from (self.tenant_id, self.operation_id, self.claim.payload_ref, self.identity_key)
         yield from self.noted.known
-        keys, values = payloads.declared(self.job.schema), [self.payload]
-        while values:
-            value: Any = values.pop()
-            if isinstance(value, Mapping):
-                yield from (key for key in value if key not in keys)
-                values.extend(value.values())
-            elif isinstance(value, list):
-                values.extend(value)
-            elif value is not None and not isinstance(value, bool):
-                yield str(value)
+        yield from secrets_in(self.payload, self.job.schema)
 
     def refusal(self, refused: InputRefused) -> NotUnderstood:
         """A handler's refusal without data: its rule if that is a code, and its path with masked keys."""
-        value = self._payload if isinstance(self._payload, dict) else {}
-        version = payloads.version_of(value, self.job.schema)
-        schema = {} if version is None else self.job.schema[version]
-        rule = refused.rule if is_code(refused.rule) else "unnamed"
-        path = payloads.masked(str(refused.path), value, schema)
-        return NotUnderstood(QuarantineReason.HANDLER_REFUSED, {"path": path, "rule": rule})
+        return refusal_of(refused, self._payload if isinstance(self._payload, dict) else {}, self.job.schema)
 
     def start(self) -> None:
         """Note that the handler starts now.
 
-        At type D this is written into the database, since the handler may act from now on.
-        Raises: OwnershipLost.
+        At type D this is written into the database, since the handler may act from now on. A job that may reach its API
+        past `work` is stamped, for a system that nobody knows. Raises: OwnershipLost; Paused.
         """
         self._still_mine()
         if self.job.target == Target.D:
             self._beat(Write(Verb.HEARTBEAT, self.claim, progress=1))
             self._first_mark = 1
+        elif self.job.target == Target.C and self.call.found is None:
+            pauses.check(self)
+            if not self.job.reach.is_only_work:
+                self.has_begun = self.call.is_unseen = True
+                self._own(Write(Verb.BEGIN, self.claim, is_unseen=True))
         self.has_started = True
 
     def begin(self) -> None:
@@ -188,10 +165,17 @@ class Work:
         Raises: OwnershipLost: do not act. BadHandler for types A and E, which have nothing to stamp; for a second
         `begin` at type D, which has one call; and at type C after the window of a key that was looked up.
         """
+        self._own(self.next_stamp())
+
+    def next_stamp(self) -> Write:
+        """The write of `begin`. Raises: as `begin`."""
         self.check_begin()
         # Set first: if the answer to the stamp is lost, the stamp may exist, so that the outcome is in doubt.
         self.has_begun = True
-        self._own(Write(Verb.BEGIN, self.claim))
+        self.call.stamps += 1
+        if self.call.is_unseen:  # from here on it acts under our key, unless its code says otherwise
+            self.call.is_unseen = bool(self.job.reach.clients) if self.call.is_made else not self.job.reach.names_key
+        return Write(Verb.BEGIN, self.claim, is_unseen=self.call.is_unseen)
 
     def check_begin(self) -> None:
         """Raise what `begin` raises before it writes anything."""
@@ -314,17 +298,6 @@ def meaning_of(error: Exception, work: Work) -> Exception:
     if isinstance(error, Terminal | InDoubt | InputRefused | OwnershipLost):
         return error
     return InDoubt(kind_of(error))
-
-
-def is_code(code: object) -> bool:
-    """Whether this can be an outcome code: 1 to 100 characters of A-Z, a-z, 0-9 and _.:-"""
-    return isinstance(code, str) and _CODE.fullmatch(code) is not None
-
-
-def kind_of(error: BaseException) -> str:
-    """The kind of an exception as part of an outcome code: its class name, never its message."""
-    kind = error.kind if isinstance(error, InDoubt) else type(error).__name__
-    return _KIND.sub("_", kind)[:80]
 
 
 restore(__name__)  # the names of format 1

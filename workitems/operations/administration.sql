@@ -163,7 +163,7 @@ BEGIN
             reconciles, no_reconciler_because, foreign_claims, reasons, second_person, approve_first_run,
             hold_twins_seconds, publish_outcomes, runbook, key_window_seconds, key_scope, key_mismatch, key_source,
             key_verified_on,
-            key_verified_by, key_expires_on, schemas, fingerprint, moved_at)
+            key_verified_by, key_expires_on, schemas, fingerprint, moved_at, drops_repeats)
          = (excluded.target, excluded.side_effect, excluded.owner, excluded.producer_team, excluded.system_owner,
             excluded.system, excluded.lease_seconds, excluded.progress_seconds, excluded.max_attempts,
             excluded.attempts_ceiling, excluded.auto_redrives, excluded.backoff_seconds, excluded.answer_valid_seconds,
@@ -172,7 +172,7 @@ BEGIN
             excluded.hold_twins_seconds, excluded.publish_outcomes, excluded.runbook,
             excluded.key_window_seconds, excluded.key_scope, excluded.key_mismatch,
             excluded.key_source, excluded.key_verified_on, excluded.key_verified_by, excluded.key_expires_on,
-            excluded.schemas, excluded.fingerprint, excluded.moved_at)
+            excluded.schemas, excluded.fingerprint, excluded.moved_at, excluded.drops_repeats)
      WHERE to_jsonb(t) - left_alone <> to_jsonb(excluded) - left_alone;
     RETURN FOUND;
 END $$;

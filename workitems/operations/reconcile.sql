@@ -42,8 +42,9 @@ $$;
 
 -- When the schedule asks about an unknown item next, and which of its tries that is (3 of 8). The pause doubles from
 -- the job type's backoff up to an hour; there are at most eight tries, within a day. No row: people decide. This is so
--- after an answer that leaves the decision to people, without a reconciler, where two persons have to agree, and after
--- a person closed the item. Callers leave out items about which a second person is asked.
+-- after an answer that leaves the decision to people, without a reconciler, where two persons have to agree, after a
+-- person closed the item, and if the job said that it failed while its call was in doubt.
+-- Callers leave out items about which a second person is asked.
 --
 -- The body is BEGIN ATOMIC and has no settings, so that PostgreSQL inlines it. The schedule reads every unknown item of
 -- a day and would otherwise call this function for each.
@@ -65,6 +66,7 @@ LANGUAGE sql STABLE BEGIN ATOMIC
      WHERE w.state = 'unknown'
        AND NOT w.closed
        AND NOT t.second_person ? 'reconcile'
+       AND starts_with(w.outcome_code, 'contested:') IS NOT TRUE
        AND fencewatch.can_be_asked(w, t)
        AND before.asked < rule.at_most
        AND before.by_person IS NOT TRUE
@@ -134,10 +136,11 @@ END $$;
 -- Take the next waiting run, with what the reconciler needs for it. Runs of people come first, then the order of
 -- of_types. A job type with more runs in progress comes later, so that it does not hold up others if each process that
 -- asks about it dies. `seconds` is the time that the process has. Zero rows: no run waits for these job types.
-CREATE OR REPLACE FUNCTION fencewatch.take_run(of_types text[], of_owner text)
+CREATE OR REPLACE FUNCTION fencewatch.take_reconcile_run(of_types text[], of_owner text)
 RETURNS TABLE (run_id bigint, tenant_id text, operation_id text, job_type text, target text, fence bigint, attempts int,
                max_attempts int, payload_ref text, payload_hash bytea, op_digest bytea, first_effect_at timestamptz,
-               window_from timestamptz, system text, effect_system text, traceparent text, seconds int)
+               window_from timestamptz, system text, effect_system text, traceparent text, seconds int,
+               idempotency_key text, pending_seconds float8)
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     WITH in_hand AS MATERIALIZED (
         SELECT r.job_type, count(*) AS runs
@@ -176,13 +179,30 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     RETURNING r.run_id, w.tenant_id, w.operation_id, w.job_type, t.target, w.fence, w.attempts, w.max_attempts,
               w.payload_ref, w.payload_hash, w.op_digest, w.first_effect_at,
               fencewatch.window_from(w, t.system, fencewatch.timeline()), t.system,
-              fencewatch.acted_at(w, t, fencewatch.timeline()), w.traceparent, greatest(t.lease_seconds, 30)
+              fencewatch.acted_at(w, t, fencewatch.timeline()), w.traceparent, greatest(t.lease_seconds, 30),
+              w.idempotency_key::text, date_part('epoch', clock_timestamp() - w.pending_since)
 $$;
 
--- Write a verdict. If the effect happened, the item succeeds. If not, the schedule puts it back in the queue, as often
--- as the job type allows and unless a person wanted to end it. Otherwise the item stays unknown, and people decide with
--- a fresh answer. Null: the item has changed, or another run has it, and nothing was written. An expired run may still
--- bring its verdict, because under the same fence nobody else has asked. This locks the item first, as every verb does.
+-- The same for a reconciler from before schema 3. It asks by a key of the old form and knows no pending, so '?' keeps
+-- it from saying "did not happen" about such items.
+CREATE OR REPLACE FUNCTION fencewatch.take_run(of_types text[], of_owner text)
+RETURNS TABLE (run_id bigint, tenant_id text, operation_id text, job_type text, target text, fence bigint, attempts int,
+               max_attempts int, payload_ref text, payload_hash bytea, op_digest bytea, first_effect_at timestamptz,
+               window_from timestamptz, system text, effect_system text, traceparent text, seconds int)
+LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT r.run_id, r.tenant_id, r.operation_id, r.job_type, r.target, r.fence, r.attempts, r.max_attempts,
+           r.payload_ref, r.payload_hash, r.op_digest, r.first_effect_at, r.window_from, r.system,
+           CASE WHEN r.idempotency_key IS NULL AND r.pending_seconds IS NULL THEN r.effect_system ELSE '?' END,
+           r.traceparent, r.seconds
+      FROM fencewatch.take_reconcile_run(of_types, of_owner) r
+$$;
+
+-- Write a verdict. If the effect happened, the item succeeds. If the provider has refused it for good, which is
+-- did_not_happen with an outcome code, it fails. If it just did not happen, the schedule puts it back in the queue, as
+-- often as the job type allows and unless a person wanted to end it. Otherwise the item stays unknown, and people
+-- decide with a fresh answer. Null: the item has changed, or another run has it, and nothing was written. An expired
+-- run may still bring its verdict, because under the same fence nobody else has asked. This locks the item first, as
+-- every verb does.
 CREATE OR REPLACE FUNCTION fencewatch.land_verdict(
     of_run bigint, of_owner text, of_verdict text, code text, proof jsonb)
 RETURNS text
@@ -196,7 +216,7 @@ DECLARE
 BEGIN
     IF coalesce(of_verdict NOT IN ('happened', 'did_not_happen', 'cannot_tell'), true)
        OR length(proof::text) > 8000
-       OR (of_verdict = 'happened' AND coalesce(code !~ '^[A-Za-z0-9][A-Za-z0-9_.:-]{0,99}$', true)) THEN
+       OR coalesce(code !~ '^[A-Za-z0-9][A-Za-z0-9_.:-]{0,99}$', of_verdict = 'happened') THEN
         RAISE EXCEPTION 'a verdict is happened with its outcome code, did_not_happen or cannot_tell, %',
             'with at most 8,000 characters of evidence' USING ERRCODE = 'FW002';
     END IF;
@@ -213,18 +233,20 @@ BEGIN
        SET ended_at = clock_timestamp(),
            ended_as = CASE WHEN item IS NULL THEN 'overtaken' ELSE 'answered' END,
            verdict = CASE WHEN item IS NOT NULL THEN of_verdict END,
-           outcome_code = CASE WHEN of_verdict = 'happened' THEN code END,
+           outcome_code = CASE WHEN of_verdict <> 'cannot_tell' THEN code END,
            evidence = proof
      WHERE r.run_id = of_run AND r.owner = of_owner AND r.ended_at IS NULL
     RETURNING r.* INTO run;   -- a batch may have taken it over before the item was locked
     IF NOT FOUND OR item IS NULL THEN
         RETURN NULL;
     END IF;
-    IF of_verdict = 'happened' THEN
+    IF run.outcome_code IS NOT NULL THEN
         PERFORM set_config('fencewatch.action',
                            jsonb_build_object('verb', 'reconcile', 'detail', answer, 'subject', answer)::text, true);
         UPDATE fencewatch.work_item w
-           SET state = 'succeeded', fence = w.fence + 1, outcome_code = code
+           SET state = CASE of_verdict WHEN 'happened' THEN 'succeeded' ELSE 'failed_terminal' END,
+               fence = w.fence + 1,
+               outcome_code = code
          WHERE w.tenant_id = run.tenant_id
            AND w.operation_id = run.operation_id
            AND w.fence = run.fence
@@ -299,7 +321,7 @@ CREATE POLICY web_by_context ON reconcile_run FOR SELECT TO fencewatch_web
            OR tenant_digest = ANY ((SELECT fencewatch.context_tenants())::bytea[]));
 CREATE POLICY reconciling_read ON work_item FOR SELECT TO fencewatch_reconciling USING (true);
 CREATE POLICY reconciling_decide ON work_item FOR UPDATE TO fencewatch_reconciling
-    USING (state = 'unknown') WITH CHECK (state IN ('unknown', 'succeeded', 'queued'));
+    USING (state = 'unknown') WITH CHECK (state IN ('unknown', 'succeeded', 'failed_terminal', 'queued'));
 CREATE POLICY reconciler_read ON payload FOR SELECT TO fencewatch_reconciler USING (true);
 GRANT SELECT, INSERT, UPDATE ON reconcile_run TO fencewatch_reconciling;
 GRANT SELECT, DELETE ON reconcile_run TO fencewatch_keeping;
@@ -314,10 +336,12 @@ GRANT EXECUTE ON FUNCTION
     fencewatch.can_be_asked, fencewatch.acted_at, fencewatch.next_ask
     TO fencewatch_reconciling;
 GRANT EXECUTE ON FUNCTION fencewatch.next_asks TO fencewatch_web;
-GRANT EXECUTE ON FUNCTION fencewatch.schedule_reconciles, fencewatch.take_run, fencewatch.land_verdict
+GRANT EXECUTE ON FUNCTION
+    fencewatch.schedule_reconciles, fencewatch.take_run, fencewatch.take_reconcile_run, fencewatch.land_verdict
     TO fencewatch_reconciler;
 GRANT CREATE ON SCHEMA fencewatch TO fencewatch_reconciling;
 ALTER FUNCTION fencewatch.schedule_reconciles OWNER TO fencewatch_reconciling;
 ALTER FUNCTION fencewatch.take_run OWNER TO fencewatch_reconciling;
+ALTER FUNCTION fencewatch.take_reconcile_run OWNER TO fencewatch_reconciling;
 ALTER FUNCTION fencewatch.land_verdict OWNER TO fencewatch_reconciling;
 REVOKE CREATE ON SCHEMA fencewatch FROM fencewatch_reconciling;

@@ -128,7 +128,8 @@ BEGIN
                    + make_interval(secs => t.key_window_seconds - t.lease_seconds);
     RETURN CASE WHEN t.name IS NULL THEN 'unregistered'
                 WHEN w.attempts - w.unspent_attempts >= t.attempts_ceiling THEN 'ceiling_reached'
-                WHEN t.target = 'C' AND window_ends <= clock_timestamp() THEN 'key_window_over' END;
+                WHEN t.target = 'C' AND t.drops_repeats IS NOT FALSE AND window_ends <= clock_timestamp()
+                THEN 'key_window_over' END;
 END $$;
 
 -- The state of an item that a person ends without success: failed, or unknown if an earlier claim may have acted. An
@@ -154,12 +155,14 @@ END $$;
 CREATE OR REPLACE FUNCTION fencewatch.verb_may(of_verb text, next_state text, of_item bytea, of_fence bigint)
 RETURNS boolean
 LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT CASE WHEN of_verb = 'reconcile' AND next_state = 'succeeded'
+    SELECT CASE WHEN of_verb = 'reconcile' AND next_state IN ('succeeded', 'failed_terminal')
                 THEN EXISTS (SELECT FROM fencewatch.work_item w
                                JOIN fencewatch.reconcile_run r ON r.item_id = w.item_id AND r.fence = w.fence
                               WHERE (w.tenant_id, w.operation_id) = (SELECT * FROM fencewatch.key_of(of_item))
                                 AND w.fence = of_fence
-                                AND r.verdict = 'happened'
+                                AND r.verdict = CASE next_state WHEN 'succeeded' THEN 'happened'
+                                                                ELSE 'did_not_happen' END
+                                AND r.outcome_code IS NOT NULL
                                 AND NOT r.by_person)
                 ELSE EXISTS (SELECT FROM fencewatch.verbs() v
                               WHERE v.verb = of_verb

@@ -55,7 +55,8 @@ CREATE OR REPLACE FUNCTION fencewatch.decided_tables() RETURNS TABLE (name text,
 LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     VALUES ('auth_user', false), ('membership', true), ('verb_right', true), ('team_member', true),
            ('teams_decide', false), ('personal_token', false), ('worker_scope', true), ('context_key', false),
-           ('job_type', true), ('replaced_task', true), ('statement', true), ('drill', true), ('retention_rule', false)
+           ('job_type', true), ('replaced_task', true), ('statement', true), ('drill', true),
+           ('retention_rule', false), ('key_namespace', false)
 $$;
 
 -- The version rises at the commit. So its row is the last one that a transaction locks, and causes no deadlock.

@@ -12,7 +12,7 @@ _SYNC = "Run `fencewatch database sync`."
 _ALIKE = {
     "the tenant": f"SELECT tenant_digest FROM tenant WHERE {BY_ID}",
     "job types": "SELECT name, fingerprint, system FROM job_type",
-    "holds of job types": "SELECT unnest(held_types())",
+    "holds of job types": "SELECT unnest(held_types()) EXCEPT ALL SELECT job_type FROM rate_limit WHERE until > now()",
     "rules of retention": "SELECT array_agg((kind, job_type, state, keep_days)::text ORDER BY kind, job_type, state)::text"
     " FROM retention_rule",
 }

@@ -14,15 +14,16 @@ RETURN octet_length(operation) <= 2500 AND char_length(operation) BETWEEN 1 AND 
 CREATE OR REPLACE FUNCTION fencewatch.new_item(
     of_tenant text, of_operation text, of_type text, of_state text, not_before timestamptz, clock timestamptz)
 RETURNS TABLE (op_digest bytea, tenant_digest bytea, digest_key_version int, max_attempts int, effect_system text,
-               available_at timestamptz, start_when_approved timestamptz, is_retired boolean)
+               available_at timestamptz, start_when_approved timestamptz, idempotency_key uuid, is_retired boolean)
 LANGUAGE sql STABLE
 BEGIN ATOMIC
     SELECT fencewatch.item_digest(k.inner_pad, k.outer_pad, of_tenant, of_operation), t.tenant_digest, k.version,
-           coalesce(j.max_attempts, 1),   -- an unregistered job type gives one attempt
+           coalesce(j.max_attempts, 1),   -- without a job type; the first claim adds the rest
            coalesce(j.system, ''),
            -- With this date no worker can claim the item until a person has approved it.
            CASE WHEN j.approve_first_run AND of_state = 'queued' THEN '8999-12-31 00:00Z' ELSE due.at END,
            CASE WHEN j.approve_first_run AND of_state = 'queued' THEN due.at END,
+           (SELECT fencewatch.uuid_key(n, of_tenant, of_operation, of_type) FROM fencewatch.key_namespace n),
            EXISTS (SELECT FROM fencewatch.tombstone)
            AND EXISTS (SELECT FROM fencewatch.tenant_key o
                          JOIN fencewatch.tombstone b
@@ -143,13 +144,13 @@ BEGIN
         INSERT INTO fencewatch.work_item AS w (
                tenant_id, operation_id, payload_hash, payload_ref, job_type, state, outcome_code, fault, max_attempts,
                effect_system, available_at, start_when_approved, enqueued_at, updated_at, enqueue_timeline, op_digest,
-               tenant_digest, digest_key_version, traceparent)
+               tenant_digest, digest_key_version, traceparent, idempotency_key)
         SELECT o.tenant_id, o.operation_id, o.payload_hash, o.payload_ref, o.job_type, o.state,
                left(nullif(o.reason, ''), 100),
                CASE o.state WHEN 'quarantined' THEN left(coalesce(o.fault, ''), 200) ELSE '' END,
                o.max_attempts, o.effect_system, o.available_at, o.start_when_approved, clock, clock,
                (SELECT fencewatch.timeline()), o.op_digest, o.tenant_digest, o.digest_key_version,
-               fencewatch.valid_trace(o.trace)
+               fencewatch.valid_trace(o.trace), o.idempotency_key
           FROM offered o
          WHERE o.is_retired IS NOT TRUE   -- null: guard_insert refuses the row
          -- Key order, so that two callers with common keys do not deadlock. Of equal keys, the first place is enqueued.
@@ -230,6 +231,8 @@ BEGIN
     NEW.effect_system := filled.effect_system;
     NEW.available_at := filled.available_at;
     NEW.start_when_approved := filled.start_when_approved;
+    NEW.idempotency_key := filled.idempotency_key;
+    NEW.pending_since := NULL;
     NEW.fence := 0;
     NEW.closed := false;
     NEW.unspent_attempts := 0;

@@ -13,7 +13,7 @@ from fencewatch.workitems.errors import BadJobType
 from fencewatch.workitems.protocol.statements import PROTOCOL, run, statements, watch_replication
 from fencewatch.workitems.states import LEGACY, Target
 
-FOREIGN = "?"  # work_item.effect_system, after a worker that stamps no effects had the item
+FOREIGN = "?"  # work_item.effect_system, after a worker or a job that may have acted under a key of its own
 
 
 class Claim(NamedTuple):
@@ -28,6 +28,8 @@ class Claim(NamedTuple):
     `payload`: the payload, if it is small and the claim asked for it.
     `deadline`: the end of the lease on this host's monotonic clock. It is read before the claim is sent, so it is never
     too late.
+    `idempotency_key`: None if the item has a key of the old form.
+    `pending_seconds`: how long ago the provider first said that it is pending; None if it never did.
     """
 
     tenant_id: str
@@ -52,13 +54,15 @@ class Claim(NamedTuple):
     payload: bytes | None
     available_at: datetime | None
     deadline: float
+    idempotency_key: str | None = None
+    pending_seconds: float | None = None
 
     def __repr__(self) -> str:
         return f"<Claim {self.op_digest.hex()[:16]} fence {self.fence}>"  # no identifiers, since logs may hold this
 
     @property
     def held_by_others(self) -> bool:
-        """Whether a foreign worker had the item. It may have acted under a key that we do not know."""
+        """Whether a foreign worker, or a job that went past `work`, may have acted under a key that we do not know."""
         return self.effect_system == FOREIGN
 
     @property
@@ -141,10 +145,10 @@ def take(parameters: Mapping[str, Any], *, using: str) -> list[Claim]:
     rows = cursor.fetchall()
     if watch.unreplicated or not rows:
         return []
-    rows.sort(key=lambda row: row[-1])  # by available_at: the statement returns them in no order
+    rows.sort(key=lambda row: row[-3])  # by available_at: the statement returns them in no order
     target = Target(rows[0][3])
     deadline = before + rows[0][10]
-    return [Claim._make((*row[:3], target, *row[4:], deadline)) for row in rows]
+    return [Claim._make((*row[:3], target, *row[4:-2], deadline, *row[-2:])) for row in rows]
 
 
 @contextmanager

@@ -87,7 +87,7 @@ END $$;
 -- `rejected` with the verb that found no row. The report changes nothing. People and reconcilers see it as a statement
 -- of that worker, not as a proof; `known_claim` says whether the history has this claim of this worker. There is one
 -- entry for each fence, verb and outcome, and at most 20 an hour for one item. False: nothing was kept, because the
--- claim still holds or there were too many.
+-- claim still holds, there were too many, or a webhook has ended the item and the report does not contradict it.
 CREATE OR REPLACE FUNCTION fencewatch.note_rejected(
     of_tenant text, of_operation text, my_fence bigint, my_lease_owner text, tried text, code text DEFAULT NULL)
 RETURNS boolean
@@ -117,6 +117,8 @@ BEGIN
                           AND e.fence = my_fence
                           AND e.outcome_code IS NOT DISTINCT FROM code
                           AND e.detail ->> 'tried' = tried)
+       AND ((w.state, tried) IN (('succeeded', 'fail'), ('failed_terminal', 'complete'))
+            OR NOT EXISTS (SELECT FROM fencewatch.work_event e WHERE e.item_id = w.item_id AND e.verb = 'webhook'))
        AND (SELECT count(*) FROM fencewatch.work_event e
              WHERE e.item_id = w.item_id
                AND e.verb IN ('rejected', 'late_outcome')
@@ -158,8 +160,8 @@ BEGIN
             RETURN;
         END IF;
     END IF;
-    INSERT INTO fencewatch.provider_reference (item_id, reference, fence)
-    SELECT of_item, noted, my_fence
+    INSERT INTO fencewatch.provider_reference (item_id, operation_id, reference, fence)
+    SELECT of_item, of_operation, noted, my_fence
      WHERE (SELECT count(*) FROM fencewatch.provider_reference p WHERE p.item_id = of_item) < 10
     ON CONFLICT DO NOTHING;
     RETURN QUERY

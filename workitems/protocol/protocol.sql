@@ -41,7 +41,8 @@ UPDATE fencewatch.work_item w
        attempts = w.attempts + 1,
        max_attempts = CASE t.target WHEN 'D' THEN w.attempts + 1 ELSE w.max_attempts END,   -- type D: one claim
        waiting_in_worker = t.target = 'D',   -- until its handler starts
-       runs_alone = %(alone)s OR t.target = 'D'
+       runs_alone = %(alone)s OR t.target = 'D',
+       outcome_code = 'knows_pending'   -- for the guard, which removes it
   FROM fencewatch.job_type t
  WHERE w.ctid = ANY (CASE WHEN %(overdue)s THEN
                      ARRAY(SELECT q.ctid FROM fencewatch.work_item q
@@ -89,7 +90,8 @@ RETURNING w.tenant_id, w.operation_id, w.job_type, t.target, w.fence, w.lease_ow
                THEN (SELECT p.body FROM fencewatch.payload p
                       WHERE p.tenant_id = w.tenant_id AND p.payload_ref = w.payload_ref
                         AND octet_length(p.body) <= 8192) END AS payload,
-          w.available_at;
+          w.available_at, w.idempotency_key::text,
+          date_part('epoch', w.claimed_at - w.pending_since) AS pending_seconds;
 
 -- name: due
 -- What workers can do now, by job type: in how many seconds the first queued item is due, and whether a lease ran out
@@ -291,6 +293,26 @@ SELECT mine.place, noted.state
        WITH ORDINALITY AS mine (tenant_id, operation_id, fence, lease_owner, reference, place)
  CROSS JOIN LATERAL fencewatch.refer(mine.tenant_id, mine.operation_id, mine.fence, mine.lease_owner, mine.reference)
        AS noted (state);
+
+-- name: withdraw
+-- Take back the stamps of claims that have certainly done nothing (providers.sql). A row is missing from the answer if
+-- its claim is over.
+SELECT mine.place, done.state
+  FROM unnest(%(tenants)b::text[], %(operations)b::text[], %(fences)b::bigint[], %(owners)b::text[],
+              %(systems)b::text[])
+       WITH ORDINALITY AS mine (tenant_id, operation_id, fence, lease_owner, system, place)
+ CROSS JOIN LATERAL fencewatch.withdraw_stamp(mine.tenant_id, mine.operation_id, mine.fence, mine.lease_owner,
+                                              mine.system) AS done (state);
+
+-- name: defer
+-- Queue items again that are pending or rate-limited at their provider (providers.sql). A row is missing from the
+-- answer if its claim is over.
+SELECT mine.place, done.state
+  FROM unnest(%(tenants)b::text[], %(operations)b::text[], %(fences)b::bigint[], %(owners)b::text[],
+              %(codes)b::text[], %(seconds)b::float8[])
+       WITH ORDINALITY AS mine (tenant_id, operation_id, fence, lease_owner, code, seconds, place)
+ CROSS JOIN LATERAL fencewatch.defer(mine.tenant_id, mine.operation_id, mine.fence, mine.lease_owner, mine.code,
+                                     mine.seconds) AS done (state);
 
 -- name: sweep
 -- Move on items whose lease and attempts are used up (sweep.sql). Zero rows: there are none, or another sweep has them.

@@ -3,7 +3,7 @@
 Many writes can share one statement and one commit. Each of them gets its own answer.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import nullcontext
 from dataclasses import dataclass, field
 from enum import StrEnum
@@ -12,13 +12,13 @@ from typing import Any
 
 from django.db import connections, transaction
 
-from fencewatch.workitems.protocol.lease import Claim
+from fencewatch.workitems.protocol.lease import FOREIGN, Claim
 from fencewatch.workitems.protocol.statements import PROTOCOL, statements, watch_replication
 from fencewatch.workitems.states import State
 
 
 class Verb(StrEnum):
-    """What happens to the item. The functions in fence.py have the same names and say more."""
+    """What happens to the item. The functions in fence.py and providers.sql say more."""
 
     BEGIN = "begin"
     HEARTBEAT = "heartbeat"
@@ -28,6 +28,8 @@ class Verb(StrEnum):
     QUARANTINE = "quarantine"
     REFER = "refer"
     RELEASE = "release"
+    WITHDRAW = "withdraw"
+    DEFER = "defer"
 
 
 ENDS_IN = {
@@ -50,6 +52,8 @@ class Write:
     waiting: bool = False  # release: the handler never started
     away: str | None = None  # release: what was missing on our side
     reference: str = ""  # refer
+    seconds: float = 0  # defer: until the item is due again
+    is_unseen: bool = False  # begin: the handler may act under a key of its own
 
 
 def send(writes: Sequence[Write], *, using: str, waits: bool = True) -> list[State | None]:
@@ -113,8 +117,13 @@ def fault_of(detail: Mapping[str, Any]) -> str:
 
 
 _STATES = {str(state): state for state in State}
-_MORE = {
-    "begin": lambda group: {"systems": [write.claim.system for write in group]},
+_MORE: dict[str, Callable[[Sequence[Write]], dict[str, list[Any]]]] = {
+    "begin": lambda group: {"systems": [FOREIGN if write.is_unseen else write.claim.system for write in group]},
+    "withdraw": lambda group: {"systems": [write.claim.effect_system for write in group]},
+    "defer": lambda group: {
+        "codes": [write.outcome_code for write in group],
+        "seconds": [float(write.seconds) for write in group],
+    },
     "heartbeat": lambda group: {
         "leases": [write.claim.lease_seconds for write in group],
         "progress": [write.progress for write in group],

@@ -15,6 +15,7 @@ from typing import Any
 from fencewatch.workitems.errors import OwnershipLost
 from fencewatch.workitems.jobs.api import Api
 from fencewatch.workitems.jobs.definition import JobType
+from fencewatch.workitems.jobs.reach import CLIENTS
 from fencewatch.workitems.jobs.reconcile import Answer
 from fencewatch.workitems.jobs.stores import PostgresPayloads
 from fencewatch.workitems.jobs.work import Work, kind_of
@@ -25,14 +26,6 @@ from fencewatch.workitems.states import State, Target, Verdict
 
 TENANT, OPERATION = "fencewatch-probe", "never-happened"
 ANSWER_SECONDS = 15.0
-# Modules that reach other systems. Within the transaction of type A, their effects would outlive a rollback.
-REACH_OUT = frozenset(
-    (
-        *("aiohttp", "boto3", "botocore", "ftplib", "grpc", "httpx", "paramiko", "pika", "redis"),
-        *("requests", "smtplib", "socket", "urllib3", "websockets"),
-        *("django.core.mail", "http.client", "urllib.request", "stripe", "twilio"),
-    )
-)
 
 
 def at_target(job: JobType, clock: datetime) -> dict[str, Result]:
@@ -87,11 +80,11 @@ def _reached(function: Any, seen: set[Any] | None = None) -> Iterator[str]:
         else:
             yield from _reaching_out(_home(value))
             if inspect.ismodule(value):  # a part of it, as in `urllib.request.urlopen(…)`
-                yield from REACH_OUT & {f"{value.__name__}.{name}" for name in function.__code__.co_names}
+                yield from CLIENTS & {f"{value.__name__}.{name}" for name in function.__code__.co_names}
 
 
 def _reaching_out(module: str) -> set[str]:
-    return {name for name in REACH_OUT if f"{module}.".startswith(f"{name}.")}
+    return {name for name in CLIENTS if f"{module}.".startswith(f"{name}.")}
 
 
 def _taken_from_outside(function: Any) -> Iterator[Any]:

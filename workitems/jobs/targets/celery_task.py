@@ -93,7 +93,7 @@ def _check_arguments(name: str, task: Any, schema: JsonSchema) -> None:
 def _hand_over(task: Any, work: Work) -> str:
     signature = _signature(task)
     # The same for each attempt, so that people can find the task in Celery's logs.
-    task_id = str(UUID(work.identity_key[:32]))
+    task_id = str(UUID(work.identity_key.replace("-", "")[:32]))
     arguments = {name: value for name, value in work.payload.items() if name != "version"}
     with _lines_of(signature.app).one() as producer:
         try:

@@ -4,16 +4,20 @@ This drops repeats, but does not fence.
 """
 
 from collections.abc import Callable, Collection
+from functools import partial
 from typing import Any
 
 import httpx
 
-from fencewatch.workitems.errors import Terminal
+from fencewatch.workitems.errors import BadHandler, InDoubt
 from fencewatch.workitems.jobs.async_work import AsyncWork
 from fencewatch.workitems.jobs.definition import Reconciler
+from fencewatch.workitems.jobs.providers import classifier
+from fencewatch.workitems.jobs.providers.outcome import Classifier
 from fencewatch.workitems.jobs.reconcile import Answer, did_not_happen
-from fencewatch.workitems.jobs.targets.sent_once import async_http, async_once, http, once, refuse_repeats
-from fencewatch.workitems.jobs.work import BadHandler, InDoubt, Work
+from fencewatch.workitems.jobs.replies import Exchange, error_of, is_plainly_no_success, judge, request_of, with_key
+from fencewatch.workitems.jobs.targets.sent_once import async_http, http, refuse_repeats
+from fencewatch.workitems.jobs.work import Work
 
 __all__ = [
     "FINAL",
@@ -39,26 +43,27 @@ def idempotent_call(
     *,
     client: httpx.Client,
     url: str,
-    json: Any,
+    json: Any = None,
     method: str = "POST",
     header: str = KEY_HEADER,
     final: Collection[int] = FINAL,
+    classify: Classifier | None = None,
+    **options: Any,
 ) -> httpx.Response:
-    """Stamp `begin`, then call once with the operation's key.
+    """Stamp `begin`, then call once with the operation's key. `options` are those of httpx, such as `data`.
 
     All attempts have the same key, and tenants have different ones.
-    Returns a 2xx answer. `final` holds answers that mean that the request was refused for good and nothing was done.
-    Add to FINAL the codes for which the provider's documentation says this: often 402, 403, 404, 410, 413 and 415.
+    Returns a 2xx answer, for the handler to read. If it says pending or failed, the item does not succeed, whatever the
+    handler returns. `classify` can judge otherwise (docs/providers.md).
+    `final` holds answers that mean that the request was refused for good and nothing was done; 402 always does. Add to
+    FINAL the codes for which the provider's documentation says this: often 403, 404, 410, 413 and 415.
     Raises: Terminal(`refused_<status>`) for a final answer. InDoubt for any other answer, and for none. BadHandler,
     before `begin`, for a client that is set to repeat requests (see `sent_once`), and for a `final` that no answer can
     be.
     """
-    _refuse(client, final)
-    with work.effect():
-        response = client.request(
-            method, url, json=json, headers={header: work.identity_key}, extensions={"trace": once()}
-        )
-        return _settled(response, final=final)
+    exchange = _exchange(work, client, method, url, header, final, json=json, **options)
+    with work.effect(), exchange.noting_unsent(work):
+        return _judged(work, exchange.send(client), final, classify)
 
 
 async def async_idempotent_call(
@@ -66,22 +71,41 @@ async def async_idempotent_call(
     *,
     client: httpx.AsyncClient,
     url: str,
-    json: Any,
+    json: Any = None,
     method: str = "POST",
     header: str = KEY_HEADER,
     final: Collection[int] = FINAL,
+    classify: Classifier | None = None,
+    **options: Any,
 ) -> httpx.Response:
     """As `idempotent_call`, for `async def` handlers."""
-    _refuse(client, final)
+    exchange = _exchange(work.sync, client, method, url, header, final, json=json, **options)
     async with work.effect():
-        response = await client.request(
-            method, url, json=json, headers={header: work.identity_key}, extensions={"trace": async_once()}
-        )
-        return _settled(response, final=final)
+        with exchange.noting_unsent(work.sync):
+            return _judged(work.sync, await exchange.send_async(client), final, classify)
 
 
-def _refuse(client: httpx.Client | httpx.AsyncClient, final: Collection[int]) -> None:
+def _exchange(
+    work: Work, client: Any, method: str, url: str, header: str, final: Collection[int], **options: Any
+) -> Exchange:
     refuse_repeats(client)
+    refuse_final(final)
+    headers = with_key(options.pop("headers", None), header, work.identity_key)
+    return Exchange(request_of(client, method, url, headers=headers, **options))
+
+
+def _judged(work: Work, reply: httpx.Response, final: Collection[int], classify: Classifier | None) -> httpx.Response:
+    outcome = work.call.outcome = judge(reply, classify or partial(classifier.classify, final={*final, 402}), work)
+    error = error_of(outcome)
+    if error is not None and not reply.is_success:
+        raise error
+    if classify is not None or is_plainly_no_success(reply, outcome):
+        work.call.error = error  # the worker raises it when the handler has ended
+    return reply
+
+
+def refuse_final(final: Collection[int]) -> None:
+    """Raises: BadHandler if one of these statuses cannot be a refusal for good."""
     if any(status not in range(400, 500) or status in _NEVER_FINAL for status in final):
         raise BadHandler("final takes answers of the 400s that nobody is asked to repeat: not 408, 409, 425 or 429.")
 
@@ -94,10 +118,12 @@ def look_up(*, client: httpx.Client, url: str) -> httpx.Response | None:
     since the page at another address, such as a sign-in, says nothing about the operation.
     """
     refuse_repeats(client)
-    response = client.get(url, extensions={"trace": once()})
+    response = Exchange(request_of(client, "GET", url)).send(client)
     if response.status_code == httpx.codes.NOT_FOUND:
         return None
-    return _settled(response, final=())
+    if not response.is_success:
+        raise InDoubt(f"http_{response.status_code}")
+    return response
 
 
 def look_up_by_key(
@@ -116,11 +142,3 @@ def look_up_by_key(
         return did_not_happen(asked="by key", status=404) if found is None else verdict(found)
 
     return ask_by_key
-
-
-def _settled(response: httpx.Response, *, final: Collection[int]) -> httpx.Response:
-    if response.is_success:
-        return response
-    if response.status_code in final:
-        raise Terminal(f"refused_{response.status_code}")
-    raise InDoubt(f"http_{response.status_code}")

@@ -1,0 +1,48 @@
+"""Codes: what may be said in the open about a claim, and what may not. They hold no identifier and no payload."""
+
+import re
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+from fencewatch.workitems.errors import InDoubt, InputRefused
+from fencewatch.workitems.jobs import payloads
+from fencewatch.workitems.jobs.definition import JsonSchema
+from fencewatch.workitems.states import QuarantineReason
+
+_KIND = re.compile(r"[^A-Za-z0-9_.:-]")
+_CODE = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.:-]{0,99}")
+
+
+def is_code(code: object) -> bool:
+    """Whether this can be an outcome code: 1 to 100 characters of A-Z, a-z, 0-9 and _.:-"""
+    return isinstance(code, str) and _CODE.fullmatch(code) is not None
+
+
+def kind_of(error: BaseException) -> str:
+    """The kind of an exception as part of an outcome code: its class name, never its message."""
+    kind = error.kind if isinstance(error, InDoubt) else type(error).__name__
+    return _KIND.sub("_", kind)[:80]
+
+
+def refusal_of(
+    refused: InputRefused, payload: dict[str, Any], schemas: Mapping[int, JsonSchema]
+) -> payloads.NotUnderstood:
+    """A handler's refusal without data: its rule if that is a code, and its path with masked keys."""
+    version = payloads.version_of(payload, schemas)
+    rule = refused.rule if is_code(refused.rule) else "unnamed"
+    path = payloads.masked(str(refused.path), payload, {} if version is None else schemas[version])
+    return payloads.NotUnderstood(QuarantineReason.HANDLER_REFUSED, {"path": path, "rule": rule})
+
+
+def secrets_in(payload: Mapping[str, Any], schemas: Mapping[int, JsonSchema]) -> Iterator[str]:
+    """The values of a payload, and those of its keys that no schema declares."""
+    keys, values = payloads.declared(schemas), [payload]
+    while values:
+        value: Any = values.pop()
+        if isinstance(value, Mapping):
+            yield from (key for key in value if key not in keys)
+            values.extend(value.values())
+        elif isinstance(value, list):
+            values.extend(value)
+        elif value is not None and not isinstance(value, bool):
+            yield str(value)

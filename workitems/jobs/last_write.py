@@ -1,0 +1,82 @@
+"""The last write of a claim, and how the claim has ended."""
+
+import logging
+from contextlib import suppress
+from enum import StrEnum
+from time import sleep
+
+from django.db import InterfaceError, OperationalError, connections
+
+from fencewatch.workitems import traces
+from fencewatch.workitems.errors import OwnershipLost
+from fencewatch.workitems.identifiers import show
+from fencewatch.workitems.jobs import evidence, provider_steps
+from fencewatch.workitems.jobs.work import Work
+from fencewatch.workitems.protocol import Verb, Write
+from fencewatch.workitems.protocol.statements import is_cut_off
+
+log = logging.getLogger(__name__)
+
+_PAUSES = (0, 1, 2, 4, *[8] * 30)  # seconds between tries to write an outcome
+
+
+class Ended(StrEnum):
+    """How a worker's claim ended."""
+
+    COMPLETED = "completed"
+    FAILED = "failed"
+    RELEASED = "released"
+    PARKED = "parked"
+    QUARANTINED = "quarantined"
+    LOST = "lost"  # a newer claim exists, or the item has moved on: nothing was written
+    AWAY = "away"  # released, because payload store, database or code was missing
+    LEFT = "left"  # the lease runs out; the next claim has a higher fence, and asks first
+
+
+def write(work: Work, last: Write) -> Ended:
+    """Write an outcome, on the condition that the claim still holds.
+
+    If the write finds no row, it is never tried again. If the connection breaks, the write is sent again, for some
+    minutes at most and only while the lease lasts. The first one may have arrived, but its condition makes a second one
+    harmless. Otherwise a person would have to find out what this worker knows. If the database itself refuses the
+    write, that is final, and the lease runs out.
+    """
+    traces.outcome(work, last.outcome_code)
+    if work.is_lost:  # the handler caught OwnershipLost and went on
+        evidence.keep_write(work, last)
+        return Ended.LOST
+    for pause in _PAUSES:
+        try:
+            work.send(last)
+        except OwnershipLost:
+            evidence.keep_write(work, last)
+            return Ended.LOST
+        except (OperationalError, InterfaceError) as error:
+            if not is_cut_off(error):
+                log.error("the database refused the outcome of %s", show(work.claim.op_digest), exc_info=error)
+                return Ended.LEFT
+            log.warning("outcome of %s not written yet", show(work.claim.op_digest), exc_info=error)
+            with suppress(Exception):
+                connections[work.using].close()
+            if pause and work.seconds_left() <= pause:
+                break
+            sleep(pause)
+        else:
+            provider_steps.apply_early_webhook(last, work)
+            return ends_as(last)
+    return Ended.LEFT
+
+
+def ends_as(last: Write) -> Ended:
+    """How a claim ended whose last write this was."""
+    return Ended.AWAY if last.away else _ENDS[last.verb]
+
+
+_ENDS = {
+    Verb.COMPLETE: Ended.COMPLETED,
+    Verb.FAIL: Ended.FAILED,
+    Verb.PARK: Ended.PARKED,
+    Verb.QUARANTINE: Ended.QUARANTINED,
+    Verb.RELEASE: Ended.RELEASED,
+    Verb.DEFER: Ended.RELEASED,
+}

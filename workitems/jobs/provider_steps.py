@@ -1,0 +1,123 @@
+"""What a claim of type C writes if its provider has refused, is pending, or asks for a pause."""
+
+import logging
+
+from django.db import DatabaseError, InterfaceError
+
+from fencewatch.workitems.errors import OwnershipLost, Terminal
+from fencewatch.workitems.identifiers import show
+from fencewatch.workitems.jobs import pauses
+from fencewatch.workitems.jobs.definition import PENDING_FOR
+from fencewatch.workitems.jobs.reconcile import Answer, door_may_be_open
+from fencewatch.workitems.jobs.work import Work, is_code
+from fencewatch.workitems.protocol import Verb, Write, providers
+from fencewatch.workitems.states import PENDING, RATE_LIMITED
+
+log = logging.getLogger(__name__)
+
+PENDING_TOO_LONG = "pending_too_long"
+
+
+def after_answer(answer: Answer, work: Work) -> Write | None:
+    """The last write after a look-up that has not found a success. None: nothing of this kind applies."""
+    pauses.begin(work)
+    if answer.is_refusal:
+        return Write(Verb.FAIL, work.claim, answer.outcome_code)
+    if answer.is_pending or was_pending(work):
+        return pending(work)
+    return rate_limited(work) if work.call.retry_after is not None else None
+
+
+def after_error(error: Exception, work: Work) -> Write | None:
+    """The last write after a handler has raised. None: nothing of this kind applies.
+
+    If the claim has certainly done nothing, this takes its stamp back. Raises: OwnershipLost.
+    """
+    call = work.call
+    kind = call.outcome.kind if call.outcome else None
+    if isinstance(error, pauses.Paused):
+        return pending(work) if was_pending(work) else rate_limited(work)
+    pauses.begin(work)
+    if kind == "try_later" and call.stamps == 1 and not call.is_unseen:
+        _withdraw_stamp(work)
+    if isinstance(error, Terminal) and is_code(error.outcome_code) and (last := _after_terminal(error, work)):
+        return last
+    if kind == "pending" or (was_pending(work) and call.found is None and kind != "succeeded"):
+        return pending(work)
+    if call.retry_after is not None and not isinstance(error, Terminal) and (not work.has_begun or may_repeat(work)):
+        return rate_limited(work)
+    return None
+
+
+def before_quarantine(work: Work) -> None:
+    """Take back the stamp of the start, if the job refuses its input before its call. Raises: OwnershipLost."""
+    if work.call.is_unseen and not work.call.stamps and work.may_run_again:
+        _withdraw_stamp(work)
+
+
+def _withdraw_stamp(work: Work) -> None:
+    try:
+        work.send(Write(Verb.WITHDRAW, work.claim))
+    except OwnershipLost:
+        work.lose(Verb.RELEASE)
+        raise
+    except (DatabaseError, InterfaceError) as error:  # the stamp stays, and with it the doubt
+        log.warning("the stamp of %s was not withdrawn", show(work.claim.op_digest), exc_info=error)
+        return
+    work.has_begun = work.call.is_unseen = False
+
+
+def _after_terminal(error: Terminal, work: Work) -> Write | None:
+    call, api = work.call, work.job.api
+    kind = call.outcome.kind if call.outcome else None
+    # The provider has one operation for the key, so what it says of that one also holds for earlier calls.
+    is_one = (api is None or api.drops_repeats) and not work.claim.held_by_others
+    has_answer = call.is_returned or bool(call.outcome and call.outcome.conclusive)
+    if call.found is not None or (has_answer and is_one and kind != "pending"):
+        return Write(Verb.FAIL, work.claim, error.outcome_code)
+    is_open = work.has_begun and call.error is not None and kind != "refused" and not call.is_returned
+    if error is not call.error and (kind == "pending" or (api is not None and (is_open or door_may_be_open(work)))):
+        return Write(Verb.PARK, work.claim, f"contested:{error.outcome_code}"[:100])
+    return None
+
+
+def may_repeat(work: Work) -> bool:
+    """Whether the next claim may send this claim's call again. It checks the window of the key itself."""
+    api, call = work.job.api, work.call
+    return api is not None and api.drops_repeats and not call.is_unseen and (not call.outcome or call.outcome.repeat)
+
+
+def is_asked_to_wait(work: Work) -> bool:
+    """Whether the reply says pending or is a rate limit. Neither is an error."""
+    outcome = work.call.outcome
+    return outcome is not None and (outcome.kind == "pending" or outcome.pauses)
+
+
+def was_pending(work: Work) -> bool:
+    """Whether the provider has told an earlier claim that the operation is pending."""
+    return work.claim.pending_seconds is not None
+
+
+def pending(work: Work) -> Write:
+    """Ask again after as long as it has been pending, which doubles the pause. After the deadline, a person decides."""
+    age = work.claim.pending_seconds or 0.0
+    left = (PENDING_FOR if work.job.api is None else work.job.api.pending_for).total_seconds() - age
+    if left <= 0:
+        return Write(Verb.PARK, work.claim, PENDING_TOO_LONG)
+    return Write(Verb.DEFER, work.claim, PENDING, seconds=min(max(age, work.job.backoff, 1), left))
+
+
+def rate_limited(work: Work) -> Write:
+    """Wait as long as the provider has asked, without losing an attempt."""
+    return Write(Verb.DEFER, work.claim, RATE_LIMITED, seconds=work.call.retry_after or 0)
+
+
+def apply_early_webhook(last: Write, work: Work) -> None:
+    """After an item was left pending or unknown, apply a webhook that came before its reference was noted."""
+    if work.job.api is None and not work.noted.known:
+        return
+    if last.verb == Verb.PARK or last.outcome_code == PENDING:
+        try:
+            providers.apply_early_webhook(work.claim, using=work.using)
+        except (DatabaseError, InterfaceError) as error:  # the next ask tries again
+            log.warning("no webhook of %s was looked for", show(work.claim.op_digest), exc_info=error)

@@ -1,0 +1,69 @@
+"""Webhooks: the project tells how an operation has ended at its provider, by its own database connection."""
+
+import logging
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, Literal
+
+from fencewatch.workitems import options
+from fencewatch.workitems.errors import BadItem
+from fencewatch.workitems.identifiers import check_operation_id
+from fencewatch.workitems.jobs import routes
+from fencewatch.workitems.jobs.producer import ask, present_tenant
+from fencewatch.workitems.jobs.references import CHARS
+from fencewatch.workitems.jobs.work import is_code
+from fencewatch.workitems.states import State
+
+log = logging.getLogger(__name__)
+
+_SETTLE = (
+    "SELECT outcome, because, state FROM fencewatch.settle(%b::text, %b::text, %b::text, %b::text, %b::text, %b::text)"
+)
+_ENDS = {
+    "succeeded": (State.SUCCEEDED, "settled_by_webhook"),
+    "failed": (State.FAILED_TERMINAL, "refused_by_webhook"),
+}
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Settled:
+    """What `Job.settle` did.
+
+    `applied`: the item has ended so now. `replay`: it had ended so before.
+    `kept`: no item has this reference yet. If a worker notes it within a week, the item ends so.
+    `refused`: nothing changed, `because` the call is `ambiguous`, there is `no_such_item`, the item was `not_sent`, or
+    the call `contradicts` how it has ended.
+    `state`: that of the item, if one was found.
+    """
+
+    outcome: Literal["applied", "replay", "kept", "refused"]
+    because: str | None
+    state: State | None
+
+
+def settle(
+    job_type: str, result: str, *, key: str | None, reference: str | None, tenant: str | None, code: str | None
+) -> Settled:
+    """See `Job.settle`."""
+    if result not in _ENDS:
+        raise BadItem('a webhook settles a job as "succeeded" or "failed".')
+    if not (key or reference):
+        raise BadItem("name the job by its key or by the provider's reference.")
+    if code is not None and not is_code(code):
+        raise BadItem("an outcome code is 1 to 100 characters of A-Z, a-z, 0-9 and _.:-, and names no person or item.")
+    key, reference = (str(given) if given else None for given in (key, reference))
+    if key is not None:
+        check_operation_id(key)
+    if reference is not None and not (reference.isprintable() and len(reference) <= CHARS):
+        raise BadItem(f"a reference is text of 1 to {CHARS} printable characters.")
+    tenant = present_tenant(tenant)
+    state, usual_code = _ENDS[result]
+    arguments = [tenant, job_type, key, reference, str(state), code or usual_code]
+    ((outcome, because, state_now),) = routes.send(tenant, partial(_ask, arguments), using=options.DATABASE)
+    if because:
+        log.warning("a webhook for %s was refused: %s", job_type, because)
+    return Settled(outcome=outcome, because=because, state=state_now and State(state_now))
+
+
+def _ask(arguments: list[str | None], alias: str) -> list[tuple[Any, ...]]:
+    return ask(_SETTLE, arguments, using=alias)

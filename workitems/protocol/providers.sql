@@ -1,0 +1,97 @@
+-- What a worker writes when its provider has neither finished nor refused an operation. The guard allows these changes
+-- only to the owner's functions, so that no plain statement can erase a stamp by mistake.
+
+-- Take back the stamp of a claim that has certainly done nothing: its request never left, or the provider turned it
+-- away. The stamp of an earlier claim is in force again, with `earlier_system`. Returns the state; no row: the claim is
+-- over.
+CREATE OR REPLACE FUNCTION fencewatch.withdraw_stamp(
+    of_tenant text, of_operation text, my_fence bigint, my_lease_owner text, earlier_system text)
+RETURNS SETOF text
+LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off ROWS 1 AS $$
+    UPDATE fencewatch.work_item w
+       SET (effect_fence, effect_at, first_effect_at) = (
+               SELECT coalesce(max(e.fence), w.fence - 1), coalesce(max(e.at), w.claimed_at), w.first_effect_at
+                 FROM fencewatch.work_event e
+                WHERE e.item_id = w.item_id AND e.verb = 'begin' AND e.fence < w.fence
+               HAVING w.first_effect_at < w.claimed_at),   -- no row, and so nulls: this claim made the first stamp
+           effect_system = earlier_system
+     WHERE w.tenant_id = of_tenant
+       AND w.operation_id = of_operation
+       AND w.fence = my_fence
+       AND w.state = 'claimed'
+       AND w.lease_owner = my_lease_owner
+       AND fencewatch.worker_may(of_tenant)
+       AND EXISTS (SELECT FROM fencewatch.job_type t WHERE t.name = w.job_type AND t.target = 'C')
+    RETURNING w.state
+$$;
+
+-- Queue an item of type C again for so many seconds, an hour at most. `code` says why: `pending` or
+-- `away:rate_limited`. The claim costs no attempt. Its stamp stays, so the next claim asks before it acts. Returns the
+-- state; no row: the claim is over.
+CREATE OR REPLACE FUNCTION fencewatch.defer(
+    of_tenant text, of_operation text, my_fence bigint, my_lease_owner text, code text, seconds float8)
+RETURNS SETOF text
+LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off ROWS 1 AS $$
+    UPDATE fencewatch.work_item w
+       SET state = 'queued',
+           outcome_code = code,
+           pending_since = coalesce(w.pending_since, CASE code WHEN 'pending' THEN clock_timestamp() END),
+           max_attempts = w.max_attempts + 1,
+           unspent_attempts = w.unspent_attempts + 1,
+           available_at = clock_timestamp() + make_interval(secs => least(greatest(seconds, 0), 3600))
+     WHERE w.tenant_id = of_tenant
+       AND w.operation_id = of_operation
+       AND w.fence = my_fence
+       AND w.state = 'claimed'
+       AND w.lease_owner = my_lease_owner
+       AND code IN ('pending', 'away:rate_limited')
+       AND fencewatch.worker_may(of_tenant)
+       AND EXISTS (SELECT FROM fencewatch.job_type t WHERE t.name = w.job_type AND t.target = 'C')
+    RETURNING w.state
+$$;
+
+-- Let no worker claim a job type for so many seconds, an hour at most (fencewatch.held_types). A pause never gets
+-- shorter. `since` stays while pauses follow each other within a minute. A worker that sees only some tenants must not
+-- stop the work of others.
+CREATE OR REPLACE FUNCTION fencewatch.pause_job_type(of_type text, seconds float8) RETURNS void
+LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    INSERT INTO fencewatch.rate_limit AS r (job_type, since, until)
+    SELECT t.name, clock_timestamp(), clock_timestamp() + make_interval(secs => least(greatest(seconds, 0), 3600))
+      FROM fencewatch.job_type t
+     WHERE t.name = of_type AND t.target = 'C' AND fencewatch.worker_tenants() IS NULL
+    ON CONFLICT (job_type) DO UPDATE
+       SET since = CASE WHEN r.until < excluded.since - interval '1 minute' THEN excluded.since ELSE r.since END,
+           until = greatest(r.until, excluded.until)
+$$;
+
+-- The keys of the three newest effects of a job type at its present system, from the last week. A look-up that finds
+-- one of them works, so that its 404 means something.
+CREATE OR REPLACE FUNCTION fencewatch.known_effects(of_type text) RETURNS SETOF text
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
+    SELECT coalesce(w.idempotency_key::text, fencewatch.hex_key(w.tenant_id, w.operation_id))
+      FROM fencewatch.work_item w
+     WHERE w.state = 'succeeded'
+       AND w.job_type = of_type
+       AND w.updated_at > (SELECT clock_timestamp() - interval '7 days')
+       AND w.effect_fence IS NOT NULL
+       AND w.effect_system = (SELECT t.system FROM fencewatch.job_type t WHERE t.name = of_type)
+       AND coalesce(w.tenant_id = ANY ((SELECT fencewatch.worker_tenants())::text[]), true)
+     ORDER BY w.updated_at DESC
+     LIMIT 3
+$$;
+
+-- Whether an item was put back into the queue after it was unknown. A provider that drops no repeats may then have two
+-- operations for it, and the refusal of one says nothing about the other.
+CREATE OR REPLACE FUNCTION fencewatch.was_redriven(of_tenant text, of_operation text) RETURNS boolean
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
+    SELECT EXISTS (SELECT FROM fencewatch.work_item w
+                     JOIN fencewatch.work_event e ON e.item_id = w.item_id
+                    WHERE w.tenant_id = of_tenant AND w.operation_id = of_operation AND e.verb = 'redrive'
+                      AND fencewatch.worker_may(of_tenant))
+$$;
+
+GRANT SELECT ON rate_limit
+    TO fencewatch_worker, fencewatch_keeping, fencewatch_actions, fencewatch_reconciling, fencewatch_web;
+GRANT EXECUTE ON FUNCTION fencewatch.withdraw_stamp, fencewatch.defer TO fencewatch_worker;
+GRANT EXECUTE ON FUNCTION fencewatch.pause_job_type, fencewatch.known_effects, fencewatch.was_redriven
+    TO fencewatch_worker, fencewatch_reconciler;
