@@ -1,0 +1,125 @@
+"""The preset for PayPal's Orders and Payments APIs, version 2."""
+
+import base64
+import time
+from collections.abc import AsyncGenerator, Callable, Collection, Generator, Mapping
+from datetime import timedelta
+from typing import Any
+
+import httpx
+
+from fencewatch.workitems.jobs.definition import KeyRecord
+from fencewatch.workitems.jobs.providers.classifier import REFUSALS, at, classify, json_of
+from fencewatch.workitems.jobs.providers.outcome import Outcome
+from fencewatch.workitems.jobs.providers.preset import Preset, with_code
+
+_RENEWED_EARLY = 60  # seconds before a token expires
+_TRY_LATER = (401, 403, 429)
+
+
+class PayPal(Preset):
+    """PayPal, with the credentials of an app. Its look-up finds refunds; give another `look_up` for other objects.
+
+    The other options are those of `Api`. See docs/providers.md, "Presets".
+    """
+
+    promise = KeyRecord(
+        window=timedelta(hours=6),  # that of orders; refunds and captures have 45 days
+        source="https://developer.paypal.com/api/rest/reference/idempotency",
+    )
+    source = f"{promise.source}, stored copy read on 2026-12-25; the window is from paypal-server-sdk 2.4"
+
+    def __init__(
+        self, client_id: str, secret: str, *, sandbox: bool = False, base_url: str | None = None, **options: Any
+    ) -> None:
+        base_url = base_url or ("https://api-m.sandbox.paypal.com" if sandbox else "https://api-m.paypal.com")
+        login = f"{self._secret('client_id', client_id)}:{self._secret('secret', secret)}"
+        own = {
+            "auth": _Token(f"{base_url.rstrip('/')}/v1/oauth2/token", login),
+            "key_header": "PayPal-Request-Id",
+            "look_up": "/v2/payments/refunds/{reference}",
+        }
+        super().__init__(base_url, classify_paypal, **{**own, **options})
+
+    def prepare(self, options: dict[str, Any], key: str) -> dict[str, Any]:
+        """Ask for the whole object, since the short one of an order hides a declined payment."""
+        headers = httpx.Headers(options.get("headers"))
+        headers.setdefault("Prefer", "return=representation")
+        prepared = {**options, "headers": headers}
+        # Payouts drop a repeat by this field.
+        if isinstance(batch := at(options, "json", "sender_batch_header"), Mapping):
+            prepared["json"] = {**options["json"], "sender_batch_header": {"sender_batch_id": key, **batch}}
+        return prepared
+
+
+def classify_paypal(response: httpx.Response, *, final: Collection[int] = REFUSALS) -> Outcome:
+    """As the default classifier, with PayPal's error codes. An authorization that is CREATED has been granted."""
+    body = json_of(response)
+    links = at(body, "links") if isinstance(at(body, "links"), list) else []
+    is_authorization = any(at(link, "rel") == "void" for link in links)
+    outcome = classify(response, final=final, succeeded=("created",) if is_authorization else ())
+    return with_code(outcome, at(body, "details", 0, "issue"))
+
+
+class _Token(httpx.Auth):
+    """Gets an OAuth token, and a new one when it is old or refused.
+
+    `auth_flow` could read the token only if httpx read every reply whole, whatever its size. So there are two flows.
+    If PayPal gives no token and no reason to wait, the request goes without one: its 401 proves that nothing was done.
+    """
+
+    def __init__(self, url: str, login: str) -> None:
+        self._url, self._login = url, base64.b64encode(login.encode()).decode()
+        self._held = ("", 0.0)  # the token and its end by the monotonic clock, as one value since threads share it
+
+    def sync_auth_flow(self, request: httpx.Request) -> Generator[httpx.Request, httpx.Response]:
+        def trace(event: str, info: Any) -> None:
+            if event.endswith(".failed") and "trace" in request.extensions:
+                request.extensions["trace"](event, info)
+
+        if (token := self._valid()) and (yield _signed(request, token)).status_code != 401:
+            return
+        reply = yield self._asking(request, trace)
+        if reply.status_code not in _TRY_LATER:
+            reply.read()
+            yield _signed(request, self._keep(reply))
+
+    async def async_auth_flow(self, request: httpx.Request) -> AsyncGenerator[httpx.Request, httpx.Response]:
+        async def trace(event: str, info: Any) -> None:
+            if event.endswith(".failed") and "trace" in request.extensions:
+                await request.extensions["trace"](event, info)
+
+        if (token := self._valid()) and (yield _signed(request, token)).status_code != 401:
+            return
+        reply = yield self._asking(request, trace)
+        if reply.status_code not in _TRY_LATER:
+            await reply.aread()
+            yield _signed(request, self._keep(reply))
+
+    def _valid(self) -> str:
+        token, ends = self._held
+        return token if time.monotonic() < ends else ""
+
+    def _asking(self, request: httpx.Request, trace: Callable[..., Any]) -> httpx.Request:
+        """The request for a token. By `trace` the call learns of a failed connection, which leaves no doubt."""
+        return httpx.Request(
+            "POST",
+            self._url,
+            data={"grant_type": "client_credentials"},
+            headers={"Authorization": f"Basic {self._login}"},
+            extensions={**request.extensions, "trace": trace},
+        )
+
+    def _keep(self, reply: httpx.Response) -> str:
+        body = json_of(reply)
+        token, seconds = at(body, "access_token"), at(body, "expires_in")
+        if not (isinstance(token, str) and token.isascii() and token.isprintable()):
+            token = ""
+        lasts = min(seconds, 86_400) - _RENEWED_EARLY if isinstance(seconds, int) else 0
+        self._held = (token.strip(), time.monotonic() + lasts)
+        return token.strip()
+
+
+def _signed(request: httpx.Request, token: str) -> httpx.Request:
+    request.headers["Authorization"] = f"Bearer {token}".strip()
+    return request
