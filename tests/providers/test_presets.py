@@ -27,10 +27,10 @@ from tests.factories.items import let_leases_run_out, row
 from tests.providers.replies import PAYPAL, STRIPE, adyen_error, paypal_error, stripe_error
 from tests.providers.replies_server import TOKEN, Reply, Server, serving
 
-SECRET = "open-sesame"  # noqa: S105
+SECRET = "open-sesame"
 PRESETS = [
-    pytest.param(lambda secret, **options: Stripe(secret, **options), id="Stripe"),  # noqa: PLW0108
-    pytest.param(lambda secret, **options: Adyen(secret, **options), id="Adyen"),  # noqa: PLW0108
+    pytest.param(lambda secret, **options: Stripe(secret, **options), id="Stripe"),
+    pytest.param(lambda secret, **options: Adyen(secret, **options), id="Adyen"),
     pytest.param(lambda secret, **options: PayPal("shop", secret, **options), id="PayPal"),
 ]
 
