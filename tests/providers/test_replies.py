@@ -70,7 +70,7 @@ class Counterpart:
         if not self.is_bare and not self._is_at(seen.path, str(path).replace("NUMBER", number)):
             self.strays.append(seen.path)
         reply = self._look_up(item) if seen.method == "GET" else self._call(item, seen)
-        return Reply(reply.status, reply.text.replace("NUMBER", number).replace("KEY\"", f'{item.key}"'), reply.headers)
+        return Reply(reply.status, reply.text.replace("NUMBER", number).replace('KEY"', f'{item.key}"'), reply.headers)
 
     def _is_at(self, path: str, documented: str) -> bool:
         """Stripe has a path for each kind of object."""
