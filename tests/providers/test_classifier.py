@@ -128,7 +128,7 @@ def test_a_status_that_the_call_asked_for_is_its_success(
 
 def test_a_cancellation_is_doubt_if_an_sdk_hides_what_was_asked_for() -> None:
     outcome = classify(reply(200, {"id": 7, "status": "canceled"}, UNKNOWN_REQUEST))
-    assert outcome == Outcome.doubt("cancelled", repeat=False)
+    assert outcome == Outcome.doubt("cancelled", reference="", repeat=False)
 
 
 def test_a_project_can_name_its_own_statuses_and_refusals() -> None:

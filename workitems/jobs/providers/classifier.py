@@ -103,9 +103,10 @@ def _of_body(response: httpx.Response, body: _Object, words: Mapping[str, str]) 
     reference = reference_in(resource)
     said = _statuses_of_parts(body) or [status for layer in layers for status in _statuses_in(layer)]
     kinds = {words.get(status) or _kind_of(status, response, body) for status in said}
+    if kinds & {"asked_for", "ambiguous"}:
+        reference = ""  # none is noted, since a look-up would take what this call has cancelled for a refusal
     if "ambiguous" in kinds:
-        # Without a reference, no look-up takes the cancellation that this call has made for a refusal.
-        return Outcome.doubt("cancelled", repeat=False)
+        return Outcome.doubt("cancelled", reference=reference, repeat=False)
     if kinds == {"refused"}:
         return Outcome.refused(said[-1], reference=reference, conclusive=True)
     if any(map(_names_an_error, layers)):
@@ -178,7 +179,7 @@ def _kind_of(status: str, response: httpx.Response, body: _Object) -> str:
         request = _request_of(response)
         if request is UNKNOWN_REQUEST:
             return "ambiguous" if status in statuses.CANCELLED else "refused"
-        return "succeeded" if _asks_for(request, status) else "refused"
+        return "asked_for" if _asks_for(request, status) else "refused"
     if status in statuses.PENDING:
         return "pending"
     return "succeeded" if status in statuses.SUCCEEDED else "unknown"
