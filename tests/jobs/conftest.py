@@ -4,6 +4,8 @@ import pytest
 from django.db import connections
 from django.test.utils import CaptureQueriesContext
 
+from tests.factories.api_jobs import Shop
+
 
 @pytest.fixture(autouse=True)
 def _own_job_types(own_job_types: None) -> None:
@@ -20,3 +22,8 @@ def statements_of() -> Callable[[Callable[[], object]], list[str]]:
         return [query["sql"] for query in captured.captured_queries]
 
     return count
+
+
+@pytest.fixture
+def shop(bank, superuser, tenants):
+    return Shop(bank, superuser, tenants[0])

@@ -2,9 +2,8 @@
 
 import inspect
 import re
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Awaitable, Callable, Collection, Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import replace
 from datetime import timedelta
 from functools import cached_property, partial
 from typing import Any
@@ -22,6 +21,8 @@ from fencewatch.workitems.jobs.replies import MAX_REPLY_BYTES, Exchange, error_o
 from fencewatch.workitems.jobs.targets.idempotent_api import FINAL, KEY_HEADER, async_http, http, refuse_final
 from fencewatch.workitems.jobs.targets.sent_once import refuse_repeats
 from fencewatch.workitems.jobs.work import Work
+
+type _Got = tuple[httpx.Response, Exception | None]  # a reply, and the error of an SDK that held it
 
 
 class Api:
@@ -97,69 +98,63 @@ class Api:
         If the effect happened already, this sends nothing and returns what the look-up has found. So the handler can
         run again to its end.
         """
-        with _only_call(work) as found:
-            if found is not None:
-                return found
+
+        def call() -> _Got:
             exchange = self._exchange(work, self.client, method, url, {"json": json, **options})
             with work.effect(), exchange.noting_unsent(work):
                 reply = exchange.send(self.client)
-                if created := self._judge(work, reply):
-                    with suppress(httpx.HTTPError, InDoubt):
-                        reply = self._created(work, reply, self.get(created))
-            if reference := _reference(work, reply):
-                work.refer_to(reference)
-            return self._conclude(work, reply)
+            if created := self._judge(work, reply):
+                with suppress(httpx.HTTPError, InDoubt):
+                    reply = self._created(work, reply, self.get(created))
+            return reply, None
+
+        return _once(work, call)
 
     async def send_async(self, work: Any, method: str, url: str, json: Any, **options: Any) -> httpx.Response:
         """As `send`, for `async def` handlers."""
-        client = self.async_client
-        with _only_call(work.sync) as found:
-            if found is not None:
-                return found
+
+        async def call() -> _Got:
+            client = self.async_client
             exchange = self._exchange(work.sync, client, method, url, {"json": json, **options})
             async with work.effect():
                 with exchange.noting_unsent(work.sync):
                     reply = await exchange.send_async(client)
-                if created := self._judge(work.sync, reply):
-                    with suppress(httpx.HTTPError, InDoubt):
-                        fetch = Exchange(request_of(client, "GET", created), limit=self._limit)
-                        reply = self._created(work.sync, reply, await fetch.send_async(client))
-            if reference := _reference(work.sync, reply):
-                await work.refer_to(reference)
-            return self._conclude(work.sync, reply)
+            if created := self._judge(work.sync, reply):
+                with suppress(httpx.HTTPError, InDoubt):
+                    fetch = Exchange(request_of(client, "GET", created), limit=self._limit)
+                    reply = self._created(work.sync, reply, await fetch.send_async(client))
+            return reply, None
 
-    def call_sdk(self, work: Work, call: Callable[[str], Any]) -> httpx.Response:
+        return await _once_async(work, call)
+
+    def call_sdk(self, work: Work, function: Callable[[str], Any]) -> httpx.Response:
         """Make the call of `work.call_sdk`. See `send`."""
-        with _only_call(work) as found:
-            if found is not None:
-                return found
-            self._refuse_keyless(call)
+
+        def call() -> _Got:
+            self._refuse_keyless(function)
             with work.effect():
                 try:
-                    result, raised = call(work.identity_key), None
+                    result = function(work.identity_key)
                 except Exception as error:  # noqa: BLE001 - it may hold the provider's reply
-                    result, raised = None, error
-                reply = self._of_sdk(work, result, raised)
-            if reference := _reference(work, reply):
-                work.refer_to(reference)
-            return self._conclude(work, reply, cause=raised)
+                    return self._of_sdk(work, None, error), error
+                return self._of_sdk(work, result, None), None
 
-    async def call_sdk_async(self, work: Any, call: Callable[[str], Any]) -> httpx.Response:
+        return _once(work, call)
+
+    async def call_sdk_async(self, work: Any, function: Callable[[str], Any]) -> httpx.Response:
         """As `call_sdk`, for `async def` handlers."""
-        with _only_call(work.sync) as found:
-            if found is not None:
-                return found
-            self._refuse_keyless(call)
+
+        async def call() -> _Got:
+            self._refuse_keyless(function)
             async with work.effect():
                 try:
-                    result, raised = call(work.identity_key), None
+                    result = function(work.identity_key)
                     result = await result if inspect.isawaitable(result) else result
                 except Exception as error:  # noqa: BLE001 - it may hold the provider's reply
-                    result, raised = None, error
-                reply = self._of_sdk(work.sync, result, raised)
-            if reference := _reference(work.sync, reply):
-                await work.refer_to(reference)
-            return self._conclude(work.sync, reply, cause=raised)
+                    return self._of_sdk(work.sync, None, error), error
+                return self._of_sdk(work.sync, result, None), None
+
+        return await _once_async(work, call)
 
     def _exchange(self, work: Work, client: Any, method: str, url: str, options: dict[str, Any]) -> Exchange:
         """The request. All that can be wrong with it shows here, before the stamp."""
@@ -209,22 +204,47 @@ class Api:
         work.call.outcome = outcome
         return fetched
 
-    def _conclude(self, work: Work, reply: httpx.Response, *, cause: Exception | None = None) -> httpx.Response:
-        """Return the reply of a success, and raise for any other.
 
-        A function that raises Terminal after its call reads the reply itself. It also gets one that says no with a
-        2xx, and the error is raised when it ends.
-        """
-        call = work.call
-        assert call.outcome is not None
-        if call.retry_after is not None and call.outcome.kind == "try_later":
-            call.outcome = replace(call.outcome, pauses=True)
-        call.error = error_of(call.outcome)
-        is_readable = reply.is_success and call.outcome.kind != "pending" and classifier.json_of(reply) is not None
-        if call.error is not None and not (is_readable and work.job.reach.judges_reply):
-            raise call.error from cause
-        call.is_returned = True
+def _once(work: Work, call: Callable[[], _Got]) -> httpx.Response:
+    """Make the job's one call, unless its effect was found, and return the reply of a success."""
+    with _only_call(work) as reply:
+        if reply is None:
+            reply, cause = call()
+            if reference := _reference(work, reply):
+                work.refer_to(reference)
+            _raise_unless_success(work, reply, cause)
+        work.call.is_returned = True
+        if work.job.reach.clients:  # what follows may act under a key of its own
+            work.begin()
         return reply
+
+
+async def _once_async(work: Any, call: Callable[[], Awaitable[_Got]]) -> httpx.Response:
+    with _only_call(work.sync) as reply:
+        if reply is None:
+            reply, cause = await call()
+            if reference := _reference(work.sync, reply):
+                await work.refer_to(reference)
+            _raise_unless_success(work.sync, reply, cause)
+        work.sync.call.is_returned = True
+        if work.sync.job.reach.clients:
+            await work.begin()
+        return reply
+
+
+def _raise_unless_success(work: Work, reply: httpx.Response, cause: Exception | None) -> None:
+    """A function that raises Terminal after its call reads the reply itself.
+
+    So it also gets one that says no with a 2xx, and the error is raised when it ends.
+    """
+    call = work.call
+    assert call.outcome is not None
+    call.error = error_of(call.outcome)
+    if call.error is None:
+        return
+    is_readable = reply.is_success and call.outcome.kind != "pending" and classifier.json_of(reply) is not None
+    if not (is_readable and work.job.reach.judges_reply):
+        raise call.error from cause
 
 
 def _reference(work: Work, reply: httpx.Response) -> str | None:

@@ -51,12 +51,12 @@ class Calls:
         """As `post`, with the method DELETE."""
         return self.post(url, method="DELETE", **options)
 
-    def call_sdk(self, call: Callable[[str], Any]) -> Any:
-        """Call the API by its SDK. `call` gets the idempotency key, passes it on, and returns what the SDK returns.
+    def call_sdk(self, function: Callable[[str], Any]) -> Any:
+        """Call the API by its SDK. `function` gets the idempotency key, passes it on, and returns what the SDK returns.
 
         Turn the SDK's own retries off.
         """
-        return self._call_api("call_sdk", call)
+        return self._call_api("call_sdk", function)
 
     def _call_api(self, way: str, /, *arguments: Any, **options: Any) -> Any:
         raise NotImplementedError

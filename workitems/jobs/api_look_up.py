@@ -95,7 +95,9 @@ class LookUp:
             answer = self._answer(outcome, work) or answer
             # After a status that nobody knows, a repeat would only bring back the first reply, which is older.
             work.call.found_nothing = outcome.code in ("not_in_list", "no_status", "unparseable_reply")
-        if answer.verdict == Verdict.HAPPENED and work.may_run_again:
+        # The function runs again to its end, unless it would repeat what it has done past `work`.
+        is_unseen = work.call.is_unseen or work.claim.held_by_others or work.job.reach.has_client_before_call
+        if answer.verdict == Verdict.HAPPENED and not is_unseen:
             work.call.found = reply if self.read else own
         return answer
 

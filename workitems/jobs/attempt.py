@@ -13,6 +13,7 @@ from fencewatch.workitems import protocol, traces
 from fencewatch.workitems.errors import InputRefused, OwnershipLost, Terminal
 from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.jobs import async_work, evidence, handler_errors, pauses, provider_steps
+from fencewatch.workitems.jobs.api_call import ApiCall
 from fencewatch.workitems.jobs.last_write import Ended as Ended
 from fencewatch.workitems.jobs.last_write import write
 from fencewatch.workitems.jobs.payloads import NotUnderstood
@@ -63,7 +64,7 @@ def asked_first(work: Work) -> Ended | None:
     if work.job.reconcile is None:
         is_pending = provider_steps.was_pending(work)
         last = provider_steps.pending(work) if is_pending else Write(Verb.PARK, work.claim, "no_reconciler")
-        return None if may_send_again(work) else write(work, last)  # the reply to a repeat tells how it stands
+        return None if provider_steps.asks_by_repeat(work) else write(work, last)
     answer = ask(work.job.reconcile, work)
     if answer.verdict == Verdict.HAPPENED:
         # With `work.call.found`, the handler runs again to its end, and sends nothing.
@@ -209,7 +210,7 @@ def _in_doubt(error: Exception, work: Work) -> Ended:
         log.warning("the answer on %s is not on record", show(work.claim.op_digest), exc_info=fault)
         return Ended.LEFT
     if answer.verdict == Verdict.HAPPENED:
-        if work.call.found is not None and not work.call.is_unseen and work.call.is_made:
+        if work.call.found is not None and work.call.is_made:
             return _run_to_the_end(work)
         return write(work, Write(Verb.COMPLETE, work.claim, answer.outcome_code))
     if step := provider_steps.after_answer(answer, work):
@@ -230,13 +231,13 @@ def _run_to_the_end(work: Work) -> Ended:
 
     If it fails, the lease runs out, and the next claim does the same.
     """
-    work.call.is_made, work.call.error = False, None
+    work.call = ApiCall(found=work.call.found, stamps=work.call.stamps)
     try:
         last = outcome(work, _call(work))
     except OwnershipLost:
         raise
-    except Terminal as error:  # the job has read the answer, and knows better
-        last = Write(Verb.FAIL, work.claim, error.outcome_code if is_code(error.outcome_code) else "refused")
+    except Terminal as error:
+        last = provider_steps.contested(error, work)
     except Exception as error:  # noqa: BLE001 - the effect has happened, so this is no doubt
         handler_errors.keep(error, work, work.job.handler)
         return Ended.LEFT

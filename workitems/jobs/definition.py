@@ -3,7 +3,7 @@
 import hashlib
 import json
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from datetime import date, timedelta
 from functools import cached_property
 from inspect import iscoroutinefunction
@@ -110,7 +110,7 @@ class JobType:
         if self.api is None:
             return Reach()
         found = reach_of(getattr(self.handler, "function", self.handler))
-        return replace(found, clients=set(), unknown=set()) if self.only_through_work else found
+        return Reach(judges_reply=found.judges_reply) if self.only_through_work else found
 
     @property
     def definitions(self) -> "tuple[JobType, ...]":

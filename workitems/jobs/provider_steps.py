@@ -8,18 +8,22 @@ from fencewatch.workitems.errors import OwnershipLost, Terminal
 from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.jobs import pauses
 from fencewatch.workitems.jobs.definition import PENDING_FOR
-from fencewatch.workitems.jobs.reconcile import Answer, door_may_be_open
+from fencewatch.workitems.jobs.reconcile import Answer, door_may_be_open, may_send_again
 from fencewatch.workitems.jobs.work import Work, is_code
 from fencewatch.workitems.protocol import Verb, Write, providers
-from fencewatch.workitems.states import PENDING, RATE_LIMITED
+from fencewatch.workitems.states import PENDING, RATE_LIMITED, Target
 
 log = logging.getLogger(__name__)
 
 PENDING_TOO_LONG = "pending_too_long"
+# If a provider forgets keys sooner than somebody has said, later repeats would double every pending operation.
+REPEAT_PENDING_SECONDS = 1_800
 
 
 def after_answer(answer: Answer, work: Work) -> Write | None:
     """The last write after a look-up that has not found a success. None: nothing of this kind applies."""
+    if work.job.target != Target.C:
+        return None
     pauses.begin(work)
     if answer.is_refusal:
         return Write(Verb.FAIL, work.claim, answer.outcome_code)
@@ -51,7 +55,7 @@ def after_error(error: Exception, work: Work) -> Write | None:
 
 def before_quarantine(work: Work) -> None:
     """Take back the stamp of the start, if the job refuses its input before its call. Raises: OwnershipLost."""
-    if work.call.is_unseen and not work.call.stamps and work.may_run_again:
+    if work.call.is_unseen and not work.call.stamps and not work.job.reach.has_client_before_call:
         _withdraw_stamp(work)
 
 
@@ -73,12 +77,22 @@ def _after_terminal(error: Terminal, work: Work) -> Write | None:
     # The provider has one operation for the key, so what it says of that one also holds for earlier calls.
     is_one = (api is None or api.drops_repeats) and not work.claim.held_by_others
     has_answer = call.is_returned or bool(call.outcome and call.outcome.conclusive)
-    if call.found is not None or (has_answer and is_one and kind != "pending"):
+    if has_answer and is_one and kind != "pending" and call.found is None:
         return Write(Verb.FAIL, work.claim, error.outcome_code)
     is_open = work.has_begun and call.error is not None and kind != "refused" and not call.is_returned
     if error is not call.error and (kind == "pending" or (api is not None and (is_open or door_may_be_open(work)))):
-        return Write(Verb.PARK, work.claim, f"contested:{error.outcome_code}"[:100])
+        return contested(error, work)
     return None
+
+
+def contested(error: Terminal, work: Work) -> Write:
+    """The job says that it has failed, but its call may have acted. The schedule leaves such an item to people."""
+    return Write(Verb.PARK, work.claim, f"contested:{error.outcome_code if is_code(error.outcome_code) else ''}"[:100])
+
+
+def asks_by_repeat(work: Work) -> bool:
+    """Whether a claim without a look-up may send the call again. The reply to a repeat tells how it stands."""
+    return (work.claim.pending_seconds or 0) < REPEAT_PENDING_SECONDS and may_send_again(work)
 
 
 def may_repeat(work: Work) -> bool:
@@ -94,8 +108,8 @@ def is_asked_to_wait(work: Work) -> bool:
 
 
 def was_pending(work: Work) -> bool:
-    """Whether the provider has told an earlier claim that the operation is pending."""
-    return work.claim.pending_seconds is not None
+    """Whether the provider has told an earlier claim that the operation is pending, and is still the provider."""
+    return work.claim.pending_seconds is not None and work.job.target == Target.C and not work.claim.acted_elsewhere
 
 
 def pending(work: Work) -> Write:

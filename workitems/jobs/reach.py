@@ -11,7 +11,8 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from enum import Enum
 from functools import cached_property, partial
-from types import CodeType, FunctionType, MethodType, SimpleNamespace
+from logging import Logger
+from types import BuiltinFunctionType, CodeType, FunctionType, MethodType, SimpleNamespace
 from typing import Any
 
 from django.apps import apps
@@ -20,19 +21,27 @@ from django.db.models import Model
 
 from fencewatch.workitems.errors import Terminal
 
-# Modules that reach other systems.
-CLIENTS = frozenset(
-    (
-        *("aiohttp", "boto3", "botocore", "ftplib", "grpc", "httpx", "paramiko", "pika", "redis"),
-        *("requests", "smtplib", "socket", "urllib3", "websockets"),
-        *("django.core.mail", "http.client", "urllib.request", "stripe", "twilio"),
-        *("Adyen", "braintree", "gocardless_pro", "mollie", "paypalserversdk", "sendgrid", "square"),
-    )
+# Modules by which a job may reach its provider, and all that reach other systems.
+_HTTP = (
+    *(
+        "aiohttp",
+        "boto3",
+        "botocore",
+        "grpc",
+        "http.client",
+        "httpx",
+        "requests",
+        "socket",
+        "urllib.request",
+        "urllib3",
+    ),
+    *("Adyen", "braintree", "gocardless_pro", "mollie", "paypalserversdk", "sendgrid", "square", "stripe", "twilio"),
 )
+CLIENTS = frozenset((*_HTTP, "django.core.mail", "ftplib", "paramiko", "pika", "redis", "smtplib", "websockets"))
 _HARMLESS = (
     *("base64", "binascii", "collections", "contextlib", "copy", "dataclasses", "datetime", "decimal", "enum"),
     *("fractions", "hashlib", "_hashlib", "hmac", "io", "_io", "itertools", "json", "logging", "math", "pathlib", "re"),
-    *("random", "secrets", "string", "textwrap", "time", "typing", "urllib.parse", "uuid", "zoneinfo"),
+    *("random", "secrets", "string", "structlog", "textwrap", "time", "typing", "urllib.parse", "uuid", "zoneinfo"),
     *("os.environ", "os.getenv", "os.getpid", "os.path", "asyncio.sleep", "threading.Event", "threading.Lock"),
     *("django.db.models", "django.shortcuts", "django.urls", "django.utils", "fencewatch"),
     *("httpx.BasicAuth", "httpx.Headers", "httpx.Response", "httpx.Timeout", "httpx.codes"),
@@ -40,7 +49,8 @@ _HARMLESS = (
 _CALLS = frozenset({"post", "put", "patch", "delete", "call_sdk"})
 _ANY_CODE = frozenset({"__import__", "eval", "exec", "getattr", "globals", "vars"})
 _SENDS_SIGNALS = frozenset({"create", "delete", "get_or_create", "save", "update_or_create"})
-_DATA = (str, bytes, int, float, type(None), Enum, BaseException)
+_SPECIAL = ("__init__", "__post_init__", "__call__", "__enter__", "__exit__", "__getattr__", "__getitem__")
+_DATA = (str, bytes, int, float, type(None), Enum, BaseException, Logger)
 _LIBRARIES = tuple(sysconfig.get_path(name) for name in ("stdlib", "purelib", "platlib"))
 _MOST_VALUES = 10_000
 
@@ -52,6 +62,7 @@ class Reach:
     clients: set[str] = field(default_factory=set)  # HTTP clients and SDKs, outside the function of `call_sdk`
     unknown: set[str] = field(default_factory=set)  # code that cannot be judged
     calls_work: bool = False
+    has_client_before_call: bool = False
     names_key: bool = False  # it reads `work.identity_key`
     judges_reply: bool = False  # it raises Terminal after its call
 
@@ -63,13 +74,16 @@ class Reach:
 
 def reach_of(function: Callable[..., Any]) -> Reach:
     """Read the function, and all that it names. Its module must be loaded completely."""
-    walk = _Walk(package=getattr(function, "__module__", "").partition(".")[0])
-    try:
-        walk.value(function, getattr(function, "__name__", "the function"))
-        walk.models()
-    except Exception as error:  # noqa: BLE001 - looking at a foreign object may run its code
-        walk.found.unknown.add(f"code that raised {type(error).__name__}")
-    return walk.found
+    attributes: set[str] = set()
+    while True:  # of an object only the attributes count that some code names, and they may lead to more code
+        walk = _Walk(package=str(getattr(function, "__module__", "")).partition(".")[0], attributes=attributes)
+        try:
+            walk.value(function, getattr(function, "__name__", "the function"))
+        except Exception as error:  # noqa: BLE001 - looking at a foreign object may run its code
+            walk.found.unknown.add(f"code that raised {type(error).__name__}")
+        if walk.named <= attributes:
+            return walk.found
+        attributes = attributes | walk.named
 
 
 def ignores_key(function: Callable[..., Any]) -> bool:
@@ -90,42 +104,49 @@ def _within(path: str, modules: Any) -> str | None:
 
 
 class _Walk:
-    def __init__(self, *, package: str) -> None:
+    """One walk through the code, in the order in which it runs."""
+
+    def __init__(self, *, package: str, attributes: set[str]) -> None:
         self.found = Reach()
+        self.named: set[str] = set()  # the attributes that this walk has met
         self._package = package
+        self._attributes = sorted(attributes)
         self._seen: dict[int, Any] = {}  # the values stay alive, so that no id comes twice
-        self._attributes: set[str] = set()
-        self._has_models = False
 
     def value(self, value: Any, name: str) -> None:
         if isinstance(value, _DATA) or id(value) in self._seen:
             return
         self._seen[id(value)] = value
         kind = value if isinstance(value, type) else type(value)
-        owner = value if inspect.isroutine(value) or isinstance(value, type) else kind
+        owner = value if inspect.isfunction(value) or inspect.isbuiltin(value) else kind
         path = value.__name__ if inspect.ismodule(value) else f"{owner.__module__}.{owner.__qualname__}"
         if len(self._seen) > _MOST_VALUES:
             self.found.unknown.add("too much code")
         elif issubclass(kind, Model):
-            self._has_models = True
+            self._models()
         elif isinstance(value, FunctionType) and self._is_of_project(value):
-            self._code(value.__code__, value)
             self.value((value.__defaults__, value.__kwdefaults__), name)
+            self._code(value.__code__, value)
         elif (parts := self._parts(value, kind)) is not None:
             for part in parts:
                 self.value(part, name)
-        elif (
-            issubclass(kind, (BaseException, Enum)) or _within(path, _HARMLESS) or kind.__module__.endswith("itertools")
-        ):
+        elif not (issubclass(kind, BaseException | Enum) or _is_builtin(value)):
+            self._library(path, name)
+            if inspect.isfunction(value):  # a decorator of a library may hide a function of the project
+                self.value(getattr(value, "__wrapped__", None), name)
+
+    def _library(self, path: str, name: str) -> None:
+        if _within(path, _HARMLESS):
             return
-        elif client := _within(path, CLIENTS):
+        if client := _within(path, _HTTP):
             self.found.clients.add(client)
-        elif not (path.startswith("builtins.") and getattr(builtins, getattr(value, "__name__", ""), None) is value):
+            self.found.has_client_before_call |= not self.found.calls_work
+        else:
             self.found.unknown.add(name)
 
     def _parts(self, value: Any, kind: type) -> list[Any] | None:
         """What a container, a wrapper or an object of the project consists of. None: it is something else."""
-        if kind in (list, tuple, set, frozenset, dict) and value is not kind:
+        if value is not kind and kind in (list, tuple, set, frozenset, dict):
             return list(value.values() if kind is dict else value)
         if isinstance(value, MethodType):
             return [value.__func__, value.__self__]
@@ -135,55 +156,60 @@ class _Walk:
             return [value.func, value.args, value.keywords]
         if isinstance(value, property | cached_property | classmethod | staticmethod):
             return [getattr(value, name, None) for name in ("fget", "func", "__func__")]
-        if kind is SimpleNamespace or (self._is_of_project(kind) and not issubclass(kind, BaseException | Enum)):
-            state = [] if value is kind else list(getattr(value, "__dict__", {}).values())
-            if kind is SimpleNamespace or hasattr(kind, "__slots__"):
-                return state if kind is SimpleNamespace and value is not kind else None
-            written = [one for name, one in vars(kind).items() if not name.startswith("__") or _is_written(one)]
-            return [*state, *written, *kind.__bases__]
-        if hasattr(value, "__wrapped__") and _within(kind.__module__, ("fencewatch", "functools")):
+        if kind is SimpleNamespace or (self._is_of_project(kind) and not issubclass(kind, BaseException)):
+            special = [vars(one).get(name) for one in kind.__mro__ if self._is_of_project(one) for name in _SPECIAL]
+            named = [inspect.getattr_static(value, name, None) for name in self._attributes]
+            bases = [base for base in kind.__mro__[1:] if not self._is_of_project(base)]
+            return [*filter(_is_written, special), *named, *bases]
+        if _within(kind.__module__, ("fencewatch", "functools")) and hasattr(value, "__wrapped__"):
             return [value.__wrapped__]  # a job that is called as a function, or a cached function
         return None
 
     def _is_of_project(self, defined: Any) -> bool:
         module = inspect.getmodule(defined)
         file = defined.__code__.co_filename if isinstance(defined, FunctionType) else getattr(module, "__file__", "")
-        package = str(defined.__module__).partition(".")[0]
+        # A wrapper of a library has the `__module__` of what it wraps, but its own globals.
+        home = defined.__globals__.get("__name__") if isinstance(defined, FunctionType) else defined.__module__
+        package = str(home).partition(".")[0]
         is_library = not file or file.startswith((*_LIBRARIES, "<frozen"))
         return package != "fencewatch" and (package == self._package or not is_library)
 
     def _code(self, code: CodeType, function: FunctionType) -> None:
-        steps = list(dis.get_instructions(code))
-        outside = {**function.__builtins__, **function.__globals__}
-        cells = dict(_cells(function))
-        of_sdk = _given_to_sdk(steps)
+        steps = [step for step in dis.get_instructions(code) if step.opname != "EXTENDED_ARG"]
+        scopes = {
+            "LOAD_GLOBAL": {**function.__builtins__, **function.__globals__},
+            "LOAD_DEREF": dict(_cells(function)),
+        }
+        calls = dict(_calls_of_work(steps, first=code.co_varnames[: min(code.co_argcount, 1)]))
+        of_sdk = {
+            given
+            for start, end in calls.items()
+            if steps[start].argval == "call_sdk"
+            for given in _given(steps[start + 1 : end])
+        }
         for at, step in enumerate(steps):
             name = step.argval
+            self.found.calls_work |= at in calls.values()
             if isinstance(name, CodeType) and name not in of_sdk and name.co_name not in of_sdk:
                 self._code(name, function)
-            elif step.opname == "LOAD_ATTR":
-                self._attribute(name)
-            elif step.opname == "IMPORT_NAME" and not _within(name, _HARMLESS):
-                client = _within(name, CLIENTS)
-                (self.found.clients if client and not of_sdk else self.found.unknown).add(client or name)
-            elif step.opname in ("LOAD_GLOBAL", "LOAD_DEREF") and name not in of_sdk:
-                scope = outside if step.opname == "LOAD_GLOBAL" else cells
-                if name in scope:
-                    self._named(name, scope[name], steps[at + 1 :])
+            elif step.opname in ("LOAD_ATTR", "LOAD_SUPER_ATTR"):
+                self.named.add(name)
+                self.found.names_key |= name == "identity_key"
+                if name in ("client", "async_client") and steps[at - 1].argval == "api":
+                    self._library("httpx", name)
+            elif step.opname == "IMPORT_NAME":
+                self._library(name if not of_sdk else "", name)
+            elif step.opname in scopes and name in scopes[step.opname] and name not in of_sdk:
+                self._chain(name, scopes[step.opname][name], steps[at + 1 :])
 
-    def _attribute(self, name: str) -> None:
-        self._attributes.add(name)
-        self.found.calls_work |= name in _CALLS
-        self.found.names_key |= name == "identity_key"
-        if name in ("client", "async_client"):  # of the Api itself
-            self.found.clients.add("httpx")
-
-    def _named(self, name: str, value: Any, following: list[dis.Instruction]) -> None:
+    def _chain(self, name: str, value: Any, following: list[dis.Instruction]) -> None:
         """Judge what a name stands for. Of a module or the settings only the attribute counts that is read."""
-        while following and following[0].opname == "LOAD_ATTR":
-            attribute = following[0].argval
-            if attribute in ("enqueue", "aenqueue") and type(value).__module__.startswith("fencewatch."):
+        while following[0].opname == "LOAD_ATTR":
+            attribute, is_ours = following[0].argval, type(value).__module__.startswith("fencewatch.")
+            if is_ours and attribute in ("enqueue", "aenqueue"):
                 return
+            if is_ours and attribute in ("client", "async_client"):
+                self._library("httpx", name)
             if not (type(value) is LazySettings or inspect.ismodule(value)):
                 break
             if (
@@ -199,20 +225,22 @@ class _Walk:
             self.found.unknown.add(name)
         self.value(value, name)
 
-    def models(self) -> None:
-        """Judge the methods of models, their managers and querysets, by the names that the code uses."""
-        done: set[str] = set()
-        while self._has_models and (names := self._attributes - done):
-            done |= names
-            self.found.unknown |= {f"{name}()" for name in names if name.removeprefix("a") in _SENDS_SIGNALS}
-            for model in apps.get_models():
-                for owner in (model, *(type(manager) for manager in model._meta.managers)):
-                    for name in names:
-                        member = inspect.getattr_static(owner, name, None)
-                        function = getattr(member, "fget", None) or getattr(member, "real_func", None) or member
-                        function = inspect.unwrap(getattr(function, "__func__", getattr(function, "func", function)))
-                        if isinstance(function, FunctionType) and not function.__module__.startswith("django."):
-                            self.value(function, name)
+    def _models(self) -> None:
+        """Judge the methods of all models and their managers that have a name which the code uses."""
+        self.found.unknown |= {f"{name}()" for name in self._attributes if name.removeprefix("a") in _SENDS_SIGNALS}
+        for model in apps.get_models():
+            for owner in (model, *(type(manager) for manager in model._meta.managers)):
+                for name in self._attributes:
+                    member = inspect.getattr_static(owner, name, None)
+                    inner = (inspect.getattr_static(member, part, None) for part in ("real_func", "func"))
+                    function: Any = member.fget if isinstance(member, property) else next(filter(None, inner), member)
+                    function = inspect.unwrap(function)
+                    if isinstance(function, FunctionType) and not function.__module__.startswith("django."):
+                        self.value(function, name)
+
+
+def _is_builtin(value: Any) -> bool:
+    return isinstance(value, type | BuiltinFunctionType) and getattr(builtins, value.__name__, None) is value
 
 
 def _is_written(member: Any) -> bool:
@@ -228,15 +256,26 @@ def _cells(function: FunctionType) -> Iterator[tuple[str, Any]]:
             continue
 
 
-def _given_to_sdk(steps: list[dis.Instruction]) -> set[Any]:
-    """The functions that `work.call_sdk` gets: the code of a lambda, or a name."""
-    given: set[Any] = set()
-    for at in (at for at, step in enumerate(steps) if step.opname == "LOAD_ATTR" and step.argval == "call_sdk"):
-        arguments = []
-        for step in steps[at + 1 :]:
-            if step.opname.startswith("CALL"):
+def _calls_of_work(steps: list[dis.Instruction], *, first: tuple[str, ...]) -> Iterator[tuple[int, int]]:
+    """For each call such as `work.post(…)`: the step that names the method, and the one that makes the call."""
+    for start, step in enumerate(steps):
+        is_of_work = steps[start - 1].opname.startswith(("LOAD_FAST", "LOAD_DEREF", "STORE_FAST_LOAD"))
+        if step.opname != "LOAD_ATTR" or step.argval not in _CALLS or not is_of_work:
+            continue
+        if _names(steps[start - 1].argval)[-1] not in ("work", *first):
+            continue
+        depth, skips_to = dis.stack_effect(step.opcode, step.arg), 0
+        for end, later in enumerate(steps[start + 1 :], start + 1):
+            if later.offset < skips_to:  # the other branch of `a if b else c`
+                continue
+            skips_to = later.argval if later.opname == "JUMP_FORWARD" else 0
+            depth += dis.stack_effect(later.opcode, later.arg, jump=False)
+            if depth <= 0 and later.opname.startswith("CALL"):
+                yield start, end
                 break
-            arguments.append(step.argval)
-        made = {argument for argument in arguments if isinstance(argument, CodeType)}
-        given |= made or set(arguments if len(arguments) == 1 else ())
-    return given
+
+
+def _given(arguments: list[dis.Instruction]) -> set[Any]:
+    """The function that `work.call_sdk` gets: the code of a lambda, or a name."""
+    made = {step.argval for step in arguments if isinstance(step.argval, CodeType)}
+    return made or ({arguments[0].argval} if len(arguments) == 1 else set())

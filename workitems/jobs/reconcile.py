@@ -124,7 +124,7 @@ def may_send_again(work: Work) -> bool:
 
     This is so within the window of its key, if nobody else can have acted with another key or at another system.
     """
-    if work.job.api is None or work.claim.acted_elsewhere or not work.may_run_again:
+    if work.job.api is None or work.claim.acted_elsewhere or work.claim.held_by_others:
         return False
     return _within_key_window(did_not_happen(), work).verdict == Verdict.DID_NOT_HAPPEN
 

@@ -37,7 +37,7 @@ LANGUAGE sql STABLE STRICT SET search_path = pg_catalog, pg_temp SET enable_seqs
 $$;
 
 -- The same for a key: that of the enqueue, or the idempotency key. No index has keys of the old form, so they are
--- compared with those of the undecided items, the pending ones, and the 1,000 newest that have succeeded.
+-- compared with those of the undecided items, the pending ones, and the newest that have ended.
 CREATE OR REPLACE FUNCTION fencewatch.with_key(t fencewatch.tenant, of_type text, of_key text) RETURNS text[]
 LANGUAGE plpgsql STABLE STRICT SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
 DECLARE
@@ -65,6 +65,12 @@ BEGIN
                     (SELECT w.operation_id, w.idempotency_key FROM fencewatch.work_item w
                       WHERE w.state = 'succeeded' AND w.tenant_digest = t.tenant_digest AND w.job_type = of_type
                         AND w.updated_at > (SELECT clock_timestamp() - interval '1 day')
+                      ORDER BY w.updated_at DESC
+                      LIMIT 1000)
+                    UNION ALL
+                    (SELECT w.operation_id, w.idempotency_key FROM fencewatch.work_item w
+                      WHERE w.state = 'failed_terminal' AND NOT w.closed AND w.tenant_digest = t.tenant_digest
+                        AND w.job_type = of_type
                       ORDER BY w.updated_at DESC
                       LIMIT 1000)) c
              WHERE c.idempotency_key IS NULL AND fencewatch.hex_key(t.tenant_id, c.operation_id) = of_key);

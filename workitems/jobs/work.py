@@ -103,11 +103,6 @@ class Work(Calls):
         return getattr(self.api, way)(self, *arguments, **options)
 
     @property
-    def may_run_again(self) -> bool:
-        """Whether the handler can be repeated without acting past `work`, under a key of its own."""
-        return not self.job.reach.clients and not self.claim.held_by_others
-
-    @property
     def api(self) -> Any:
         """The API that the job names. Raises: BadHandler."""
         if self.job.api is None:
@@ -173,8 +168,11 @@ class Work(Calls):
         # Set first: if the answer to the stamp is lost, the stamp may exist, so that the outcome is in doubt.
         self.has_begun = True
         self.call.stamps += 1
-        if self.call.is_unseen:  # from here on it acts under our key, unless its code says otherwise
-            self.call.is_unseen = bool(self.job.reach.clients) if self.call.is_made else not self.job.reach.names_key
+        reach = self.job.reach
+        if self.call.is_returned:  # what follows the call
+            self.call.is_unseen = bool(reach.clients)
+        elif self.call.is_unseen:  # from here on it acts under our key, unless its code says otherwise
+            self.call.is_unseen = reach.has_client_before_call if self.call.is_made else not reach.names_key
         return Write(Verb.BEGIN, self.claim, is_unseen=self.call.is_unseen)
 
     def check_begin(self) -> None:
