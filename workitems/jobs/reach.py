@@ -177,7 +177,7 @@ class _Walk:
     def _code(self, code: CodeType, function: FunctionType) -> None:
         steps = [step for step in dis.get_instructions(code) if step.opname != "EXTENDED_ARG"]
         scopes = {
-            "LOAD_GLOBAL": {**function.__builtins__, **function.__globals__},
+            "LOAD_GLOBAL": {**vars(builtins), **function.__globals__},
             "LOAD_DEREF": dict(_cells(function)),
         }
         calls = dict(_calls_of_work(steps, first=code.co_varnames[: min(code.co_argcount, 1)]))
