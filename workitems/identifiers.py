@@ -2,12 +2,13 @@
 
 Each digest is HMAC-SHA256 over a label and over parts with their length before them. So no separator inside an id can
 make two identities equal, and a digest for one purpose is useless for another. The database computes the same digests
-on insert (`guards/identity.sql`), and tests compare both.
+on insert (`guards/identity.sql`, `protocol/keys.sql`), and tests compare both.
 """
 
 import base64
 import hashlib
 import hmac
+from uuid import UUID
 
 from fencewatch.workitems.errors import BadIdentifier
 
@@ -22,6 +23,7 @@ ITEM_LABEL = b"fencewatch/item/1"
 TENANT_LABEL = b"fencewatch/tenant/1"
 REFERENCE_LABEL = b"fencewatch/reference/1"
 KEY_LABEL = b"fencewatch/key/1"
+UUID_KEY_LABEL = b"fencewatch/key/2"
 TASK_LABEL = b"fencewatch/task/1"
 
 _BLOCK = 64  # bytes in a SHA-256 block
@@ -113,12 +115,21 @@ def _digest(key: bytes, label: bytes, *parts: str) -> bytes:
 
 
 def identity_key(*, tenant_id: str, operation_id: str) -> str:
-    """64 hexadecimal digits that stand for tenant and operation at a target.
+    """The old form of an idempotency key: 64 hexadecimal digits, which are the same in every installation.
 
     They do not depend on the tenant's key: if that is rotated, a provider would get a new key and no longer drop
     repeats.
     """
     return hashlib.sha256(_message(KEY_LABEL, tenant_id, operation_id)).hexdigest()
+
+
+def uuid_key(namespace: UUID, *, tenant_id: str, operation_id: str) -> str:
+    """The idempotency key of an operation in the installation with this namespace.
+
+    It has the marks of a version 4 UUID, since some providers take no other.
+    """
+    digits = hashlib.sha256(_message(UUID_KEY_LABEL + namespace.bytes, tenant_id, operation_id)).hexdigest()
+    return str(UUID(f"{digits[:12]}4{digits[13:16]}8{digits[17:32]}"))
 
 
 def item_digest(key: bytes, *, tenant_id: str, operation_id: str) -> bytes:

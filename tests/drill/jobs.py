@@ -1,6 +1,7 @@
 """Job types that deserve to pass a drill, and some that do not. PROVIDER_URL is where they act."""
 
 import os
+import platform
 from datetime import timedelta
 from typing import Any
 from urllib.parse import quote
@@ -25,6 +26,18 @@ def payments(operation: Any) -> int:
 @job(api=bank, owner="billing", hold_twins=timedelta(hours=1))  # the operations of its drill are twins
 def pay(work: Any, amount: str) -> None:
     work.post("/payments", json={"amount": amount})
+
+
+@job(api=Api(URL, remembers_keys=timedelta(hours=1)), owner="billing")
+def pay_later(work: Any, amount: str) -> None:
+    """The provider accepts each payment, and finishes none during the drill."""
+    work.post("/pending", json={"amount": amount})
+
+
+@job(api=Api(URL, look_up="/payments/{key}", remembers_keys=timedelta(hours=1)), owner="billing")
+def pay_with_library(work: Any, amount: str) -> None:
+    """It uses code that the worker cannot judge, so it is stamped at its start too."""
+    work.post("/payments", json={"amount": amount, "host": platform.node()})
 
 
 @job(harmless=False, owner="billing")
@@ -135,7 +148,10 @@ def refund_outside(work: Any, amount: str) -> None:
     httpx.post(f"{URL}/payments?new", headers={"Idempotency-Key": work.identity_key}).raise_for_status()
 
 
-for each in (pay, text, pay_blindly, pay_without_stamp, pay_before_stamp, overwrite, refund_outside):
+for each in (
+    *(pay, pay_later, pay_with_library, text),
+    *(pay_blindly, pay_without_stamp, pay_before_stamp, overwrite, refund_outside),
+):
     drill(each, arguments={"amount": "3.00"})(payments)
 
 

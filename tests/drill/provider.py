@@ -29,7 +29,7 @@ class Desk(BaseHTTPRequestHandler):
     def do_POST(self) -> None:
         key = self.headers["Idempotency-Key"]
         self.server.paid[key] += 1 if self.path.endswith("?new") else not self.server.paid[key]
-        self._answer(201, {"id": "re_1"})
+        self._answer(201, {"id": "re_1"} | ({"status": "pending"} if self.path == "/pending" else {}))
 
     def do_GET(self) -> None:
         times = self.server.paid[unquote(self.path.rpartition("/")[2])]

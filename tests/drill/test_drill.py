@@ -13,11 +13,13 @@ from django.db import connections
 from fencewatch.workitems.drill.samples import Operation
 from fencewatch.workitems.drill.stand_in import StandIn, stand_in
 from fencewatch.workitems.models import JobType, WorkItem
+from fencewatch.workitems.protocol.providers import pause
 from fencewatch.workitems.retention.tasks import forget
 from fencewatch.workitems.states import Target
 from tests.drill import provider
 from tests.factories import items
 from tests.factories.jobs import define, define_and_sync, enqueue
+from tests.factories.provider_files import key_of
 from tests.fixtures.processes import StartProcess, wait_until
 
 LEFT = (
@@ -79,7 +81,7 @@ def test_a_good_handler_passes_and_only_its_result_stays(
 
 @pytest.mark.long
 @pytest.mark.programs
-@pytest.mark.parametrize("name", ["drill.text", "drill.refund"])
+@pytest.mark.parametrize("name", ["drill.text", "drill.refund", "drill.pay_later", "drill.pay_with_library"])
 def test_good_handlers_of_other_targets_pass(start: Callable[..., Any], name: str) -> None:
     code, said = ended(start(name))
     assert (code, failed(said)) == (0, set()), said
@@ -188,6 +190,19 @@ def test_the_end_of_a_drill_removes_nothing_of_others(own_job_types: None, tenan
         assert removed == [2, 1, 0]
         assert superuser.execute("SELECT job_type FROM job_type_presence").fetchall() == [(real.name,)]
         assert (left()["work_item"], left()["job_type"]) == (2, before["job_type"] - 1)
+
+
+@pytest.mark.parametrize("for_types", ["{}", "{billing.refund}"])
+def test_an_operation_has_the_key_of_its_item(own_job_types: None, superuser: Any, for_types: str) -> None:
+    superuser.execute("UPDATE key_namespace SET for_all_types = false, for_types = %s", [for_types])
+    with stand_in(define(Target.C)) as made:
+        operation = made.operation("1")
+        made.enqueue(operation, b"{}")
+        assert items.claim_one(job_type=made.copy.name).idempotency_key == operation.uuid_key
+        assert operation.identity_key == key_of(superuser, operation.tenant_id, operation.operation_id)
+        pause(made.copy.name, seconds=60)
+    assert len(operation.identity_key) == (64 if for_types == "{}" else 36)
+    assert superuser.execute("SELECT FROM rate_limit").rowcount == 0
 
 
 def test_the_role_that_removes_drills_sees_no_other_presence(superuser: Any) -> None:

@@ -14,12 +14,12 @@ from fencewatch.workitems.drill.workers import Point, Ran
 from fencewatch.workitems.jobs.attempt import Ended
 from fencewatch.workitems.jobs.payloads import parse
 from fencewatch.workitems.protocol import Answer
-from fencewatch.workitems.states import State
+from fencewatch.workitems.states import PENDING, State
 
 SHORTEST_LEASE = 3  # seconds: a busy machine has to come as far as the fault within it
 
 _POINTS = {"pause": Point.CLAIMED, "late": Point.ACTING, "kill": Point.ACTED}
-_OPEN = "(state = 'queued' OR state = 'claimed' AND lease_expires_at < clock_timestamp())"
+_OPEN = "(state = 'queued' AND pending_since IS NULL OR state = 'claimed' AND lease_expires_at < clock_timestamp())"
 
 
 @dataclass(kw_only=True)
@@ -88,7 +88,7 @@ class Course:
             ran: Ran | None = process.result()
         trial = self.trials["same_key"]
         state, code = self.stand_in.outcome(trial.operations[0])
-        if ran is None or ran.ended != Ended.COMPLETED:
+        if ran is None or (ran.ended != Ended.COMPLETED and code != PENDING):
             raise CannotDrill(
                 f"the job did not succeed without any fault: its item is {state} ({code or 'no outcome'}). Look at the"
                 " arguments of its drill."

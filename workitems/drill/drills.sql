@@ -19,6 +19,7 @@ BEGIN
     END IF;
     UPDATE fencewatch.tenant t SET erased_since = clock_timestamp()
      WHERE t.tenant_id = ANY (fencewatch.tenants_of_drills(copies)) AND t.erased_since IS NULL;
+    DELETE FROM fencewatch.rate_limit r WHERE r.job_type = ANY (copies);
     RETURN fencewatch.clear_drills(copies, most);
 END $$;
 

@@ -19,6 +19,7 @@ class Operation:
     """One operation of a drill, as the functions beside a job see it.
 
     `number`: 1, 2, 3 and so on. `payload`: what the handler gets; empty while the arguments are made.
+    `uuid_key`: None if the job type has keys of the old form.
     """
 
     number: int
@@ -26,11 +27,12 @@ class Operation:
     operation_id: str
     key: str
     payload: Mapping[str, Any]
+    uuid_key: str | None = None
 
     @property
     def identity_key(self) -> str:
         """The idempotency key that the target gets. See `Work.identity_key`."""
-        return identity_key(tenant_id=self.tenant_id, operation_id=self.operation_id)
+        return self.uuid_key or identity_key(tenant_id=self.tenant_id, operation_id=self.operation_id)
 
 
 @dataclass(kw_only=True)

@@ -47,12 +47,15 @@ class StandIn:
         """A new operation with this key, whose id has the same form as in earnest."""
         self.made += 1
         key = f"drill-{self.run}-{key}"
+        tenant_id, operation_id = self.tenants[tenant], f"{self.job.name}/{key}"
+        with connections["owner"].cursor() as cursor:  # the arguments may need it before the enqueue
+            cursor.execute(
+                "SELECT fencewatch.uuid_key(n, %s, %s, %s)::text FROM fencewatch.key_namespace n",
+                [tenant_id, operation_id, self.copy.name],
+            )
+            (uuid_key,) = cursor.fetchone()
         return Operation(
-            number=self.made,
-            tenant_id=self.tenants[tenant],
-            operation_id=f"{self.job.name}/{key}",
-            key=key,
-            payload={},
+            number=self.made, tenant_id=tenant_id, operation_id=operation_id, key=key, payload={}, uuid_key=uuid_key
         )
 
     def enqueue(self, operation: Operation, body: bytes) -> Answer:

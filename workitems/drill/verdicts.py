@@ -6,12 +6,13 @@ from typing import Any
 from fencewatch.workitems.drill.course import Trial
 from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.protocol import Answer
-from fencewatch.workitems.states import State, Target
+from fencewatch.workitems.states import PENDING, State, Target
 
 NOBODY_COUNTS = (
     "The outcome is right, but nobody counted the effects at the target, so one cannot be told from two. Decorate a"
     " function that counts them with the job's drill."
 )
+_PENDING = "is pending at the provider"
 _ANSWERS = {
     "same_key": (Answer.ENQUEUED, Answer.REPLAY, Answer.REPLAY, Answer.CONFLICT),
     "two_tenants": (Answer.ENQUEUED, Answer.ENQUEUED),
@@ -78,7 +79,7 @@ def _fault_in(fault: str, trial: Trial, job: JobType) -> str | None:
     for state, code in trial.outcomes:
         if state is None:
             return "An item is gone. Nobody may lose an acknowledged one: replicate synchronously (docs/failover.md)."
-        if state not in _right_states(fault, job):
+        if state not in _right_states(fault, job) and code != PENDING:
             return (
                 f"An item ended as {state} ({code or 'no outcome'}). Check the handler and the arguments of the drill."
             )
@@ -113,7 +114,7 @@ def _effects(counted: object) -> str:
 
 
 def _praise(trial: Trial, job: JobType) -> str:
-    state = " and ".join(dict.fromkeys(str(state) for state, _ in trial.outcomes))
+    state = " and ".join(dict.fromkeys(_PENDING if code == PENDING else str(state) for state, code in trial.outcomes))
     ended = "a person finds out what happened" if state == State.UNKNOWN else f"the item {state}"
     if job.target == Target.E:
         return "A repeat does no harm here, and the item succeeded."

@@ -16,7 +16,9 @@ from fencewatch.workitems.jobs.stores import PayloadStore, payload_store
 from fencewatch.workitems.jobs.work import Work
 from fencewatch.workitems.jobs.worker import worker_name
 from fencewatch.workitems.protocol import Verb, Write
-from fencewatch.workitems.states import State, Target
+from fencewatch.workitems.states import PENDING, State, Target
+
+_HOUR = 3600
 
 
 class Point(StrEnum):
@@ -83,10 +85,13 @@ def _work(
     def send(write: Write) -> State:
         if write.verb == Verb.BEGIN and stamps:
             reached(Point.CLAIMED)
-        if write.verb == Verb.COMPLETE:
+        is_pending = write.verb == Verb.DEFER and write.outcome_code == PENDING
+        if write.verb == Verb.COMPLETE or (is_pending and mine.call.is_made):
             reached(Point.ACTED)
-        state = protocol.write(write, using="worker")
-        if write.verb == Verb.BEGIN:
+        # No drill waits for a provider to finish, and the worker of the next fault must not get this item.
+        state = protocol.write(replace(write, seconds=_HOUR) if is_pending else write, using="worker")
+        # A job that may act past `work` is stamped at its start too. The late write is that after its own stamp.
+        if write.verb == Verb.BEGIN and (mine.call.stamps or not (job.reach.calls_work or job.reach.names_key)):
             reached(Point.ACTING)
         return state
 
