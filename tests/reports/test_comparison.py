@@ -89,6 +89,29 @@ def test_items_are_found_by_the_providers_reference_too(ada: Any, superuser: Any
     assert found == {"op-1": "happened", "op-2": "contradictory", "op-3": "contradictory"}  # two share a reference
 
 
+@pytest.mark.parametrize("has_uuids", [True, False])
+def test_keys_and_references_are_found_in_capitals(ada: Any, superuser: Any, tenants: Any, has_uuids: bool) -> None:
+    superuser.execute("UPDATE key_namespace SET for_all_types = %s", [has_uuids])
+    keys = unknown_payments(superuser, tenants[0], "by key", "by reference")
+    assert len(keys["by key"]) == (36 if has_uuids else 64)
+    reference = "0F8FAD5B-D9CB-469F-A165-70867728950E"
+    superuser.execute(
+        "INSERT INTO provider_reference (item_id, fence, reference)"
+        " SELECT item_id, fence, %s FROM work_item WHERE operation_id = 'by reference'",
+        [reference],
+    )
+    report = compare(ada, covering(line(keys["by key"].upper()), line(reference)))
+    assert findings(superuser, report) == dict.fromkeys(keys, "happened")
+
+
+def test_a_pending_item_may_be_missing_from_a_file(ada: Any, superuser: Any, tenants: tuple[str, str]) -> None:
+    keys = unknown_payments(superuser, tenants[0], "paid", "pending", "lost")
+    with guard_off(superuser):
+        superuser.execute("UPDATE work_item SET pending_since = effect_at WHERE operation_id = 'pending'")
+    found = findings(superuser, compare(ada, covering(line(keys["paid"]))))
+    assert found == {"paid": "happened", "pending": "not_covered", "lost": "absent"}
+
+
 def test_a_provider_that_uses_our_key_as_its_reference_has_not_paid_twice(
     ada: Any, superuser: Any, tenants: tuple[str, str]
 ) -> None:

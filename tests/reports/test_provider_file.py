@@ -52,6 +52,7 @@ def test_another_encoding_is_offered_at_the_line_that_needs_it() -> None:
         (b"key,status\na,paid\n\nb\n", "Line 4 has 1 field, but the headings have 2"),
         (b"key,status\na,paid,1\n", "Line 2 has 3 fields, but the headings have 2"),
         (b"2026-12-20,paid\n2026-12-21,paid\n", "Line 1 has no headings: its field 1 is a value"),
+        (b"0f8fad5b-d9cb-469f-a165-70867728950e,paid\na,b\n", "Line 1 has no headings: its field 1 is a value"),
         (b",\na,b\n", "Line 1 has no headings: its field 1 is empty"),
         (b"key,status\na,pa\x00id\n", "Line 2 has a NUL character"),
         ("key,status\na,paid\n".encode("utf-16-le"), "Line 1 has a NUL character"),

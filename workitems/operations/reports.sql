@@ -46,14 +46,17 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 $$;
 
 -- The hashes of the keys by which a provider may name an item: its idempotency key, and what the provider has called
--- its effects.
+-- its effects. A file's hexadecimal digits and UUIDs arrive in lower case (reports/columns.py).
 CREATE OR REPLACE FUNCTION fencewatch.keys_at_provider(of_tenant text, of_operation text, of_item bigint)
 RETURNS SETOF bytea
 LANGUAGE sql STABLE
 BEGIN ATOMIC
     SELECT sha256(convert_to(fencewatch.identity_key(of_tenant, of_operation), 'UTF8'))
     UNION   -- the provider may call it by this very key
-    SELECT sha256(convert_to(p.reference, 'UTF8')) FROM fencewatch.provider_reference p WHERE p.item_id = of_item;
+    SELECT sha256(convert_to(CASE WHEN p.reference ~ '^([0-9A-F]{64}|[0-9A-F]{8}(-[0-9A-F]{4}){3}-[0-9A-F]{12})$'
+                                  THEN lower(p.reference) ELSE p.reference END, 'UTF8'))
+      FROM fencewatch.provider_reference p
+     WHERE p.item_id = of_item;
 END;
 
 -- Keys of a job type that show whether a file is about it at all: of unknown items, and of some that succeeded in a
@@ -117,12 +120,14 @@ RETURN CASE WHEN happened > 1 THEN 'twice'
 
 -- Whether an item would be in a file about this time if its effect had happened. All that it may have done has to
 -- lie inside, a quarter of an hour away from both ends. The absence of a key says nothing if a worker of another
--- kind had the item, if it acted at another system, or if a failover may have lost a claim.
+-- kind had the item, if it acted at another system, if a failover may have lost a claim, or if the provider has called
+-- it pending: many files list only what is finished.
 CREATE OR REPLACE FUNCTION fencewatch.is_covered(
     w fencewatch.work_item, t fencewatch.job_type, safe_timelines bigint[], since timestamptz, until timestamptz)
 RETURNS boolean
 LANGUAGE sql VOLATILE PARALLEL SAFE
 RETURN NOT w.foreign_claimed
+       AND w.pending_since IS NULL
        AND w.effect_system = t.system
        AND w.enqueue_timeline = ANY (safe_timelines)
        AND w.first_effect_at > since + interval '15 minutes'

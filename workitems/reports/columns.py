@@ -33,6 +33,7 @@ _HEADINGS = {
     "time": ("created", "time", "date", "at$", "datum", ""),
 }
 _AMOUNT = re.compile(r"\D{0,4}\d[\d.,' ]*[.,]\d\d\D{0,4}")
+_KEY = re.compile(r"[0-9A-F]{64}|[0-9A-F]{8}(-[0-9A-F]{4}){3}-[0-9A-F]{12}")
 _BELOW_ZERO = re.compile(r"[-\u2212\u2013(]")  # -1.00, 1.00-, (1.00), EUR -1.00
 
 
@@ -102,9 +103,9 @@ def moments_of(text: str) -> tuple[datetime.datetime, datetime.datetime] | None:
 
 
 def hash_of_key(text: str) -> bytes:
-    """The hash by which the database finds an item. Some programs write a hexadecimal key in capitals."""
+    """The hash by which the database finds an item. Some programs write a key of either form in capitals."""
     text = text.strip()
-    return hashlib.sha256((text.lower() if re.fullmatch("[0-9A-F]{64}", text) else text).encode()).digest()
+    return hashlib.sha256((text.lower() if _KEY.fullmatch(text) else text).encode()).digest()
 
 
 def hash_of_value(text: str) -> str:

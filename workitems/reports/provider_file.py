@@ -26,7 +26,7 @@ MOST_HEADING_CHARS = 100
 SAMPLE_LINES = 3
 _MARKS = ((b"\xef\xbb\xbf", "utf-8-sig"), (b"\xff\xfe", "utf-16"), (b"\xfe\xff", "utf-16"))
 _OTHER_FILES = ((b"PK\x03\x04", "an Excel workbook or a ZIP file"), (b"%PDF", "a PDF"), (b"\x1f\x8b", "a gzip file"))
-_DATA = re.compile(r"[-+(]?[\d.,: /-]+\)?|[0-9A-Fa-f]{32,}")  # what no column is called
+_DATA = re.compile(r"[-+(]?[\d.,: /-]+\)?|[0-9A-Fa-f-]{32,}")  # what no column is called
 _PLAIN = re.compile(  # a word, an amount, a time
     r"[^\W\d]{0,12}"
     r"|([A-Z]{3} |\W{0,3})(\d{1,3}|\d{1,3}([,.' ]?\d{3})*[.,]\d{1,3})(\W{0,3}| [A-Z]{3})"
