@@ -147,7 +147,7 @@ def test_claims_do_not_go_on_because_the_system_is_away_for_a_moment(
     stopped: System, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     answers: dict[str, Result] = {}
-    monkeypatch.setattr(checks, "at_target", lambda *_: answers)
+    monkeypatch.setattr(checks, "at_target", lambda *_, **__: answers)
     for result, then_held in ((unclear("Away."), True), (fails("It lies."), True), (holds("Mended."), False)):
         answers["reconciler_answers"] = result
         ask_for_checks()

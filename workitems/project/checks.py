@@ -13,16 +13,17 @@ from fencewatch.workitems import environment, options
 from fencewatch.workitems.errors import BadJobType, NotSetUp, TenantNeeded, UnknownTenant
 from fencewatch.workitems.jobs import producer, registry
 from fencewatch.workitems.project.host import job_modules
+from fencewatch.workitems.readiness.gaps import gaps, unproven_look_ups
 
 
 @register()
 def check_jobs(**ignored: Any) -> list[CheckMessage]:
-    """Whether all jobs of the project can be imported, and contradict themselves nowhere."""
+    """Whether all jobs of the project can be imported and contradict themselves nowhere, and what they leave open."""
     try:
-        registry.load(job_modules())
+        jobs = registry.load(job_modules())
     except (BadJobType, ImproperlyConfigured) as error:
         return [Error(str(error), id="fencewatch.E003")]
-    return []
+    return [gap for job in jobs.values() for gap in gaps(job)]
 
 
 @register()
@@ -60,3 +61,14 @@ def check_database(*, databases: Sequence[str] | None = None, **ignored: Any) ->
             )
         ]
     return []
+
+
+@register(Tags.database)
+def check_look_ups(*, databases: Sequence[str] | None = None, **ignored: Any) -> list[CheckMessage]:
+    """Which look-ups the workers could not show to work. This asks no provider."""
+    if options.DATABASE not in (databases or ()):
+        return []
+    try:
+        return [*unproven_look_ups(registry.load(job_modules()).values(), using=options.DATABASE)]
+    except (BadJobType, ImproperlyConfigured, NotSetUp):  # the checks above report these
+        return []

@@ -42,7 +42,7 @@ def check(
         cursor.execute("SELECT clock_timestamp()")
         clock = cursor.fetchone()[0]
     with ThreadPoolExecutor(AT_ONCE) as threads:
-        at_targets = threads.map(lambda job: at_target(job, clock), jobs)
+        at_targets = threads.map(lambda job: at_target(job, clock, using=using), jobs)
         found = {job.name: {**shared, **results} for job, results in zip(jobs, at_targets, strict=True)}
     for name in sorted(found):
         _keep(name, found[name], stops=stops, using=using)

@@ -141,6 +141,18 @@ BEGIN
     PERFORM set_config('fencewatch.reason', '', true);
 END $$;
 
+-- For `manage.py check` and the start of a worker: which of these job types had a look-up that was not known to work at
+-- the last check. The sentence is that of readiness/look_ups.py.
+CREATE OR REPLACE FUNCTION fencewatch.unproven_look_ups(of_types text[]) RETURNS TABLE (job_type text, says text)
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT c.job_type, c.says
+      FROM fencewatch.control_check c
+     WHERE c.job_type = ANY (of_types) AND c.code = 'reconciler_answers'
+       AND starts_with(c.says, 'Its look-up is not known to work')
+     ORDER BY c.job_type
+$$;
+
+GRANT EXECUTE ON FUNCTION fencewatch.unproven_look_ups TO fencewatch_producer, fencewatch_worker;
 GRANT EXECUTE ON FUNCTION fencewatch.drilled_at TO fencewatch_web, fencewatch_actions;
 GRANT EXECUTE ON FUNCTION fencewatch.definition_to_drill TO fencewatch_actions;
 GRANT EXECUTE ON FUNCTION fencewatch.drill_results TO fencewatch_web, fencewatch_worker;

@@ -2,7 +2,8 @@
 
 Only the job type's own reconciler is called, since it causes no effect. It is asked about an operation that never was.
 At target B it leaves one small record in the store, at the key of this operation: the mark of the highest fence. The
-record stays, because the store may forget no fence, and every later check uses it again.
+record stays, because the store may forget no fence, and every later check uses it again. look_ups.py also asks about real
+effects.
 """
 
 import dis
@@ -11,30 +12,37 @@ import inspect
 from collections.abc import Callable, Iterator
 from datetime import datetime
 from typing import Any
+from uuid import UUID
 
 from fencewatch.workitems.errors import OwnershipLost
+from fencewatch.workitems.identifiers import uuid_key
 from fencewatch.workitems.jobs.api import Api
-from fencewatch.workitems.jobs.definition import JobType
+from fencewatch.workitems.jobs.definition import JobType, KeyRecord
+from fencewatch.workitems.jobs.providers.preset import Preset
 from fencewatch.workitems.jobs.reach import CLIENTS
 from fencewatch.workitems.jobs.reconcile import Answer
 from fencewatch.workitems.jobs.stores import PostgresPayloads
 from fencewatch.workitems.jobs.work import Work, kind_of
 from fencewatch.workitems.protocol import Claim
+from fencewatch.workitems.readiness.gaps import gaps, sends_no_key
+from fencewatch.workitems.readiness.look_ups import finds_effects
 from fencewatch.workitems.readiness.result import Result, aside, fails, holds, unclear
 from fencewatch.workitems.readiness.samples import sample
 from fencewatch.workitems.states import State, Target, Verdict
 
 TENANT, OPERATION = "fencewatch-probe", "never-happened"
+# A provider that takes only UUIDs would refuse a key of the old form. A store of type B has that one in its record.
+_KEY = uuid_key(UUID(int=0), tenant_id=TENANT, operation_id=OPERATION)
 ANSWER_SECONDS = 15.0
 
 
-def at_target(job: JobType, clock: datetime) -> dict[str, Result]:
+def at_target(job: JobType, clock: datetime, *, using: str = "worker") -> dict[str, Result]:
     """The results of both checks. `clock`: the time of the database."""
     match job.target:
         case Target.A:
             return {"target_refuses": _same_database(job), "reconciler_answers": holds("There is nothing to ask.")}
         case Target.B | Target.C if job.reconcile is not None:
-            return _ask(job, clock)
+            return _ask(job, clock, using)
         case Target.B:
             refuses = unclear("It has no reconciler, so only a drill can show that the store refuses late writes.")
         case Target.C:
@@ -103,18 +111,28 @@ def _home(value: Any) -> str:
 
 def _key_record(job: JobType, clock: datetime) -> Result:
     key = job.key
-    if key is None or not key.verified_by or key.expires_on is None:
+    if key is not None and key.verified_by and key.expires_on is not None and key.expires_on <= clock.date():
+        return fails(f"The record of what the provider promises about keys expired on {key.expires_on}.")
+    if missing := [f"{gap.msg} {gap.hint}" for gap in gaps(job)]:
+        return unclear(" ".join(missing))
+    if job.api is not None and sends_no_key(job):
+        return holds("The provider takes no key. So no call is repeated, and a person decides after a lost reply.")
+    if key is not None and key.verified_by and key.expires_on is not None:
+        checked = f"{key.verified_by} checked this on {key.verified_on}, and it counts until {key.expires_on}."
+    elif key is not None and _is_of_preset(key, job.api):
+        checked = f"The preset has this from {job.api.source}."
+    else:
         return unclear(
             "Nobody has checked yet how long the provider remembers a key. Say who did, as in"
             " Api(checked=KeyRecord(…)): see docs/readiness.md."
         )
-    if key.expires_on <= clock.date():
-        return fails(f"The record of what the provider promises about keys expired on {key.expires_on}.")
     hours = key.window.total_seconds() / 3600
-    return holds(
-        f"This is no fence: the provider drops repeats of a key for {hours:,.0f} hours. {key.verified_by} checked this"
-        f" on {key.verified_on}, and it counts until {key.expires_on}."
-    )
+    return holds(f"This is no fence: the provider drops repeats of a key for {hours:,.0f} hours. {checked}")
+
+
+def _is_of_preset(key: KeyRecord, api: object) -> bool:
+    """A window that the project has made longer is its own promise."""
+    return isinstance(api, Preset) and key.source == api.promise.source and key.window <= api.promise.window
 
 
 def _one_attempt(job: JobType) -> Result:
@@ -123,16 +141,26 @@ def _one_attempt(job: JobType) -> Result:
     return holds("Nothing can refuse a late call there. So it gets one attempt, and a person decides about any other.")
 
 
-def _ask(job: JobType, clock: datetime) -> dict[str, Result]:
+def _ask(job: JobType, clock: datetime, using: str) -> dict[str, Result]:
     fence = int(clock.timestamp() * 1000)  # rises from check to check
-    first = _answer(job, fence)
+    first = _answer(job, fence, using)
     if job.target == Target.C:
-        return {"target_refuses": _key_record(job, clock), "reconciler_answers": _judged(first)}
+        answers = _judged(first)
+        if answers.passed:
+            answers = _about_effects(_work(job, fence, using)) or answers
+        return {"target_refuses": _key_record(job, clock), "reconciler_answers": answers}
     if not isinstance(first, Answer):
         refuses = unclear(f"The store could not be asked: {_judged(first).says}")
     else:
-        refuses = _refusal(_answer(job, fence - 1), fence)
+        refuses = _refusal(_answer(job, fence - 1, using), fence)
     return {"target_refuses": refuses, "reconciler_answers": _judged(first)}
+
+
+def _about_effects(probe: Work) -> Result | None:
+    try:
+        return aside(lambda: finds_effects(probe), seconds=ANSWER_SECONDS)
+    except Exception as error:  # noqa: BLE001 - it proves nothing
+        return _judged(error)
 
 
 def _refusal(late: object, fence: int) -> Result:
@@ -159,17 +187,17 @@ def _judged(answer: object) -> Result:
             return fails("The reconciler returns no Answer.")
 
 
-def _answer(job: JobType, fence: int) -> object:
+def _answer(job: JobType, fence: int, using: str) -> object:
     """What the reconciler returns or raises, asked under this fence."""
     reconcile: Callable[[Work], object] | None = job.reconcile
     assert reconcile is not None
     try:
-        return aside(lambda: reconcile(_work(job, fence)), seconds=ANSWER_SECONDS)
+        return aside(lambda: reconcile(_work(job, fence, using)), seconds=ANSWER_SECONDS)
     except Exception as error:  # noqa: BLE001 - the caller judges it
         return error
 
 
-def _work(job: JobType, fence: int) -> Work:
+def _work(job: JobType, fence: int, using: str) -> Work:
     body = sample(job.schema)
     claim = Claim(
         tenant_id=TENANT,
@@ -194,6 +222,7 @@ def _work(job: JobType, fence: int) -> Work:
         payload=body,
         available_at=None,
         deadline=float("inf"),
+        idempotency_key=_KEY if job.target == Target.C else None,
     )
     # What a reconciler writes about the item goes nowhere, since there is no such item.
-    return Work(claim, job, store=PostgresPayloads(), send=lambda _: State.CLAIMED)
+    return Work(claim, job, store=PostgresPayloads(), using=using, send=lambda _: State.CLAIMED)

@@ -5,16 +5,17 @@ import hashlib
 import os
 import signal
 from argparse import ArgumentParser
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
+from contextlib import suppress
 from typing import Any
 
 from django.core.exceptions import ImproperlyConfigured
 from django.core.management.base import BaseCommand, CommandError
-from django.db import connections
+from django.db import DatabaseError, connections
 
 from fencewatch.compat import commands, variables
 from fencewatch.workitems import environment, options, trace_export
-from fencewatch.workitems.errors import BadJobType
+from fencewatch.workitems.errors import BadJobType, NotSetUp
 from fencewatch.workitems.guards.safe_roles import require_safe_roles
 from fencewatch.workitems.jobs import registry
 from fencewatch.workitems.jobs.definition import JobType
@@ -29,6 +30,7 @@ from fencewatch.workitems.management.files import bad_files
 from fencewatch.workitems.management.turns import Turn
 from fencewatch.workitems.placement import courier, reach
 from fencewatch.workitems.project.host import NO_JOBS, job_modules
+from fencewatch.workitems.readiness.gaps import gaps, unproven_look_ups
 
 NEEDS = {
     "FENCEWATCH_WORKER_DATABASE_URL": "workers claim items with it",
@@ -95,6 +97,7 @@ class Command(BaseCommand):
                 signal.signal(number, lambda number, _: stopped.append(number))
             rescue(jobs, stop=lambda: bool(stopped))
             return
+        self._warn(jobs)
         # Reconciles need the code of a job type, so only workers with the same job types stand in for each other.
         known = " ".join(sorted(f"{job.name}/{job.fingerprint}" for job in jobs))
         name, turn = worker_name(), Turn(f"worker/{hashlib.sha256(known.encode()).hexdigest()[:16]}")
@@ -125,6 +128,15 @@ class Command(BaseCommand):
         engine.run(seconds=float("inf"), stop=stop, until_idle=False)
         duties.end()
         end_rescuers()
+
+    def _warn(self, jobs: Collection[JobType]) -> None:
+        """Say what `manage.py check` says, since a project need not have Fencewatch among its apps."""
+        found = [gap for job in jobs for gap in gaps(job)]
+        with suppress(DatabaseError, NotSetUp):  # a worker also starts while its database is away
+            found += unproven_look_ups(jobs, using="worker")
+        for gap in found:
+            if not gap.is_silenced():
+                self.stderr.write(f"{gap.obj}: ({gap.id}) {gap.msg} {gap.hint or ''}".strip())
 
     def _sync(self, job_types: Mapping[str, JobType]) -> None:
         """Tell the database of new and changed jobs, and give up the role that may do so."""
