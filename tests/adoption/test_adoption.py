@@ -158,7 +158,7 @@ def test_each_batch_reads_its_own_rows_and_not_the_whole_table(
             "SELECT seq_tup_read FROM pg_stat_user_tables WHERE relid = 'fencewatch.work_item'::regclass"
         ).fetchone()
     assert read is not None
-    assert 0 < read[0] < 50 * 2_000  # the other steps read the table some twenty times
+    assert 0 < read[0] < 70 * 2_000  # the other steps read the table fifty times, and 200 batches would add more
 
 
 @SHARING

@@ -196,6 +196,11 @@ BEGIN
             OR EXISTS (SELECT FROM fencewatch.tenant t WHERE t.tenant_digest = (r ->> 'tenant_digest')::bytea);
         IF one.name = 'job_type' THEN
             PERFORM fencewatch.take_job_types(wanted);
+        ELSIF one.name = 'key_namespace' THEN   -- its row is never removed
+            UPDATE fencewatch.key_namespace k
+               SET (namespace, for_all_types, for_types) = (n.namespace, n.for_all_types, n.for_types)
+              FROM jsonb_populate_recordset(NULL::fencewatch.key_namespace, wanted) n
+             WHERE k <> n;
         ELSIF one.by_actions THEN
             PERFORM fencewatch.take_guarded_rows(one.name, wanted);
         ELSIF fencewatch.take_rows(one.name, wanted) THEN

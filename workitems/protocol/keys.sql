@@ -31,3 +31,44 @@ BEGIN
                       WHERE a.tenant_id = of_tenant AND a.operation_id = of_operation),
                     fencewatch.hex_key(of_tenant, of_operation));
 END $$;
+
+-- Give UUIDs to the items of a job type that are enqueued from now on. It need not be registered yet. False: they get
+-- them already.
+CREATE OR REPLACE FUNCTION fencewatch.use_uuid_keys(of_type text) RETURNS boolean
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    UPDATE fencewatch.key_namespace n SET for_types = n.for_types || of_type
+     WHERE NOT n.for_all_types AND of_type <> ALL (n.for_types);
+    RETURN FOUND;
+END $$;
+
+-- Write an audit entry for each job type whose new items get other keys than before, whoever has made the change. The
+-- name `*` stands for all job types.
+CREATE OR REPLACE FUNCTION fencewatch.enter_key_change() RETURNS trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    PERFORM fencewatch.enter(
+        'job_type_put', 'applied',
+        of_subject => jsonb_build_object('of', t.name, 'was', jsonb_build_object('keys', k.was),
+                                         'is', jsonb_build_object('keys', k.now_is)) || fencewatch.missing_then(),
+        why => fencewatch.reason_given())
+       FROM (SELECT DISTINCT unnest('*'::text || OLD.for_types || NEW.for_types) ORDER BY 1) t (name)
+      CROSS JOIN LATERAL (VALUES (fencewatch.kind_of_keys(OLD, t.name), fencewatch.kind_of_keys(NEW, t.name)))
+            k (was, now_is)
+      WHERE k.was <> k.now_is;
+    RETURN NULL;
+END $$;
+
+-- What the audit log calls the keys of a job type. The start of the namespace tells two of them apart.
+CREATE OR REPLACE FUNCTION fencewatch.kind_of_keys(n fencewatch.key_namespace, of_type text) RETURNS text
+LANGUAGE sql IMMUTABLE PARALLEL SAFE
+RETURN CASE WHEN n.for_all_types OR of_type = ANY (n.for_types)
+            THEN 'UUIDs of the namespace ' || left(encode(uuid_send(n.namespace), 'hex'), 8)
+            ELSE '64 digits' END;
+
+-- Without the row, new items would get keys of the old form.
+CREATE TRIGGER never_removed BEFORE DELETE OR TRUNCATE ON key_namespace
+    FOR EACH STATEMENT EXECUTE FUNCTION fencewatch.refuse_removal();
+CREATE TRIGGER enter_key_change AFTER UPDATE ON key_namespace
+    FOR EACH ROW EXECUTE FUNCTION fencewatch.enter_key_change();
+ALTER TABLE key_namespace ENABLE ALWAYS TRIGGER never_removed, ENABLE ALWAYS TRIGGER enter_key_change;

@@ -1,4 +1,4 @@
-"""`fencewatch job_type`: hold a job type, state who answers for it, or cut it over from a Celery task."""
+"""`fencewatch job_type`: hold a job type, state who answers for it, cut it over, or give it UUID keys."""
 
 from argparse import ArgumentParser
 from datetime import UTC, datetime, timedelta
@@ -6,6 +6,7 @@ from typing import Any
 
 from django.core.management.base import CommandError
 
+from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.jobs.job_type_table import hold, release_hold
 from fencewatch.workitems.management.everywhere import DecidedInMain, usable
 from fencewatch.workitems.models import JobType
@@ -14,14 +15,19 @@ from fencewatch.workitems.operations.sentences import why
 from fencewatch.workitems.readiness.controls import STATEMENTS
 from fencewatch.workitems.readiness.statements import USUAL_TERM, Stated, confirm_by_command
 from fencewatch.workitems.states import LEGACY
+from fencewatch.workitems.upgrades.uuid_keys import is_registered, use_uuid_keys
 
 NO_SUCH = "there is no such job type. `fencewatch sync_job_types --check` lists them."
+UUID_KEYS = """\
+New items of {name} get UUIDs as idempotency keys. Existing items keep their keys.
+Make a backup now, and start no worker of an earlier release any more. If a restore or a failover loses an item that
+was sent before now, it gets another key when it is enqueued again, and the provider does not drop that repeat."""
 
 
 class Command(DecidedInMain):
     help = (
         "Stop workers from claiming a job type, or let them continue; state who answers for it; or let it run instead of"
-        " the Celery task that it replaces, and back (as the owner role). Claimed items go on."
+        " the Celery task that it replaces, and back; or give it UUID keys (as the owner role). Claimed items go on."
     )
 
     def add_arguments(self, parser: ArgumentParser) -> None:
@@ -47,6 +53,9 @@ class Command(DecidedInMain):
         subparser = verbs.add_parser("switch-back", help="run the Celery task again")
         subparser.add_argument("name")
         subparser.add_argument("--reason", required=True)
+        subparser = verbs.add_parser("uuid-keys", help="after an upgrade: give new items UUIDs as idempotency keys")
+        subparser.add_argument("name")
+        subparser.add_argument("--reason", default="new items get UUIDs as idempotency keys")
 
     def database_for(self, options: dict[str, Any]) -> str:
         """Any database takes a hold, so that people can stop a job type while main is away."""
@@ -60,6 +69,9 @@ class Command(DecidedInMain):
             return
         if not options["reason"].strip():
             raise CommandError("enter a reason.")
+        if options["verb"] == "uuid-keys":
+            self._uuid_keys(options["name"], options["reason"])
+            return
         if options["verb"] in ("cut-over", "switch-back"):
             self._switch(options["verb"], options["name"], options["reason"], anyway=options.get("anyway", False))
             return
@@ -86,6 +98,15 @@ class Command(DecidedInMain):
         if because:
             raise CommandError(why(because))
         self.stdout.write(f"stated for {', '.join(names)}")
+
+    def _uuid_keys(self, name: str, reason: str) -> None:
+        try:
+            is_new = use_uuid_keys(name, reason=reason)
+        except FencewatchError as error:
+            raise CommandError(str(error)) from None
+        self.stdout.write(UUID_KEYS.format(name=name) if is_new else f"New items of {name} get UUIDs already.")
+        if not is_registered(name):
+            self.stdout.write(f"No job type {name} is registered yet. Check the name: it counts as it is written.")
 
     def _switch(self, verb: str, name: str, reason: str, *, anyway: bool) -> None:
         is_back = verb == "switch-back"
