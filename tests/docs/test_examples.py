@@ -114,7 +114,7 @@ def test_the_readme_shows_the_same_jobs_as_the_page_that_a_shop_follows() -> Non
     def statements(page: str) -> list[str]:
         (jobs,) = re.findall(r"```python\n(# billing/jobs.py\n.*?)```", (ROOT / page).read_text(), re.DOTALL)
         tree = ast.parse(re.sub(r'^ +""".*?"""\n', "", jobs, flags=re.MULTILINE))
-        return [ast.unparse(node) for node in tree.body if isinstance(node, ast.FunctionDef)]
+        return [ast.unparse(node) for node in tree.body]
 
     assert statements("README.md") == statements("docs/your-project.md")
 

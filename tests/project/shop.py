@@ -86,14 +86,25 @@ class Shop:
         return self.run(*re.sub(r"postgresql://\S+", self.server.url, command).split())
 
     def write_files(self, page: Path, *, payments: str) -> None:
-        """Write the Python files of a page. The first line of each block names its file, and may say where in it."""
+        """Write the Python files of a page. The first line of each block names its file, and may say where in it.
+
+        `payments` becomes the provider's address. Nothing else is changed.
+        """
         for name, more, text in re.findall(
             r"^```python\n# ([\w/]+\.py)(.*?)\n(.*?)^```", page.read_text(), re.MULTILINE | re.DOTALL
         ):
             path = self.folder / name
             path.parent.mkdir(exist_ok=True)
             before = path.read_text() if more else ""
-            path.write_text(before + text.replace("https://payments.example", payments))
+            path.write_text(before + at_address(text, payments))
+
+
+def at_address(code: str, url: str) -> str:
+    """The code with this address for its provider. No preset keeps its own, which is the real provider's."""
+    assert url.startswith("http://127.0.0.1:")
+    code, moved = re.subn(r"\bStripe\(settings\.STRIPE_KEY", rf'\g<0>, base_url="{url}"', code)
+    assert moved == len(re.findall(r"\b(?:Stripe|StripeClient|Adyen|PayPal)\(", code))
+    return code.replace("https://payments.example", url)
 
 
 def make_shop(folder: Path, *, server: Server, programs: Path) -> Shop:

@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from fencewatch.workitems.readiness.controls import STATEMENTS
-from tests.factories.payment_provider import Provider
 from tests.fixtures.processes import ROOT
-from tests.project.shop import YOUR_PROJECT, Server, Shop, commands_of, make_shop
+from tests.fixtures.stripe_mock import StripeMock
+from tests.project.shop import YOUR_PROJECT, Server, Shop, at_address, commands_of, make_shop
 
 pytestmark = [pytest.mark.programs, pytest.mark.xdist_group("project")]
 
@@ -18,12 +18,12 @@ PAGE = ROOT / "docs/drills.md"
 
 
 @pytest.fixture
-def shop(server: Server, oldest: Path, bank: Provider, tmp_path: Path) -> Shop:
+def shop(server: Server, oldest: Path, stripe_mock: StripeMock, tmp_path: Path) -> Shop:
     shop = make_shop(tmp_path / "shop", server=server, programs=oldest)
     shop.run("python", "manage.py", "migrate", "--verbosity", "0")
     shop.set_up("fencewatch setup --admin-url postgresql://…")
-    shop.write_files(YOUR_PROJECT, payments=bank.url)
-    shop.write_files(PAGE, payments=bank.url)
+    shop.write_files(YOUR_PROJECT, payments=stripe_mock.url)
+    shop.write_files(PAGE, payments=stripe_mock.url)
     return shop
 
 
@@ -46,7 +46,7 @@ def test_a_refund_is_drilled_in_staging_and_in_tests(shop: Shop) -> None:
 
 
 @pytest.mark.long
-def test_a_job_of_the_shop_becomes_a_go_until_a_rule_is_dropped(shop: Shop, bank: Provider) -> None:
+def test_a_job_of_the_shop_becomes_a_go_until_a_rule_is_dropped(shop: Shop, stripe_mock: StripeMock) -> None:
     readiness = ("fencewatch", "readiness", "billing.pay_back")
     assert "fencewatch sync_job_types" in shop.run(*readiness, status=1)
     shop.run("fencewatch", "sync_job_types")
@@ -54,9 +54,10 @@ def test_a_job_of_the_shop_becomes_a_go_until_a_rule_is_dropped(shop: Shop, bank
 
     (api,) = re.findall(r"```python\n(.*?)```", (ROOT / "docs/readiness.md").read_text(), re.DOTALL)
     jobs = shop.folder / "billing/jobs.py"
-    jobs.write_text(jobs.read_text().replace("@job", api.replace("https://payments.example", bank.url) + "@job", 1))
+    checked = at_address(f"{api}payments = Stripe(settings.STRIPE_KEY, checked=payments.key)\n", stripe_mock.url)
+    jobs.write_text(jobs.read_text().replace("@job", f"{checked}@job", 1))
     shop.run("fencewatch", "sync_job_types")
-    assert f"act at {bank.url.removeprefix('http://')}." in shop.run(*IN_STAGING.split(), "--yes")
+    assert f"act at {stripe_mock.url.removeprefix('http://')}." in shop.run(*IN_STAGING.split(), "--yes")
     shop.run("fencewatch", "job_type", "confirm", *(f"--{kind.replace('_', '-')}=Ann" for kind in STATEMENTS))
     assert shop.run(*readiness).startswith("GO ")
 

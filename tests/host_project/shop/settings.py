@@ -37,3 +37,5 @@ USE_TZ = True
 DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
 TIME_ZONE = "Europe/Berlin"
 PAYMENTS_URL = os.environ.get("SHOP_PAYMENTS_URL", "http://127.0.0.1:9")
+STRIPE_KEY = "sk_test_shop"
+STRIPE_WEBHOOK_SECRET = "whsec_shop"
