@@ -18,6 +18,7 @@ WITHOUT_ROW_SECURITY = {
     *("shadow_application", "shadow_finding", "shadow_period", "shadow_task"),
     *("archive_round", "retention_rule", "retention_round", "history_part", "history_round", "held_snapshot"),
     *("decided", "erased_tenant", "owed_erasure", "parcel_key", "shared_hold"),
+    *("early_webhook", "key_namespace", "rate_limit"),
     *("counted", "duration_total", "event_total"),
 }
 OURS = "n.nspname IN ('public', 'fencewatch')"
@@ -141,7 +142,7 @@ def test_the_pages_read_few_tables_without_row_security(superuser: Any) -> None:
         f"SELECT {NAME} {TABLES} AND c.relkind IN ('r', 'p') AND NOT c.relforcerowsecurity"
         "   AND has_any_column_privilege('fencewatch_web', c.oid, 'SELECT')"
     ).fetchall()
-    of_job_types = {"job_type", "control_check", "statement", "drill"}
+    of_job_types = {"job_type", "control_check", "statement", "drill", "rate_limit"}
     of_celery = {"shadow_application", "shadow_finding", "shadow_period", "shadow_task"}
     assert {name for (name,) in read} == {
         *of_job_types,

@@ -139,6 +139,8 @@ MAY_CALL: dict[str, set[str]] = {
             "note_rejected",
             "refer",
             "references_of",
+            *("withdraw_stamp", "defer", "pause_job_type", "known_effects", "was_redriven", "for_old_worker"),
+            *("settle", "apply_early_webhook", "unproven_look_ups"),
             "tombstone_of",
             "note_conflict",
             "reject_intake",
@@ -182,6 +184,7 @@ MAY_CALL: dict[str, set[str]] = {
         "land_verdict",
         "schedule_reconciles",
         "take_run",
+        *("take_reconcile_run", "pause_job_type", "known_effects", "was_redriven"),
         "land_check",
         "schedule_checks",
         "take_check",
@@ -296,7 +299,9 @@ def test_each_role_can_call_only_the_listed_functions(name: str, superuser: Any,
     assert {function for (function,) in every} == MAY_CALL[name]
 
 
-def test_the_role_of_another_project_can_enqueue_and_nothing_else(superuser: Any, database: Database) -> None:
+def test_the_role_of_another_project_can_enqueue_and_settle_and_nothing_else(
+    superuser: Any, database: Database
+) -> None:
     role = f"project_{secrets.token_hex(4)}"
     superuser.execute(f"CREATE ROLE {role}; GRANT fencewatch_producer TO {role} WITH INHERIT TRUE, SET FALSE")
     try:
@@ -312,7 +317,7 @@ def test_the_role_of_another_project_can_enqueue_and_nothing_else(superuser: Any
             {"role": role},
         ).fetchall()
         assert ({name for (name,) in may_call}, may_touch) == (
-            {"submit", "tenant_of", "database_of", "needs_payload"},
+            {"submit", "tenant_of", "database_of", "needs_payload", "settle", "unproven_look_ups"},
             [],
         )
     finally:

@@ -13,9 +13,12 @@ from fencewatch.workitems.jobs import Target
 from fencewatch.workitems.jobs.job_type_table import sync
 from fencewatch.workitems.jobs.registry import job_types
 from fencewatch.workitems.jobs.targets.idempotent_api import http, idempotent_call
+from tests.factories.actions import act, age_items, seen
 from tests.factories.api_jobs import DAY, acts_and_answers, pays, pays_async
 from tests.factories.jobs import define_and_sync, enqueue, run_once, state_and_outcome
 from tests.factories.payment_provider import act_and_hang_up, answer, hang_up
+from tests.factories.people import add_person
+from tests.factories.second_person import decide, request_verb
 
 PAID = answer(200, {"id": "re_1", "status": "succeeded"})
 DECLINED = answer(200, {"id": "re_1", "state": "declined"})
@@ -67,6 +70,25 @@ def test_without_a_promise_a_call_is_not_sent_again_after_a_crash_or_a_404(shop)
     assert shop.run(answer(404), key="2") == ("unknown", "cannot_tell")
     assert shop.reconcile(answer(404), PAID) == ["cannot_tell"], "the first call may still be under way"
     assert shop.methods.count("POST") == 2
+
+
+@pytest.mark.parametrize("look_up", [None, BY_KEY])
+def test_without_a_promise_two_persons_can_have_it_sent_again_however_late(shop, look_up):
+    shop.define(look_up=look_up)
+    assert shop.run(hang_up)[0] == "unknown"
+    shop.reconcile()
+    age_items(shop.superuser, seconds=100_000)
+    ada, ben = (add_person(name, shop.tenant) for name in ("ada", "ben"))
+    item = shop.tenant, "shop.pay/1"
+    assert act(ada, "verdict", shop.row()["op_digest"], seen(*item), verdict="did_not_happen").outcome == "applied"
+    assert act(ada, "redrive", shop.row()["op_digest"], seen(*item)).because == "second_person_needed"
+    assert decide(ben, request_verb(ada, "redrive", *item)).outcome == "applied"
+    assert shop.run(PAID) == ("succeeded", "done")
+
+
+def test_a_cancellation_that_a_look_up_finds_may_be_what_the_job_has_asked_for(shop):
+    shop.define(look_up=BY_KEY, remembers_keys=DAY)
+    assert shop.run(act_and_hang_up, answer(200, {"id": "pi_1", "status": "canceled"}))[0] == "unknown"
 
 
 @pytest.mark.parametrize(

@@ -163,13 +163,18 @@ def test_a_reference_of_an_earlier_release_finds_its_unknown_item(shop):
 
 
 @pytest.mark.parametrize(("of_api", "says"), [({}, "ambiguous"), ({"remembers_keys": DAY}, "applied")])
-def test_after_a_redrive_a_failure_may_be_that_of_the_first_call(shop, of_api, says):
+@pytest.mark.parametrize("is_lost", [False, True])
+def test_after_a_redrive_or_a_failover_a_failure_may_be_that_of_the_first_call(shop, of_api, says, is_lost):
     shop.define(**of_api)
     shop.run(PENDING)
-    shop.superuser.execute(
-        "INSERT INTO work_event (item_id, tenant_digest, verb, state_after, fence, attempts)"
-        " SELECT item_id, tenant_digest, 'redrive', state, fence, attempts FROM work_item"
-    )
+    if is_lost:
+        with guard_off(shop.superuser):
+            shop.superuser.execute("UPDATE work_item SET enqueue_timeline = 0")
+    else:
+        shop.superuser.execute(
+            "INSERT INTO work_event (item_id, tenant_digest, verb, state_after, fence, attempts)"
+            " SELECT item_id, tenant_digest, 'redrive', state, fence, attempts FROM work_item"
+        )
     assert settle(shop, "failed", key="1") == says
 
 

@@ -61,7 +61,7 @@ def test_tombstones_are_visible_only_to_people_who_see_their_tenant(tenants: tup
 
 
 @pytest.mark.parametrize(
-    ("role", "state"), [("fencewatch_actions", "quarantined"), ("fencewatch_reconciling", "failed_terminal")]
+    ("role", "state"), [("fencewatch_actions", "quarantined"), ("fencewatch_reconciling", "quarantined")]
 )
 def test_no_verb_can_set_a_state_of_another_verb(superuser: Any, role: str, state: str) -> None:
     set_context(superuser, sees_all=True)

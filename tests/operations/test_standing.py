@@ -180,8 +180,12 @@ def test_only_the_systems_own_answer_under_the_items_fence_lets_it_succeed(
 
     assert not may()
     assert not may("abandon", "failed_terminal")
+    superuser.execute("UPDATE reconcile_run SET verdict = 'did_not_happen'")
+    assert not may(state="failed_terminal"), "only a refusal for good has an outcome code"
+    superuser.execute("UPDATE reconcile_run SET outcome_code = 'code'")
+    assert (may(), may(state="failed_terminal")) == (False, True)
     superuser.execute("UPDATE reconcile_run SET verdict = 'happened'")
-    assert may()
+    assert (may(), may(state="failed_terminal")) == (True, False)
     assert not may(at=fence - 1)
     assert not may(digest=other.op_digest)
     for change in ("by_person = true", "fence = fence - 1", "item_id = item_id + 1000"):

@@ -97,7 +97,9 @@ def test_a_webhook_and_a_probe_read_few_pages_of_a_large_table(tenants, superuse
         " SELECT item_id, operation_id, 're_' || operation_id, 1 FROM work_item"
     )
     superuser.execute("VACUUM ANALYZE work_item, provider_reference")
-    ((tenant, key),) = superuser.execute("SELECT tenant_id, idempotency_key FROM work_item WHERE operation_id = 'bulk-100'")
+    ((tenant, key),) = superuser.execute(
+        "SELECT tenant_id, idempotency_key FROM work_item WHERE operation_id = 'bulk-100'"
+    )
     settle = f"settle('{tenant}', 'test.job', {{}}, 'succeeded', 'paid')".format
     calls = {
         settle("NULL, 're_bulk-100'"): 200,

@@ -267,3 +267,21 @@ def test_a_check_by_a_worker_of_some_tenants_stops_nothing(
         for _ in "123":
             connection.execute(keep)
     assert superuser.execute("SELECT held_reason FROM job_type WHERE name = 'test.job'").fetchone() == ("",)
+
+
+def test_a_role_settles_and_defers_only_for_its_tenants_and_pauses_nobody(
+    group: tuple[str, str], work: tuple[str, str], superuser: Any
+) -> None:
+    allow_worker(role=group[0], tenant_id=work[0])
+    for claim in protocol.claim(job_type="test.job", worker="w", limit=2):
+        protocol.begin(claim)
+    before = row(work[1])
+    of_claim = [work[1], "op-1", before["fence"], "w"]
+    with psycopg.connect(group[1], autocommit=True) as connection:
+        assert connection.execute("SELECT defer(%s, %s, %s, %s, 'pending', 1)", of_claim).fetchall() == []
+        assert connection.execute("SELECT withdraw_stamp(%s, %s, %s, %s, '')", of_claim).fetchall() == []
+        with pytest.raises(psycopg.errors.InsufficientPrivilege):
+            connection.execute("SELECT settle(%s, 'test.job', NULL, 're_1', 'succeeded', 'paid')", [work[1]])
+        connection.execute("SELECT pause_job_type('test.job', 60)")
+    assert row(work[1]) == before
+    assert superuser.execute("SELECT held_types()").fetchone() == ([],)

@@ -286,3 +286,26 @@ def test_the_size_limit_holds_also_behind_paypals_token(shop: Shop, server: Serv
     server.plan(Reply(201, {"status": "COMPLETED", "note": "x" * 2000}))
     api = PayPal("shop", SECRET, base_url=server.url, max_reply_bytes=len(TOKEN.text), remembers_keys=None)
     assert shop.call(api) == ("unknown", "ambiguous:reply_too_large")
+
+
+@pytest.mark.parametrize(("by_sdk", "end"), [(False, "succeeded"), (True, "unknown")])
+def test_no_look_up_takes_a_cancellation_that_the_job_has_made_for_a_refusal(
+    shop: Shop, server: Server, by_sdk: bool, end: str
+) -> None:
+    cancelled = {"id": "pi_1", "object": "payment_intent", "status": "canceled"}
+    server.plan(Reply(200, cancelled))
+    errors = [OSError()]
+
+    @job(api=Stripe(SECRET, base_url=server.url), name="billing.refund", owner="billing", only_through_work=True)
+    def cancel(work: Any) -> None:
+        if by_sdk:
+            work.call_sdk(lambda key: {**cancelled, "key": key})
+        work.post("/v1/payment_intents/pi_1/cancel")
+        if errors:
+            raise errors.pop()
+
+    shop.job = cancel
+    sync(job_types())
+    cancel.enqueue(tenant=shop.tenant, key="7")
+    state, _ = shop.run()
+    assert (shop.run()[0] if state == "claimed" else state) == end

@@ -248,7 +248,8 @@ def _raise_unless_success(work: Work, reply: httpx.Response, cause: Exception | 
 
 
 def _reference(work: Work, reply: httpx.Response) -> str | None:
-    return (work.call.outcome and work.call.outcome.reference) or reference_of(reply)
+    named = work.call.outcome.reference if work.call.outcome else None
+    return reference_of(reply) if named is None else named  # an empty one says that none is to be noted
 
 
 def _check(base_url: str, *, look_up: object, classify: object, pending_for: object, max_reply_bytes: object) -> None:

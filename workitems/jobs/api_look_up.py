@@ -11,6 +11,7 @@ import httpx
 from fencewatch.workitems.errors import InDoubt
 from fencewatch.workitems.jobs.providers.classifier import json_of, reference_in
 from fencewatch.workitems.jobs.providers.outcome import Outcome
+from fencewatch.workitems.jobs.providers.statuses import CANCELLED
 from fencewatch.workitems.jobs.reconcile import Answer, cannot_tell, did_not_happen, happened
 from fencewatch.workitems.jobs.replies import judge, refusal_code
 from fencewatch.workitems.jobs.work import Work
@@ -104,6 +105,8 @@ class LookUp:
     def _answer(self, outcome: Outcome, work: Work) -> Answer | None:
         if outcome.kind == "pending":
             return Answer(verdict=Verdict.CANNOT_TELL, evidence={"answer": "pending"}, is_pending=True)
+        if outcome.code in CANCELLED and work.claim.pending_seconds is None:
+            return None  # the job's own call may have been to cancel it
         if outcome.kind == "refused" and (self.api.drops_repeats or not was_redriven(work.claim, using=work.using)):
             code = refusal_code(outcome)
             return Answer(verdict=Verdict.DID_NOT_HAPPEN, outcome_code=code, evidence={"answer": code})

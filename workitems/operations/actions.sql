@@ -57,11 +57,12 @@ END $$;
 
 -- The attempt that the newest answer under the item's fence clears, so that it may act without asking again. Null:
 -- none, and the next claim asks first. The answer of a person clears an attempt only if no machine could give one:
--- there is no reconciler, or the item may have acted at a system that the reconciler does not know.
+-- there is no reconciler, the provider may not drop repeats, or the item may have acted at a system that the reconciler
+-- does not know.
 CREATE OR REPLACE FUNCTION fencewatch.cleared_by_answer(of_item bytea) RETURNS int
 LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT CASE WHEN NOT r.by_person
-                     OR NOT coalesce(t.reconciles
+                     OR NOT coalesce(t.reconciles AND t.drops_repeats IS NOT FALSE
                                      AND fencewatch.acted_at(w, t, fencewatch.timeline()) IN ('', t.system), false)
                 THEN w.attempts + 1 END
       FROM fencewatch.work_item w

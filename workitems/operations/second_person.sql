@@ -11,15 +11,17 @@ LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS 
                       AND r.verdict = 'did_not_happen' AND NOT r.by_person)
 $$;
 
--- Whether a verb on this item takes two persons. This is so if the job type says so; for every redrive at types D and
--- F, and of what acted there before its job type moved, since nothing there stops a second effect; if a person's
--- verdict contradicts the system; and if a replacement could repeat what an earlier claim did.
+-- Whether a verb on this item takes two persons. This is so if the job type says so; for a redrive where nothing stops
+-- a second effect: at types D and F, also if the job type has moved since, at a provider that may not drop repeats, and
+-- after a job that may have acted past `work`; if a person's verdict contradicts the system; and if a replacement could
+-- repeat what an earlier claim did.
 CREATE OR REPLACE FUNCTION fencewatch.takes_two(of_verb text, w fencewatch.work_item) RETURNS boolean
 LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT coalesce((SELECT t.second_person ? of_verb OR of_verb = 'redrive' AND t.target IN ('D', 'F')
+    SELECT coalesce((SELECT t.second_person ? of_verb
+                            OR of_verb = 'redrive' AND (t.target IN ('D', 'F') OR t.drops_repeats IS FALSE)
                        FROM fencewatch.job_type t
                       WHERE t.name = w.job_type), false)
-        OR of_verb = 'redrive' AND w.effect_system ~ '^[DF]( |$)'
+        OR of_verb = 'redrive' AND (w.effect_system ~ '^[DF]( |$)' OR w.effect_system = '?' AND NOT w.foreign_claimed)
         OR of_verb = 'verdict' AND fencewatch.system_denies(w)
         OR of_verb = 'replace'
            AND fencewatch.input_may_have_acted(w, (SELECT t FROM fencewatch.job_type t WHERE t.name = w.job_type))

@@ -80,14 +80,15 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET e
      LIMIT 3
 $$;
 
--- Whether an item was put back into the queue after it was unknown. A provider that drops no repeats may then have two
--- operations for it, and the refusal of one says nothing about the other.
+-- Whether an item was put back into the queue after it was unknown, or a failover may have lost that. A provider that
+-- drops no repeats may then have two operations for it, and the refusal of one says nothing about the other.
 CREATE OR REPLACE FUNCTION fencewatch.was_redriven(of_tenant text, of_operation text) RETURNS boolean
-LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
+LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
     SELECT EXISTS (SELECT FROM fencewatch.work_item w
-                     JOIN fencewatch.work_event e ON e.item_id = w.item_id
-                    WHERE w.tenant_id = of_tenant AND w.operation_id = of_operation AND e.verb = 'redrive'
-                      AND fencewatch.worker_may(of_tenant))
+                    WHERE w.tenant_id = of_tenant AND w.operation_id = of_operation AND fencewatch.worker_may(of_tenant)
+                      AND (fencewatch.may_be_lost(w.enqueue_timeline, fencewatch.timeline())
+                           OR EXISTS (SELECT FROM fencewatch.work_event e
+                                       WHERE e.item_id = w.item_id AND e.verb = 'redrive')))
 $$;
 
 GRANT SELECT ON rate_limit

@@ -62,7 +62,7 @@ ON_CALL = (
         done="Will run again",
         effect="Puts the item back to `queued`, with the same identity, and grants one more attempt.",
         condition="A valid `did_not_happen`. Attempts are below the ceiling. Type C: the provider still remembers the"
-        " key. Type D: a second person agrees.",
+        " key. Where nothing stops a repeat, as at type D: a second person agrees.",
         states=(State.UNKNOWN,),
         leads_to=(State.QUEUED,),
         changes=(

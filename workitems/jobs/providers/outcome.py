@@ -14,7 +14,7 @@ class Outcome:
     """The answer of a classifier. Make it with one of the five class methods.
 
     `code` becomes part of the item's outcome code, which everybody sees: a status or an error code, never a message.
-    `reference` is the provider's id of the effect.
+    `reference` is the provider's id of the effect. Without one, the reply's `id` is noted; an empty one notes none.
     """
 
     kind: Literal["succeeded", "pending", "refused", "try_later", "doubt"]
