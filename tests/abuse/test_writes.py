@@ -171,6 +171,7 @@ MAY_CALL: dict[str, set[str]] = {
             "with_start_stamped",
             "window_from",
             "acted_at",
+            "acted_in",
             "scoped_tenants",
             "worker_tenants",
         ),

@@ -15,6 +15,7 @@ from fencewatch.workitems.jobs.registry import job_types
 from fencewatch.workitems.jobs.targets.idempotent_api import http, idempotent_call
 from tests.factories.actions import act, age_items, seen
 from tests.factories.api_jobs import DAY, acts_and_answers, pays, pays_async
+from tests.factories.items import fail_over
 from tests.factories.jobs import define_and_sync, enqueue, run_once, state_and_outcome
 from tests.factories.payment_provider import act_and_hang_up, answer, hang_up
 from tests.factories.people import add_person
@@ -131,6 +132,13 @@ def test_a_refusal_that_the_schedule_finds_fails_the_item_for_its_owner_to_see(s
     assert shop.run(hang_up, answer(404))[0] == "unknown"
     assert shop.reconcile(DECLINED) == ["did_not_happen"]
     assert (*shop.stands(), shop.row()["closed"]) == ("failed_terminal", "refused_declined", False)
+
+
+def test_a_refusal_from_before_a_failover_ends_nothing(shop):
+    shop.define(look_up=BY_KEY)
+    shop.run(hang_up, answer(404))
+    assert shop.reconcile(lambda *call: (fail_over(shop.superuser), DECLINED(*call))) == [None]
+    assert shop.stands()[0] == "unknown"
 
 
 @pytest.mark.parametrize(

@@ -124,7 +124,8 @@ GRANT EXECUTE ON FUNCTION
     fencewatch.ran_beside_others(work_item), fencewatch.for_old_worker(work_item),
     fencewatch.with_start_stamped(work_item, work_item), fencewatch.still_cleared(work_item, bigint),
     fencewatch.moved_since(work_item, timestamptz), fencewatch.may_still_land(work_item, job_type, bigint),
-    fencewatch.window_from(work_item, text, bigint), fencewatch.acted_at(work_item, job_type, bigint)
+    fencewatch.window_from(work_item, text, bigint), fencewatch.acted_at(work_item, job_type, bigint),
+    fencewatch.acted_in(work_item, job_type, bigint)
     TO fencewatch_worker, fencewatch_keeping;
 
 GRANT EXECUTE ON FUNCTION fencewatch.context_parts(), fencewatch.context_user(), fencewatch.context_sees_all(),

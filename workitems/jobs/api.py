@@ -41,6 +41,8 @@ class Api:
     All other options are those of httpx.Client, such as `headers` and `auth`.
     """
 
+    system: str | None = None  # what pages call the provider; None: the host of its address, or of `checked.source`
+
     def __init__(
         self,
         base_url: str,

@@ -185,7 +185,7 @@ def job(
 
 def _of_api(api: Api) -> dict[str, Any]:
     asks = {"reconcile": api.reconcile} if api.reconcile else {"no_reconciler_because": "no look-up is defined"}
-    return {"api": api, "key": api.key, **asks}
+    return {"api": api, "key": api.key, "system": api.system, **asks}
 
 
 def _handler(function: Callable[..., Any], target: Target) -> Callable[[Any], Any]:

@@ -63,7 +63,7 @@ CREATE OR REPLACE FUNCTION fencewatch.cleared_by_answer(of_item bytea) RETURNS i
 LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT CASE WHEN NOT r.by_person
                      OR NOT coalesce(t.reconciles AND t.drops_repeats IS NOT FALSE
-                                     AND fencewatch.acted_at(w, t, fencewatch.timeline()) IN ('', t.system), false)
+                                     AND fencewatch.acted_in(w, t, fencewatch.timeline()) IN ('', t.system), false)
                 THEN w.attempts + 1 END
       FROM fencewatch.work_item w
       JOIN fencewatch.reconcile_run r ON r.item_id = w.item_id AND r.fence = w.fence AND r.verdict = 'did_not_happen'

@@ -179,7 +179,7 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     RETURNING r.run_id, w.tenant_id, w.operation_id, w.job_type, t.target, w.fence, w.attempts, w.max_attempts,
               w.payload_ref, w.payload_hash, w.op_digest, w.first_effect_at,
               fencewatch.window_from(w, t.system, fencewatch.timeline()), t.system,
-              fencewatch.acted_at(w, t, fencewatch.timeline()), w.traceparent, greatest(t.lease_seconds, 30),
+              fencewatch.acted_in(w, t, fencewatch.timeline()), w.traceparent, greatest(t.lease_seconds, 30),
               w.idempotency_key::text, date_part('epoch', clock_timestamp() - w.pending_since)
 $$;
 
@@ -192,7 +192,8 @@ RETURNS TABLE (run_id bigint, tenant_id text, operation_id text, job_type text, 
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT r.run_id, r.tenant_id, r.operation_id, r.job_type, r.target, r.fence, r.attempts, r.max_attempts,
            r.payload_ref, r.payload_hash, r.op_digest, r.first_effect_at, r.window_from, r.system,
-           CASE WHEN r.idempotency_key IS NULL AND r.pending_seconds IS NULL THEN r.effect_system ELSE '?' END,
+           CASE WHEN r.pending_seconds IS NOT NULL THEN 'pending'   -- as in fencewatch.acted_at
+                WHEN r.idempotency_key IS NULL THEN r.effect_system ELSE '?' END,
            r.traceparent, r.seconds
       FROM fencewatch.take_reconcile_run(of_types, of_owner) r
 $$;
@@ -228,6 +229,9 @@ BEGIN
        AND w.operation_id = run.operation_id
        AND w.fence = run.fence
        AND w.state = 'unknown'
+       -- as in `finish`: a failover may have lost a later claim, which may have acted
+       AND (of_verdict <> 'did_not_happen' OR code IS NULL
+            OR NOT fencewatch.may_be_lost((w.fence >> 32) - w.timeline_shift, fencewatch.timeline()))
        FOR UPDATE;
     UPDATE fencewatch.reconcile_run r
        SET ended_at = clock_timestamp(),
@@ -333,7 +337,7 @@ GRANT EXECUTE ON FUNCTION fencewatch.open_run TO fencewatch_actions, fencewatch_
 GRANT EXECUTE ON FUNCTION
     fencewatch.note_run, fencewatch.redrive_on_schedule, fencewatch.refusal, fencewatch.verb_may, fencewatch.fence_base,
     fencewatch.held_types, fencewatch.timeline, fencewatch.nothing_lost, fencewatch.may_be_lost, fencewatch.window_from,
-    fencewatch.can_be_asked, fencewatch.acted_at, fencewatch.next_ask
+    fencewatch.can_be_asked, fencewatch.acted_in, fencewatch.next_ask
     TO fencewatch_reconciling;
 GRANT EXECUTE ON FUNCTION fencewatch.next_asks TO fencewatch_web;
 GRANT EXECUTE ON FUNCTION

@@ -69,7 +69,7 @@ RETURN coalesce(type.reconciles AND item.effect_system IN ('', '?', type.system)
 -- The system at which an earlier claim may have acted; '?' if nobody knows. Nobody knows after a worker that stamps
 -- nothing, and after a failover that may have lost such a claim, or one from a time when the job type used another
 -- system.
-CREATE OR REPLACE FUNCTION fencewatch.acted_at(item fencewatch.work_item, type fencewatch.job_type, timeline_now bigint)
+CREATE OR REPLACE FUNCTION fencewatch.acted_in(item fencewatch.work_item, type fencewatch.job_type, timeline_now bigint)
 RETURNS text
 LANGUAGE sql VOLATILE PARALLEL SAFE
 RETURN CASE WHEN (type.foreign_claims OR type.moved_at > item.enqueued_at)
@@ -77,6 +77,13 @@ RETURN CASE WHEN (type.foreign_claims OR type.moved_at > item.enqueued_at)
                  AND fencewatch.may_be_lost(item.enqueue_timeline, timeline_now)
             THEN '?'
             ELSE item.effect_system END;
+
+-- The same for the claim of a worker from before schema 3. Its look-up may take a pending operation for a success. It
+-- does not ask about an item that has acted at another system, so it is told that.
+CREATE OR REPLACE FUNCTION fencewatch.acted_at(item fencewatch.work_item, type fencewatch.job_type, timeline_now bigint)
+RETURNS text
+LANGUAGE sql VOLATILE PARALLEL SAFE
+RETURN CASE WHEN item.pending_since IS NULL THEN fencewatch.acted_in(item, type, timeline_now) ELSE 'pending' END;
 
 -- The moment from which a provider may have known the key of a type C item: the first stamp of an effect, or the
 -- enqueue if a claim may have acted without a stamp. Null: no claim can have acted at this provider.

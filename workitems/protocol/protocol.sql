@@ -84,7 +84,7 @@ RETURNING w.tenant_id, w.operation_id, w.job_type, t.target, w.fence, w.lease_ow
           fencewatch.may_have_acted(w, t, (SELECT fencewatch.timeline())) AS must_reconcile,
           w.cleared_for_attempt IS NOT DISTINCT FROM w.attempts AS cleared, w.op_digest, w.first_effect_at,
           fencewatch.window_from(w, t.system, (SELECT fencewatch.timeline())) AS window_from, t.system,
-          fencewatch.acted_at(w, t, (SELECT fencewatch.timeline())) AS effect_system, w.traceparent,
+          fencewatch.acted_in(w, t, (SELECT fencewatch.timeline())) AS effect_system, w.traceparent,
           -- Small payloads come along, which saves a question for each item. Null: ask the store.
           CASE WHEN %(with_payload)s
                THEN (SELECT p.body FROM fencewatch.payload p

@@ -28,6 +28,7 @@ class Preset(Api):
             options.setdefault("checked", replace(self.promise, window=window))
         options.setdefault("classify", partial(classifier, final={*options.get("final", REFUSALS), 402}))
         super().__init__(base_url, **options)
+        self.system = next(kind.__name__ for kind in type(self).__mro__ if Preset in kind.__bases__)
 
     def _secret(self, name: str, given: object) -> str:
         """Without the line end of a file. An error of httpx about a bad header would quote it. Raises: BadJobType."""
