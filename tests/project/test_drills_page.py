@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from fencewatch.workitems.readiness.controls import STATEMENTS
+from tests.factories.payment_provider import Provider
 from tests.fixtures.processes import ROOT
 from tests.fixtures.stripe_mock import StripeMock
 from tests.project.shop import YOUR_PROJECT, Server, Shop, at_address, commands_of, make_shop
@@ -15,6 +16,11 @@ pytestmark = [pytest.mark.programs, pytest.mark.xdist_group("project")]
 
 PAGE = ROOT / "docs/drills.md"
 (IN_STAGING,), (ON_RECORD,) = commands_of(PAGE)
+ANOTHER_JOB = """
+@job(api=payments, owner="billing")
+def pay_out(work):
+    work.post("/payouts")
+"""
 
 
 @pytest.fixture
@@ -50,13 +56,8 @@ def test_a_job_of_the_shop_becomes_a_go_until_a_rule_is_dropped(shop: Shop, stri
     readiness = ("fencewatch", "readiness", "billing.pay_back")
     assert "fencewatch sync_job_types" in shop.run(*readiness, status=1)
     shop.run("fencewatch", "sync_job_types")
-    assert "checked=KeyRecord" in shop.run(*readiness, status=1)
+    assert shop.run(*readiness, status=1).startswith("NO-GO ")
 
-    (api,) = re.findall(r"```python\n(.*?)```", (ROOT / "docs/readiness.md").read_text(), re.DOTALL)
-    jobs = shop.folder / "billing/jobs.py"
-    checked = at_address(f"{api}payments = Stripe(settings.STRIPE_KEY, checked=payments.key)\n", stripe_mock.url)
-    jobs.write_text(jobs.read_text().replace("@job", f"{checked}@job", 1))
-    shop.run("fencewatch", "sync_job_types")
     assert f"act at {stripe_mock.url.removeprefix('http://')}." in shop.run(*IN_STAGING.split(), "--yes")
     shop.run("fencewatch", "job_type", "confirm", *(f"--{kind.replace('_', '-')}=Ann" for kind in STATEMENTS))
     assert shop.run(*readiness).startswith("GO ")
@@ -64,3 +65,16 @@ def test_a_job_of_the_shop_becomes_a_go_until_a_rule_is_dropped(shop: Shop, stri
     with shop.server.connect("shop") as connection:
         connection.execute("DROP POLICY web_by_context ON fencewatch.work_item")
     assert "policy web_by_context on work_item (missing)" in shop.run(*readiness, status=1)
+
+
+@pytest.mark.long
+def test_an_api_that_is_no_preset_needs_the_key_record_of_the_page_on_readiness(shop: Shop, bank: Provider) -> None:
+    def board(api: str) -> str:
+        code = f"from fencewatch import job\n{at_address(api, bank.url)}{ANOTHER_JOB}"
+        (shop.folder / "accounts/jobs.py").write_text(code)
+        shop.run("fencewatch", "sync_job_types")
+        return shop.run("fencewatch", "readiness", "accounts.pay_out", status=1)
+
+    (api,) = re.findall(r"```python\n(.*?)```", (ROOT / "docs/readiness.md").read_text(), re.DOTALL)
+    assert "checked=KeyRecord" in board(api.partition("    checked=")[0] + "remembers_keys=timedelta(hours=24))")
+    assert "checked=KeyRecord" not in board(api)
