@@ -14,6 +14,7 @@ from fencewatch.workitems.drill.samples import Operation
 from fencewatch.workitems.drill.stand_in import StandIn, stand_in
 from fencewatch.workitems.models import JobType, WorkItem
 from fencewatch.workitems.protocol.providers import pause
+from fencewatch.workitems.readiness.look_ups import FOUND_IN_DRILL
 from fencewatch.workitems.retention.tasks import forget
 from fencewatch.workitems.states import Target
 from tests.drill import provider
@@ -73,6 +74,7 @@ def test_a_good_handler_passes_and_only_its_result_stays(
     assert set(bank.paid.values()) - {0} == {1}
     assert superuser.execute("SELECT drilled_at('drill.pay') IS NOT NULL").fetchone() == (True,)
     assert superuser.execute(LEFT).fetchall() == []
+    assert superuser.execute("SELECT says FROM drill WHERE fault = 'kill'").fetchone()[0].endswith(FOUND_IN_DRILL)
     assert json.loads(file.read_text())["place"] == "tests"
 
     with pytest.raises(CommandError, match="on record already"):

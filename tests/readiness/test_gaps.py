@@ -12,6 +12,8 @@ from django.test import override_settings
 from fencewatch import Api, Work, happened, job
 from fencewatch.providers import Adyen, PayPal, Stripe
 from fencewatch.workitems import options
+from fencewatch.workitems.drill.evidence import evidence_of, record
+from fencewatch.workitems.drill.verdicts import Result as Drilled
 from fencewatch.workitems.jobs import Job, JobType, Target, did_not_happen
 from fencewatch.workitems.jobs.job_type_table import sync
 from fencewatch.workitems.jobs.registry import job_types
@@ -21,6 +23,7 @@ from fencewatch.workitems.management.commands import worker
 from fencewatch.workitems.project import checks as of_project
 from fencewatch.workitems.readiness import checks, database_rules
 from fencewatch.workitems.readiness.gaps import gaps
+from fencewatch.workitems.readiness.look_ups import FOUND_IN_DRILL
 from fencewatch.workitems.readiness.result import Result, holds
 from fencewatch.workitems.readiness.target_rules import at_target
 from tests.factories.jobs import KEY, define_and_sync, enqueue, run_once
@@ -129,6 +132,18 @@ def test_a_look_up_has_to_find_a_recent_effect(
     assert found.passed is after
     assert after or "Check the path" in found.says
     assert [method for method, _ in bank.requests].count("POST") == 1
+
+
+@pytest.mark.parametrize(
+    ("says", "passes"), [(f"Counted 1 effect. {FOUND_IN_DRILL}", True), ("Counted 1 effect.", None)]
+)
+def test_a_drill_counts_until_there_is_an_effect(bank: Provider, tenants: Any, says: str, passes: bool | None) -> None:
+    pay = made(Api(bank.url, look_up="/payments/{key}/nothing", checked=KEY))
+    sync(job_types())
+    record(evidence_of(pay.definition, [Drilled(fault="kill", passed=True, says=says)], place="staging"), reason="4.2")
+    assert checked(pay.definition, "reconciler_answers").passed is passes
+    pay_once(pay, bank, tenants[0])
+    assert checked(pay.definition, "reconciler_answers").passed is None
 
 
 @pytest.mark.parametrize(("ending", "passes"), [("", True), ("/nothing", None)])

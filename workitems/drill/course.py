@@ -32,6 +32,7 @@ class Trial:
     came_to_point: bool = True
     first: Ran | None = None  # how the claim ended that the fault hit
     counted_before: int | None = None  # when the item had moved on, and the late write was still to come
+    was_found: bool = False  # by the reconciler
     counted: Sequence[int] | None = None
     outcomes: Sequence[tuple[State | None, str]] = ()
 
@@ -134,6 +135,7 @@ class Course:
         """Note how the items of these trials ended, and count their effects."""
         for trial, counted in zip(trials, self._count(trials), strict=True):
             trial.outcomes = [self.stand_in.outcome(operation) for operation in trial.operations]
+            trial.was_found = self.stand_in.was_found(trial.operations[0])
             trial.counted = counted
 
     # -- what the steps are made of -----------------------------------------------------------------------------------

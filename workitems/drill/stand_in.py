@@ -80,6 +80,17 @@ class StandIn:
             row = cursor.fetchone()
         return (None, "") if row is None else (State(row[0]), row[1])
 
+    def was_found(self, operation: Operation) -> bool:
+        """Whether the reconciler has found this operation at the target, finished or pending."""
+        with connections["owner"].cursor() as cursor:
+            cursor.execute(
+                "SELECT FROM fencewatch.work_item w JOIN fencewatch.work_event e USING (item_id)"
+                " WHERE w.tenant_id = %s AND w.operation_id = %s AND e.verb = 'reconcile'"
+                " AND (e.outcome_code = 'happened' OR e.detail ->> 'answer' = 'pending')",
+                [operation.tenant_id, operation.operation_id],
+            )
+            return bool(cursor.rowcount)
+
     def count(self, condition: str) -> int:
         """How many items of the drill fit a condition. What a handler enqueues belongs to other job types."""
         with connections["owner"].cursor() as cursor:

@@ -6,6 +6,7 @@ from typing import Any
 from fencewatch.workitems.drill.course import Trial
 from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.protocol import Answer
+from fencewatch.workitems.readiness.look_ups import FOUND_IN_DRILL
 from fencewatch.workitems.states import PENDING, State, Target
 
 NOBODY_COUNTS = (
@@ -118,4 +119,5 @@ def _praise(trial: Trial, job: JobType) -> str:
     ended = "a person finds out what happened" if state == State.UNKNOWN else f"the item {state}"
     if job.target == Target.E:
         return "A repeat does no harm here, and the item succeeded."
-    return f"Counted {_effects(trial.counted)}, and {ended}."
+    found = f" {FOUND_IN_DRILL}" if trial.was_found and job.target == Target.C else ""
+    return f"Counted {_effects(trial.counted)}, and {ended}.{found}"

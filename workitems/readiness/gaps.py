@@ -9,6 +9,7 @@ from django.core import checks
 
 from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.jobs.producer import ask
+from fencewatch.workitems.jobs.reach import reach_of
 
 NOT_KNOWN_TO_WORK = "Its look-up is not known to work"
 _MOST_NAMES = 6
@@ -29,8 +30,8 @@ def gaps(job: JobType) -> Iterator[checks.Warning]:
         )
     if job.reach.clients:
         yield checks.Warning(
-            f"It uses {_listed(job.reach.clients)} past `work`, so it may act under another key. It is never run again"
-            " by itself: after an error or a crash the item becomes unknown.",
+            f"It uses {_listed(job.reach.clients)} past `work`, so it may act under another key. Once it may have"
+            " done so, it is never run again by itself: after an error or a crash the item may become unknown.",
             hint=f"Call the provider by work.post or {_SDK}. If this code only reads: @job(only_through_work=True).",
             obj=job.name,
             id="fencewatch.W002",
@@ -47,7 +48,9 @@ def gaps(job: JobType) -> Iterator[checks.Warning]:
 
 def sends_no_key(job: JobType) -> bool:
     """Whether the job calls a provider that takes no key, so that there is no promise to declare."""
-    return job.api.usage["key_header"] is None and not job.api.drops_repeats and not job.reach.names_key
+    if job.api.usage["key_header"] is not None or job.api.drops_repeats:
+        return False
+    return not reach_of(getattr(job.handler, "function", job.handler)).names_key  # `only_through_work` hides it
 
 
 def unproven_look_ups(jobs: Iterable[JobType], *, using: str) -> list[checks.Warning]:

@@ -18,6 +18,7 @@ from fencewatch.workitems.readiness.gaps import NOT_KNOWN_TO_WORK
 from fencewatch.workitems.readiness.result import Result, holds, unclear
 from fencewatch.workitems.states import State, Verdict
 
+FOUND_IN_DRILL = "The look-up found the operation."
 _WEEK = timedelta(days=7)
 _MEND_PATH = "Check the path in look_up=, and the credentials."
 _BY_REFERENCE = "It cannot show that a call never arrived."
@@ -25,7 +26,8 @@ _BY_REFERENCE = "It cannot show that a call never arrived."
 _EFFECTS = """
 SELECT tenant_id, operation_id, payload_ref, payload_hash, idempotency_key::text
   FROM fencewatch.work_item
- WHERE state = 'succeeded' AND job_type = %s AND updated_at > (SELECT clock_timestamp() - %s::interval)
+ WHERE state = 'succeeded' AND job_type = %s
+   AND updated_at > (SELECT clock_timestamp() - make_interval(secs => %s))
    AND effect_fence IS NOT NULL AND effect_system = %s
  ORDER BY updated_at DESC
  LIMIT 3
@@ -49,9 +51,20 @@ def _by_key(look_up: LookUp, probe: Work) -> Result:
     if works:
         return holds("The look-up finds a recent effect by its key, and none for an operation that never was.")
     so = "So its 404 does not count as “did not happen”."
-    if works is None:
-        return unclear(f"{NOT_KNOWN_TO_WORK}: no item has succeeded within a week. {so} Let one item succeed.")
-    return unclear(f"{NOT_KNOWN_TO_WORK}: it finds none of the newest effects. {so} {_MEND_PATH}")
+    if works is False:
+        return unclear(f"{NOT_KNOWN_TO_WORK}: it finds none of the newest effects. {so} {_MEND_PATH}")
+    if _has_found_in_drill(probe):  # otherwise no job could be a go before its first run in earnest
+        return holds("The look-up has found an effect in a drill. Its 404 counts as soon as it finds one here.")
+    return unclear(
+        f"{NOT_KNOWN_TO_WORK}: no item has succeeded within a week, and no drill has shown it. {so} Drill the job, or"
+        " let one item succeed."
+    )
+
+
+def _has_found_in_drill(probe: Work) -> bool:
+    with connections[probe.using].cursor() as cursor:
+        cursor.execute("SELECT says FROM fencewatch.drill_results(%s) WHERE passed", [probe.job.name])
+        return any(says.endswith(FOUND_IN_DRILL) for (says,) in cursor.fetchall())
 
 
 def _by_reference(look_up: LookUp, probe: Work) -> Result:
@@ -96,7 +109,7 @@ def _effects(probe: Work, *, within: timedelta) -> Iterator[Work]:
     """The newest items that have succeeded, as a reconciler sees them. What it writes goes nowhere."""
     job, using = probe.job, probe.using
     with connections[using].cursor() as cursor:
-        cursor.execute(_EFFECTS, [job.name, within, job.row["system"]])
+        cursor.execute(_EFFECTS, [job.name, within.total_seconds(), job.row["system"]])
         rows = cursor.fetchall()
     for tenant_id, operation_id, payload_ref, payload_hash, key in rows:
         claim = probe.claim._replace(
