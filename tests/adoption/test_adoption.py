@@ -145,6 +145,14 @@ def test_old_workers_write_until_the_table_is_locked(make_old: MakeOld, monkeypa
     assert drift.differences() == ()
 
 
+@SHARING
+def test_only_rows_from_after_the_adoption_get_uuids_as_keys(adopted: Old) -> None:
+    with adopted.superuser() as superuser, superuser.transaction(force_rollback=True):
+        superuser.execute(INSERT.replace("work_item", "public.work_item"), ("tenant-0", "later"))
+        with_uuid = superuser.execute("SELECT operation_id FROM fencewatch.work_item WHERE idempotency_key IS NOT NULL")
+        assert with_uuid.fetchall() == [("later",)]
+
+
 def test_each_batch_reads_its_own_rows_and_not_the_whole_table(
     make_old: MakeOld, monkeypatch: pytest.MonkeyPatch
 ) -> None:

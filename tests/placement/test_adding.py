@@ -61,6 +61,9 @@ def test_one_command_adds_a_database_and_the_others_cover_it(
     with psycopg.connect(second.url(database="more"), autocommit=True) as dba:
         people = dba.execute("SELECT username FROM fencewatch.auth_user ORDER BY id").fetchall()
         assert people == [("ada",), ("grace",)]
+        keys = "SELECT namespace, for_all_types FROM fencewatch.key_namespace"
+        with psycopg.connect(first.url(database="work")) as main:
+            assert dba.execute(keys).fetchall() == main.execute(f"{keys} WHERE for_all_types".encode()).fetchall()
         dba.execute("UPDATE fencewatch.installed SET fingerprint = 'older'")
     assert "west" in run("drift", code=1)
     run("setup", "--admin-url", first.url(database="work"))

@@ -29,11 +29,12 @@ class Hosts:
         return (self.release if name.startswith("old") else ROOT) / "deploy/package"
 
     def start(self, name: str, *module: str, **variables: str) -> Any:
-        variables |= {
+        variables = {
             "STARTED_AS": name,
             "PYTHONPATH": f"{self.code_of(name)}:{Path(__file__).parent}",
             "FENCEWATCH_JOB_MODULES": "release_jobs",
             "FENCEWATCH_PROVE_EVERY_SECONDS": "3600",  # the checks would call the handlers too
+            **variables,
         }
         self.started[name] = servers.spawn(
             [sys.executable, "-m", *module],

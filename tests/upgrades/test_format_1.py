@@ -8,7 +8,9 @@ from typing import Any
 import psycopg
 import pytest
 
+from fencewatch.workitems.identifiers import identity_key
 from fencewatch.workitems.upgrades import names
+from tests.factories.provider_files import key_of
 from tests.fixtures.processes import ROOT, wait_until
 from tests.upgrades.format_1 import HERE, Installation, filled_installation
 
@@ -72,6 +74,14 @@ def test_sequences_go_on(upgrade: Upgrade) -> None:
     after = dict(upgrade.shop.ask(SEQUENCES))
     assert "work_event_event_id_seq" in upgrade.sequences
     assert {name for name, value in upgrade.sequences.items() if after.get(name, 0) < value} == set()
+
+
+def test_old_and_new_items_have_keys_of_the_old_form(upgrade: Upgrade) -> None:
+    assert set(upgrade.of_items("idempotency_key").values()) == {None}
+    with upgrade.shop.connect() as connection, connection.transaction(force_rollback=True):
+        connection.execute("SELECT fencewatch.enqueue('north', 'new', 'hash', 'ref', 'pay')")
+        for operation in ("unknown, lost", "new"):
+            assert key_of(connection, "north", operation) == identity_key(tenant_id="north", operation_id=operation)
 
 
 def test_new_columns_have_true_values(upgrade: Upgrade) -> None:

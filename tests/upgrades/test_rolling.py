@@ -78,7 +78,11 @@ def test_an_upgrade_that_is_killed_with_the_tables_locked_leaves_the_old_release
         upgrade.kill()
         raise Rollback
     hosts.see_working("old worker")
-    hosts.run("drift")
+    hosts.start("old drift", "fencewatch", "drift").wait(300)
+    differences = [line for line in hosts.log("old drift").splitlines() if "The database says" in line]
+    # The migrations have committed, and they only add.
+    assert [line for line in differences if "nothing of the repository's" not in line] == []
+    assert not install.is_current()
     assert hosts.start("upgrade again", "fencewatch", "migrate").wait(300) == 0, hosts.log("upgrade again")
     assert drift.differences() == ()
     hosts.see_working("old worker")
