@@ -27,6 +27,8 @@ def row_as_json(row: Row) -> dict[str, Any]:
         "age_seconds": round(row.age_seconds, 3),
         "may_have_acted": row.begun,
         "outcome_code": row.outcome_code,
+        "pending_since": row.since.isoformat() if row.is_pending else None,
+        "next_ask_at": row.next_ask_at.isoformat() if row.next_ask_at else None,
         "next_owner": row.next_owner,
         "reason": row.reason,
     }
@@ -71,6 +73,7 @@ def item_as_json(item: Item, offers: Sequence[Offer]) -> dict[str, Any]:
     return row_as_json(item) | {
         "at": item.at.isoformat(),
         "duplicate_risk": item.duplicate_risk,
+        "webhook_contradicts": item.contradiction is not None,
         "first_seen": item.enqueued_at.isoformat(),
         "payload_hash": item.payload_hash,
         "effect_fence": item.effect_fence,
@@ -120,10 +123,13 @@ def item_as_json(item: Item, offers: Sequence[Offer]) -> dict[str, Any]:
 
 def item_as_text(item: Item, offers: Sequence[Offer]) -> str:
     """One item as text."""
+    attempt = "" if item.is_pending else f", attempt {item.attempts} of {item.max_attempts}"
     lines = [
         f"{item.full}  {item.job_type}  {item.tenant_label}",
-        f"{item.state}, fence {item.fence}, attempt {item.attempts} of {item.max_attempts}",
+        f"{item.state}{' (pending)' if item.is_pending else ''}, fence {item.fence}{attempt}",
         item.reason,
+        *([f"Cause: {item.cause}"] if item.cause else []),
+        *([f"{item.contradiction_words} Ask the provider which is true."] if item.contradiction else []),
         f"Next step: {item.next_owner}",
         f"Duplicate risk: {item.duplicate_risk}",
     ]

@@ -54,6 +54,6 @@ def item_context(
 
 
 def _people(item: Item) -> list[int | None]:
-    people = [item.facts.held_by, *(event.by for event in item.events)] + [run.started_by for run in item.runs]
+    people = [item.facts.held_by, *(line.event.by for line in item.lines)] + [run.started_by for run in item.runs]
     people += [item.payload_check.started_by] if item.payload_check else []
     return people + [person for request in item.requests for person in (request.requested_by, request.ended_by)]

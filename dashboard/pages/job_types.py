@@ -1,5 +1,6 @@
 """The page of job types, with the forms that put one on hold or end the hold."""
 
+import datetime
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
@@ -42,6 +43,7 @@ class Entry:
     readiness: Readiness | None
     drill: LastDrill | None
     is_held: bool
+    pause: tuple[datetime.datetime, datetime.datetime] | None  # which its provider has asked for: since, until
     form: ActForm
 
 
@@ -109,7 +111,7 @@ def _page(
 ) -> HttpResponse:
     at, may = figures.may_hold()
     about = context.get("about", "")
-    listed = []
+    listed, pauses = [], figures.pauses()
     for one in inventory():
         facts = one.facts
         is_held = facts.held_until is not None and facts.held_until > at
@@ -129,7 +131,16 @@ def _page(
             given=(texts or {}) if is_tried else {},
             url=reverse(verb),
         )
-        listed.append(Entry(facts=facts, readiness=one.readiness, drill=one.drill, is_held=is_held, form=form))
+        listed.append(
+            Entry(
+                facts=facts,
+                readiness=one.readiness,
+                drill=one.drill,
+                is_held=is_held,
+                pause=pauses.get(facts.name),
+                form=form,
+            )
+        )
     names = names_of(entry.facts.held_by for entry in listed if entry.is_held)
     shown = {"listed": listed, "names": names, "at": at, "may_hold": any(may.values())}
     shown["typed"] = lost_texts(texts, [entry.form for entry in listed]) if texts else ()

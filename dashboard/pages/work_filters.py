@@ -20,6 +20,7 @@ FIELDS = (
     "state",
     "stalled",
     "without_progress",
+    "pending",
     "closed",
     "begun",
     "type",
@@ -37,10 +38,11 @@ CHIPS = (
     "failed_terminal",
     "claimed",
     "queued",
+    "pending",
     "succeeded",
     "closed",
 )
-CONDITIONS = ("stalled", "without_progress", "closed")
+CONDITIONS = ("stalled", "without_progress", "pending", "closed")
 
 
 class SignInForm(AuthenticationForm):
@@ -63,6 +65,7 @@ class FilterForm(forms.Form):
     state = forms.MultipleChoiceField(choices=[(state.value, state.value) for state in State], required=False)
     stalled = forms.ChoiceField(choices=[("yes", "yes")], required=False)
     without_progress = forms.ChoiceField(choices=[("yes", "yes")], required=False)
+    pending = forms.ChoiceField(choices=[("yes", "yes")], required=False)
     closed = forms.ChoiceField(choices=[("yes", "yes")], required=False)
     begun = forms.ChoiceField(
         label="Effect", choices=[("", "Any"), ("yes", "May have acted"), ("no", "Has not acted")], required=False
@@ -106,6 +109,7 @@ class FilterForm(forms.Form):
             states=tuple(State(value) for value in asked["state"]),
             stalled=bool(asked["stalled"]),
             without_progress=bool(asked["without_progress"]),
+            pending=bool(asked["pending"]),
             closed=bool(asked["closed"]),
             begun={"yes": True, "no": False}.get(asked["begun"]),
             job_types=(asked["type"],) if asked["type"] else (),

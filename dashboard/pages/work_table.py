@@ -10,11 +10,11 @@ from django.utils.safestring import SafeString
 
 from fencewatch.dashboard.people.names import names_of
 from fencewatch.dashboard.templatetags.digests import fence_badge
-from fencewatch.dashboard.templatetags.durations import ago, left, moment
+from fencewatch.dashboard.templatetags.durations import ago, left, moment, until
 from fencewatch.dashboard.templatetags.people import on_hold
 from fencewatch.dashboard.templatetags.states import state_badge
 from fencewatch.workitems.queries.figures import Row
-from fencewatch.workitems.states import State
+from fencewatch.workitems.states import RATE_LIMITED, State
 
 _NO_ITEM = "0" * 64
 
@@ -89,6 +89,8 @@ class WorkTable(tables.Table):
         return f'{_clipped(record.job_type)}<abbr class="target" title="{title}">{target or "?"}</abbr>'
 
     def render_situation(self, record: Row) -> str:
+        if record.is_pending:
+            return self._pending(record)
         if record.state is State.CLAIMED:
             return self._claimed(record)
         if record.state is State.QUEUED:
@@ -96,6 +98,15 @@ class WorkTable(tables.Table):
         if record.state is State.SUCCEEDED:
             return _clipped(record.outcome_code or "no outcome on record")
         return _clipped(record.went_wrong)
+
+    def _pending(self, record: Row) -> str:
+        if not record.can_ask:
+            then = "waits for a webhook"
+        elif record.next_ask_at is None:
+            then = "asking now"
+        else:
+            then = f"next ask in {left(record.next_ask_at, self.at, '')}" if record.next_ask_at > self.at else "ask due"
+        return f'<span class="unclipped">pending at the provider, {then}</span>'
 
     def _claimed(self, record: Row) -> str:
         if record.without_progress:
@@ -111,6 +122,11 @@ class WorkTable(tables.Table):
             return "probably sent twice, waits for approval" if record.is_held_twin else "first run waits for approval"
         if record.waits_for_hold:
             return f'<span class="unclipped">job type {on_hold(record.facts, self.names, self.at)}</span>'
+        if record.waits_for_pause:
+            ends = until(record.stored.paused_until, self.at)
+            return f'<span class="unclipped">the provider has asked for a pause {ends}</span>'
+        if record.outcome_code == RATE_LIMITED:
+            return "runs again after the provider’s pause"
         if record.attempts:
             return f"<strong>tried {record.attempts} time{'' if record.attempts == 1 else 's'}</strong>, runs again"
         return "waiting for a worker" if record.due_in_seconds is None else "not due yet"
@@ -118,6 +134,8 @@ class WorkTable(tables.Table):
     def render_effect(self, record: Row) -> str:
         if record.state is State.SUCCEEDED:
             return '<span class="quiet">Done</span>'
+        if record.is_pending:
+            return '<span class="quiet">Sent, not finished</span>'
         if record.effect_at is not None:
             return f'<span class="acted">May have acted</span> {moment(record.effect_at, self.at)}'
         if record.begun:
@@ -148,9 +166,9 @@ def _clipped(text: str) -> str:
 
 
 def shown_state(row: Row) -> str:
-    """The state or condition whose badge the item gets: stalled work and work that a person closed have their own."""
+    """The state or condition whose badge the item gets: stalled, pending and closed work have their own."""
     if row.ended_by_person:
         return "closed"
-    if row.state is State.CLAIMED and row.stalled:
+    if row.is_pending or (row.state is State.CLAIMED and row.stalled):
         return row.condition
     return row.state.value

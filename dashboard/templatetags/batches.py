@@ -53,10 +53,10 @@ _COLOURS = {
 }
 _SENTENCES = {
     ("done", "happened"): "It had happened, and succeeded",
-    ("done", "did_not_happen"): "It did not happen; you can run it again",
+    ("done", "did_not_happen"): "It did not happen; you can run it again, unless the provider has refused it",
     ("done", "checked"): "The payload was checked",
     ("done", "succeeded"): "It succeeded",
-    ("done", "queued"): "It waits for a worker",
+    ("done", "queued"): "It waits for a worker, or for its provider",
     ("done", "claimed"): "A worker runs it",
     ("done", "failed_terminal"): "It has ended",
     ("done", "unknown"): "Recorded; it stays unknown",
@@ -65,7 +65,7 @@ _SENTENCES = {
     ("waiting", "did_not_happen"): "It did not happen, and has not run again",
     ("failed", "cannot_tell"): "The system could not tell",
     ("failed", "no_answer"): "The system did not answer",
-    ("failed", "queued"): "No worker ran it within 5 minutes",
+    ("failed", "queued"): "It still waited for a worker or its provider after 5 minutes",
     ("failed", "claimed"): "A worker did not finish it within 5 minutes",
     ("failed", "unknown"): "It ran again, and is unknown again",
     ("failed", "failed_terminal"): "It ran again, and failed",
@@ -147,14 +147,19 @@ def will_be(forecast: str, batch: Batch, length: str = "") -> str:
     return why(forecast) if forecast else "Not examined yet"
 
 
+def _filter_word(name: str, text: str) -> str:
+    if name == "state":
+        return state_word(text)
+    return state_word(name) if name in ("stalled", "without_progress", "pending", "closed") else text
+
+
 @register.filter
 def chosen_words(batch: Batch) -> str:
     """How the items of a batch were chosen."""
     by = batch.chosen_by.get("by")
     if by == "filter":
         named = parse_qs(batch.chosen_by.get("query", ""))
-        texts = [state_word(text) if name == "state" else text for name, found in named.items() for text in found]
-        return ", ".join(texts)
+        return ", ".join(_filter_word(name, text) for name, found in named.items() for text in found)
     if by == "group":
         return str(batch.chosen_by.get("type", ""))
     return {"ticks": "selected in the list", "file": "from a provider’s file", "batch": "left by an earlier batch"}.get(

@@ -8,6 +8,7 @@ from django.utils.html import format_html
 from django.utils.safestring import SafeString
 
 from fencewatch.workitems.queries.figures import ClaimEpisode, Item
+from fencewatch.workitems.states import PENDING, RATE_LIMITED
 
 register = template.Library()
 
@@ -21,7 +22,9 @@ ENDINGS = {
     "claim": "replaced by another claim",
     "sweep": "lease ran out",
     "revoke": "revoked",
+    "webhook": "settled by a webhook",
 }
+GIVEN_BACK = {PENDING: "pending at the provider", RATE_LIMITED: "the provider asked for a pause"}
 LOST = {"takeover", "sweep", "revoke", "claim"}
 
 
@@ -30,6 +33,8 @@ def ended_word(claim: ClaimEpisode, item: Item) -> str:
     """How a claim ended, or whether its lease still runs."""
     if claim.ended_by is None:
         return "lease ran out, no worker took over yet" if item.lapsed else "running now"
+    if claim.ended_by == "release" and claim.outcome_code in GIVEN_BACK:
+        return GIVEN_BACK[claim.outcome_code]
     return ENDINGS.get(claim.ended_by, claim.ended_by)
 
 
@@ -45,6 +50,7 @@ def ending(claim: ClaimEpisode, item: Item) -> str:
         "fail": "failed_terminal",
         "park": "unknown",
         "quarantine": "quarantined",
+        "webhook": item.state,
     }
     return f"s-{states.get(claim.ended_by, 'queued')}"
 
@@ -63,7 +69,7 @@ def claim_bar(claim: ClaimEpisode, item: Item) -> SafeString:
     width = max(6.0, position(claim.ended_at or item.at) - left)
     notch = (
         format_html('<rect class="notch" x="{}" width="5" height="10"/>', f"{min(position(claim.begun_at), 995):.1f}")
-        if claim.begun_at
+        if claim.begun_at and not claim.is_withdrawn and not claim.follow_ups
         else ""
     )
     return format_html(

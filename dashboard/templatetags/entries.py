@@ -21,6 +21,12 @@ OUTCOMES = {
     "refused": ("failed_terminal", "failed_terminal", "Not done: not allowed"),
     "busy": ("queued", "queued", "Not done: another change was running"),
 }
+_OF_WEBHOOKS = {
+    "contradicts": "contradicts how the item has ended",
+    "ambiguous": "may mean another item or an earlier call",
+    "no_such_item": "no item has this key",
+    "not_sent": "the item was not sent",
+}
 
 
 @register.simple_tag
@@ -86,4 +92,13 @@ def value(content: Any) -> str:
 @register.filter
 def final_state(entry: Entry) -> str:
     """The state after an entry. An item that a person ended is `closed`, not failed."""
-    return "closed" if entry.state_after == State.FAILED_TERMINAL else entry.state_after or ""
+    is_closed = entry.state_after == State.FAILED_TERMINAL and entry.verb not in ("reconcile", "webhook")
+    return "closed" if is_closed else entry.state_after or ""
+
+
+@register.filter
+def refused_because(entry: Entry) -> str:
+    """Why an entry was not applied, in words."""
+    return (_OF_WEBHOOKS.get(entry.outcome_reason or "") if entry.verb == "webhook" else "") or word(
+        entry.outcome_reason
+    )

@@ -17,6 +17,7 @@ register = template.Library()
 TILE_QUERIES = {
     "stalled": {"stalled": "yes"},
     "without_progress": {"without_progress": "yes"},
+    "pending": {"pending": "yes"},
     "unregistered": {"state": "queued", "target": UNREGISTERED},
 }
 

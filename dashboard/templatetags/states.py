@@ -18,6 +18,7 @@ WORDS = {
     "stalled": "Stalled",
     "without_progress": "Alive, no progress",
     "closed": "Closed",
+    "pending": "Pending",
 }
 
 MEANINGS = {
@@ -30,12 +31,14 @@ MEANINGS = {
     "stalled": "Claimed, but the lease ran out or there is no progress",
     "without_progress": "The worker extends its lease, but makes no progress",
     "closed": "Closed by a person: unresolved, rejected, replaced or abandoned",
+    "pending": "Pending at the provider, which has taken it and has not finished it",
     "unregistered": "No code has registered its job type, so no worker can claim it",
 }
 
 # Each shape is 16 by 16 units, and differs from the others at 13 pixels without colour.
 SHAPES = {
     "queued": '<circle cx="8" cy="8" r="5.5" fill="none" stroke="currentColor" stroke-width="2"/>',
+    "pending": '<path fill-rule="evenodd" d="M8 1.5a6.5 6.5 0 1 1 0 13 6.5 6.5 0 0 1 0-13m0 2a4.5 4.5 0 0 0 0 9z"/>',
     "claimed": '<circle cx="8" cy="8" r="6.5"/>',
     "stalled": '<path d="M2.5 1.5h11v2L9.6 8l3.9 4.5v2h-11v-2L6.4 8 2.5 3.5z"/>',
     "without_progress": '<path fill-rule="evenodd" d="M8 1a7 7 0 1 1 0 14A7 7 0 0 1 8 1M3.5 7v2h9V7z"/>',

@@ -60,6 +60,7 @@ groups:
                or max by (job_type) (fencewatch_queue_age_seconds) * 0
                   + scalar(max(fencewatch:limit{alert="FencewatchWorkWaits", job_type=""}) or vector(900)))
             unless on (job, job_type) max by (job, job_type) (fencewatch_held) > 0
+            unless on (job, job_type) max by (job, job_type) (fencewatch_paused_seconds) > 60
             unless on (job) max by (job) (fencewatch_trouble{kind=~"no_worker|no_broker|no_beat"}) > 0
         for: 5m
         labels: {severity: page}
@@ -78,6 +79,7 @@ groups:
                or max by (job_type) (fencewatch_stalled_age_seconds) * 0
                   + scalar(max(fencewatch:limit{alert="FencewatchWorkStalled", job_type=""}) or vector(600)))
             unless on (job, job_type) max by (job, job_type) (fencewatch_held) > 0
+            unless on (job, job_type) max by (job, job_type) (fencewatch_paused_seconds) > 60
             unless on (job) max by (job) (fencewatch_trouble{kind=~"no_worker|no_broker|no_beat"}) > 0
         for: 5m
         labels: {severity: page}
@@ -87,6 +89,22 @@ groups:
             The worker of an item of {{ $labels.job_type }} lost its lease {{ $value | humanizeDuration }} ago, and no
             other worker has taken the item over.
           runbook_url: https://fencewatch.example/runbooks/work-stalled/?type={{ $labels.job_type }}
+
+      - alert: FencewatchLongPause
+        expr: |
+          max by (job, job_type) (fencewatch_paused_seconds)
+            > on (job_type) group_left ()
+              (max by (job_type) (fencewatch:limit{alert="FencewatchLongPause"})
+               or max by (job_type) (fencewatch_paused_seconds) * 0
+                  + scalar(max(fencewatch:limit{alert="FencewatchLongPause", job_type=""}) or vector(1800)))
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: The provider of {{ $labels.job_type }} keeps asking for a pause
+          description: >-
+            For {{ $value | humanizeDuration }}, the provider has slowed or stopped the work of {{ $labels.job_type }}.
+            The items wait, and lose no attempt. More workers do not help.
+          runbook_url: https://fencewatch.example/runbooks/long-pause/?type={{ $labels.job_type }}
 
       - alert: FencewatchNoProgress
         expr: |
@@ -144,7 +162,7 @@ groups:
               max by (job, job_type) (increase(fencewatch_events_total{verb="quarantine"}[15m]))
                 / sum by (job, job_type) (
                     max by (job, job_type, verb) (
-                      increase(fencewatch_events_total{verb=~"complete|fail|park|sweep|quarantine"}[15m])))
+                      increase(fencewatch_events_total{verb=~"complete|fail|park|sweep|quarantine|webhook"}[15m])))
                 > on (job_type) group_left ()
                   (max by (job_type) (fencewatch:limit{alert="FencewatchManyQuarantined"})
                    or max by (job_type) (fencewatch_events_total) * 0

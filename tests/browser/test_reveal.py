@@ -1,6 +1,5 @@
 """Revealing a payment's key and the text of a handler's error in a browser."""
 
-import re
 from collections.abc import Callable
 from typing import Any
 
@@ -11,7 +10,7 @@ from fencewatch.workitems import protocol
 from fencewatch.workitems.tenancy import add_membership
 from tests.browser.readability import assert_fits_and_is_readable
 from tests.browser.sign_in import Shown, give_session
-from tests.factories.items import add_job_type, claim_one, enqueue
+from tests.factories.items import add_job_type, claim_one, enqueue, row
 from tests.factories.people import digest_of
 from tests.fixtures.processes import Pages
 
@@ -49,7 +48,7 @@ def test_the_key_and_the_error_are_shown_by_a_reason_and_easy_to_copy(
         assert page.locator("#revealed").inner_text() == copied
         return copied
 
-    assert re.fullmatch("[0-9a-f]{64}", reveal("identity_key"))
+    assert reveal("identity_key") == str(row(tenants[0], "payout")["idempotency_key"])
     assert "no answer for DE89 3704\n  payouts.py:41 in send_payout" in reveal("error")
     assert_fits_and_is_readable(page)
     page.reload()

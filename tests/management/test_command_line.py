@@ -53,6 +53,13 @@ def run(*arguments: str) -> tuple[int, dict[str, Any]]:
     return code, json.loads(out.getvalue())
 
 
+def test_the_list_can_be_narrowed_to_pending_items(ada: Any, claim: Claim, tenants: tuple[str, str]) -> None:
+    protocol.send([protocol.Write(protocol.Verb.DEFER, claim, "pending", seconds=60)], using="worker")
+    enqueue(tenants[0], "waits")
+    _, listed = run("list", "--pending")
+    assert [(item["state"], item["condition"]) for item in listed["items"]] == [("queued", "pending")]
+
+
 def test_a_person_works_an_unknown_item_off_from_the_command_line(
     ada: Any, tenants: tuple[str, str], superuser: Any
 ) -> None:

@@ -88,6 +88,22 @@ tests:
     promql_expr_test:
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 59m}
 
+  - name: a long pause of the provider is a ticket, and its backlog wakes nobody; single short ones hide no late work
+    interval: 1m
+    input_series:
+      - {series: 'fencewatch_counted_until_timestamp_seconds{job="shop"}', values: 0+60x60}
+      - {series: 'fencewatch_queue_age_seconds{job="shop",job_type="refund"}', values: 0+60x60}
+      - {series: 'fencewatch_stalled_age_seconds{job="shop",job_type="refund",why="lease_over"}', values: 0+60x60}
+      - {series: 'fencewatch_paused_seconds{job="shop",job_type="refund"}', values: 0+60x60}
+      - {series: 'fencewatch_queue_age_seconds{job="shop",job_type="payout"}', values: 0+60x60}
+      - {series: 'fencewatch_paused_seconds{job="shop",job_type="payout"}', values: 2x60}
+    promql_expr_test:
+      - expr: count by (alertname, job_type) (ALERTS{alertstate="firing"})
+        eval_time: 59m
+        exp_samples:
+          - {labels: '{alertname="FencewatchLongPause",job_type="refund"}', value: 1}
+          - {labels: '{alertname="FencewatchWorkWaits",job_type="payout"}', value: 1}
+
   - name: a worker that hangs wakes nobody because other workers lose their items now and then
     interval: 1m
     input_series:
@@ -244,6 +260,23 @@ tests:
               description: >-
                 The worker of an item of payout lost its lease 30m 0s ago, and no other worker has taken the item over.
               runbook_url: https://fencewatch.example/runbooks/work-stalled/?type=payout
+
+  - name: FencewatchLongPause
+    interval: 1m
+    input_series:
+      - {series: 'fencewatch_counted_until_timestamp_seconds{job="shop"}', values: 0+60x120}
+      - {series: 'fencewatch_paused_seconds{job="shop",job_type="payout"}', values: 0+60x120}
+    alert_rule_test:
+      - alertname: FencewatchLongPause
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: shop, job_type: payout, severity: ticket}
+            exp_annotations:
+              summary: The provider of payout keeps asking for a pause
+              description: >-
+                For 40m 0s, the provider has slowed or stopped the work of payout. The items wait, and lose no attempt.
+                More workers do not help.
+              runbook_url: https://fencewatch.example/runbooks/long-pause/?type=payout
 
   - name: FencewatchNoProgress
     interval: 1m

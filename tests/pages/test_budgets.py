@@ -36,7 +36,7 @@ BUDGETS = {
     "report": ("{report}", 14, 6),
     "batches": ("/batches/", 13, 4),
     "batch": ("{batch}", 17, 10),
-    "job-types": ("/job-types/", 17, 4),
+    "job-types": ("/job-types/", 18, 4),
     "readiness": ("/readiness/", 20, 6),
     "cut-overs": ("/cut-over/", 12, 4),
     "workers": ("/workers/", 16, 4),

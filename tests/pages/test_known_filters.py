@@ -11,7 +11,7 @@ from tests.factories.people import add_person, signed_in
     [
         (
             "/work/?state=unknown",
-            "state, stalled, without_progress, closed, begun, type, because, fault, target, tenant, hours, order, cursor",
+            "state, stalled, without_progress, pending, closed, begun, type, because, fault, target, tenant, hours, order, cursor",
         ),
         ("/audit/?verb=hold", "from, to, actor, verb, outcome, tenant, item, batch, cursor"),
         ("/requests/?", "did"),

@@ -24,6 +24,7 @@ WAITING, OF_TENANT = "work_item_attention", "work_item_attention_of_tenant"
 BACKLOG, DONE, DONE_OF_TENANT = "work_item_backlog_of_tenant", "work_item_done", "work_item_done_of_tenant"
 CAUSE, CAUSE_OF_TENANT = "work_item_cause", "work_item_cause_of_tenant"
 CLOSED, CLOSED_OF_TENANT = "work_item_closed", "work_item_closed_of_tenant"
+PENDING = "work_item_pending"
 
 CASES: list[tuple[str, Filters, set[str], set[str]]] = [
     # name, filters, indexes for people who see everything, indexes for people of some tenants
@@ -37,6 +38,7 @@ CASES: list[tuple[str, Filters, set[str], set[str]]] = [
     ("queued", Filters(states=(State.QUEUED,)), {QUEUED, IN_FLIGHT}, {BACKLOG}),
     ("queued of a job type", Filters(states=(State.QUEUED,), job_types=("other.job",)), {QUEUED}, {BACKLOG}),
     ("queued, unregistered", Filters(states=(State.QUEUED,), targets=(UNREGISTERED,)), {QUEUED, IN_FLIGHT}, {BACKLOG}),
+    ("pending", Filters(pending=True), {PENDING, QUEUED, IN_FLIGHT}, {PENDING}),
     ("claimed", Filters(states=(State.CLAIMED,)), {QUEUED, IN_FLIGHT}, {IN_FLIGHT}),
     ("stalled", Filters(stalled=True), {QUEUED, IN_FLIGHT}, {IN_FLIGHT}),
     ("without_progress", Filters(without_progress=True), {QUEUED, IN_FLIGHT}, {IN_FLIGHT}),
@@ -81,6 +83,9 @@ def database(cluster: Cluster) -> Iterator[Database]:
             )
             shared.superuser.execute(
                 "UPDATE work_item SET closed = true WHERE state = 'failed_terminal' AND item_id % 3 <> 0"
+            )
+            shared.superuser.execute(
+                "UPDATE work_item SET pending_since = updated_at WHERE state IN ('queued', 'claimed') AND item_id % 5 = 1"
             )
         shared.superuser.execute("VACUUM ANALYZE work_item")
         yield shared
@@ -129,6 +134,7 @@ def test_the_overview_and_an_item_use_indexes(user_id: int) -> None:
         CAUSE if user_id == EVERYBODY else CAUSE_OF_TENANT,
         QUEUED if user_id == EVERYBODY else BACKLOG,
         IN_FLIGHT,
+        PENDING,
     }
 
 

@@ -69,7 +69,7 @@ BEGIN
         SELECT coalesce(f.tenant_digest, ''), f.minute,
                sum(f.events * (f.verb IN ('claim', 'takeover'))::int),
                sum(f.events * (f.verb = 'takeover')::int),
-               sum(f.events * (f.verb IN ('complete', 'fail', 'park', 'sweep', 'quarantine'))::int),
+               sum(f.events * (f.verb IN ('complete', 'fail', 'park', 'sweep', 'quarantine', 'webhook'))::int),
                sum(f.events * (f.verb = 'quarantine')::int)
           FROM fresh f
          WHERE f.minute IS NOT NULL

@@ -45,12 +45,19 @@ def _of_all(name: str, about: str, label: str = "", values: tuple[str, ...] = ()
 # A rate misses the first event of a counter that was not there before. So these verbs are shown before they happen.
 _VERBS = (
     *("enqueue", "claim", "takeover", "begin", "complete", "fail", "release", "park", "quarantine", "sweep"),
-    *("error", "late_outcome", "rejected", "reconcile", "redrive"),
+    *("error", "late_outcome", "rejected", "reconcile", "redrive", "webhook"),
 )
 _TROUBLES_OF_JOBS = tuple(kind for kind in ONE_JOB_TYPE if kind not in ("held", UNREGISTERED))
 METRICS = (
     Metric(name="queued_items", about="Items that are due and wait for a worker, counted up to 10,000."),
-    Metric(name="queue_age_seconds", about="How long the oldest due item has waited for a worker."),
+    Metric(
+        name="queue_age_seconds",
+        about="How long the oldest due item has waited for a worker, without the last pause of its provider.",
+    ),
+    Metric(
+        name="pending_items",
+        about="Queued items that are pending at their provider, counted up to 10,000 of all job types.",
+    ),
     Metric(name="claimed_items", about="Items that workers have, counted up to 50,000 of all job types."),
     Metric(
         name="stalled_items",
@@ -85,6 +92,10 @@ METRICS = (
         about="Items of the last hour that were probably sent twice, counted up to 10,000 of all job types.",
     ),
     Metric(name="held", about="1 while a person has put the job type on hold."),
+    Metric(
+        name="paused_seconds",
+        about="For how long the provider has kept asking for a pause. It is 0 a minute after the last one has ended.",
+    ),
     _of_all("workers", "Workers that report, and those that fell silent.", "condition", ("running", "silent")),
     _of_all("worker_slots", "How many handlers the running workers can run at once."),
     _of_all("worker_slots_held", "How many items the running workers have. It is missing under Celery."),

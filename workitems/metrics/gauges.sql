@@ -4,7 +4,8 @@
 -- With ten million items one call takes some 35 milliseconds: it goes along partial indexes and stops each count at a
 -- limit. `clock` is one reading of the database's clock, so that the numbers agree.
 
--- Queued work by job type: how many items are due (at most 10,000), and how long the oldest has been.
+-- Queued work by job type: how many items are due (at most 10,000), and how long the oldest has been. Then
+-- what providers hold up: pending items, and pauses. A pause lasts through gaps of a minute (protocol/providers.sql).
 CREATE OR REPLACE FUNCTION fencewatch.queue_gauges(clock timestamptz)
 RETURNS TABLE (metric text, job_type text, label text, number float8)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
@@ -16,8 +17,20 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = o
                                        WHERE i.state = 'queued' AND i.job_type = h.kind AND i.available_at <= clock
                                        LIMIT 10000) due)
         UNION ALL
-        SELECT 'queue_age_seconds', extract(epoch FROM clock - h.since)) m (metric, number)
+        SELECT 'queue_age_seconds', fencewatch.seconds_waited(h.kind, h.since, clock)) m (metric, number)
      WHERE h.since <= clock
+    UNION ALL
+    SELECT 'pending_items', p.job_type, '', count(*)
+      FROM (SELECT i.job_type FROM fencewatch.work_item i
+             WHERE i.state = 'queued' AND i.pending_since IS NOT NULL
+             ORDER BY i.tenant_digest, i.job_type   -- along their own index
+             LIMIT 10000) p
+     GROUP BY p.job_type
+    UNION ALL
+    SELECT 'paused_seconds', r.job_type, '', date_part('epoch', least(r.until, clock) - r.since)
+      FROM fencewatch.rate_limit r
+      JOIN fencewatch.job_type j ON j.name = r.job_type
+     WHERE r.until > clock - interval '1 minute'
 $$;
 
 -- Claimed work by job type, and what of it is stalled: its lease ran out, or it has made no progress for longer than

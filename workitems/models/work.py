@@ -101,6 +101,7 @@ class JobType(ReadOnlyModel):
     key_expires_on = models.DateField(null=True)
     fingerprint = models.TextField()
     moved_at = models.DateTimeField(null=True)
+    drops_repeats = models.BooleanField(null=True)
 
     objects = JobTypes()
 
@@ -149,6 +150,7 @@ class Item(ReadOnlyModel):
     closed = models.BooleanField()
     start_when_approved = models.DateTimeField(null=True)
     traceparent = models.TextField(null=True)
+    pending_since = models.DateTimeField(null=True)
 
     # A job type that nobody registered has no row: null=True makes this a left join, so its items stay in sight.
     registered = models.ForeignObject(

@@ -95,6 +95,21 @@ ONE_JOB_TYPE = {
         runbook="",
     ),
 }
+# The provider of a job type has answered 429, or has sent Retry-After.
+_PAUSES = {
+    "paused": Description(
+        title="The provider of {job_type} has asked for a pause",
+        meanwhile="Its queued items wait, and lose no attempt. Other job types are not affected.",
+        next_step="Nothing to do. Workers continue automatically.",
+        runbook="",
+    ),
+    "long_pause": Description(
+        title="The provider of {job_type} has long asked for a pause",
+        meanwhile="Its queued items wait, and lose no attempt. More workers do not help.",
+        next_step="Ask the provider why it limits your calls, or for a higher limit.",
+        runbook="long-pause",
+    ),
+}
 # Only the overview and the doctor show this one. A nightly dump must not wake anybody.
 _OLD_SNAPSHOT = Description(
     title="An old snapshot of the database is held by {holder}",
@@ -123,7 +138,7 @@ class Trouble:
     since: datetime.datetime | None
     job_type: str = ""
     waiting: int = 0
-    held_until: datetime.datetime | None = None
+    held_until: datetime.datetime | None = None  # the end of a hold or of a pause
     held_reason: str = ""
     holder: str = ""  # of an old snapshot; empty for a person who does not see all tenants
 
@@ -133,9 +148,14 @@ class Trouble:
         return self.kind == "held"
 
     @property
+    def is_pause(self) -> bool:
+        """Whether the provider has asked for this. `since` is then when the pause began."""
+        return self.kind in _PAUSES
+
+    @property
     def stops_work(self) -> bool:
         """Whether work waits that nobody wants to wait."""
-        return self.kind not in {"held", "unserved", "old_snapshot"}
+        return self.kind not in {"held", "paused", "unserved", "old_snapshot"}
 
     @property
     def mark(self) -> str:
@@ -171,6 +191,8 @@ class Trouble:
     def _description(self) -> Description:
         if self.kind == "old_snapshot":
             return _OLD_SNAPSHOT
+        if self.is_pause:
+            return _PAUSES[self.kind]
         if self.kind.startswith(AWAY):
             return replace(_AWAY, title=_AWAY.title.format(self.kind.removeprefix(AWAY)))
         return (ONE_JOB_TYPE if self.job_type else EVERYWHERE)[self.kind]
@@ -185,10 +207,14 @@ def troubles(scope: Scope, *, using: str = DEFAULT_DB_ALIAS) -> tuple[Trouble, .
     """What is wrong for this person: first what affects all work, then the job types in `scope`."""
     tenants = None if scope.sees_all else list(scope.tenants)
     sql = (
-        "SELECT *, '' AS holder FROM fencewatch.work_troubles(%s::bytea[])"
+        "WITH due AS MATERIALIZED (SELECT * FROM fencewatch.due_work(%s::bytea[]))"  # read only during a pause
+        " SELECT *, '' AS holder FROM fencewatch.work_troubles(%s::bytea[])"
+        " UNION ALL SELECT p.kind, p.since, p.job_type,"
+        " coalesce((SELECT d.waiting FROM due d WHERE d.kind = p.job_type), 0), p.held_until, '', ''"
+        " FROM fencewatch.pauses() p"
         " UNION ALL SELECT 'old_snapshot', since, '', 0, NULL, '', holder FROM fencewatch.old_snapshot()"
     )
-    return _merged(common_troubles(using=using), _read(sql, [tenants], using=using))
+    return _merged(common_troubles(using=using), _read(sql, [tenants, tenants], using=using))
 
 
 def troubles_beside_work() -> tuple[Trouble, ...]:
@@ -198,7 +224,10 @@ def troubles_beside_work() -> tuple[Trouble, ...]:
 
 def troubles_for_notices(tenants: Sequence[bytes], *, using: str) -> tuple[Trouble, ...]:
     """The troubles that stop work, of all tenants or of these."""
-    sql = "SELECT * FROM fencewatch.troubles_to_tell(%s::bytea[])"
+    sql = (
+        "SELECT * FROM fencewatch.troubles_to_tell(%s::bytea[])"
+        " UNION ALL SELECT kind, since, job_type, 0, held_until, '' FROM fencewatch.pauses()"
+    )
     found = _merged(common_troubles(using=using), _read(sql, [list(tenants) or None], using=using))
     return tuple(trouble for trouble in found if trouble.stops_work)
 

@@ -105,15 +105,43 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT * FROM walk LIMIT 1000
 $$;
 
+-- How many seconds an item that was due at `due` has waited for a worker. The last pause that its provider has asked
+-- for does not count.
+CREATE OR REPLACE FUNCTION fencewatch.seconds_waited(of_type text, due timestamptz, clock timestamptz) RETURNS float8
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT date_part('epoch', clock - due)
+           - greatest(0, (SELECT date_part('epoch', least(r.until, clock) - greatest(r.since, due))
+                            FROM fencewatch.rate_limit r
+                           WHERE r.job_type = of_type))
+$$;
+
+-- The job types whose provider has asked for a pause, unless they are on hold. After half an hour a pause is long, and
+-- lasts through the short gaps in which workers try again. This is no part of work_troubles, since earlier releases
+-- have no words for these kinds. Like holds, pauses belong to no tenant.
+CREATE OR REPLACE FUNCTION fencewatch.pauses()
+RETURNS TABLE (kind text, since timestamptz, job_type text, held_until timestamptz)
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT CASE WHEN p.is_long THEN 'long_pause' ELSE 'paused' END, r.since, r.job_type, r.until
+      FROM fencewatch.page_clock() clock
+     CROSS JOIN fencewatch.rate_limit r
+      JOIN fencewatch.job_type j ON j.name = r.job_type
+     CROSS JOIN LATERAL (SELECT least(r.until, clock) - r.since > interval '30 minutes' AS is_long) p
+     WHERE (r.until > clock OR p.is_long AND r.until > clock - interval '1 minute')
+       AND (j.held_until > clock) IS NOT TRUE
+       AND j.name NOT LIKE '% (drill)'
+$$;
+
 -- Due work by job type, of some tenants or of all (null): how many items (`most`: as many or more) and since when the
--- oldest is due. It lists the twenty job types that have waited longest, and those on hold. It runs with its caller's
--- rights, so that row security binds pages.
+-- oldest is due. It lists the twenty job types that have waited longest, and those on hold or paused. It runs with its
+-- caller's rights, so that row security binds pages.
 CREATE OR REPLACE FUNCTION fencewatch.due_work(of_tenants bytea[], most int DEFAULT 10001)
 RETURNS TABLE (kind text, waiting int, since timestamptz)
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     clock timestamptz := fencewatch.page_clock();
-    held text[] := ARRAY(SELECT j.name FROM fencewatch.job_type j WHERE j.held_until > clock);
+    held text[] := ARRAY(SELECT j.name FROM fencewatch.job_type j WHERE j.held_until > clock
+                         UNION
+                         SELECT p.job_type FROM fencewatch.pauses() p);
 BEGIN
     IF of_tenants IS NULL THEN
         RETURN QUERY
@@ -151,7 +179,7 @@ BEGIN
 END $$;
 
 -- Each job type on hold, each one whose due work has waited for more than 5 minutes, with the reason, and each one that
--- no worker has. Key records that ran out are reported apart (queries/key_records.py).
+-- no worker has. Key records that ran out are reported apart (queries/key_records.py), and so are pauses.
 CREATE OR REPLACE FUNCTION fencewatch.work_troubles(of_tenants bytea[], most int DEFAULT 10001)
 RETURNS TABLE (kind text, since timestamptz, job_type text, waiting int, held_until timestamptz, held_reason text)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
@@ -161,7 +189,11 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
                 WHEN d.kind IS NULL THEN 'unserved'
                 ELSE fencewatch.why_late(j.name, j.fingerprint) END,
            coalesce(d.since, s.seen_at), coalesce(j.name, d.kind), coalesce(d.waiting, 0), j.held_until, j.held_reason
-      FROM fencewatch.due_work(of_tenants, most) d
+      FROM (SELECT w.*
+              FROM fencewatch.due_work(of_tenants, most) w
+             WHERE w.kind NOT IN (SELECT p.job_type FROM fencewatch.pauses() p)
+               AND fencewatch.seconds_waited(w.kind, w.since, fencewatch.page_clock()) >= 300
+                OR w.kind IN (SELECT h.name FROM fencewatch.job_type h WHERE h.held_until > clock_timestamp())) d
       FULL JOIN fencewatch.job_type j ON j.name = d.kind
       LEFT JOIN fencewatch.unserved_types() s ON s.job_type = j.name
      WHERE j.held_until > (SELECT clock_timestamp())
@@ -183,12 +215,13 @@ CREATE POLICY owner_all ON worker_presence TO fencewatch_owner USING (true) WITH
 CREATE POLICY owner_all ON job_type_presence TO fencewatch_owner USING (true) WITH CHECK (true);
 CREATE POLICY actions_all ON job_type_presence TO fencewatch_actions USING (true) WITH CHECK (true);
 CREATE POLICY web_read ON worker_presence FOR SELECT TO fencewatch_web USING (true);  -- workers belong to no tenant
-GRANT EXECUTE ON FUNCTION fencewatch.common_troubles(), fencewatch.troubles_to_tell(bytea[]),
+GRANT EXECUTE ON FUNCTION fencewatch.common_troubles(), fencewatch.troubles_to_tell(bytea[]), fencewatch.pauses(),
     fencewatch.report_worker(text, jsonb, float8, boolean, int, float8) TO fencewatch_keeper;
 GRANT EXECUTE ON FUNCTION fencewatch.common_troubles() TO fencewatch_web;
 GRANT EXECUTE ON FUNCTION
     fencewatch.why_late(text, text), fencewatch.unserved_types(), fencewatch.queue_heads(),
-    fencewatch.due_work(bytea[], int), fencewatch.work_troubles(bytea[], int)
+    fencewatch.due_work(bytea[], int), fencewatch.work_troubles(bytea[], int), fencewatch.pauses(),
+    fencewatch.seconds_waited(text, timestamptz, timestamptz)
     TO fencewatch_web, fencewatch_keeping;
 GRANT CREATE ON SCHEMA fencewatch TO fencewatch_keeping;
 ALTER FUNCTION fencewatch.troubles_to_tell(bytea[]) OWNER TO fencewatch_keeping;

@@ -212,7 +212,7 @@ def for_person(found: Sequence[Waiting]) -> tuple[Waiting, ...]:
 
 def cause_of(filters: Filters) -> Cause | None:
     """The cause whose items a list with these filters shows; None if it shows others too."""
-    if len(filters.job_types) != 1 or filters.closed:
+    if len(filters.job_types) != 1 or filters.closed or filters.pending:
         return None
     if filters.stalled:
         state, because = STALLED, "-"

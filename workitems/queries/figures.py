@@ -32,6 +32,7 @@ from fencewatch.workitems.queries.scope import (
     BadFilter,
     Filters,
     Scope,
+    pending_range,
     range_of,
 )
 from fencewatch.workitems.queries.waiting import Tally, Total, tallies
@@ -72,6 +73,7 @@ THRESHOLDS: Mapping[str, float | None] = {
     "unregistered": 0,
     "claimed": None,
     "queued": 5 * 60,
+    "pending": None,
 }
 
 _SQL = Path(__file__).with_name("figures.sql")
@@ -113,6 +115,11 @@ class Overview:
     def tile(self, key: str) -> Tile:
         """The tile with this key."""
         return next(tile for tile in self.tiles if tile.key == key)
+
+    @property
+    def pending(self) -> Tile | None:
+        """The items that are pending at their provider; None if there are none, or they were not counted."""
+        return next((tile for tile in self.tiles if tile.key == "pending" and tile.count), None)
 
     @property
     def is_waiting(self) -> bool:
@@ -158,6 +165,12 @@ def overview(scope: Scope) -> Overview:
 def job_types() -> tuple[JobFacts, ...]:
     """Every registered job type, by name: for filters and explanations."""
     return tuple(facts_of(name, row) for name, row in registered_types().items())
+
+
+def pauses() -> Mapping[str, tuple[datetime.datetime, datetime.datetime]]:
+    """The job types whose provider has asked for a pause that still lasts: since when, and until when."""
+    sql = "SELECT job_type, since, until FROM fencewatch.rate_limit WHERE until > fencewatch.page_clock()"
+    return {name: (since, until) for name, since, until in run(sql, {})}
 
 
 def may_hold() -> tuple[datetime.datetime, Mapping[str, bool]]:
@@ -216,7 +229,11 @@ def _queued(scope: Scope, params: dict[str, Any]) -> list[Tile]:
     # For all tenants this reads only the index ranges of unregistered job types; for some tenants, the oldest items of
     # their backlog.
     unregistered = "NOT EXISTS (SELECT FROM fencewatch.job_type j WHERE j.name = part.kind)"
+    pending, asked = pending_range(State.QUEUED, scope), pending_range(State.CLAIMED, scope)
     sql = statements(_SQL)["queue"].format(
+        pending=count_arm(pending, ()),
+        oldest_pending=pending.each(f"{pending.since} AS since", (), f"ORDER BY {pending.since} LIMIT 1"),
+        asked=asked.each(f"{asked.since} AS since", (), f"ORDER BY i.claimed_at LIMIT {CAP + 1}"),
         queued=count_arm(queue, ()),
         oldest_queued=queue.each(f"{queue.since} AS since", (), f"ORDER BY {queue.since} LIMIT 1"),
         unregistered=queue.each(
@@ -228,7 +245,7 @@ def _queued(scope: Scope, params: dict[str, Any]) -> list[Tile]:
     (row,) = run(sql, params | {"cap": CAP})
     return [
         _tile(key, min(count, CAP), since, None, at=params["at"], capped=count > CAP)
-        for key, (count, since) in {"queued": row[:2], "unregistered": row[2:]}.items()
+        for key, (count, since) in {"queued": row[:2], "unregistered": row[2:4], "pending": row[4:]}.items()
     ]
 
 

@@ -65,11 +65,14 @@ SELECT 'failed_terminal', (SELECT min(i.since) FROM ({oldest_failed_terminal}) i
 
 -- name: queue
 -- The backlog: how many items, when the first one fell due, how many have an unregistered job type, and since when.
--- Always one row.
+-- Then how many are pending at their provider, with those that workers ask about now, and since when. Always one row.
 SELECT (SELECT count(*) FROM (SELECT FROM ({queued}) i LIMIT %(cap)s + 1) q),
        (SELECT min(i.since) FILTER (WHERE i.since <= %(at)s) FROM ({oldest_queued}) i),
-       unregistered.number, unregistered.oldest
-  FROM (SELECT count(*) AS number, min(s.since) AS oldest
+       unregistered.number, unregistered.oldest,
+       (SELECT count(*) FROM (SELECT FROM ({pending}) i LIMIT %(cap)s + 1) p) + asked.number,
+       least((SELECT min(i.since) FROM ({oldest_pending}) i), asked.oldest)
+  FROM (SELECT count(*) AS number, min(i.since) AS oldest FROM ({asked}) i) asked,
+       (SELECT count(*) AS number, min(s.since) AS oldest
           FROM ({unregistered}) s
          WHERE NOT EXISTS (SELECT FROM fencewatch.job_type j WHERE j.name = s.job_type)) unregistered;
 

@@ -7,7 +7,7 @@ from typing import Any
 
 from fencewatch.workitems.models import WorkEvent
 from fencewatch.workitems.queries.reading import select
-from fencewatch.workitems.states import State
+from fencewatch.workitems.states import PENDING, State
 
 EVENTS_SHOWN = 100
 LATE = {"late_outcome", "rejected"}  # a worker's claim, no change
@@ -32,6 +32,17 @@ class Event:
     detail: Any
 
     @property
+    def is_by_webhook(self) -> bool:
+        """Whether a webhook has ended the item, or has contradicted how it ended."""
+        return self.verb == "webhook" or bool(self.contradicts_with)
+
+    @property
+    def contradicts_with(self) -> str:
+        """The state that a webhook has named for an item that had ended otherwise; empty for any other event."""
+        is_report = self.verb == "late_outcome" and isinstance(self.detail, dict)
+        return str(self.detail.get("webhook", "")) if is_report else ""
+
+    @property
     def by(self) -> int | None:
         """The person whose decision it was; None for what machines do."""
         return self.detail.get("by") if isinstance(self.detail, dict) else None
@@ -39,11 +50,15 @@ class Event:
     @property
     def shown_state(self) -> str:
         """The state that it led to; `closed` where a person ended the item, which is no failure."""
+        if self.state_after == State.QUEUED and self.outcome_code == PENDING:
+            return PENDING
         return "closed" if self.state_after == State.FAILED_TERMINAL and self.by is not None else self.state_after
 
     @property
     def evidence(self) -> Any:
         """What is worth reading of `detail`: not who, which stands beside it."""
+        if self.is_by_webhook:
+            return None
         if not isinstance(self.detail, dict):
             return self.detail
         return {key: value for key, value in self.detail.items() if key not in _NOT_EVIDENCE}
@@ -56,7 +71,11 @@ class Event:
 
 @dataclass(frozen=True, kw_only=True)
 class ClaimEpisode:
-    """One claim, from its start to the event that ended it."""
+    """One claim, from its start to the event that ended it.
+
+    `follow_ups`: it stands for so many claims of an item that was pending; 0 for any other claim.
+    `is_withdrawn`: it has stamped an effect, and has taken the stamp back because it had certainly done nothing.
+    """
 
     fence: int
     worker: str | None
@@ -67,6 +86,8 @@ class ClaimEpisode:
     ended_at: datetime.datetime | None = None
     ended_by: str | None = None
     outcome_code: str | None = None
+    follow_ups: int = 0
+    is_withdrawn: bool = False
 
     @property
     def is_over(self) -> bool:

@@ -2,12 +2,13 @@
 
 import datetime
 import functools
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from fencewatch.workitems.identifiers import full, show
 from fencewatch.workitems.models import Batch, WorkItem
 from fencewatch.workitems.queries.batches import waiting_batch
+from fencewatch.workitems.queries.follow_ups import Line, folded, lines_of, marked
 from fencewatch.workitems.queries.history import (
     EVENTS_READ,
     EVENTS_SHOWN,
@@ -56,7 +57,9 @@ class Item(Row):
     claims: tuple[ClaimEpisode, ...]
     claims_cut: bool
     events: tuple[Event, ...]
-    older_events: int | None
+    lines: tuple[Line, ...]  # the history as its page shows it
+    older_events: int | None  # than those of `lines`
+    contradiction: Event | None  # a webhook that has named the other outcome
     runs: tuple[Run, ...] = ()  # newest first
     next_ask: NextAsk | None = None  # None: nobody asks by itself, so people decide
     payload_check: CheckRun | None = None  # the newest look at its payload
@@ -97,18 +100,18 @@ class Item(Row):
         return tuple(limits)
 
     @property
-    def key_window_left_seconds(self) -> float | None:
-        """How long the provider remembers the key of a type C item that has begun; negative after that."""
-        if self.facts.key_window_seconds is None or self.first_effect_at is None:
-            return None
-        return self.facts.key_window_seconds - (self.at - self.first_effect_at).total_seconds()
+    def claim_count(self) -> int:
+        """How many claims `claims` stands for."""
+        return sum(claim.follow_ups or 1 for claim in self.claims)
 
     @property
-    def duplicate_risk(self) -> str:
-        """What prevents a duplicate effect of this item, or that nothing does."""
-        if (self.key_window_left_seconds or 1) <= 0:
-            return "The provider may have forgotten its key. A retry may send it again"
-        return self.facts.duplicate_risk
+    def contradiction_words(self) -> str:
+        """What a webhook has said against the outcome; empty if none has."""
+        if self.contradiction is None:
+            return ""
+        if self.contradiction.contradicts_with == State.SUCCEEDED:
+            return "A webhook says that it succeeded, but it had ended without success."
+        return "A webhook says that it failed, but it had succeeded."
 
     @property
     def key_is_over(self) -> bool:
@@ -128,8 +131,10 @@ class Item(Row):
         )
         requested = [(request.request_id, request.status) for request in self.requests[:3]]
         more = (self.facts.held_until, self.next_ask, self.provider_references, self.batch, self.left_out)
+        paused = self.stored.paused_until
         what = (self.digest, self.state, newest, self.effect_at, self.outcome_code, self.replaced_by)
-        return stamp_of(self.at, *what, asked, looked, requested, *shown, *more, bucket_seconds=5 if self._ages else 60)
+        step = 5 if self._ages else 60
+        return stamp_of(self.at, *what, asked, looked, requested, paused, *shown, *more, bucket_seconds=step)
 
     @property
     def _ages(self) -> bool:
@@ -168,6 +173,7 @@ def item(scope: Scope, digest: bytes, *, before_event: int | None = None) -> Ite
     """The item with this digest. None: there is no such item in this scope.
 
     `before_event` pages through its history: only events with a lower number, the newest first, 100 at a time.
+    Without it, each run of follow-ups is one line.
     """
     at = database_clock()
     row = next(iter(rows_of([digest], at=at)), None)
@@ -178,6 +184,11 @@ def item(scope: Scope, digest: bytes, *, before_event: int | None = None) -> Ite
         history = parts.read("the history", lambda: history_of(found, before=before_event))
         details = parts.read("answers, requests and references", lambda: _details(found, at=at))
     newest, shown = history or ((), ())
+    claims = marked(claims_of(reversed(newest[:EVENTS_READ])), newest[:EVENTS_READ], found)
+    lines = lines_of(shown[:EVENTS_READ], claims, folds=before_event is None)[:EVENTS_SHOWN]
+    contradiction = next((event for event in newest if event.contradicts_with), None)
+    if contradiction and row.state is State.FAILED_TERMINAL and not row.closed:
+        row = replace(row, reason=f"Failed: {row.outcome_code}.")  # without the advice to try again
     return Item(
         **vars(row),
         **details or {},
@@ -191,10 +202,12 @@ def item(scope: Scope, digest: bytes, *, before_event: int | None = None) -> Ite
         first_effect_at=found.first_effect_at,
         stamping_fence=found.stamping_fence,
         cleared_for_attempt=found.cleared_for_attempt,
-        claims=claims_of(reversed(newest[:EVENTS_READ])),
+        claims=folded(claims),
         claims_cut=len(newest) > EVENTS_READ,
         events=tuple(shown[:EVENTS_SHOWN]),
-        older_events=shown[EVENTS_SHOWN - 1].event_id if len(shown) > EVENTS_SHOWN else None,
+        lines=tuple(lines),
+        older_events=lines[-1].first.event_id if lines and lines[-1].first is not shown[-1] else None,
+        contradiction=contradiction,
         has_errors=any(event.verb == "error" for event in newest),
         began_before_history=history is not None
         and len(newest) <= EVENTS_READ

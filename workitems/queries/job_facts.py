@@ -41,6 +41,7 @@ class JobFacts:
     held_until: datetime.datetime | None = None
     held_reason: str = ""
     held_by: int | None = None
+    drops_repeats: bool | None = None  # False: nobody has said that its API does. Then it has no key window
     key_window_seconds: int | None = None
     key_scope: str = ""
     key_mismatch: str = ""
@@ -61,6 +62,8 @@ class JobFacts:
             return "Not known: no job type of this name is registered"
         if self.target == Target.D and self.foreign_claims:
             return "A worker may send it again after a lost lease"
+        if self.drops_repeats is False:
+            return "Nobody has said that the provider drops repeats. A retry may send it again"
         return DUPLICATE_RISK[Target(self.target)].format(window=self.key_window)
 
     @property
@@ -100,6 +103,8 @@ def facts_of(name: str, registered: JobType | None) -> JobFacts:
         for field in JobFacts.__dataclass_fields__
         if field not in {"registered", "target_name"}
     }
+    if registered.drops_repeats is False:
+        return JobFacts(registered=True, target_name="API", **taken | {"key_window_seconds": None})
     return JobFacts(registered=True, target_name=TARGET_NAME[Target(registered.target)], **taken)
 
 

@@ -124,6 +124,7 @@ def _without_clock(row: Row) -> tuple[object, ...]:
         row.begun,
         row.next_owner,
         row.facts.held_until,
+        row.stored.paused_until,
         row.since,
         row.effect_at,
         row.outcome_code,
@@ -141,7 +142,7 @@ def _ranges(
     ranges = [
         (found, filters.conditions(state))
         for state in filters.wanted
-        for found in ranges_of(state, scope, closed=filters.closed)
+        for found in ranges_of(state, scope, closed=filters.closed, pending=filters.pending)
     ]
     if scope.sees_all and any(index_range.state in OPEN for index_range, _ in ranges):
         params["kinds"] = list(filters.job_types) or open_kinds()
@@ -237,6 +238,8 @@ def spell_window(hours: int) -> str:
 def _note(filters: Filters) -> str:
     if filters.closed:
         return "Items that a person closed. They need no action."
+    if filters.pending:
+        return "Their provider has taken them, and has not finished them. They need no action."
     if State.SUCCEEDED in filters.wanted and filters.window_hours != ANY_TIME:
         return (
             f"Finished items of the last {spell_window(filters.window_hours)}. Choose a longer time to see older ones."

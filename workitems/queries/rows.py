@@ -6,19 +6,13 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from fencewatch.workitems.causes import went_wrong
-from fencewatch.workitems.faults import quarantined_because
 from fencewatch.workitems.identifiers import full, show
-from fencewatch.workitems.queries.job_facts import JobFacts, facts_of, held_words
+from fencewatch.workitems.protocol.lease import FOREIGN
+from fencewatch.workitems.queries import situations
+from fencewatch.workitems.queries.job_facts import JobFacts, facts_of
+from fencewatch.workitems.queries.situations import spell as spell
 from fencewatch.workitems.queries.stored import stored_items
-from fencewatch.workitems.states import AWAY, State, Target
-
-LONG_DUE = 300  # seconds: from then on pages say that no worker has claimed the item
-_TWIN = "It has the same payload as an earlier operation, so it was probably sent twice. It waits for approval."
-_ENDED = {
-    "rejected": "A person rejected it",
-    "superseded": "A person replaced it with a new operation",
-    "abandoned": "A person abandoned it",
-}
+from fencewatch.workitems.states import State, Target
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -59,6 +53,8 @@ class Row:
     awaits_approval: bool
     closed: bool  # a person closed it: as unresolved, or by reject, replace or abandon. This is not a failure
     held: bool  # its job type is on hold: no worker claims it before the hold ends
+    is_pending: bool  # at the provider, since `since`; also while a worker asks about it, unless that claim is stalled
+    waits_for_pause: bool  # which its provider has asked for
     updated_at: datetime.datetime
     enqueued_at: datetime.datetime
     next_owner: str
@@ -69,6 +65,45 @@ class Row:
     def went_wrong(self) -> str:
         """What went wrong for an unknown, quarantined or failed item."""
         return went_wrong(self.state, self.outcome_code, self.fault, target=self.facts.target)
+
+    @property
+    def cause(self) -> str:
+        """The same, if it says more than the outcome code and the reason do; otherwise empty."""
+        has_words = self.outcome_code and self.went_wrong != self.outcome_code
+        is_wrong = self.state in (State.UNKNOWN, State.FAILED_TERMINAL) and not self.ended_by_person
+        return self.went_wrong if is_wrong and has_words else ""
+
+    @property
+    def key_window_left_seconds(self) -> float | None:
+        """How long the provider remembers the key of a type C item that has begun; negative after that."""
+        return situations.key_window_left(self.stored, self.facts)
+
+    @property
+    def has_own_key(self) -> bool:
+        """Whether it may have reached its provider under a key that Fencewatch does not know."""
+        return self.facts.target == Target.C and self.stored.effect_system == FOREIGN
+
+    @property
+    def duplicate_risk(self) -> str:
+        """What prevents a duplicate effect of this item, or that nothing does."""
+        if self.has_own_key:
+            return "It may have acted under a key of its own. A retry may send it again"
+        if (self.key_window_left_seconds or 1) <= 0:
+            return "The provider may have forgotten its key. A retry may send it again"
+        return self.facts.duplicate_risk
+
+    @property
+    def next_ask_at(self) -> datetime.datetime | None:
+        """When a worker asks about a pending item next. None: one is asking, none can, or it is not pending."""
+        item = self.stored
+        if not self.is_pending or self.state is State.CLAIMED or not self.can_ask:
+            return None
+        return max(filter(None, (item.available_at, item.paused_until, self.facts.held_until)))  # type: ignore[no-any-return]
+
+    @property
+    def can_ask(self) -> bool:
+        """Whether a worker can find out how it stands while it is pending."""
+        return situations.can_ask(self.stored, self.facts)
 
     @property
     def stalled(self) -> bool:
@@ -83,7 +118,7 @@ class Row:
     @property
     def is_overdue(self) -> bool:
         """Whether it is due for so long that a worker should have claimed it."""
-        return self.state is State.QUEUED and self.age_seconds >= LONG_DUE
+        return self.state is State.QUEUED and not self.is_pending and self.age_seconds >= situations.LONG_DUE
 
     @property
     def begun(self) -> bool:
@@ -117,6 +152,8 @@ class Row:
             return "without_progress"
         if self.lapsed:
             return "stalled"
+        if self.is_pending:
+            return "pending"
         if self.waiting:
             return "waiting"
         if self.closed:
@@ -127,20 +164,9 @@ class Row:
             return "awaits approval"
         if self.waits_for_hold:
             return "on hold"
+        if self.waits_for_pause:
+            return "paused"
         return "not due" if self.due_in_seconds is not None else ""
-
-
-def spell(seconds: float) -> str:
-    """A duration in words of two parts at most: `45 s`, `12 min`, `3 h 5 min`, `2 d 4 h`."""
-    whole = max(0, int(seconds))
-    if whole < 60:
-        return f"{whole} s"
-    minutes, hours, days = whole // 60, whole // 3600, whole // 86_400
-    if hours == 0:
-        return f"{minutes} min"
-    if days == 0:
-        return f"{hours} h {minutes % 60} min" if minutes % 60 else f"{hours} h"
-    return f"{days} d {hours % 24} h" if hours % 24 else f"{days} d"
 
 
 def rows_of(digests: Sequence[bytes], *, at: datetime.datetime) -> tuple[Row, ...]:
@@ -157,7 +183,9 @@ def rows_of(digests: Sequence[bytes], *, at: datetime.datetime) -> tuple[Row, ..
 
 def _fields(item: Any, facts: JobFacts) -> dict[str, Any]:
     state = State(item.state)
-    lapsed = state is State.CLAIMED and item.lease_left is not None and item.lease_left < 0
+    lapsed = item.is_lapsed
+    unspent = item.unspent_attempts
+    asks = item.is_pending and state is State.CLAIMED  # such a claim counts only if it ends the item
     return {
         "stored": item,
         "digest": bytes(item.op_digest),
@@ -179,9 +207,9 @@ def _fields(item: Any, facts: JobFacts) -> dict[str, Any]:
         "age_seconds": max(0.0, item.age),
         "due_in_seconds": -item.age if state is State.QUEUED and item.age < 0 else None,
         "fence": item.fence,
-        "attempts": item.attempts - item.unspent_attempts,
-        "max_attempts": item.max_attempts - item.unspent_attempts,
-        "unspent": item.unspent_attempts,
+        "attempts": item.attempts - unspent - asks,
+        "max_attempts": item.max_attempts - unspent,
+        "unspent": unspent,
         "lease_owner": item.lease_owner,
         "lease_expires_at": item.lease_expires_at,
         "lease_left_seconds": item.lease_left,
@@ -192,21 +220,15 @@ def _fields(item: Any, facts: JobFacts) -> dict[str, Any]:
         "fault": item.fault,
         "awaits_approval": item.start_when_approved is not None,
         "closed": item.closed,
-        "held": _is_held(item),
+        "held": situations.is_held(item),
+        "is_pending": item.is_pending,
+        "waits_for_pause": situations.waits_for_pause(item),
         "updated_at": item.updated_at,
         "enqueued_at": item.enqueued_at,
         "next_owner": _next_owner(item, state=state, facts=facts, lapsed=lapsed),
-        "reason": _reason(item, state=state, facts=facts, lapsed=lapsed),
-        "acted": _acted(item),
+        "reason": situations.reason(item, state=state, facts=facts, lapsed=lapsed),
+        "acted": situations.acted(item),
     }
-
-
-def _is_held(item: Any) -> bool:
-    return (
-        item.registered is not None
-        and item.registered.held_until is not None
-        and item.registered.held_until > item.clock
-    )
 
 
 def _next_owner(item: Any, *, state: State, facts: JobFacts, lapsed: bool) -> str:
@@ -216,87 +238,4 @@ def _next_owner(item: Any, *, state: State, facts: JobFacts, lapsed: bool) -> st
         return facts.next_owner(State.QUARANTINED)
     if facts.key_is_over(item.clock) and (lapsed or state is State.QUEUED):
         return facts.next_owner(State.FAILED_TERMINAL)  # no worker takes it before the owner renews the key record
-    return facts.next_owner(state)
-
-
-def _acted(item: Any) -> str:
-    if item.state == State.SUCCEEDED:
-        return "it is done"
-    if item.effect_at is not None:
-        return f"it may have acted since {item.effect_at:%H:%M:%S} UTC on {item.effect_at:%d %B}"
-    if item.foreign_claimed:
-        return "a worker of another program had it, so it may have acted"
-    if (
-        item.state == State.CLAIMED
-        and not item.waiting_in_worker
-        and item.registered
-        and item.registered.target == Target.D
-    ):
-        return "its handler has started, so it may have acted"
-    if item.failed_over:
-        return "a failover may have lost one of its claims, so it may have acted"
-    if item.registered is not None and item.registered.target == Target.A:
-        return "it has not acted: its effect is saved together with its outcome"
-    return "it has not acted"
-
-
-def _reason(item: Any, *, state: State, facts: JobFacts, lapsed: bool) -> str:
-    match state:
-        case State.CLAIMED:
-            return _claimed_reason(item, facts=facts, lapsed=lapsed)
-        case State.UNKNOWN if item.closed:
-            return f"Closed as unresolved. Nobody knows whether the effect happened; {_acted(item)}."
-        case State.UNKNOWN:
-            return f"Nobody knows whether the effect happened; {_acted(item)}."
-        case State.QUARANTINED:
-            return f"{quarantined_because(item.outcome_code, item.fault)}."
-        case State.FAILED_TERMINAL if item.closed:
-            return f"{_ENDED.get(item.outcome_code, 'A person ended it')}. This is not a failure."
-        case State.FAILED_TERMINAL:
-            return f"Failed: {item.outcome_code or 'no outcome on record'}. To try again, enqueue a new operation."
-        case State.SUCCEEDED:
-            return f"Done{f': {item.outcome_code}' if item.outcome_code else ''}."
-        case State.QUEUED:
-            return _queued_reason(item, facts=facts)
-
-
-def _queued_reason(item: Any, *, facts: JobFacts) -> str:
-    if not facts.registered:
-        return "No worker can claim it: no job type of this name is registered."
-    if item.start_when_approved is not None:
-        return _TWIN if facts.holds_twins else "Its first run waits for approval."
-    if facts.key_is_over(item.clock):
-        return f"No worker claims it: {_key_is_over(facts)}"
-    if _is_held(item):
-        return f"{held_words(facts)} After that, a worker claims it automatically."
-    if item.outcome_code in AWAY:
-        when = f"in {spell(-item.age)}" if item.age < 0 else "as soon as a worker is free"
-        return f"{AWAY[item.outcome_code]}, so it did not run. It runs again {when}. This does not count as an attempt."
-    if item.age < 0:
-        return f"Due in {spell(-item.age)}."
-    if item.age < LONG_DUE:
-        return f"Waiting for a worker for {spell(item.age)}."
-    return f"Waiting for {spell(item.age)}, and no worker has claimed it."
-
-
-def _key_is_over(facts: JobFacts) -> str:
-    return (
-        f"the key record of its job type expired on {facts.key_expires_on}. {facts.owner} must check the provider's"
-        " promise and renew the record. Then workers continue automatically."
-    )
-
-
-def _claimed_reason(item: Any, *, facts: JobFacts, lapsed: bool) -> str:
-    if lapsed:
-        blocked = f" {held_words(facts)} No worker takes it over before that." if _is_held(item) else ""
-        if facts.key_is_over(item.clock):
-            blocked = f" No worker takes it over: {_key_is_over(facts)}"
-        return f"Its lease ran out {spell(-item.lease_left)} ago; {_acted(item)}.{blocked}"
-    if item.is_without_progress:
-        return (
-            f"Its worker is alive, but made no progress for {spell(item.silent_for)}"
-            f" (limit {spell(facts.progress_seconds or 0)}); {_acted(item)}."
-        )
-    if item.waiting_in_worker:
-        return "Claimed, but its handler has not started."
-    return f"A worker is on it. Its lease runs out in {spell(item.lease_left or 0)}."
+    return "The provider" if item.is_pending else facts.next_owner(state)

@@ -28,6 +28,7 @@ CLOSED = (State.UNKNOWN, State.FAILED_TERMINAL)  # states in which a person may 
 UNFINISHED = (*WAITING, State.CLAIMED, State.QUEUED)
 UNREGISTERED = "?"  # shown as the target of job types that are not registered
 
+_PENDING = "i.pending_since IS NOT NULL"
 LAPSED = "i.lease_expires_at < %(at)s"
 _PROGRESS_DUE = (
     "coalesce(i.progress_at, i.claimed_at)"
@@ -96,6 +97,7 @@ class Filters:
     states: tuple[State, ...] = ()
     stalled: bool = False
     without_progress: bool = False
+    pending: bool = False  # at the provider
     closed: bool = False  # show items that a person closed instead of open ones
     begun: bool | None = None
     job_types: tuple[str, ...] = ()
@@ -115,6 +117,8 @@ class Filters:
             raise BadFilter(
                 "only claimed items can be stalled or without progress. Remove the state filter, or choose claimed."
             )
+        if self.pending and (self.closed or set(self.states) - set(OPEN)):
+            raise BadFilter("only queued and claimed items can be pending. Remove the other filters.")
         if self.closed and (self.stalled or self.without_progress or set(self.states) - set(CLOSED)):
             raise BadFilter("only unknown and failed items can be closed. Remove the other filters.")
 
@@ -123,6 +127,8 @@ class Filters:
         """The states that are read."""
         if self.stalled or self.without_progress:
             return (State.CLAIMED,)
+        if self.pending:
+            return tuple(dict.fromkeys(self.states)) or OPEN
         if self.closed:
             return tuple(dict.fromkeys(self.states)) or CLOSED
         return tuple(dict.fromkeys(self.states)) or UNFINISHED
@@ -212,8 +218,29 @@ def range_of(state: State, scope: Scope, *, closed: bool = False) -> IndexRange:
     return IndexRange(state=state, source=source, within=f"{within} AND {tie}", since=since)
 
 
-def ranges_of(state: State, scope: Scope, *, closed: bool) -> tuple[IndexRange, ...]:
+def pending_range(state: State, scope: Scope) -> IndexRange:
+    """The pending items among the queued or the claimed ones, by the time since when they are pending."""
+    if state is State.CLAIMED:
+        claimed = range_of(state, scope)
+        return replace(claimed, within=f"{claimed.within} AND {_PENDING}", since="i.pending_since")
+    # Their index begins with tenant and job type. This goes from one such pair to the next, whatever their sizes.
+    start, further = "SELECT ''::bytea, ''::text", "(i.tenant_digest, i.job_type) > (walk.tenant, walk.kind)"
+    if not scope.sees_all:
+        start = "SELECT unnest(%(tenants)s::bytea[]), ''::text"
+        further = "i.tenant_digest = walk.tenant AND i.job_type > walk.kind"
+    pairs = (
+        f"WITH RECURSIVE walk (tenant, kind) AS ({start} UNION ALL SELECT n.* FROM walk CROSS JOIN LATERAL ("  # noqa: S608
+        f"SELECT i.tenant_digest, i.job_type FROM fencewatch.work_item i WHERE i.state = 'queued' AND {_PENDING}"
+        f" AND {further} ORDER BY i.tenant_digest, i.job_type LIMIT 1) n) SELECT * FROM walk WHERE kind <> ''"
+    )
+    within = f"{_PENDING} AND i.tenant_digest = part.tenant AND i.job_type = part.kind"
+    return IndexRange(state=state, source=f"({pairs}) AS part", within=within, since="i.pending_since")
+
+
+def ranges_of(state: State, scope: Scope, *, closed: bool, pending: bool = False) -> tuple[IndexRange, ...]:
     """The range in the work table, and the same one in the archive if such items go there."""
+    if pending:
+        return (pending_range(state, scope),)
     found = range_of(state, scope, closed=closed)
     is_archived = state is State.SUCCEEDED or (state is State.FAILED_TERMINAL and closed)
     return (found, replace(found, table="archived_item")) if is_archived else (found,)

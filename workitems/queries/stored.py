@@ -7,21 +7,22 @@ from typing import Any
 
 from fencewatch.workitems.models import JobType, WorkItem
 from fencewatch.workitems.queries.reading import columns_of, run, select
-from fencewatch.workitems.queries.scope import FAILED_OVER, WITHOUT_PROGRESS
+from fencewatch.workitems.queries.scope import FAILED_OVER, OPEN, WITHOUT_PROGRESS
 from fencewatch.workitems.states import State
 
 _NAMES = (
     *(column.name for column in WorkItem._meta.concrete_fields),
-    *("archived_at", "label", "is_without_progress", "failed_over"),
+    *("archived_at", "label", "is_without_progress", "failed_over", "paused_since", "paused_until"),
 )
 _ROWS = f"""
 SELECT i.*, (SELECT t.label FROM fencewatch.tenant t WHERE t.tenant_digest = i.tenant_digest),
-       (i.state = 'claimed' AND {WITHOUT_PROGRESS}) IS TRUE, {FAILED_OVER}
+       (i.state = 'claimed' AND {WITHOUT_PROGRESS}) IS TRUE, {FAILED_OVER}, r.since, r.until
   FROM (SELECT {columns_of(WorkItem)}, NULL::timestamptz FROM fencewatch.work_item i
          WHERE i.ctid = ANY ((SELECT fencewatch.places_of(%(digests)b::bytea[]))::tid[])
         UNION ALL
         SELECT {columns_of(WorkItem)}, i.archived_at FROM fencewatch.archived_item i
          WHERE i.op_digest = ANY (%(digests)b::bytea[])) i
+  LEFT JOIN fencewatch.rate_limit r ON r.job_type = i.job_type AND r.until > %(at)s
 """  # noqa: S608
 
 
@@ -41,7 +42,8 @@ def stored_items(digests: Sequence[bytes], *, at: datetime.datetime) -> list[Sim
 def _stored(values: Sequence[Any], *, at: datetime.datetime) -> SimpleNamespace:
     """The columns of an item by their names, and its durations in seconds at this time.
 
-    `since`: when it came into its state; for a claimed item its claim, for a queued one when it fell due.
+    `since`: when it came into its state; for a claimed item its claim, for a queued one when it fell due; for
+    a pending one when the provider first said so.
     """
     item = SimpleNamespace(**dict(zip(_NAMES, values, strict=True)), clock=at, lease_left=None, silent_for=None)
     item.since = item.updated_at
@@ -53,5 +55,10 @@ def _stored(values: Sequence[Any], *, at: datetime.datetime) -> SimpleNamespace:
         item.since = item.claimed_at or item.updated_at
         item.lease_left = (item.lease_expires_at - at).total_seconds()
         item.silent_for = (at - (item.progress_at or item.since)).total_seconds()
+    item.is_lapsed = item.lease_left is not None and item.lease_left < 0
+    is_stalled = item.is_lapsed or item.is_without_progress
+    item.is_pending = item.pending_since is not None and item.state in OPEN and not is_stalled
+    if item.is_pending:
+        item.since = item.pending_since
     item.age = (at - item.since).total_seconds()
     return item

@@ -76,6 +76,7 @@ class Command(BaseCommand):
         listing.add_argument(
             "--stalled", action="store_true", help="only claimed items whose lease ran out or that make no progress"
         )
+        listing.add_argument("--pending", action="store_true", help="only items that are pending at their provider")
         listing.add_argument(
             "--closed",
             action="store_true",
@@ -142,6 +143,7 @@ class Command(BaseCommand):
             filters = Filters(
                 states=tuple(State(state) for state in options["state"]),
                 stalled=options["stalled"],
+                pending=options["pending"],
                 closed=options["closed"],
                 job_types=tuple(options["job_type"]),
                 order="oldest" if options["oldest"] else "newest",

@@ -1,0 +1,86 @@
+"""Follow-ups: the claims of an item that is pending at its provider. Pages show a run of them as one line."""
+
+import datetime
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from itertools import groupby
+from typing import Any
+
+from fencewatch.workitems.queries.history import FIRST, ClaimEpisode, Event
+from fencewatch.workitems.states import PENDING, RATE_LIMITED, State
+
+
+@dataclass(frozen=True, kw_only=True)
+class Line:
+    """A line of the history: one event, or a run of follow-ups that have left the item pending.
+
+    `event` is the newest event of the line and `first` the oldest. `is_withdrawn`: it is a stamp that was taken back.
+    """
+
+    event: Event
+    first: Event
+    follow_ups: int = 0
+    evidence: Any = None
+    is_withdrawn: bool = False
+
+
+def marked(claims: Sequence[ClaimEpisode], events: Sequence[Event], item: Any) -> list[ClaimEpisode]:
+    """The claims of a stored item, with their follow-ups and withdrawn stamps. Both lists have the newest first."""
+    fences = _follow_ups(events, item.pending_since)
+    return [replace(one, follow_ups=int(one.fence in fences), is_withdrawn=_is_withdrawn(one, item)) for one in claims]
+
+
+def folded(claims: Sequence[ClaimEpisode]) -> tuple[ClaimEpisode, ...]:
+    """Marked claims, with one for each run of follow-ups that have changed nothing."""
+    found: list[ClaimEpisode] = []
+    for is_run, group in groupby(claims, key=_changed_nothing):
+        run = list(group)
+        found += [replace(run[0], claimed_at=run[-1].claimed_at, follow_ups=len(run))] if is_run else run
+    return tuple(found)
+
+
+def lines_of(events: Sequence[Event], claims: Sequence[ClaimEpisode], *, folds: bool) -> list[Line]:
+    """The lines for these events, by the marked claims. All three have the newest first."""
+    quiet = {claim.fence for claim in claims if folds and _changed_nothing(claim)}
+    withdrawn = {claim.fence for claim in claims if claim.is_withdrawn}
+    found: list[Line] = []
+    for is_run, group in groupby(events, key=lambda event: event.fence in quiet and not event.is_late):
+        run = list(group)
+        if is_run:
+            evidence = next((event.evidence for event in run if event.evidence), None)
+            found.append(Line(event=run[0], first=run[-1], follow_ups=len({e.fence for e in run}), evidence=evidence))
+        else:
+            found += [
+                Line(event=e, first=e, evidence=e.evidence, is_withdrawn=e.verb == "begin" and e.fence in withdrawn)
+                for e in run
+            ]
+    return found
+
+
+def _follow_ups(events: Sequence[Event], pending_since: datetime.datetime | None) -> set[int]:
+    """The fences of the claims that found the item pending. A takeover is none: it tells of a lost worker."""
+    fences = set()
+    # The events may begin in the middle of a long history.
+    is_cut = bool(events) and events[-1].verb not in FIRST
+    is_pending = is_cut and pending_since is not None and events[-1].at > pending_since
+    for event in reversed(events):
+        if event.verb == "claim" and is_pending:
+            fences.add(event.fence)
+        elif event.state_after == State.QUEUED and not event.is_late:
+            is_pending = event.state_before != State.UNKNOWN and (is_pending or event.outcome_code == PENDING)
+    return fences
+
+
+def _changed_nothing(claim: ClaimEpisode) -> bool:
+    return bool(claim.follow_ups) and claim.ended_by == "release" and claim.outcome_code == PENDING
+
+
+def _is_withdrawn(claim: ClaimEpisode, item: Any) -> bool:
+    """No event tells this. The item's stamp does, or an end that the guard allows only to a claim without a stamp."""
+    if claim.begun_at is None:
+        return False
+    if item.effect_fence is None or item.effect_fence < claim.fence:
+        return True
+    if claim.ended_at is not None and item.first_effect_at is not None and item.first_effect_at > claim.ended_at:
+        return True
+    return claim.ended_by in ("release", "quarantine") and claim.outcome_code not in (PENDING, RATE_LIMITED)

@@ -1,0 +1,185 @@
+"""The situation of an item in a sentence. Each function takes an item of `stored.stored_items`."""
+
+import datetime
+from typing import Any
+
+from fencewatch.workitems.faults import quarantined_because
+from fencewatch.workitems.jobs.provider_steps import REPEAT_PENDING_SECONDS
+from fencewatch.workitems.protocol.lease import FOREIGN
+from fencewatch.workitems.queries.job_facts import JobFacts, held_words
+from fencewatch.workitems.states import AWAY, RATE_LIMITED, State, Target
+
+LONG_DUE = 300  # seconds: from then on pages say that no worker has claimed the item
+_TWIN = "It has the same payload as an earlier operation, so it was probably sent twice. It waits for approval."
+_ENDED = {
+    "rejected": "A person rejected it",
+    "superseded": "A person replaced it with a new operation",
+    "abandoned": "A person abandoned it",
+}
+
+
+def spell(seconds: float) -> str:
+    """A duration in words of two parts at most: `45 s`, `12 min`, `3 h 5 min`, `2 d 4 h`."""
+    whole = max(0, int(seconds))
+    if whole < 60:
+        return f"{whole} s"
+    minutes, hours, days = whole // 60, whole // 3600, whole // 86_400
+    if hours == 0:
+        return f"{minutes} min"
+    if days == 0:
+        return f"{hours} h {minutes % 60} min" if minutes % 60 else f"{hours} h"
+    return f"{days} d {hours % 24} h" if hours % 24 else f"{days} d"
+
+
+def is_held(item: Any) -> bool:
+    """Whether its job type is on hold."""
+    return (
+        item.registered is not None
+        and item.registered.held_until is not None
+        and item.registered.held_until > item.clock
+    )
+
+
+def waits_for_pause(item: Any) -> bool:
+    """Whether it is queued, and is due before the end of a pause that its provider has asked for."""
+    if item.paused_until is None or item.state != State.QUEUED or item.is_pending:
+        return False
+    return bool(item.available_at <= item.paused_until or item.outcome_code == RATE_LIMITED)
+
+
+def acted(item: Any) -> str:
+    """Whether it may have acted, and since when."""
+    if item.state == State.SUCCEEDED:
+        return "it is done"
+    if item.pending_since is not None and item.state != State.FAILED_TERMINAL:
+        return f"the provider has called it pending since {_moment(item.pending_since)}"
+    if item.effect_at is not None:
+        return f"it may have acted since {_moment(item.effect_at)}"
+    if item.foreign_claimed:
+        return "a worker of another program had it, so it may have acted"
+    if (
+        item.state == State.CLAIMED
+        and not item.waiting_in_worker
+        and item.registered
+        and item.registered.target == Target.D
+    ):
+        return "its handler has started, so it may have acted"
+    if item.failed_over:
+        return "a failover may have lost one of its claims, so it may have acted"
+    if item.registered is not None and item.registered.target == Target.A:
+        return "it has not acted: its effect is saved together with its outcome"
+    return "it has not acted"
+
+
+def reason(item: Any, *, state: State, facts: JobFacts, lapsed: bool) -> str:
+    """How the item stands, and why."""
+    if item.is_pending:
+        return _pending_reason(item, facts=facts)
+    match state:
+        case State.CLAIMED:
+            return _claimed_reason(item, facts=facts, lapsed=lapsed)
+        case State.UNKNOWN if item.closed:
+            return f"Closed as unresolved. Nobody knows whether the effect happened; {acted(item)}."
+        case State.UNKNOWN:
+            return f"Nobody knows whether the effect happened; {acted(item)}."
+        case State.QUARANTINED:
+            return f"{quarantined_because(item.outcome_code, item.fault)}."
+        case State.FAILED_TERMINAL if item.closed:
+            return f"{_ENDED.get(item.outcome_code, 'A person ended it')}. This is not a failure."
+        case State.FAILED_TERMINAL:
+            return f"Failed: {item.outcome_code or 'no outcome on record'}. To try again, enqueue a new operation."
+        case State.SUCCEEDED:
+            return f"Done{f': {item.outcome_code}' if item.outcome_code else ''}."
+        case State.QUEUED:
+            return _queued_reason(item, facts=facts)
+
+
+def _queued_reason(item: Any, *, facts: JobFacts) -> str:
+    if not facts.registered:
+        return "No worker can claim it: no job type of this name is registered."
+    if item.start_when_approved is not None:
+        return _TWIN if facts.holds_twins else "Its first run waits for approval."
+    if facts.key_is_over(item.clock):
+        return f"No worker claims it: {_key_is_over(facts)}"
+    if is_held(item):
+        return f"{held_words(facts)} After that, a worker claims it automatically."
+    free = " This does not count as an attempt." if item.outcome_code == RATE_LIMITED else ""
+    if waits_for_pause(item):
+        return f"{_paused(item)} After that, a worker claims it automatically.{free}"
+    when = f"in {spell(-item.age)}" if item.age < 0 else "as soon as a worker is free"
+    if item.outcome_code == RATE_LIMITED:
+        return f"The provider has asked for a pause. It runs again {when}.{free}"
+    if item.outcome_code in AWAY:
+        return f"{AWAY[item.outcome_code]}, so it did not run. It runs again {when}. This does not count as an attempt."
+    if item.age < 0:
+        return f"Due in {spell(-item.age)}."
+    if item.age < LONG_DUE:
+        return f"Waiting for a worker for {spell(item.age)}."
+    return f"Waiting for {spell(item.age)}, and no worker has claimed it."
+
+
+def _key_is_over(facts: JobFacts) -> str:
+    return (
+        f"the key record of its job type expired on {facts.key_expires_on}. {facts.owner} must check the provider's"
+        " promise and renew the record. Then workers continue automatically."
+    )
+
+
+def _claimed_reason(item: Any, *, facts: JobFacts, lapsed: bool) -> str:
+    if lapsed:
+        blocked = f" {held_words(facts)} No worker takes it over before that." if is_held(item) else ""
+        if not blocked and item.paused_until is not None:
+            blocked = f" {_paused(item)} No worker takes it over before that."
+        if facts.key_is_over(item.clock):
+            blocked = f" No worker takes it over: {_key_is_over(facts)}"
+        return f"Its lease ran out {spell(-item.lease_left)} ago; {acted(item)}.{blocked}"
+    if item.is_without_progress:
+        return (
+            f"Its worker is alive, but made no progress for {spell(item.silent_for)}"
+            f" (limit {spell(facts.progress_seconds or 0)}); {acted(item)}."
+        )
+    if item.waiting_in_worker:
+        return "Claimed, but its handler has not started."
+    return f"A worker is on it. Its lease runs out in {spell(item.lease_left or 0)}."
+
+
+def key_window_left(item: Any, facts: JobFacts) -> float | None:
+    """How many seconds the provider still remembers the key of a type C item that has begun; negative after that."""
+    if facts.key_window_seconds is None or item.first_effect_at is None or item.effect_system == FOREIGN:
+        return None
+    return float(facts.key_window_seconds - (item.clock - item.first_effect_at).total_seconds())
+
+
+def can_ask(item: Any, facts: JobFacts) -> bool:
+    """Whether a worker can find out how a pending item stands: by the look-up, or at first by a repeat."""
+    asked_at = item.clock if item.state == State.CLAIMED else max(item.available_at, item.clock)
+    is_early = (asked_at - item.since).total_seconds() < REPEAT_PENDING_SECONDS
+    return facts.reconciles or bool(facts.drops_repeats and is_early and (key_window_left(item, facts) or 0) > 0)
+
+
+def _pending_reason(item: Any, *, facts: JobFacts) -> str:
+    since = f"Pending at the provider since {_moment(item.pending_since)}."
+    if not can_ask(item, facts):
+        return f"{since} Fencewatch cannot ask about it, and waits for a webhook."
+    return f"{since} {_next_ask(item, facts=facts)} A webhook can settle it sooner."
+
+
+def _next_ask(item: Any, *, facts: JobFacts) -> str:
+    if item.state == State.CLAIMED:
+        return "Fencewatch is asking now."
+    if facts.key_is_over(item.clock):
+        return f"Nobody asks about it: {_key_is_over(facts)}"
+    if is_held(item):
+        return f"{held_words(facts)} After that, Fencewatch asks again."
+    due_in = (max(item.available_at, item.paused_until or item.clock) - item.clock).total_seconds()
+    return f"Fencewatch asks again in {spell(due_in)}." if due_in >= 1 else "The next ask is due."
+
+
+def _paused(item: Any) -> str:
+    since, until = item.paused_since, item.paused_until
+    began = f"{since:%H:%M:%S}" if since.date() == until.date() else _moment(since)
+    return f"The provider has asked for a pause, from {began} until {_moment(until)}."
+
+
+def _moment(at: datetime.datetime) -> str:
+    return f"{at:%H:%M:%S} UTC on {at:%d %B}"
