@@ -77,12 +77,21 @@ class FaultDriver:
             self.kill_after_text: Turn(first=11, every=70),
             self.silence_payments: Turn(first=4, every=55),
             self.slow_payments: Turn(first=30, every=50),
+            self.review_payment: Turn(first=1, every=45),
+            self.limit_payments: Turn(first=100, every=150),
             self.drop_text: Turn(first=3, every=40),
             self.slow_posting: Turn(first=12, every=50),
             self.kill_old_worker: Turn(first=34, every=110),
         }
         # These rest while a person clears up with a batch: after an outage, payments work again.
-        self._of_payments = (self.freeze_payouts, self.kill_after_payment, self.silence_payments, self.slow_payments)
+        self._of_payments = (
+            self.freeze_payouts,
+            self.kill_after_payment,
+            self.silence_payments,
+            self.slow_payments,
+            self.review_payment,
+            self.limit_payments,
+        )
 
     def run(self) -> None:
         """Cause faults until SIGTERM, then continue every paused process."""
@@ -201,6 +210,14 @@ class FaultDriver:
         Type C: the answer comes after the client's time-out, so a second call may start before the first one ends.
         """
         self._plan(server="payments", kind="slow", seconds=5)
+
+    def review_payment(self, connection: psycopg.Connection[Any]) -> None:
+        """Type C: the API takes a payment and finishes it minutes later. Until then the item is pending."""
+        self._plan(server="payments", kind="review", seconds=240)
+
+    def limit_payments(self, connection: psycopg.Connection[Any]) -> None:
+        """Type C: the API asks for a pause, in which no worker claims a payout."""
+        self._plan(server="payments", kind="limit", seconds=20)
 
     def drop_text(self, connection: psycopg.Connection[Any]) -> None:
         """Type D: the text is sent and then the connection breaks, so the item becomes unknown."""

@@ -13,7 +13,7 @@ from fencewatch.workitems.jobs.reconcile import Answer, did_not_happen, happened
 from fencewatch.workitems.jobs.registry import job_type
 from fencewatch.workitems.jobs.targets.idempotent_api import http, idempotent_call, look_up
 from fencewatch.workitems.jobs.work import Work
-from fencewatch.workitems.states import SideEffect, Target
+from fencewatch.workitems.states import SideEffect, Target, Verdict
 
 API_SECONDS = 2.5  # the client's time-out, so short that a call and a look-up fit into one lease
 
@@ -23,12 +23,14 @@ def payments_client() -> httpx.Client:
 
 
 def find_payment(work: Work) -> Answer:
-    """CheckRun a payout up at the payment API by its key."""
+    """Look a payout up at the payment API by its key."""
     with payments_client() as client:
         found = look_up(client=client, url=f"/payments/by-key/{work.identity_key}")
     if found is None:
         return did_not_happen(api="payments")
     work.refer_to(found.json().get("id"))
+    if found.json().get("status") == "pending":
+        return Answer(verdict=Verdict.CANNOT_TELL, evidence={"answer": "pending"}, is_pending=True)
     return happened("paid", api="payments")
 
 

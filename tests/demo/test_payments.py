@@ -118,3 +118,14 @@ def test_the_settlement_report_lists_each_payment_with_its_key(api: httpx.Client
         ["pay_000001", "k1", "5.00", "settled"],
         ["pay_000002", "k2", "12.50", "settled"],
     ]
+
+
+def test_a_payment_in_review_is_pending_and_a_limited_one_is_not_made(api: httpx.Client, record: Path) -> None:
+    for kind in ("limit", "review"):
+        api.post("/control", json={"kind": kind, "seconds": 600})
+    large = BODY | {"amount": payments.REVIEWED_FROM}
+    limited = pay(api, key="k1", body=large)
+    assert (limited.status_code, limited.headers["Retry-After"], paid(record)) == (429, "600", [])
+    assert pay(api, key="k1", body=large).json()["status"] == "pending"
+    assert api.get("/payments/by-key/k1").json()["status"] == "pending"
+    assert "status" not in pay(api, key="k2", body=large).json()

@@ -8,6 +8,7 @@ Each payment is written to the record on disk before the answer. The record show
 
 Outages: `stall` delays the answer after the payment was recorded. `slow` delays the request before it is handled.
 `silent` delays a look-up. `down` answers everything with 503; half of the payments are made all the same.
+`review` keeps a new payment pending for some seconds. `limit` answers a payment with 429 and `Retry-After`.
 """
 
 import csv
@@ -26,6 +27,7 @@ from fencewatch.demo.world.outages import Held, Outages
 from fencewatch.demo.world.records import whole_lines
 
 WINDOW_SECONDS = 24 * 3600
+REVIEWED_FROM = 1_000  # cents; the payments of a drill are smaller
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -53,6 +55,7 @@ class Payments:
         self._record = record
         self._lock = threading.Lock()
         self._by_key: dict[str, Payment] = {}
+        self._in_review: dict[str, float] = {}  # by key: until when
         self._count = 0
         for line in whole_lines(record):
             payment = Payment(**json.loads(line))
@@ -90,6 +93,18 @@ class Payments:
         with self._lock:
             return self._live(key=key, now=now)
 
+    def review(self, payment: Payment, *, until: float) -> None:
+        """Keep a payment pending until then."""
+        self._in_review[payment.key] = until
+
+    def is_pending(self, payment: Payment) -> bool:
+        """Whether its review still lasts."""
+        return self._in_review.get(payment.key, 0.0) > time.time()
+
+    def answer(self, payment: Payment) -> dict[str, object]:
+        """What the API says about a payment now."""
+        return payment.answer | ({"status": "pending"} if self.is_pending(payment) else {})
+
     def report(self) -> str:
         """All payments as CSV."""
         with self._lock:
@@ -99,7 +114,8 @@ class Payments:
         writer.writerow(("created", "payment", "idempotency_key", "amount", "status"))
         for payment in payments:
             at = datetime.datetime.fromtimestamp(payment.at, datetime.UTC).isoformat(timespec="seconds")
-            writer.writerow((at, payment.answer["id"], payment.key, f"{payment.amount / 100:.2f}", "settled"))
+            status = "pending" if self.is_pending(payment) else "settled"
+            writer.writerow((at, payment.answer["id"], payment.key, f"{payment.amount / 100:.2f}", status))
         return text.getvalue()
 
     def _live(self, *, key: str, now: float) -> Payment | None:
@@ -128,6 +144,9 @@ class PaymentHandler(JsonHandler):
         if is_down and hashlib.sha256(key.encode()).digest()[0] % 2:
             self.answer(503, {"error": "down"})
             return
+        if not is_down and (pause := self.outages.take(kind="limit")) is not None:
+            self.answer(429, {"error": "too many requests"}, Retry_After=f"{pause:.0f}")
+            return
         try:
             code, payment = self.payments.pay(key=key, body=body, now=time.time())
         except (ValueError, KeyError, TypeError):
@@ -144,8 +163,10 @@ class PaymentHandler(JsonHandler):
         if code == 422:
             self.answer(422, {"error": "this key was used with another body"})
             return
+        if code == 201 and payment.amount >= REVIEWED_FROM and (review := self.outages.take(kind="review")):
+            self.payments.review(payment, until=time.time() + review)
         replayed = {"Idempotent_Replayed": "true"} if code == 200 else {}
-        self.answer(code, payment.answer, **replayed)
+        self.answer(code, self.payments.answer(payment), **replayed)
 
     def do_GET(self) -> None:
         if self.control():
@@ -168,7 +189,7 @@ class PaymentHandler(JsonHandler):
         if payment is None:
             self.answer(404, {"error": "no payment under this key"})
             return
-        self.answer(200, payment.answer)
+        self.answer(200, self.payments.answer(payment))
 
     def _slow(self, *, kind: str) -> None:
         seconds = self.outages.take(kind=kind)
