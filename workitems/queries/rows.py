@@ -84,6 +84,11 @@ class Row:
         return self.facts.target == Target.C and self.stored.effect_system == FOREIGN
 
     @property
+    def may_send_again(self) -> bool:
+        """Whether nothing is known to drop the call of a redrive, if an earlier one has acted after all."""
+        return self.facts.target == Target.D or self.facts.drops_repeats is False or self.has_own_key
+
+    @property
     def duplicate_risk(self) -> str:
         """What prevents a duplicate effect of this item, or that nothing does."""
         if self.has_own_key:
