@@ -127,7 +127,7 @@ def pay_before_stamp(work: Work) -> str:
     lease=60,
     max_attempts=3,
     schema=SCHEMA,
-    reconcile=lambda work: bank.reconcile(work),  # type: ignore[misc]
+    reconcile=lambda work: happened("paid") if payments(work) else did_not_happen(),
 )
 def overwrite(work: Work) -> str:
     """The store takes whatever comes last, so a late write wins. A look at it finds one record, as it should be."""
