@@ -15,7 +15,7 @@ from fencewatch.workitems.jobs.targets.sent_once import http
 
 URL = os.environ.get("PROVIDER_URL", "http://127.0.0.1:9")
 SCHEMA = {1: {"type": "object"}}
-bank = Api(URL, look_up="/payments/{key}", read=lambda found: happened("paid"))
+bank = Api(URL, look_up="/payments/{key}", read=lambda found: happened("paid"), remembers_keys=timedelta(hours=1))
 
 
 def payments(operation: Any) -> int:
