@@ -16,6 +16,10 @@
  *   FAILOVER=1   a standby that lacks the last commits takes over at some moment
  *   OLD_WORKER=1 an old worker takes part, which stamps no effect
  *   FIRST_RUN=1  a person has to approve the first run
+ *   API=1        the first target, of type C, may answer pending, decline an operation, limit the rate, and forget a key
+ *   NO_LOOK_UP=1 it cannot be asked
+ *   UNDECLARED=1 it acts at each call, and nobody has declared that it drops repeats
+ *   WEBHOOKS=1   it tells how an operation ended: at any later moment, and any number of times
  *   LEFT_OUT     the one rule that this run does without
  *   FIND         the one fault that this run looks for
  */
@@ -42,7 +46,7 @@
 #define DOUBT_WHAT_WAITS         19   /* a queued item that a person ends is unknown where an earlier claim may have acted */
 #define ANSWER_OF_THIS_SYSTEM    20   /* an answer of the system that a job type moved away from allows nothing any more */
 #define DOUBT_CLEARED_AT_B       21   /* a clearance from before a failover does not let an item of type B end as failed */
-#define FAIL_OF_THIS_TIMELINE    22   /* a claim from before a failover does not end its item as failed */
+#define FAIL_OF_THIS_TIMELINE    22   /* a claim or a run from before a failover does not end its item as failed */
 #define DOUBT_LOST_KEYS          23   /* nor does that look-up say anything where a failover may have lost such a worker's claim */
 #define OLD_WORKERS_STAY_OUT     24   /* a worker that does not stamp gets no item from before a failover */
 #define START_OF_D_NAMES_SYSTEM  25   /* an item whose handler acted without `begin` remembers at which system */
@@ -54,6 +58,14 @@
 #define TAKEOVER_RUNS_ALONE      31   /* only a worker that runs nothing else takes over, so that this claim counts */
 #define LAST_ATTEMPT_TAKEN_OVER  32  /* an item whose last claim ran beside others is taken over, also where no attempt is left */
 #define START_OF_THIS_TIMELINE   33   /* after a failover, nothing starts under a claim from before */
+#define PENDING_IS_NO_SUCCESS    34   /* an item whose call is answered pending waits, and is asked about */
+#define PENDING_ENDS_CLEARANCE   35   /* such a claim costs no attempt, but it has used its clearance */
+#define PENDING_KEEPS_WINDOW     36   /* a pending item is not sent again once the provider may have forgotten its key */
+#define LIMIT_CLEARS_NO_DOUBT    37   /* a 429 takes back the stamp of its own claim, and no earlier one */
+#define REPEATS_ARE_DECLARED     38   /* a claim repeats a call only if somebody has declared that the provider drops repeats */
+#define DENIAL_NEEDS_DECLARATION 39   /* without that, a look-up that finds nothing does not say "it did not happen" */
+#define WEBHOOK_ONLY_ENDS        40   /* a webhook never queues an item again */
+#define REFUSAL_OF_ONLY_CALL     41   /* a refusal by webhook or look-up ends no item that may have made a second operation */
 
 #define rule(name) (left_out != name)
 
@@ -65,7 +77,8 @@
 #define DENIAL_OVERTURNED         5   /* succeeded on one person's word, against the system's, and nothing had happened */
 #define ITEM_STUCK                6   /* it has not ended, and nobody can take a step */
 #define ITEM_RUNS_ON              7   /* it is claimed again and again, however often it ends its worker */
-#define never(wrong, happened) assert(!(happened && (find == 0 || find == wrong)))
+#define SUCCESS_WITHOUT_EFFECT    8   /* called succeeded on no person's word, and the effect is not there */
+#define never(wrong, happened) assert(!((happened) && (find == 0 || find == wrong)))
 
 #define A 1                        /* same database */
 #define B 2                        /* conditional store */
@@ -94,6 +107,18 @@
 #ifndef FIRST_RUN
 #define FIRST_RUN 0
 #endif
+#ifndef API
+#define API 0
+#endif
+#ifndef NO_LOOK_UP
+#define NO_LOOK_UP 0
+#endif
+#ifndef UNDECLARED
+#define UNDECLARED 0
+#endif
+#ifndef WEBHOOKS
+#define WEBHOOKS 0
+#endif
 #ifndef CEILING
 #define CEILING 2
 #endif
@@ -107,6 +132,7 @@
 #define FIND 0
 #endif
 byte acts_at[2], moves_back = MOVES_BACK, failover = FAILOVER, old_worker = OLD_WORKER, first_run = FIRST_RUN;
+byte api = API, no_look_up = NO_LOOK_UP, undeclared = UNDECLARED, webhooks = WEBHOOKS;
 byte ceiling = CEILING;            /* how often an item may run, with what people grant */
 byte spare = SPARE;                /* how often something may still happen that costs no attempt: this model's own bound */
 byte left_out = LEFT_OUT, find = FIND;
@@ -114,8 +140,10 @@ byte left_out = LEFT_OUT, find = FIND;
 mtype = { queued, claimed, succeeded, failed_terminal, unknown, quarantined };                              /* states */
 mtype = { claim, takeover, heartbeat, begin, complete, fail, release, park, quarantine, sweep };            /* verbs of workers and keepers */
 mtype = { revoke, reconcile, redrive, verdict, abandon, approve, reject, replace };                         /* verbs of people */
+mtype = { webhook };                                                                                        /* the provider's verb */
 mtype = { nobody, the_system, a_person };                                                                   /* who says that it did not happen */
 mtype = { idle, asking, ready, calling, answered, refused, adrift, found, absent, unclear };   /* how far a process is */
+mtype = { pending, declined, limited, withdrawn };                                                          /* and at an API */
 
 typedef Row {
     mtype state;
@@ -131,6 +159,8 @@ typedef Row {
     bit begun_at;                  /* at which system; before that, the system of the enqueue */
     bool foreign;                  /* some claim was of a worker that does not stamp */
     bool cleared;                  /* the attempt of now, or the next one of a queued item, acts without asking */
+    bool is_pending;               /* the provider has said so since the last redrive: pending_since */
+    bool redriven;                 /* known at an API alone */
     bool asked;                    /* a run has asked since it became unknown */
     mtype denied_by;               /* who says, under the fence of now, that it did not happen */
     bool denied_late;              /* and looked when nothing was under way any more */
@@ -152,6 +182,9 @@ byte written;                      /* A: those that stand in this database, and 
 byte seen;                         /* B: the highest fence that came by */
 bool key_known[2];                 /* B, C: whether each system has acted under our key */
 bool old_key_known;                /* and that of the old worker */
+byte under_way;                    /* API: the operations that are pending, with the bits of `effects` */
+bool one_paid, one_declined;       /* API: how operations under our key have ended */
+bool window_over;                  /* API: it has forgotten the key */
 byte call[3];                      /* the fence of each worker's call that is under way */
 byte newest_fence;
 bool person_erred;                 /* "it did not happen", said of what had happened: nobody but that person could have known */
@@ -167,7 +200,11 @@ bool person_erred;                 /* "it did not happen", said of what had happ
 #define may_still_land (acted_before && !(row.cleared && door_closed))
 #define started_unstamped (target == D && row.stamps && !row.begun && !row.waiting)
 #define held_by_others (row.foreign || timeline != 0 && (old_worker && rule(DOUBT_LOST_KEYS) || moved && rule(DOUBT_LOST_MOVES)))   /* acted_at */
-#define can_be_asked ((target == B || target == C) && (row.foreign || row.begun_at == system || !rule(DOUBT_OTHER_SYSTEMS)))
+#define is_api(at) (api && at == 0)
+#define began_at(at) (row.foreign || row.begun_at == at || !rule(DOUBT_OTHER_SYSTEMS))
+#define can_be_asked ((target == B || target == C) && !(is_api(system) && no_look_up) && began_at(system))
+#define drops_repeats(at) (!(is_api(at) && undeclared))
+#define one_operation (!((undeclared || moved) && (row.redriven || timeline != 0)) || !rule(REFUSAL_OF_ONLY_CALL))
 #define fresh (row.denied_by != nobody && !(fence_lost && rule(ANSWER_OF_THIS_TIMELINE)))
 #define settled (call[0] == 0 && call[1] == 0 && call[2] == 0)                    /* settles_at: no call takes longer */
 
@@ -177,6 +214,7 @@ bool person_erred;                 /* "it did not happen", said of what had happ
 #define move(from, verb, to) \
     printf("%d %e %e %e\n", _pid, from, verb, to); \
     never(SUCCESS_UNDONE, row.state == succeeded); \
+    never(SUCCESS_WITHOUT_EFFECT, to == succeeded && verb != verdict && effects == 0); \
     row.state = to; \
     check()
 
@@ -191,7 +229,7 @@ inline raise_fence() {
 
 inline act(by_decision) {
     printf("%d acts\n", _pid);
-    never(SECOND_EFFECT, (effects >> by_decision) & 1 || row.replaced == by_decision + 1);
+    never(SECOND_EFFECT, (effects >> by_decision) & 1 || row.replaced == by_decision + 1 && !(api && person_erred));
     effects = effects | (1 << by_decision);
     check()
 }
@@ -247,23 +285,62 @@ inline write_release(unspent) {
     fi
 }
 
-/* A call reaches its target, however late. `taken`: it was not refused. */
+/* The item waits in the queue with its stamp, at no cost. The deadline may be over at each ask, and is once `spare` is used up. */
+inline write_pending() {
+    if
+    :: !mine
+    :: mine && (!row.is_pending || spare > 0) ->
+        spare = spare - row.is_pending; row.is_pending = true;
+        row.cleared = row.cleared && !rule(PENDING_ENDS_CLEARANCE);
+        move(claimed, release, queued); let_go(1)
+    :: mine && row.is_pending -> write_park()
+    fi
+}
+
+/* An API makes an operation, or repeats its reply to a key that it knows. That reply may be an outdated "pending". */
+inline arrive_at_api(decision) {
+    if
+    :: key_known[0] && !undeclared ->
+        if
+        :: one_paid -> reply = answered
+        :: one_declined -> reply = declined
+        :: reply = pending
+        fi
+    :: else ->
+        key_known[0] = true;
+        if
+        :: act(decision); one_paid = true; reply = answered
+        :: one_declined = true; reply = declined
+        :: never(SECOND_EFFECT, (under_way >> decision) & 1); under_way = under_way | (1 << decision); reply = pending
+        fi
+    fi
+}
+
+/* A call reaches its target, however late. `reply`: the next phase of a worker that waits for it. */
 inline arrive(me, at, decision) {
     if
-    :: acts_at[at] == B && call[me] < seen && rule(FENCE_AT_TARGET) -> taken = false
-    :: acts_at[at] == B && !(call[me] < seen && rule(FENCE_AT_TARGET)) -> taken = true; key_known[at] = true; seen = call[me]; act(decision)
-    :: acts_at[at] == C && key_known[at] -> taken = true
-    :: acts_at[at] == C && !key_known[at] -> taken = true; key_known[at] = true; act(decision)
-    :: acts_at[at] == D -> taken = true; act(decision)
+    :: acts_at[at] == B && call[me] < seen && rule(FENCE_AT_TARGET) -> reply = idle
+    :: acts_at[at] == B && !(call[me] < seen && rule(FENCE_AT_TARGET)) -> reply = answered; key_known[at] = true; seen = call[me]; act(decision)
+    :: acts_at[at] == C && !is_api(at) && key_known[at] -> reply = answered
+    :: acts_at[at] == C && !is_api(at) && !key_known[at] -> reply = answered; key_known[at] = true; act(decision)
+    :: is_api(at) -> arrive_at_api(decision)
+    :: acts_at[at] == D -> reply = answered; act(decision)
     fi;
     call[me] = 0
 }
 
-/* Ask a system what became of the item: `found`, `absent` or `unclear`. Whoever asks carries a fence. */
+/* Ask a system what became of the item: `found`, `absent` or `unclear`; an API also `pending` or `declined`. Whoever asks carries a fence. */
 inline look(fence, at) {
     if
     :: answer = unclear                                      /* none came */
-    :: (acts_at[at] == C || acts_at[at] == B && fence >= seen) && (row.foreign || row.begun_at == at || !rule(DOUBT_OTHER_SYSTEMS)) ->
+    :: is_api(at) && !no_look_up && began_at(at) ->
+        if
+        :: one_paid -> answer = found
+        :: under_way -> answer = pending
+        :: one_declined && one_operation -> answer = declined
+        :: else -> answer = (one_declined || held_by_others || undeclared && rule(DENIAL_NEEDS_DECLARATION) -> unclear : absent)
+        fi
+    :: (acts_at[at] == C && !is_api(at) || acts_at[at] == B && fence >= seen) && began_at(at) ->
         seen = (acts_at[at] == B && rule(CLOSE_THE_DOOR) -> fence : seen);
         answer = (key_known[at] -> found : (held_by_others && rule(DOUBT_OTHER_KEYS) -> unclear : absent))
     fi
@@ -274,12 +351,15 @@ inline stamp(at) {
     row.begun = true; row.ever_begun = true; row.begun_at = at; row.waiting = false
 }
 
+#define may_send_again (drops_repeats(at) || !rule(REPEATS_ARE_DECLARED))
+#define within_window (!(is_api(at) && open && window_over) || row.is_pending && !rule(PENDING_KEEPS_WINDOW))   /* act_before */
+
 bool first_is_busy;                /* workers are alike: the second claims only while the first is busy */
 
 proctype Worker(byte me) {
-    mtype phase = idle, answer;
+    mtype phase = idle, answer, reply;
     byte fence, decision;
-    bool asks, open, taken;
+    bool asks, open, first_stamp;
     bit at;
 end:
     do
@@ -301,8 +381,11 @@ end:
             if
             :: !mine -> phase = idle
             :: mine && answer == found -> write_complete(); phase = idle
-            :: mine && answer == unclear -> write_park(); phase = idle
-            :: mine && answer == absent -> phase = ready
+            :: mine && answer == declined -> phase = declined
+            :: mine && (answer == pending || row.is_pending && answer == unclear) -> write_pending(); phase = idle
+            :: mine && (answer == unclear || answer == absent && !drops_repeats(at)) -> write_park(); phase = idle
+            :: mine && (answer == absent || answer == unclear && is_api(at) && began_at(at) && !held_by_others) && may_send_again ->
+                phase = ready
             :: mine && spare > 0 -> spare--; write_release(1); phase = idle           /* its worker shuts down before it asks */
             fi;
             answer = 0
@@ -313,7 +396,7 @@ end:
                 act(decision); written = 1 << decision; write_complete(); phase = idle
             :: may_start && acts_at[at] == D ->                                       /* the handler starts; it may forget `begin` */
                 move(claimed, heartbeat, claimed); row.waiting = false; phase = calling
-            :: may_start && acts_at[at] != A -> stamp(at); phase = calling
+            :: may_start && acts_at[at] != A && within_window -> first_stamp = is_api(at) && !row.ever_begun; stamp(at); phase = calling
             :: open -> write_park(); phase = idle                                     /* the payload is not understood */
             :: !open -> write_quarantine(); phase = idle
             :: write_release(0); phase = idle                                         /* the handler raises before it begins */
@@ -327,7 +410,8 @@ end:
             fi
         :: phase == calling ->
             if
-            :: arrive(me, at, decision); phase = (taken -> answered : idle)
+            :: arrive(me, at, decision); phase = reply
+            :: is_api(at) && spare > 0 -> spare--; call[me] = 0; phase = limited      /* not now: nothing was done */
             :: call[me] = 0; phase = refused                                          /* refused for good: nothing was done */
             :: mine -> write_park(); phase = adrift                                   /* no answer: the call may still arrive */
             :: mine && started_unstamped && !rule(START_OF_D_COUNTS) -> write_release(1); phase = adrift
@@ -346,6 +430,31 @@ end:
             :: !open && !same_server && rule(FAIL_OF_THIS_TIMELINE)
             fi;
             phase = idle
+        :: phase == pending ->
+            if
+            :: rule(PENDING_IS_NO_SUCCESS) -> write_pending()
+            :: else -> write_complete()
+            fi;
+            phase = idle
+        :: phase == declined ->                                                       /* conclusive: it rules out earlier calls too */
+            if
+            :: same_server -> write_fail()
+            :: open -> write_park()                                                   /* it may be one of several operations */
+            :: else
+            fi;
+            phase = idle
+        :: phase == limited ->
+            if
+            :: mine ->                                                                /* withdraw_stamp */
+                row.begun = false; row.ever_begun = !first_stamp && rule(LIMIT_CLEARS_NO_DOUBT); phase = withdrawn
+            :: else -> phase = idle
+            fi
+        :: phase == withdrawn ->
+            if
+            :: write_release(1)                                                       /* a 429 */
+            :: write_release(0)                                                       /* a 401, or no connection */
+            fi;
+            phase = idle
         :: phase == adrift ->
             if
             :: arrive(me, at, decision)
@@ -354,10 +463,10 @@ end:
             phase = idle
         fi;
         if
-        :: phase == idle -> fence = 0; decision = 0; asks = false; open = false; at = 0
+        :: phase == idle -> fence = 0; decision = 0; asks = false; open = false; first_stamp = false; at = 0
         :: else
         fi;
-        taken = false;
+        reply = 0;
         if :: me == 0 -> first_is_busy = phase != idle :: else fi
     }
     od
@@ -437,6 +546,8 @@ end:
     :: atomic { fence != 0 && answer != 0 ->
         if
         :: row.state == unknown && row.fence == fence && answer == found -> move(unknown, reconcile, succeeded); raise_fence()
+        :: row.state == unknown && row.fence == fence && answer == declined && !(fence_lost && rule(FAIL_OF_THIS_TIMELINE)) ->
+            move(unknown, reconcile, failed_terminal); raise_fence()
         :: row.state == unknown && row.fence == fence && answer == absent ->
             row.denied = true; row.denied_late = late;
             row.denied_by = (at == system || !rule(ANSWER_OF_THIS_SYSTEM) -> the_system : nobody)
@@ -448,7 +559,52 @@ end:
     od
 }
 
-#define machine_knows (can_be_asked && !held_by_others)
+/* An API ends what is pending, for good. It forgets a key at a moment when no call is under way. */
+proctype Provider() {
+    byte decision;
+end:
+    do
+    :: atomic { under_way ->
+        do :: (under_way >> decision) & 1 -> break :: else -> decision++ od;          /* the oldest first */
+        under_way = under_way & ~(1 << decision);
+        if
+        :: act(decision); one_paid = true
+        :: one_declined = true
+        fi;
+        decision = 0
+    }
+    :: atomic { key_known[0] && !undeclared && settled -> key_known[0] = false; window_over = true }
+    od
+}
+
+#define was_sent ((row.state == queued || row.state == claimed || row.state == unknown) && acted_before)
+
+/* `settle`. A webhook that is kept until a worker notes its reference is a late one. One for an item that has ended changes nothing. */
+proctype Webhook() {
+end:
+    do
+    :: atomic { was_sent && one_paid ->
+        if
+        :: row.state == queued -> move(queued, webhook, succeeded)
+        :: row.state == claimed -> move(claimed, webhook, succeeded)
+        :: row.state == unknown -> move(unknown, webhook, succeeded)
+        fi;
+        let_go(0); raise_fence()
+    }
+    :: atomic { was_sent && one_declined && one_operation ->
+        if
+        :: row.state == queued -> move(queued, webhook, failed_terminal)
+        :: row.state == claimed -> move(claimed, webhook, failed_terminal)
+        :: row.state == unknown -> move(unknown, webhook, failed_terminal)
+        :: row.state != queued && row.spent <= ceiling && !rule(WEBHOOK_ONLY_ENDS) -> row.state = queued
+        fi;
+        let_go(0); raise_fence();
+        row.cleared = row.state == queued
+    }
+    od
+}
+
+#define machine_knows (can_be_asked && !held_by_others && (drops_repeats(system) || !rule(DENIAL_NEEDS_DECLARATION)))
 
 /* What becomes of an item that a person ends without success. */
 #define ended_queued (may_still_land && rule(DOUBT_WHAT_WAITS))
@@ -485,7 +641,7 @@ end:
             move(unknown, verdict, succeeded); raise_fence()
         :: row.denied_by == nobody && !(row.denied && effects != 0) ->
             move(unknown, verdict, unknown); raise_fence();
-            person_erred = person_erred || effects != 0;
+            person_erred = person_erred || effects != 0 || under_way != 0;
             row.denied_by = a_person; row.denied_late = true
         :: move(unknown, verdict, unknown); raise_fence(); row.closed = true
         fi
@@ -497,7 +653,7 @@ end:
         decisions = decisions + (by_word && row.cleared);
         row.decision = (by_word && row.cleared -> decisions : row.decision);
         row.left = (row.left > 0 -> row.left : 1);
-        row.closed = false;
+        row.closed = false; row.is_pending = false; row.redriven = api;
         by_word = false;
         if
         :: rule(RUN_RAISES_FENCE) -> raise_fence()
@@ -540,6 +696,7 @@ inline copy(to, other) {
     to.state = other.state; to.fence = other.fence; to.left = other.left; to.spent = other.spent;
     to.first_run_waits = other.first_run_waits; to.waiting = other.waiting; to.beside = other.beside;
     to.stamps = other.stamps; to.begun = other.begun; to.ever_begun = other.ever_begun; to.begun_at = other.begun_at; to.foreign = other.foreign; to.cleared = other.cleared;
+    to.is_pending = other.is_pending; to.redriven = other.redriven;
     to.asked = other.asked; to.denied_by = other.denied_by; to.denied_late = other.denied_late; to.denied = other.denied;
     to.closed = other.closed; to.replaced = other.replaced; to.decision = other.decision
 }
@@ -590,12 +747,15 @@ init {
         acts_at[0] = TARGET; acts_at[1] = MOVES_TO;
         c_code {
             char *given = getenv("MODEL");
-            if (given) sscanf(given, "%hhu %hhu %hhu %hhu %hhu %hhu %hhu %hhu %hhu %hhu", &now.acts_at[0], &now.acts_at[1], &now.moves_back,
-                              &now.failover, &now.old_worker, &now.first_run, &now.ceiling, &now.spare, &now.left_out, &now.find);
+            if (given) sscanf(given, "%hhu %hhu %hhu %hhu %hhu %hhu %hhu %hhu %hhu %hhu %hhu %hhu %hhu %hhu", &now.acts_at[0], &now.acts_at[1],
+                              &now.moves_back, &now.failover, &now.old_worker, &now.first_run, &now.api, &now.no_look_up,
+                              &now.undeclared, &now.webhooks, &now.ceiling, &now.spare, &now.left_out, &now.find);
         };
         row.state = queued; row.left = at_most(target); row.denied_by = nobody; row.first_run_waits = first_run;
         run Worker(0); run Worker(1); run Keeper(); run People(); run End();
         if :: target == B || target == C || acts_at[1] == B || acts_at[1] == C -> run Reconciler() :: else fi;
+        if :: api -> run Provider() :: else fi;
+        if :: webhooks -> run Webhook() :: else fi;
         if :: failover -> run Failover() :: else fi;
         if :: acts_at[1] != 0 -> run Owner() :: else fi;
         if :: old_worker -> run OldWorker(2) :: else fi

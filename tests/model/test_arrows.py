@@ -39,6 +39,7 @@ SITUATIONS = (
     (State.CLAIMED, f"{LEASE_OVER}, max_attempts = 1"),
     (State.UNKNOWN, ""),
     (State.UNKNOWN, "outcome_code = 'paid'"),  # the system's answer
+    (State.UNKNOWN, "outcome_code = 'declined'"),
     (State.QUARANTINED, ""),
     (State.QUARANTINED, BEGUN),
     (State.FAILED_TERMINAL, ""),
@@ -84,7 +85,7 @@ def allowed_arrows(superuser: Any, item: str) -> Iterator[Arrow]:
                 superuser.execute(
                     "SELECT set_config('fencewatch.worker', 'stamps', true), set_config('fencewatch.action',"
                     " %s, true), set_config('role', %s, true)",
-                    [json.dumps({"verb": verb}) if verb in PEOPLE else "", role],
+                    [json.dumps({"verb": verb}) if verb in (*PEOPLE, "webhook") else "", role],
                 )
                 if superuser.execute(f"UPDATE work_item SET {change} WHERE operation_id = '{item}'").rowcount:
                     superuser.execute("RESET ROLE")
@@ -114,6 +115,7 @@ def all_changes() -> Iterator[tuple[str, str, str, str]]:
             yield "fencewatch_keeping", "sweep", after, f"state = '{after}', {OUTCOME}"
             for verb in PEOPLE:
                 yield "fencewatch_actions", verb, after, f"state = '{after}', fence = fence + 1, {OUTCOME}"
+            yield "fencewatch_owner", "webhook", after, f"state = '{after}', fence = fence + 1, {OUTCOME}"
             for verb in ("reconcile", "redrive"):
                 yield "fencewatch_reconciling", verb, after, f"state = '{after}', fence = fence + 1, {OUTCOME}"
 
@@ -126,9 +128,9 @@ def make_items(superuser: Any, tenant: str) -> list[str]:
             superuser.execute(f"UPDATE work_item SET {columns or 'progress = 0'} WHERE operation_id = 'op-{number}'")
     superuser.execute(
         "INSERT INTO reconcile_run (tenant_id, operation_id, item_id, tenant_digest, job_type, fence, owner,"
-        " expires_at, asked_at, ended_at, ended_as, verdict)"
+        " expires_at, asked_at, ended_at, ended_as, outcome_code, verdict)"
         " SELECT tenant_id, operation_id, item_id, tenant_digest, job_type, fence, 'host/9/rec', now(),"
-        " now(), now(), 'answered',"
+        " now(), now(), 'answered', CASE WHEN outcome_code IN ('paid', 'declined') THEN outcome_code END,"
         " CASE outcome_code WHEN 'paid' THEN 'happened' ELSE 'did_not_happen' END FROM work_item"
         " WHERE state = 'unknown'"
     )

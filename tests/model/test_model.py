@@ -11,7 +11,7 @@ import pytest
 
 from tests.fixtures.processes import ROOT
 from tests.fixtures.skips import require
-from tests.model.variants import DESIGN, MODEL, VARIANTS, Variant
+from tests.model.variants import API, DESIGN, MODEL, VARIANTS, Variant
 
 DOCUMENT = ROOT / "docs" / "model.md"
 # The settings that the checker reads from its variable MODEL, in this order, with their defaults.
@@ -22,6 +22,10 @@ SETTINGS = {
     "FAILOVER": 0,
     "OLD_WORKER": 0,
     "FIRST_RUN": 0,
+    "API": 0,
+    "NO_LOOK_UP": 0,
+    "UNDECLARED": 0,
+    "WEBHOOKS": 0,
     "CEILING": 2,
     "SPARE": 1,
     "LEFT_OUT": 0,
@@ -115,6 +119,24 @@ def test_the_full_design_holds_where_a_job_type_moves_there_and_back_around_a_fa
 @pytest.mark.parametrize("target", ["B", "C", "D"])
 def test_the_full_design_holds_where_claims_run_beside_others_around_a_failover(checker: Path, target: str) -> None:
     count_states(check(checker, {"TARGET": target, "FAILOVER": 1, "SPARE": 1}))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    "more",
+    [
+        {},
+        {"OLD_WORKER": 1},
+        {"FAILOVER": 1, "SPARE": 0, "CEILING": 1},
+        {"FAILOVER": 1, "SPARE": 0, "NO_LOOK_UP": 1},
+        {"FAILOVER": 1, "SPARE": 0, "UNDECLARED": 1},
+        {"FAILOVER": 1, "UNDECLARED": 1, "NO_LOOK_UP": 1},
+        *({"MOVES_TO": target, "SPARE": 0} for target in "ACD"),
+    ],
+    ids=str,
+)
+def test_the_full_design_holds_at_an_api_with_webhooks(checker: Path, more: dict[str, object]) -> None:
+    count_states(check(checker, {**API, "WEBHOOKS": 1, **more}))
 
 
 def test_there_is_a_variant_for_each_rule_and_a_row_for_each_variant() -> None:

@@ -19,6 +19,9 @@ def _variant(rule: str, finds: str, **where: object) -> Variant:
     return Variant(rule=rule, finds=finds, where=where)
 
 
+API: dict[str, object] = {"TARGET": "C", "API": 1}
+NOTHING_KNOWN = {**API, "UNDECLARED": 1, "NO_LOOK_UP": 1}
+
 # SPARE limits how often something may happen that costs no attempt. With 0 the model has a tenth of the states.
 DESIGN: dict[str, dict[str, object]] = {
     "A, beside an old worker, with a failover": {"TARGET": "A", "OLD_WORKER": 1, "FAILOVER": 1},
@@ -27,6 +30,10 @@ DESIGN: dict[str, dict[str, object]] = {
     "C, beside an old worker": {"TARGET": "C", "OLD_WORKER": 1},
     "C, with a failover": {"TARGET": "C", "FAILOVER": 1, "SPARE": 0},
     "C, beside an old worker, with a failover": {"TARGET": "C", "OLD_WORKER": 1, "FAILOVER": 1, "SPARE": 0},
+    "C, an API": {**API, "SPARE": 0},
+    "C, an API without a look-up, with webhooks": {**API, "NO_LOOK_UP": 1, "WEBHOOKS": 1},
+    "C, an API that drops no repeats, with webhooks": {**API, "UNDECLARED": 1, "WEBHOOKS": 1, "SPARE": 0},
+    "C, an API with neither, with webhooks and a failover": {**NOTHING_KNOWN, "WEBHOOKS": 1, "FAILOVER": 1, "SPARE": 0},
     "C, moves to another C": {"TARGET": "C", "MOVES_TO": "C", "SPARE": 0},
     "C, moves to A": {"TARGET": "C", "MOVES_TO": "A", "SPARE": 0},
     "C, moves to D": {"TARGET": "C", "MOVES_TO": "D", "SPARE": 0},
@@ -76,4 +83,12 @@ VARIANTS = (
     _variant("TAKEOVER_RUNS_ALONE", "ITEM_RUNS_ON", TARGET="B"),
     _variant("LAST_ATTEMPT_TAKEN_OVER", "ITEM_STUCK", TARGET="B"),
     _variant("START_OF_THIS_TIMELINE", "SECOND_EFFECT", TARGET="B", FAILOVER=1, SPARE=0),
+    _variant("PENDING_IS_NO_SUCCESS", "SUCCESS_WITHOUT_EFFECT", **API, SPARE=0),
+    _variant("PENDING_ENDS_CLEARANCE", "SECOND_EFFECT", **NOTHING_KNOWN, SPARE=0),
+    _variant("PENDING_KEEPS_WINDOW", "SECOND_EFFECT", **API, NO_LOOK_UP=1, SPARE=0),
+    _variant("LIMIT_CLEARS_NO_DOUBT", "FAILED_BUT_ACTED", **API, NO_LOOK_UP=1),
+    _variant("REPEATS_ARE_DECLARED", "SECOND_EFFECT", **API, UNDECLARED=1, SPARE=0),
+    _variant("DENIAL_NEEDS_DECLARATION", "SECOND_EFFECT", **API, UNDECLARED=1, SPARE=0),
+    _variant("WEBHOOK_ONLY_ENDS", "SECOND_EFFECT", **NOTHING_KNOWN, WEBHOOKS=1, SPARE=0),
+    _variant("REFUSAL_OF_ONLY_CALL", "FAILED_BUT_ACTED", **NOTHING_KNOWN, WEBHOOKS=1, SPARE=0),
 )
