@@ -17,12 +17,14 @@ SELECT w.operation_id, w.state, w.fence, w.attempts,
   FROM work_item w ORDER BY w.operation_id
 """
 LATE = {"late_outcome", "rejected"}  # reports of lost claims, under their own fence
-ON_RECORD = {"revoke", "reconcile", "redrive", "verdict", "abandon", "approve", "reject", "replace"}
+ON_RECORD = {"revoke", "reconcile", "redrive", "verdict", "abandon", "approve", "reject", "replace", "webhook"}
 
 
 class Checks:
-    def __init__(self, simulation: Simulation) -> None:
-        self._simulation = simulation
+    """``strict``: two persons who give a true verdict, or redrive after it, allow no second effect."""
+
+    def __init__(self, simulation: Simulation, *, strict: bool = False) -> None:
+        self._simulation, self._strict = simulation, strict
         self._fences: dict[str, int] = defaultdict(int)
         self._claims: dict[tuple[str, int], str] = {}  # by operation and fence: the worker that got it, in any timeline
         self._succeeded: set[str] = set()
@@ -38,15 +40,21 @@ class Checks:
         acted = self._simulation.world.acted + Counter({item["operation_id"]: item["written"] for item in items})
         # If a failover lost a replacement, the replaced item is open again, and nobody knows what the replacement did.
         lost = self._simulation.replacements - {item["operation_id"] for item in items}
+        pending = self._simulation.world.pending()
+        begun = acted + pending
         for identity in {item["operation_id"][:4] for item in items}:
-            effects = sum(acted[operation] for operation in acted.keys() - lost if operation.startswith(identity))
-            allowed = 1 + self._simulation.decisions[identity]
+            effects = sum(begun[operation] for operation in begun.keys() - lost if operation.startswith(identity))
+            allowed = 1 + self._allowed(identity)
             assert effects <= allowed, f"{identity} had {effects} effects; people allowed {allowed}"
         for item in items:
             self._fence(item)
-            self._ends(item, acted[item["operation_id"]])
+            self._ends(item, acted[item["operation_id"]], pending[item["operation_id"]])
             self._history(item)
         return items
+
+    def _allowed(self, identity: str) -> int:
+        """How many further effects people have allowed."""
+        return (self._simulation.risks if self._strict else self._simulation.decisions)[identity]
 
     def _fence(self, item: dict[str, Any]) -> None:
         operation, fence = item["operation_id"], item["fence"]
@@ -57,15 +65,16 @@ class Checks:
                 owner = self._claims.setdefault((operation, given_fence), worker)
                 assert owner == worker, f"{operation}: fence {given_fence} was given to {owner} and to {worker}"
 
-    def _ends(self, item: dict[str, Any], acted: int) -> None:
+    def _ends(self, item: dict[str, Any], acted: int, pending: int) -> None:
         operation, state = item["operation_id"], item["state"]
         if operation in self._succeeded:
             assert state == "succeeded", f"{operation} had succeeded, but is {state} now"
         if state == "succeeded":
             self._succeeded.add(operation)
             assert acted, f"{operation} succeeded without an effect"
-        if state == "failed_terminal" and not self._simulation.decisions[operation[:4]]:
+        if state == "failed_terminal" and not self._allowed(operation[:4]):
             assert not acted, f"{operation} is called failed, but it acted"
+            assert not pending, f"{operation} is called failed, but it is pending"
 
     def _history(self, item: dict[str, Any]) -> None:
         operation, state = item["operation_id"], None

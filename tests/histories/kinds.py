@@ -1,21 +1,68 @@
 """The job types of the histories: one for each kind of effect, all under the same name."""
 
 from collections.abc import Callable
+from datetime import timedelta
 from typing import Any
 
 from django.db import connections
 
+from fencewatch import Api, job
 from fencewatch.workitems.errors import InputRefused, Terminal
 from fencewatch.workitems.jobs import Answer, JobType, Target, Work, happened, job_type, registry
+from fencewatch.workitems.jobs.function_job import Job
 from fencewatch.workitems.jobs.targets.conditional_store import conditional_put, fence_then_look
 from fencewatch.workitems.jobs.targets.idempotent_api import http, idempotent_call, look_up_by_key
 from fencewatch.workitems.jobs.targets.plain_external import single_attempt
 from tests.factories.jobs import arguments
-from tests.histories.targets import World
+from tests.histories.payments import Payments
+from tests.histories.targets import REMEMBERS_SECONDS, World
 
 NAME = "pay"
 LIMITS = {"lease": 60, "settle": 60, "answer_valid": 300, "backoff": 0}
 REPEATS = {"max_attempts": 2, "attempts_ceiling": 3, "auto_redrives": 1}
+PENDING_FOR = timedelta(days=2)  # longer than a provider remembers a key
+# The look-up of each API, and whether it drops repeats.
+APIS = {
+    "api by key": ("/payments/by-key/{key}", True),
+    "api by reference": ("/payments/{reference}", True),
+    "api without a look-up": (None, True),
+    "api by key that repeats": ("/payments/by-key/{key}", False),
+    "api by reference that repeats": ("/payments/{reference}", False),
+    "api with neither": (None, False),
+}
+
+
+def _start(fault: str) -> None:
+    """Raise what goes wrong when a handler starts, if anything does."""
+    match fault:
+        case "refuses its input":
+            raise InputRefused("too_much", "/amount")
+        case "fails":
+            raise RuntimeError("before anything was sent")
+        case "says it is final":
+            raise Terminal("account_closed")
+
+
+def api_jobs(world: World, fault_at: Callable[[str], str]) -> dict[str, Job]:
+    """The jobs in the short form, each with an API of its own."""
+
+    def pay(work: Work, amount: int) -> None:
+        _start(fault_at("handler"))
+        work.post("/payments", json={"operation": work.operation_id, "amount": amount})
+
+    made = {}
+    for kind, (look_up, drops_repeats) in APIS.items():
+        api = Api(
+            "http://payments",
+            look_up=look_up,
+            remembers_keys=timedelta(seconds=REMEMBERS_SECONDS) if drops_repeats else None,
+            pending_for=PENDING_FOR,
+            transport=Payments(kind, world, fault_at, drops_repeats=drops_repeats).transport,
+        )
+        options: dict[str, Any] = {**LIMITS, **REPEATS, "producer_team": "checkout", "system": kind}
+        with registry.isolated():
+            made[kind] = job(name=NAME, owner="billing", api=api, only_through_work=True, **options)(pay)
+    return made
 
 
 def kinds(world: World, fault_at: Callable[[str], str]) -> dict[str, JobType]:
@@ -23,13 +70,7 @@ def kinds(world: World, fault_at: Callable[[str], str]) -> dict[str, JobType]:
 
     def with_faults(pay: Callable[[Work], str]) -> Callable[[Work], str]:
         def handler(work: Work) -> str:
-            match fault_at("handler"):
-                case "refuses its input":
-                    raise InputRefused("too_much", "/amount")
-                case "fails":
-                    raise RuntimeError("before anything was sent")
-                case "says it is final":
-                    raise Terminal("account_closed")
+            _start(fault_at("handler"))
             return pay(work)
 
         return handler

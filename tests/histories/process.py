@@ -16,6 +16,7 @@ from typing import Any
 from django.db import OperationalError, connections
 from psycopg.pq import TransactionStatus
 
+from fencewatch.workitems.errors import JobTypesDiffer
 from fencewatch.workitems.protocol.statements import PROTOCOL, statements
 from tests.histories.crew import Hand, Killed
 
@@ -26,7 +27,9 @@ MOMENTS = {
     "claim": ("claim",),
     "begin": ("begin",),
     "lock": ("lock",),
-    "outcome": ("finish", "release"),
+    "refer": ("refer",),
+    "withdraw": ("withdraw",),
+    "outcome": ("finish", "release", "defer"),
 }
 # By the comment before each statement, since a statement that waits for locks differs from one that does not.
 _OF_STATEMENT = {
@@ -85,6 +88,13 @@ class Process:
         self._orders.put((None, None))
         self.thread.join(SECONDS_TO_ANSWER)
 
+    @property
+    def is_in_transaction(self) -> bool:
+        return any(
+            not connection.closed and connection.info.transaction_status != TransactionStatus.IDLE
+            for connection in self._open.values()
+        )
+
     def lose_connections(self, *, only_in_transaction: bool = False) -> None:
         """Let the server end the sessions of a sleeping process. What was not committed is undone."""
         for connection in self._open.values():
@@ -119,7 +129,7 @@ class Process:
                 self._reconnect()
                 try:
                     task()
-                except (Killed, OperationalError):
+                except (Killed, OperationalError, JobTypesDiffer):  # a worker whose job type has moved stops
                     pass
                 except BaseException as error:  # noqa: BLE001 - it is raised again in the history's thread
                     self.failure = error

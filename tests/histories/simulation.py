@@ -12,6 +12,7 @@ from botocore.exceptions import ClientError
 from fencewatch.workitems import protocol
 from fencewatch.workitems.jobs import JobType, Target, reconciler
 from fencewatch.workitems.jobs.job_type_table import sync
+from fencewatch.workitems.jobs.webhooks import Settled
 from fencewatch.workitems.operations.actions import Acted, Seen
 from tests.factories.actions import EVIDENCE, WHY, act, answer_check
 from tests.factories.jobs import BODY, enqueue
@@ -19,9 +20,9 @@ from tests.factories.plain_worker import CLAIM, COMPLETE
 from tests.factories.second_person import decide, newest_request, send_request
 from tests.histories.crew import work_off
 from tests.histories.database import HistoryDatabase
-from tests.histories.kinds import NAME, kinds
+from tests.histories.kinds import NAME, api_jobs, kinds
 from tests.histories.process import Process, Stop
-from tests.histories.targets import World
+from tests.histories.targets import Payment, World
 
 TENANT = "tenant-north"
 HANDS = 50  # handlers that run side by side in a worker
@@ -47,7 +48,8 @@ class Simulation:
             thread: process for process in self._processes for thread in (process.thread, *process.hands)
         }
         self.world = World(self._fault_at)
-        self.kinds = kinds(self.world, self._fault_at)
+        self._api_jobs = api_jobs(self.world, self._fault_at)
+        self.kinds = kinds(self.world, self._fault_at) | {kind: job.definition for kind, job in self._api_jobs.items()}
         self.reset("provider")
 
     def _fault_at(self, moment: str) -> str:
@@ -60,6 +62,7 @@ class Simulation:
         self.database.reset()
         self.world.reset()
         self.decisions: Counter[str] = Counter()  # by operation: how often two persons allowed a second effect
+        self.risks: Counter[str] = Counter()  # those of them that no true verdict makes harmless
         self.replacements: set[str] = set()  # operations that replaced others
         self._enqueued: set[str] = set()
         self.old_claims: list[tuple[str, int]] = []
@@ -86,7 +89,9 @@ class Simulation:
         """
         rows = self.database.rows("SELECT FROM work_item WHERE operation_id = %s", [operation])
         if operation in self._enqueued and not rows:
-            self.decisions[operation[:4]] += max(1, self.effects(operation))
+            earlier = max(1, self.effects(operation) + self.world.pending()[operation])
+            self.decisions[operation[:4]] += earlier
+            self.risks[operation[:4]] += earlier
         self._enqueued.add(operation)
         enqueue(TENANT, operation, job=self.job, body=BODY)
 
@@ -137,7 +142,8 @@ class Simulation:
         while self.world.calls_on_their_way:
             self.late_call_arrives()
         for process in self._processes:
-            if process.sleeps_at == "call":
+            # In a handler, a worker may also sleep before the call of another item that it has begun.
+            if process.sleeps_at in ("call", "reply") or (process.hands and process.sleeps_at == "look"):
                 process.kill()
         self.old_claims.clear()
 
@@ -154,6 +160,18 @@ class Simulation:
             if process.sleeps_at:
                 process.lose_connections()
         self.database.fail_over()
+
+    def webhook(self, payment: Payment, *, by: str) -> Settled | None:
+        """
+        Tell how a payment has ended, as the project's view does. `by`: key, reference or both.
+
+        None: it does not come now, since it might wait for the row of a worker that sleeps in a transaction.
+        """
+        if any(process.is_in_transaction for process in self._processes):
+            return None
+        names = {"key": payment.key, "reference": payment.reference}
+        result: Any = payment.status
+        return self._api_jobs[payment.api].settle(result, tenant=TENANT, **(names if by == "both" else {by: names[by]}))
 
     # Foreign workers ------------------------------------------------------------------------------------------------
 
@@ -191,6 +209,7 @@ class Simulation:
                 answer = decide(second, newest_request(self.database.superuser))
                 if answer.outcome == "applied":
                     self.decisions[operation[:4]] += 1
+                    self.risks[operation[:4]] += verb == "replace"
         return answer
 
     @staticmethod
@@ -202,7 +221,9 @@ class Simulation:
         return {}
 
     def give_true_verdict(self, operation: str) -> Acted:
-        """Let a person give the verdict that is true."""
+        """Let a person give the verdict that is true. None is while a payment is pending, so the person only asks."""
+        if self.world.pending()[operation]:
+            return self.press("reconcile", operation)
         verdict = "happened" if self.effects(operation) else "did_not_happen"
         return self.press("verdict", operation, verdict=verdict, evidence=EVIDENCE)
 

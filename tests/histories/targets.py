@@ -9,6 +9,7 @@ import json
 import re
 from collections import Counter
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 from types import SimpleNamespace
 from typing import Any
 
@@ -16,6 +17,18 @@ import httpx
 from botocore.exceptions import ClientError
 
 REMEMBERS_SECONDS = 24 * 3600  # for how long a provider knows a key
+
+
+@dataclass(kw_only=True)
+class Payment:
+    """What an API has made of one call. Its status is pending, succeeded or failed; only the first one changes."""
+
+    api: str
+    key: str
+    reference: str
+    operation: str
+    made_at: float
+    status: str = "pending"
 
 
 class World:
@@ -33,6 +46,8 @@ class World:
         self.records: dict[str, dict[str, Any]] = {}  # of the conditional store
         self.keys: dict[tuple[str, str], float] = {}  # by provider and key: the time of the effect
         self.seconds = 0.0
+        self.payments: list[Payment] = []  # at all APIs, the oldest first
+        self.next_reply = "succeeded"  # what the APIs make of calls: see `Payments.reply_to`
 
     def call[T](self, deliver: Callable[[], T]) -> T:
         """Send a call. It arrives at once, unless the history plans a fault."""
@@ -51,6 +66,15 @@ class World:
     def act(self, operation: str) -> None:
         """A plain external system: it acts at every call."""
         self.acted[operation] += 1
+
+    def end(self, payment: Payment, status: str) -> None:
+        payment.status = status
+        if status == "succeeded":
+            self.act(payment.operation)
+
+    def pending(self) -> Counter[str]:
+        """By operation: how many effects may still come from calls that have arrived."""
+        return Counter(payment.operation for payment in self.payments if payment.status == "pending")
 
     def pay(self, provider: str, key: str, operation: str) -> int:
         """An idempotent API: it acts once for a key, for as long as it remembers the key."""

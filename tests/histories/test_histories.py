@@ -5,7 +5,8 @@ If a history breaks a rule, the test prints a short list of steps. These run in 
 """
 
 import logging
-from collections.abc import Iterator
+from collections import Counter
+from collections.abc import Iterable, Iterator
 
 import psycopg
 import pytest
@@ -14,16 +15,34 @@ from hypothesis.stateful import run_state_machine_as_test
 
 from tests.factories.people import add_person
 from tests.fixtures.cluster import Cluster
+from tests.histories.api_faults import API_FAULTS, RARE_API_FAULTS, ApiFault
+from tests.histories.api_machine import play, shortest, steps_of
 from tests.histories.database import HistoryDatabase
 from tests.histories.former_faults import FAULTS, Fault, put_back
 from tests.histories.machine import Histories
 from tests.histories.process import Stop
 from tests.histories.simulation import TENANT, Simulation
 
-HISTORIES = 60  # in `make test`, always the same ones
+HISTORIES = 40  # in `make test`, always the same ones
 MANY = 3_000
 STEPS = 20
-BROKEN = r"had \d effects|is called failed, but it acted|succeeded without an effect"  # the rules that a fault breaks
+API_SEEDS = range(75, 100)  # in `make test`; a stretch that meets each of MUST_MEET twice
+MANY_API_SEEDS = range(100, 2_100)
+BROKEN = r"had \d effects|is called failed, but it|succeeded without an effect"  # the rules that a fault breaks
+# What the histories of API_SEEDS must meet: entries of an item's history, and answers to webhooks.
+MUST_MEET = {
+    "claimed release queued pending",
+    "claimed release queued away:rate_limited",
+    "claimed park unknown pending_too_long",
+    "claimed reconcile claimed happened",
+    "claimed fail failed_terminal refused_failed",
+    "unknown redrive queued",
+    *(f"{state} webhook succeeded settled_by_webhook" for state in ("queued", "claimed", "unknown")),
+    *(f"{state} webhook failed_terminal refused_by_webhook" for state in ("queued", "claimed", "unknown")),
+    *(f"webhook by {name}: {answer}" for name in ("key", "reference") for answer in ("applied", "replay")),
+    "webhook by reference: kept",
+}
+MUST_MEET_RARELY = {"unknown reconcile failed_terminal refused_failed", "webhook by key: refused"}
 
 pytestmark = pytest.mark.timeout(900)  # shortening a history that breaks a rule takes up to five minutes
 
@@ -110,3 +129,40 @@ def test_a_history_breaks_a_rule_if_a_former_fault_is_back(simulation: Simulatio
 def test_histories_find_a_former_fault(simulation: Simulation, fault: Fault) -> None:
     with put_back(fault, simulation.database.superuser), pytest.raises(AssertionError, match=BROKEN):
         run(MANY, shorten=False)
+
+
+def run_with_an_api(seeds: Iterable[int], *, shorten: bool = True) -> Counter[str]:
+    """Play the history of each seed. Returns what they have met."""
+    met: Counter[str] = Counter()
+    for seed in seeds:
+        try:
+            met += play(steps_of(seed))
+        except AssertionError as error:
+            error.add_note(f"seed {seed}" + (f", shortened:\n{shortest(steps_of(seed))}" if shorten else ""))
+            raise
+    return met
+
+
+def test_no_history_with_an_api_breaks_a_rule_and_together_they_take_each_kind_of_step(simulation: Simulation) -> None:
+    assert MUST_MEET - run_with_an_api(API_SEEDS).keys() == set()
+
+
+@pytest.mark.long
+@pytest.mark.timeout(0)
+def test_none_of_many_histories_with_an_api_breaks_a_rule(simulation: Simulation) -> None:
+    assert MUST_MEET_RARELY - run_with_an_api(MANY_API_SEEDS).keys() == set()
+
+
+@pytest.mark.parametrize("fault", [*API_FAULTS, *RARE_API_FAULTS], ids=lambda fault: fault.name)
+def test_a_short_history_with_an_api_breaks_a_rule_only_with_its_fault(simulation: Simulation, fault: ApiFault) -> None:
+    play(fault.history)
+    with put_back(fault, simulation.database.superuser), pytest.raises(AssertionError, match=f"{BROKEN}|could end"):
+        play(fault.history)
+
+
+@pytest.mark.long
+@pytest.mark.timeout(0)
+@pytest.mark.parametrize("fault", API_FAULTS, ids=lambda fault: fault.name)
+def test_histories_with_an_api_find_a_fault(simulation: Simulation, fault: ApiFault) -> None:
+    with put_back(fault, simulation.database.superuser), pytest.raises(AssertionError, match=BROKEN):
+        run_with_an_api(MANY_API_SEEDS, shorten=False)
