@@ -404,3 +404,78 @@ def test_the_long_form_does_not_succeed_against_its_reply(shop, answering, ends)
 def test_a_wrong_option_of_an_api_is_refused_at_once(options, says):
     with pytest.raises(BadJobType, match=says):
         Api("https://payments.example", **options)
+
+
+@pytest.mark.parametrize(
+    "body",
+    [{"status": "success", "data": None}, {"status": "ok", "found": False}, {"status": "failure", "message": "Busy"}],
+)
+def test_the_status_of_a_look_up_that_names_no_operation_decides_nothing(shop, body):
+    shop.define(look_up=BY_KEY)
+    assert shop.run(hang_up, answer(200, body))[0] == "unknown"
+
+
+def test_a_failure_that_names_no_operation_does_not_rule_out_an_earlier_call(shop):
+    shop.define(remembers_keys=DAY)
+    shop.run(act_and_hang_up)
+    assert shop.run(answer(200, {"status": "failure", "message": "Busy"}))[0] == "unknown"
+
+
+@pytest.mark.parametrize(
+    "body",
+    [
+        {"status": "success", "data": {"refund": {"id": "r", "status": "failed"}}},
+        {"id": "request", "status": "ok", "data": {"id": "r", "status": "failed"}},
+        {"id": "r", "refunds": [{"status": "failed"}]},
+        *({"id": "r", name: "Declined"} for name in ("State", "result_code", "payment_state", "errorMessage")),
+    ],
+)
+def test_a_refusal_in_an_unusual_place_is_no_success(shop, body):
+    shop.define()
+    assert shop.run(answer(200, body))[0] in ("unknown", "failed_terminal")
+
+
+@pytest.mark.parametrize(
+    ("status", "ends"), [("booked", "succeeded"), ("approved", "succeeded"), ("pending", "queued")]
+)
+def test_a_job_that_checks_for_a_status_of_its_provider_succeeds_with_it(shop, status, ends):
+    def checks(work):
+        if work.post("/payments", json={}).json()["status"] not in ("booked", "approved", "pending"):
+            raise Terminal("declined")
+
+    shop.define(checks)
+    assert shop.run(answer(201, {"id": "1", "status": status}))[0] == ends
+
+
+def test_a_job_that_does_not_take_its_reply_stops_at_a_refusal(shop):
+    booked = []
+
+    def books(work):
+        work.post("/payments", json={})
+        booked.append(1)
+        raise Terminal("invoice_gone")
+
+    shop.define(books)
+    assert (shop.run(DECLINED), booked) == (("failed_terminal", "refused_declined"), [])
+
+
+@pytest.mark.parametrize("first", [hang_up, answer(202)])
+def test_a_repeat_that_returns_before_its_call_is_no_success(shop, first):
+    done = []
+    shop.define(lambda work: done or (done.append(1), work.post("/payments", json={})), remembers_keys=DAY)
+    shop.run(first)
+    assert shop.run()[0] == "queued"
+
+
+def test_a_token_with_a_line_end_is_neither_sent_nor_logged(shop, caplog):
+    shop.define(headers={"Authorization": "Bearer SECRET\n"})
+    assert shop.run() == ("queued", None)
+    assert "strip its value" in caplog.text
+    assert "SECRET" not in caplog.text
+
+
+def test_a_look_up_that_is_down_for_long_ends_with_a_person(shop):
+    shop.define(look_up=BY_KEY, options={"max_attempts": 2})
+    down = answer(503, headers={"Retry-After": "5"})
+    shop.run(hang_up, down)
+    assert shop.run(down) == ("unknown", "attempts_used_up")

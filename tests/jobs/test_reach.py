@@ -4,6 +4,7 @@ import json
 import logging
 import os
 import subprocess
+from collections import OrderedDict, defaultdict
 from dataclasses import dataclass
 from decimal import Decimal
 from functools import lru_cache
@@ -15,6 +16,8 @@ import stripe
 from django.conf import settings
 from django.contrib.auth.models import User
 from django.db import transaction
+from django.utils.functional import SimpleLazyObject, cached_property
+from django.utils.module_loading import import_string
 
 from fencewatch import Api, InputRefused, Terminal
 from fencewatch.workitems.jobs.reach import reach_of
@@ -33,6 +36,10 @@ class Billing:
 
     def cents(self, amount):
         return int(Decimal(amount) * 100)
+
+    @cached_property
+    def gateway(self):
+        return stripe.Refund
 
     def rate(self):
         return httpx.get("https://rates.example")
@@ -62,6 +69,38 @@ def by_inner_function(work):
     return work.call_sdk(create)
 
 
+def falls_back(work):
+    try:
+        work.post("/refunds")
+    except Terminal:
+        stripe.Refund.create()
+
+
+def defines_its_call_first(work):
+    def call():
+        work.post("/refunds")
+
+    stripe.Refund.create()
+    call()
+
+
+def imports_a_helper(work):
+    from httpx import get
+
+    work.post("/refunds", json=get("https://rates.example").json())
+
+
+def imports_its_sdk(work):
+    import stripe
+
+    work.call_sdk(lambda key: stripe.Refund.create(idempotency_key=key))
+
+
+lazy = SimpleLazyObject(lambda: stripe.StripeClient("key"))
+by_country = defaultdict(lambda: stripe.Refund)
+by_name = OrderedDict(refunds=stripe.Refund)
+
+
 def imports_late(work):
     import requests
 
@@ -77,6 +116,16 @@ def imports_late(work):
         (by_inner_function, "", False, ""),
         (lambda work: stripe.Refund.create(), "stripe", True, ""),
         (imports_late, "requests", True, ""),
+        (falls_back, "stripe", True, ""),
+        (defines_its_call_first, "stripe", True, ""),
+        (imports_a_helper, "httpx", True, ""),
+        (imports_its_sdk, "", False, ""),
+        (lambda work: work.call_sdk(billing.rate), "", False, ""),
+        (lambda work: lazy.refunds.create(), "stripe", True, "lazy"),
+        (lambda work: by_country["de"].create(), "stripe", True, ""),
+        (lambda work: by_name["refunds"].create(), "stripe", True, ""),
+        (lambda work: billing.gateway.create(), "stripe", True, ""),
+        (lambda work: import_string("stripe.Refund").create(), "", False, "import_string"),
         (lambda work: bank_api.client.post("/refunds"), "httpx", True, ""),
         (lambda work: work.api.client.post("/refunds"), "httpx", True, ""),
         (lambda work: work.post("/refunds", json={"rate": rate()}), "httpx", True, ""),
@@ -211,6 +260,12 @@ def test_it_may_still_refuse_its_input(shop):
 
 def test_a_function_for_the_sdk_that_drops_the_key_is_not_called(shop):
     url = shop.bank.url
-    shop.define(lambda work: work.call_sdk(lambda key: own_key(url)), remembers_keys=DAY)
+    shop.define(lambda work: work.call_sdk(lambda key: own_key(url + work.key[:0])), remembers_keys=DAY)
     assert shop.run() == ("queued", None)
     assert shop.methods == []
+
+
+def test_a_refusal_of_its_call_does_not_say_what_it_has_done_before(shop):
+    url = shop.bank.url
+    shop.define(lambda work: (own_key(url), work.post("/payments", json={})))
+    assert shop.run(act_and_answer, answer(402)) == ("unknown", "ambiguous:refused_402")

@@ -199,3 +199,10 @@ def test_the_database_lets_no_webhook_queue_an_item(shop):
     shop.run(hang_up)
     with pytest.raises(DatabaseError, match="succeeded or failed_terminal"), connections["worker"].cursor() as cursor:
         cursor.execute("SELECT fencewatch.settle(%s, 'shop.pay', '1', NULL, 'queued', 'again')", [shop.tenant])
+
+
+def test_a_key_with_the_reference_of_another_operation_is_refused(shop):
+    shop.define()
+    shop.run(PENDING)
+    assert settle(shop, "failed", key="1", reference="re_other") == "ambiguous"
+    assert settle(shop, "failed", key="1", reference="re_1") == "applied"

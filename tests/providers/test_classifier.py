@@ -49,9 +49,9 @@ def short(outcome: Outcome) -> str:
         (200, {"id": "request-1", "data": {"status": "pending"}}, "pending", "pending"),
         (200, {"id": 7, "state": "declined"}, "refused declined", "refused declined"),
         (200, {"id": 7, "paymentStatus": "FAILED"}, "refused failed", "refused failed"),
-        (200, {"status": "failed", "error": "no funds"}, "refused failed", "refused failed"),
+        (200, {"status": "failed", "error": "no funds"}, "refused failed", "doubt error_in_reply"),
         (200, {"status": "failed", "data": {"id": 7}}, "refused failed", "refused failed"),
-        (201, {"refund": {"status": "rejected"}}, "refused rejected", "refused rejected"),
+        (201, {"refund": {"status": "rejected"}}, "refused rejected", "doubt error_in_reply"),
         (200, {"status": "ok", "data": {"id": 7, "status": "failed"}}, "doubt mixed_statuses", "doubt mixed_statuses"),
         (200, {"status": "completed", "result": "failure"}, "doubt mixed_statuses", "doubt mixed_statuses"),
         (201, {"a": {"id": 7, "status": "failed"}, "b": {"id": 8}}, "doubt mixed_statuses", "doubt mixed_statuses"),
@@ -134,7 +134,7 @@ def test_a_cancellation_is_doubt_if_an_sdk_hides_what_was_asked_for() -> None:
 def test_a_project_can_name_its_own_statuses_and_refusals() -> None:
     assert classify(reply(200, {"id": 7, "state": "open"}), succeeded={"OPEN"}) == Outcome.succeeded(reference="7")
     assert classify(reply(200, {"state": "sent"}), pending={"sent"}) == Outcome.pending()
-    assert classify(reply(200, {"state": "lost"}), refused={"lost"}) == Outcome.refused("lost", conclusive=True)
+    assert classify(reply(200, {"state": "lost"}), refused={"lost"}) == Outcome.refused("lost")
     assert [classify(reply(status, {}), final={403}).kind for status in (400, 403)] == ["doubt", "refused"]
 
 

@@ -241,12 +241,24 @@ def _raise_unless_success(work: Work, reply: httpx.Response, cause: Exception | 
     """
     call = work.call
     assert call.outcome is not None
+    if _knows_status(work, reply, call.outcome):
+        call.outcome = Outcome.succeeded(reference=call.outcome.reference)
     call.error = error_of(call.outcome)
     if call.error is None:
         return
     is_readable = reply.is_success and call.outcome.kind != "pending" and classifier.json_of(reply) is not None
     if not (is_readable and work.job.reach.judges_reply):
         raise call.error from cause
+
+
+def _knows_status(work: Work, reply: httpx.Response, outcome: Outcome) -> bool:
+    """Whether the function checks the reply for this very status, which the default classifier can only guess at."""
+    reach = work.job.reach
+    if not reach.judges_reply or "classify" in work.job.api.usage or outcome.kind in ("succeeded", "refused"):
+        return False
+    body = classifier.json_of(reply) if reply.is_success else None
+    word = str(classifier.at(body, "status") or classifier.at(body, "state")).lower()
+    return word in reach.words and (outcome.code == "unknown_status" or word in ("approved", "created", "open"))
 
 
 def _reference(work: Work, reply: httpx.Response) -> str | None:

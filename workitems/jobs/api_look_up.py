@@ -46,7 +46,7 @@ class LookUp:
             return self._found(reply, work)
         if reply.status_code == httpx.codes.NOT_FOUND:
             return self._not_found(work)
-        judge(reply, self.api.classify, work)  # for a pause that is asked for
+        work.call.is_look_up_limited = judge(reply, self.api.classify, work).pauses
         if reply.is_server_error or work.call.retry_after is not None:
             raise InDoubt(f"http_{reply.status_code}")
         work.call.found_nothing = True

@@ -10,7 +10,7 @@ from django.db import DatabaseError, InterfaceError, OperationalError, connectio
 from psycopg.pq import TransactionStatus
 
 from fencewatch.workitems import protocol, traces
-from fencewatch.workitems.errors import InputRefused, OwnershipLost, Terminal
+from fencewatch.workitems.errors import InDoubt, InputRefused, OwnershipLost, Terminal
 from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.jobs import async_work, evidence, handler_errors, pauses, provider_steps
 from fencewatch.workitems.jobs.api_call import ApiCall
@@ -132,6 +132,10 @@ def outcome(work: Work, returned: object) -> Write:
     """What to write after a handler has returned this. Raises: BadHandler; what its call raised."""
     if work.call.error is not None:
         raise work.call.error
+    # It was run again to learn how an earlier call has ended.
+    is_repeat = work.claim.must_reconcile and work.call.found is None and not work.call.stamps
+    if work.job.api is not None and work.claim.first_effect_at and is_repeat:
+        raise InDoubt("returned_without_call")
     code = _code(returned)
     if work.job.target == Target.D and not work.has_begun:
         # Without a stamp, nobody can say whether the call was made.

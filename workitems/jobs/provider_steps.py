@@ -29,7 +29,7 @@ def after_answer(answer: Answer, work: Work) -> Write | None:
         return Write(Verb.FAIL, work.claim, answer.outcome_code)
     if answer.is_pending or was_pending(work):
         return pending(work)
-    return rate_limited(work) if work.call.retry_after is not None else None
+    return rate_limited(work) if work.call.is_look_up_limited else None
 
 
 def after_error(error: Exception, work: Work) -> Write | None:
@@ -76,7 +76,9 @@ def _after_terminal(error: Terminal, work: Work) -> Write | None:
     kind = call.outcome.kind if call.outcome else None
     # The provider has one operation for the key, so what it says of that one also holds for earlier calls.
     is_one = (api is None or api.drops_repeats) and not work.claim.held_by_others
-    has_answer = call.is_returned or bool(call.outcome and call.outcome.conclusive)
+    if call.is_unseen and error is call.error:  # the refusal says nothing of what the job has done past `work`
+        return Write(Verb.PARK, work.claim, f"ambiguous:{error.outcome_code}"[:100])
+    has_answer = (call.is_returned and kind != "refused") or bool(call.outcome and call.outcome.conclusive)
     if has_answer and is_one and kind != "pending" and call.found is None:
         return Write(Verb.FAIL, work.claim, error.outcome_code)
     is_open = work.has_begun and call.error is not None and kind != "refused" and not call.is_returned
@@ -92,7 +94,8 @@ def contested(error: Terminal, work: Work) -> Write:
 
 def asks_by_repeat(work: Work) -> bool:
     """Whether a claim without a look-up may send the call again. The reply to a repeat tells how it stands."""
-    return (work.claim.pending_seconds or 0) < REPEAT_PENDING_SECONDS and may_send_again(work)
+    age = work.claim.pending_seconds
+    return (age is None or (age < REPEAT_PENDING_SECONDS and work.job.reach.is_only_work)) and may_send_again(work)
 
 
 def may_repeat(work: Work) -> bool:

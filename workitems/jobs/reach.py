@@ -7,19 +7,31 @@ import builtins
 import dis
 import inspect
 import sysconfig
-from collections.abc import Callable, Iterator
+from collections import deque
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from enum import Enum
 from functools import cached_property, partial
+from importlib import import_module
 from logging import Logger
-from types import BuiltinFunctionType, CodeType, FunctionType, MethodType, SimpleNamespace
+from types import BuiltinFunctionType, CodeType, FunctionType, MethodType, ModuleType, SimpleNamespace
 from typing import Any
 
 from django.apps import apps
 from django.conf import LazySettings
-from django.db.models import Model
+from django.db.models import Manager, Model, QuerySet
+from django.utils import functional
+from django.utils.functional import LazyObject
 
 from fencewatch.workitems.errors import Terminal
+from fencewatch.workitems.jobs.bytecode import (
+    calls_of_work,
+    given_to_sdk,
+    imports,
+    is_for_closure,
+    names_in,
+    uses_result,
+)
 
 # Modules by which a job may reach its provider, and all that reach other systems.
 _HTTP = (
@@ -43,15 +55,16 @@ _HARMLESS = (
     *("fractions", "hashlib", "_hashlib", "hmac", "io", "_io", "itertools", "json", "logging", "math", "pathlib", "re"),
     *("random", "secrets", "string", "structlog", "textwrap", "time", "typing", "urllib.parse", "uuid", "zoneinfo"),
     *("os.environ", "os.getenv", "os.getpid", "os.path", "asyncio.sleep", "threading.Event", "threading.Lock"),
-    *("django.db.models", "django.shortcuts", "django.urls", "django.utils", "fencewatch"),
+    *("django.db.models", "django.shortcuts", "django.urls", "fencewatch"),
+    *(f"django.utils.{name}" for name in ("crypto", "dateparse", "formats", "html", "text", "timezone", "translation")),
     *("httpx.BasicAuth", "httpx.Headers", "httpx.Response", "httpx.Timeout", "httpx.codes"),
 )
-_CALLS = frozenset({"post", "put", "patch", "delete", "call_sdk"})
 _ANY_CODE = frozenset({"__import__", "eval", "exec", "getattr", "globals", "vars"})
 _SENDS_SIGNALS = frozenset({"create", "delete", "get_or_create", "save", "update_or_create"})
 _SPECIAL = ("__init__", "__post_init__", "__call__", "__enter__", "__exit__", "__getattr__", "__getitem__")
 _DATA = (str, bytes, int, float, type(None), Enum, BaseException, Logger)
 _LIBRARIES = tuple(sysconfig.get_path(name) for name in ("stdlib", "purelib", "platlib"))
+_OF_VARIABLES = frozenset((*dis.haslocal, *dis.hasfree))
 _MOST_VALUES = 10_000
 
 
@@ -64,7 +77,8 @@ class Reach:
     calls_work: bool = False
     has_client_before_call: bool = False
     names_key: bool = False  # it reads `work.identity_key`
-    judges_reply: bool = False  # it raises Terminal after its call
+    judges_reply: bool = False  # it takes the reply of its call, and then may raise Terminal
+    words: set[str] = field(default_factory=set)  # the texts in its code, in lower case
 
     @property
     def is_only_work(self) -> bool:
@@ -91,12 +105,9 @@ def ignores_key(function: Callable[..., Any]) -> bool:
     code = getattr(function, "__code__", None)
     if not isinstance(function, FunctionType) or code is None or not code.co_argcount:
         return False
-    used = {name for step in dis.get_instructions(code) for name in _names(step.argval)}
-    return not used & {code.co_varnames[0], "identity_key"}
-
-
-def _names(argument: object) -> tuple[object, ...]:
-    return argument if isinstance(argument, tuple) else (argument,)
+    steps = list(dis.get_instructions(code))
+    used = {name for step in steps if step.opcode in _OF_VARIABLES for name in names_in(step.argval)}
+    return code.co_varnames[0] not in used and all(step.argval != "identity_key" for step in steps)
 
 
 def _within(path: str, modules: Any) -> str | None:
@@ -111,18 +122,24 @@ class _Walk:
         self.named: set[str] = set()  # the attributes that this walk has met
         self._package = package
         self._attributes = sorted(attributes)
-        self._seen: dict[int, Any] = {}  # the values stay alive, so that no id comes twice
+        self._seen: dict[tuple[int, bool], Any] = {}  # the values stay alive, so that no id comes twice
+        self._is_after_call = False  # the code here runs only if the call through `work` has succeeded
+        self._has_reply = False
 
     def value(self, value: Any, name: str) -> None:
-        if isinstance(value, _DATA) or id(value) in self._seen:
+        if issubclass(type(value), _DATA) or (id(value), self._is_after_call) in self._seen:
             return
-        self._seen[id(value)] = value
+        self._seen[id(value), self._is_after_call] = value
+        if issubclass(type(value), LazyObject):  # each question about it would build it
+            self.found.unknown.add(name)
+            self.value(vars(value).get("_setupfunc"), name)
+            return
         kind = value if isinstance(value, type) else type(value)
         owner = value if inspect.isfunction(value) or inspect.isbuiltin(value) else kind
         path = value.__name__ if inspect.ismodule(value) else f"{owner.__module__}.{owner.__qualname__}"
         if len(self._seen) > _MOST_VALUES:
             self.found.unknown.add("too much code")
-        elif issubclass(kind, Model):
+        elif issubclass(kind, Model | Manager | QuerySet):
             self._models()
         elif isinstance(value, FunctionType) and self._is_of_project(value):
             self.value((value.__defaults__, value.__kwdefaults__), name)
@@ -140,14 +157,16 @@ class _Walk:
             return
         if client := _within(path, _HTTP):
             self.found.clients.add(client)
-            self.found.has_client_before_call |= not self.found.calls_work
+            self.found.has_client_before_call |= not self._is_after_call
         else:
             self.found.unknown.add(name)
 
     def _parts(self, value: Any, kind: type) -> list[Any] | None:
         """What a container, a wrapper or an object of the project consists of. None: it is something else."""
-        if value is not kind and kind in (list, tuple, set, frozenset, dict):
-            return list(value.values() if kind is dict else value)
+        if isinstance(value, Mapping | list | tuple | set | frozenset | deque) and not self._is_of_project(kind):
+            return [*(value.values() if isinstance(value, Mapping) else value), getattr(value, "default_factory", None)]
+        if isinstance(value, functional.cached_property):
+            return [vars(value).get("real_func")]
         if isinstance(value, MethodType):
             return [value.__func__, value.__self__]
         if inspect.isbuiltin(value) and isinstance(value.__self__, list | set | dict):
@@ -160,7 +179,8 @@ class _Walk:
             special = [vars(one).get(name) for one in kind.__mro__ if self._is_of_project(one) for name in _SPECIAL]
             named = [inspect.getattr_static(value, name, None) for name in self._attributes]
             bases = [base for base in kind.__mro__[1:] if not self._is_of_project(base)]
-            return [*filter(_is_written, special), *named, *bases]
+            held = list(value.values() if isinstance(value, dict) else value if isinstance(value, tuple | list) else ())
+            return [*filter(_is_written, special), *named, *bases, *held]
         if _within(kind.__module__, ("fencewatch", "functools")) and hasattr(value, "__wrapped__"):
             return [value.__wrapped__]  # a job that is called as a function, or a cached function
         return None
@@ -174,33 +194,49 @@ class _Walk:
         is_library = not file or file.startswith((*_LIBRARIES, "<frozen"))
         return package != "fencewatch" and (package == self._package or not is_library)
 
-    def _code(self, code: CodeType, function: FunctionType) -> None:
+    def _code(self, code: CodeType, function: FunctionType, imported: Mapping[str, Any] | None = None) -> None:
         steps = [step for step in dis.get_instructions(code) if step.opname != "EXTENDED_ARG"]
-        scopes = {
-            "LOAD_GLOBAL": {**vars(builtins), **function.__globals__},
-            "LOAD_DEREF": dict(_cells(function)),
-        }
-        calls = dict(_calls_of_work(steps, first=code.co_varnames[: min(code.co_argcount, 1)]))
-        of_sdk = {
-            given
-            for start, end in calls.items()
-            if steps[start].argval == "call_sdk"
-            for given in _given(steps[start + 1 : end])
-        }
+        of_module = {**vars(builtins), **function.__globals__}
+        variables = {**dict(_cells(function)), **(imported or {}), **dict(self._imports(steps, function))}
+        calls = dict(calls_of_work(steps, first=code.co_varnames[: min(code.co_argcount, 1)]))
+        of_sdk = given_to_sdk(steps, calls)
+        before = self._is_after_call
         for at, step in enumerate(steps):
             name = step.argval
-            self.found.calls_work |= at in calls.values()
-            if isinstance(name, CodeType) and name not in of_sdk and name.co_name not in of_sdk:
-                self._code(name, function)
+            if at in calls.values():
+                self.found.calls_work = self._is_after_call = True
+                self._has_reply |= uses_result(steps[at + 1 :])
+            elif step.opname == "PUSH_EXC_INFO":  # `except` and `finally` come last, and also run if the call raises
+                self._is_after_call = before
+            elif at in of_sdk:
+                continue
+            elif isinstance(name, CodeType):
+                self._code(name, function, variables)
+            elif step.opname == "LOAD_CONST":
+                words = name if isinstance(name, tuple | frozenset) else (name,)
+                self.found.words |= {word.lower() for word in words if isinstance(word, str)}
             elif step.opname in ("LOAD_ATTR", "LOAD_SUPER_ATTR"):
                 self.named.add(name)
                 self.found.names_key |= name == "identity_key"
                 if name in ("client", "async_client") and steps[at - 1].argval == "api":
                     self._library("httpx", name)
-            elif step.opname == "IMPORT_NAME":
-                self._library(name if not of_sdk else "", name)
-            elif step.opname in scopes and name in scopes[step.opname] and name not in of_sdk:
-                self._chain(name, scopes[step.opname][name], steps[at + 1 :])
+            elif step.opname == "LOAD_GLOBAL" and name in of_module:
+                self._chain(name, of_module[name], steps[at + 1 :])
+            elif step.opcode in _OF_VARIABLES and "LOAD" in step.opname and not is_for_closure(steps[at:]):
+                for one in (str(one) for one in names_in(name) if one in variables):
+                    self._chain(one, variables[one], steps[at + 1 :])
+        self._is_after_call = before  # nothing shows whether the caller runs this code, or when
+
+    def _imports(self, steps: list[dis.Instruction], function: FunctionType) -> Iterator[tuple[str, Any]]:
+        """The variables that imports within a function set."""
+        for variable, module, attribute in imports(steps):
+            try:
+                found = import_module(module, function.__globals__.get("__package__"))
+                if attribute is not None and not hasattr(found, attribute):
+                    import_module(f"{found.__name__}.{attribute}")
+                yield variable, found if attribute is None else getattr(found, attribute)
+            except ImportError:
+                self.found.unknown.add(module)
 
     def _chain(self, name: str, value: Any, following: list[dis.Instruction]) -> None:
         """Judge what a name stands for. Of a module or the settings only the attribute counts that is read."""
@@ -210,7 +246,7 @@ class _Walk:
                 return
             if is_ours and attribute in ("client", "async_client"):
                 self._library("httpx", name)
-            if not (type(value) is LazySettings or inspect.ismodule(value)):
+            if not issubclass(type(value), LazySettings | ModuleType):
                 break
             if (
                 inspect.ismodule(value)
@@ -220,7 +256,7 @@ class _Walk:
                 return
             name, value, following = f"{name}.{attribute}", getattr(value, attribute, None), following[1:]
         if value is Terminal and following[0].opname not in ("CHECK_EXC_MATCH", "BUILD_TUPLE"):
-            self.found.judges_reply |= self.found.calls_work
+            self.found.judges_reply |= self._has_reply
         if name in _ANY_CODE:
             self.found.unknown.add(name)
         self.value(value, name)
@@ -254,28 +290,3 @@ def _cells(function: FunctionType) -> Iterator[tuple[str, Any]]:
             yield name, cell.cell_contents
         except ValueError:  # it is not assigned yet
             continue
-
-
-def _calls_of_work(steps: list[dis.Instruction], *, first: tuple[str, ...]) -> Iterator[tuple[int, int]]:
-    """For each call such as `work.post(…)`: the step that names the method, and the one that makes the call."""
-    for start, step in enumerate(steps):
-        is_of_work = steps[start - 1].opname.startswith(("LOAD_FAST", "LOAD_DEREF", "STORE_FAST_LOAD"))
-        if step.opname != "LOAD_ATTR" or step.argval not in _CALLS or not is_of_work:
-            continue
-        if _names(steps[start - 1].argval)[-1] not in ("work", *first):
-            continue
-        depth, skips_to = dis.stack_effect(step.opcode, step.arg), 0
-        for end, later in enumerate(steps[start + 1 :], start + 1):
-            if later.offset < skips_to:  # the other branch of `a if b else c`
-                continue
-            skips_to = later.argval if later.opname == "JUMP_FORWARD" else 0
-            depth += dis.stack_effect(later.opcode, later.arg, jump=False)
-            if depth <= 0 and later.opname.startswith("CALL"):
-                yield start, end
-                break
-
-
-def _given(arguments: list[dis.Instruction]) -> set[Any]:
-    """The function that `work.call_sdk` gets: the code of a lambda, or a name."""
-    made = {step.argval for step in arguments if isinstance(step.argval, CodeType)}
-    return made or ({arguments[0].argval} if len(arguments) == 1 else set())

@@ -25,7 +25,11 @@ def request_of(client: httpx.Client | httpx.AsyncClient, method: str, url: str, 
     """Build a request. The query of `url` is kept beside all `params`, which httpx would put in its place."""
     if (query := httpx.URL(url).params) and (client.params or options.get("params")):
         options["params"] = query.merge(options.get("params"))
-    return client.build_request(method, url, **options)
+    request = client.build_request(method, url, **options)
+    for name, value in request.headers.items():
+        if value != value.strip() or "\n" in value or "\r" in value:  # httpx's error would quote a secret
+            raise BadHandler(f"the header {name} has a line end or a space at its end; strip its value.")
+    return request
 
 
 class Exchange:

@@ -175,7 +175,9 @@ BEGIN
         PERFORM fencewatch.keep_webhook(fencewatch.reference_hash(t.tenant_digest, of_type, of_reference), next_state,
                                         code);
         outcome := 'kept';
-    ELSIF by_key = '{}' OR cardinality(operations) > 1 THEN
+    ELSIF by_key = '{}' OR cardinality(operations) > 1
+          -- the item has references, and this is none of them
+          OR (SELECT bool_and(r <> of_reference) FROM fencewatch.references_of(tenant, operations[1]) r) THEN
         outcome := 'refused';
         because := CASE WHEN by_key = '{}' THEN 'no_such_item' ELSE 'ambiguous' END;
         PERFORM fencewatch.enter('webhook', outcome, because, t.tenant_digest,

@@ -18,10 +18,11 @@ REFUSALS = frozenset({400, 402, 404, 405, 406, 410, 413, 414, 415, 422})
 _STATUS_FIELDS = ("status", "state", "resultCode", "result", "outcome")
 _REFERENCE_FIELDS = ("id", "pspReference", "sid", "payout_batch_id", "MessageId")
 _NOT_DONE = statuses.PENDING | statuses.REFUSED
+_OF_ENVELOPES = frozenset({"ok", "success", "successful"})  # these may only say that the request was understood
 _ENVELOPES = ("data", "result")
 # In lower case. The last five are how AWS reports that a part of a call failed.
 _ERROR_FIELDS = frozenset(
-    {"error", "errors", "error_code", "errorcode"}
+    {"error", "errors", "error_code", "errorcode", "errormessage"}
     | {"failed", "failedentrycount", "failedrecordcount", "functionerror", "unprocesseditems"}
 )
 
@@ -108,7 +109,14 @@ def _of_body(response: httpx.Response, body: _Object, words: Mapping[str, str]) 
     if "ambiguous" in kinds:
         return Outcome.doubt("cancelled", reference=reference, repeat=False)
     if kinds == {"refused"}:
-        return Outcome.refused(said[-1], reference=reference, conclusive=True)
+        # Without an id, the status may be about this request alone.
+        if reference is None and (_is_look_up(response) or _KEY_WAS_USED.search(response.content[:_SEARCHED_BYTES])):
+            return Outcome.doubt("error_in_reply")
+        return Outcome.refused(said[-1], reference=reference, conclusive=reference is not None)
+    if set(said) <= _OF_ENVELOPES and _has_trouble(body):
+        return Outcome.doubt("mixed_statuses", reference=reference)
+    if said and set(said) <= _OF_ENVELOPES and reference is None and _is_look_up(response):
+        return Outcome.doubt("no_status")  # the look-up has succeeded, and has named no operation
     if any(map(_names_an_error, layers)):
         return Outcome.doubt("error_in_reply", reference=reference)
     if not kinds:
@@ -118,6 +126,14 @@ def _of_body(response: httpx.Response, body: _Object, words: Mapping[str, str]) 
     if "refused" in kinds:
         return Outcome.doubt("mixed_statuses", reference=reference)
     return Outcome.pending(reference=reference) if "pending" in kinds else Outcome.succeeded(reference=reference)
+
+
+def _has_trouble(value: Any, depth: int = 4) -> bool:
+    """Whether an inner object has a status that is no success, in a reply that has no telling status of its own."""
+    parts = value.values() if isinstance(value, Mapping) else _list(value)
+    inner = [part for part in parts if isinstance(part, Mapping | list)] if depth else []
+    is_said = any(status in _NOT_DONE for part in inner if isinstance(part, Mapping) for status in _statuses_in(part))
+    return is_said or any(_has_trouble(part, depth - 1) for part in inner)
 
 
 def _resource_in(body: _Object) -> _Object:
@@ -145,7 +161,8 @@ def _statuses_in(layer: _Object) -> list[str]:
 def _is_status(name: str, value: Any) -> bool:
     """Whether an unusual field is a status, such as `payment_status`, or a `status` that is a number."""
     if name != "status":
-        return name[-6:].lower() == "status" and isinstance(value, str)
+        is_known = name.lower().endswith(("state", "result_code")) and _word(value) in _NOT_DONE
+        return is_known or (name[-6:].lower() == "status" and isinstance(value, str))
     # Envelopes have true there, or the HTTP status. That says nothing of the effect.
     return value is not True and not (isinstance(value, int) and 200 <= value < 300)
 
@@ -200,7 +217,7 @@ def _asks_for(request: httpx.Request, status: str) -> bool:
 
 def _names_an_error(layer: _Object) -> bool:
     has_field = any(value and value != "0" for name, value in layer.items() if name.lower() in _ERROR_FIELDS)
-    return has_field or layer.get("ok") is False or layer.get("success") is False
+    return has_field or any(layer.get(name) is False for name in ("ok", "success", "approved"))
 
 
 def _without_status(response: httpx.Response, layers: list[_Object], reference: str | None) -> Outcome:
@@ -209,9 +226,6 @@ def _without_status(response: httpx.Response, layers: list[_Object], reference: 
     flags = [layer.get(name) for layer in layers for name in ("ok", "success", "paid")]
     if any(flag is False for flag in flags):
         return Outcome.doubt("error_in_reply", reference=reference)
-    inner = [value for layer in layers for value in layer.values() if isinstance(value, Mapping)]
-    if any(status in _NOT_DONE for value in inner for status in _statuses_in(value)):
-        return Outcome.doubt("mixed_statuses", reference=reference)
     if _is_look_up(response):
         # It also finds operations that failed, and its `ok` is about the look-up.
         has_happened = layers[-1].get("paid") is True

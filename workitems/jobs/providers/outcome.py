@@ -24,6 +24,10 @@ class Outcome:
     pauses: bool = False
     repeat: bool = True
 
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "code", str(self.code))  # providers' codes and ids may be numbers
+        object.__setattr__(self, "reference", None if self.reference is None else str(self.reference))
+
     @classmethod
     def succeeded(cls, *, reference: str | None = None) -> Self:
         """The effect has happened."""

@@ -35,6 +35,7 @@ _PATHS = {
     "tr": "transfers",
     "tu": "topups",
 }
+_MADE = ("active", "draft", "issued", "past_due", "paused", "trialing", "uncollectible", "void")
 
 
 class Stripe(Preset):
@@ -67,14 +68,15 @@ class Stripe(Preset):
 
 def classify_stripe(response: httpx.Response, *, final: Collection[int] = REFUSALS) -> Outcome:
     """As the default classifier, with Stripe's error codes and the statuses of invoices and subscriptions."""
+    body = json_of(response)
+    is_offer = at(body, "object") in ("checkout.session", "invoice")  # the call has made it; somebody may pay it later
     outcome = classify(
         response,
         final=final,
-        succeeded=("active", "draft", "issued", "trialing"),
+        succeeded=(*_MADE, "open") if is_offer else _MADE,
         pending=("incomplete",),
         refused=("incomplete_expired",),
     )
-    body = json_of(response)
     if outcome.code == "no_status" and outcome.reference and at(body, "object"):
         return Outcome.succeeded(reference=outcome.reference)  # such as a transfer, which exists only if it was made
     if outcome.kind == "refused" and response.status_code == 402 and at(body, "error", "type") == "card_error":

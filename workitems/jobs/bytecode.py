@@ -1,0 +1,69 @@
+"""Bytecode: where the instructions of one function call `work`, and what they import. See reach.py."""
+
+import dis
+from collections.abc import Iterator, Mapping
+from itertools import dropwhile
+from types import CodeType
+
+_CALLS = frozenset({"post", "put", "patch", "delete", "call_sdk"})
+
+
+def names_in(argument: object) -> tuple[object, ...]:
+    """The variables that an instruction names. Some name two."""
+    return argument if isinstance(argument, tuple) else (argument,)
+
+
+def calls_of_work(steps: list[dis.Instruction], *, first: tuple[str, ...]) -> Iterator[tuple[int, int]]:
+    """For each call such as `work.post(…)`: the step that names the method, and the one that makes the call."""
+    for start, step in enumerate(steps):
+        is_of_work = steps[start - 1].opname.startswith(("LOAD_FAST", "LOAD_DEREF", "STORE_FAST_LOAD"))
+        if step.opname != "LOAD_ATTR" or step.argval not in _CALLS or not is_of_work:
+            continue
+        if names_in(steps[start - 1].argval)[-1] not in ("work", *first):
+            continue
+        depth, skips_to = dis.stack_effect(step.opcode, step.arg), 0
+        for end, later in enumerate(steps[start + 1 :], start + 1):
+            if later.offset < skips_to:  # the other branch of `a if b else c`
+                continue
+            skips_to = later.argval if later.opname == "JUMP_FORWARD" else 0
+            depth += dis.stack_effect(later.opcode, later.arg, jump=False)
+            if depth <= 0 and later.opname.startswith("CALL"):
+                yield start, end
+                break
+
+
+def given_to_sdk(steps: list[dis.Instruction], calls: Mapping[int, int]) -> set[int]:
+    """The steps that make the function of `work.call_sdk`: its argument, and an inner function that this names."""
+    given = {at for start, end in calls.items() if steps[start].argval == "call_sdk" for at in range(start + 1, end)}
+    names = {steps[at].argval for at in given if isinstance(steps[at].argval, str)}
+    inner = {at for at, step in enumerate(steps) if isinstance(step.argval, CodeType) and step.argval.co_name in names}
+    return given | inner
+
+
+def uses_result(following: list[dis.Instruction]) -> bool:
+    """Whether the steps after a call keep its result, awaited or not."""
+    if following[0].opname == "GET_AWAITABLE":
+        following = list(dropwhile(lambda step: step.opname != "END_SEND", following))[1:]
+    return following[0].opname != "POP_TOP"
+
+
+def is_for_closure(steps: list[dis.Instruction]) -> bool:
+    """Whether the first step only hands a variable to an inner function."""
+    rest = list(dropwhile(lambda step: step.opname.startswith(("LOAD_FAST", "LOAD_CLOSURE")), steps))
+    return len(rest) > 1 and rest[0].opname == "BUILD_TUPLE" and isinstance(rest[1].argval, CodeType)
+
+
+def imports(steps: list[dis.Instruction]) -> Iterator[tuple[str, str, str | None]]:
+    """For each name that is imported: its variable, its module, and its name in that module, if it is no module."""
+    module = ""
+    for at, step in enumerate(steps[:-1]):
+        if step.opname == "IMPORT_NAME":
+            level, wanted = steps[at - 2].argval, steps[at - 1].argval
+            module = "." * level + step.argval
+        following = steps[at + 1]
+        if following.opname.startswith("STORE_") and step.opname in ("IMPORT_NAME", "IMPORT_FROM"):
+            variable = str(names_in(following.argval)[0])
+            if step.opname == "IMPORT_NAME":
+                yield variable, module.partition(".")[0], None
+            else:  # without a list of names, it is `import a.b as c`
+                yield variable, module, step.argval if wanted else None
