@@ -20,7 +20,7 @@ from django.utils.functional import SimpleLazyObject, cached_property
 from django.utils.module_loading import import_string
 
 from fencewatch import Api, InputRefused, Terminal
-from fencewatch.workitems.jobs.reach import reach_of
+from fencewatch.workitems.jobs.reach import ignores_key, reach_of
 from fencewatch.workitems.jobs.worker import work_until_idle
 from tests.factories.api_jobs import DAY
 from tests.factories.payment_provider import act_and_answer, act_and_hang_up, answer
@@ -269,3 +269,14 @@ def test_a_refusal_of_its_call_does_not_say_what_it_has_done_before(shop):
     url = shop.bank.url
     shop.define(lambda work: (own_key(url), work.post("/payments", json={})))
     assert shop.run(act_and_answer, answer(402)) == ("unknown", "ambiguous:refused_402")
+
+
+def test_a_method_that_drops_the_key_is_noticed_too():
+    class Service:
+        def passes(self, key):
+            return key
+
+        def drops(self, key):
+            return self
+
+    assert (ignores_key(Service().passes), ignores_key(Service().drops)) == (False, True)

@@ -102,12 +102,13 @@ def reach_of(function: Callable[..., Any]) -> Reach:
 
 def ignores_key(function: Callable[..., Any]) -> bool:
     """Whether this function certainly uses neither its first argument nor `work.identity_key`."""
+    place = int(isinstance(function, MethodType))  # after `self`
     code = getattr(function, "__code__", None)
-    if not isinstance(function, FunctionType) or code is None or not code.co_argcount:
+    if not isinstance(function, FunctionType | MethodType) or code is None or code.co_argcount <= place:
         return False
     steps = list(dis.get_instructions(code))
     used = {name for step in steps if step.opcode in _OF_VARIABLES for name in names_in(step.argval)}
-    return code.co_varnames[0] not in used and all(step.argval != "identity_key" for step in steps)
+    return code.co_varnames[place] not in used and all(step.argval != "identity_key" for step in steps)
 
 
 def _within(path: str, modules: Any) -> str | None:
