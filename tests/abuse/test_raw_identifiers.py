@@ -243,7 +243,7 @@ def test_raw_identifiers_appear_only_in_their_own_columns(
 
     assert not any(SECRET in text for text in outputs.values())
     (error_text,) = superuser.execute("SELECT text FROM handler_error WHERE kind = 'RuntimeError'").fetchone()
-    (key,) = re.findall(f"by ([0-9a-f]{{64}}) as {PROVIDER}:", error_text)
+    (key,) = re.findall(f"by ([0-9a-f-]{{36}}) as {PROVIDER}:", error_text)
     assert f"for {CONTENT}" in error_text  # stored in the database, where no page reads it
     assert not any(key in text for text in outputs.values())
 

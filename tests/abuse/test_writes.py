@@ -109,6 +109,7 @@ READ_CONTEXT = {"context_parts", "context_sees_all", "context_tenants", "context
 TIMELINES = {"timeline", "nothing_lost", "safe_timelines"}
 MAY_CALL: dict[str, set[str]] = {
     "web": {
+        *("pauses", "seconds_waited"),
         *READ_CONTEXT,
         *TIMELINES,
         *("begin_export", "end_export", "inclusion_paths", "may_somewhere", "seal_status"),
@@ -191,6 +192,7 @@ MAY_CALL: dict[str, set[str]] = {
         "take_check",
     },
     "keeper": {
+        "pauses",
         *("archive", "keep_publication", "retire", "seal", "seal_numbered", "sweep"),
         *("close_notice", "keep_channels", "notice_channels", "open_notice", "waiting_work", "forget"),
         "run_batch",

@@ -16,7 +16,7 @@ RAW = {
     "producer_token": {"tenant_id"},
     "outbox": {"tenant_id", "operation_id"},
     "handler_error": {"text"},
-    "provider_reference": {"reference"},
+    "provider_reference": {"operation_id", "reference"},
 }
 
 
