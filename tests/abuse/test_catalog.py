@@ -64,7 +64,7 @@ QUERIES = {
     ),
     "a right on a column that holds a raw identifier, for the pages": (
         f"SELECT {NAME} || '.' || a.attname {TABLES.replace(' WHERE', ' JOIN pg_attribute a ON a.attrelid = c.oid WHERE')}"
-        " AND a.attname IN ('tenant_id', 'operation_id', 'payload_ref', 'inner_pad', 'outer_pad')"
+        " AND a.attname IN ('tenant_id', 'operation_id', 'payload_ref', 'idempotency_key', 'inner_pad', 'outer_pad')"
         " AND has_column_privilege('fencewatch_web', c.oid, a.attnum, 'SELECT')"
     ),
 }

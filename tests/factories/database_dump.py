@@ -5,7 +5,7 @@ from typing import Any
 
 # The only columns that may hold raw identifiers.
 RAW = {
-    "work_item": {"tenant_id", "operation_id", "payload_ref"},
+    "work_item": {"tenant_id", "operation_id", "payload_ref", "idempotency_key"},
     "item_key": {"tenant_id", "operation_id"},
     "payload": {"tenant_id", "payload_ref", "body"},
     "tenant": {"tenant_id"},
