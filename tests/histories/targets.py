@@ -21,7 +21,7 @@ REMEMBERS_SECONDS = 24 * 3600  # for how long a provider knows a key
 
 @dataclass(kw_only=True)
 class Payment:
-    """What an API has made of one call. Its status is pending, succeeded or failed; only the first one changes."""
+    """The operation that one call has created at the API. Its status is pending, succeeded or failed; only the first one changes."""
 
     api: str
     key: str

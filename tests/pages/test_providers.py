@@ -1,4 +1,4 @@
-"""What pages say about pending items, pauses, webhooks, and APIs of which nobody has said that they drop repeats."""
+"""The pages for pending items, rate limits, webhooks, and APIs without `remembers_keys`."""
 
 import re
 from collections.abc import Iterator

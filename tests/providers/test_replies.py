@@ -42,7 +42,7 @@ NUMBER = re.compile(r"7700\d{4}0077")
 
 @dataclass
 class Item:
-    """What the provider answers about one item, and what it has done for it."""
+    """The provider's planned replies for one item, and its effects."""
 
     row: Row
     to_call: Reply

@@ -81,7 +81,7 @@ class StandIn:
         return (None, "") if row is None else (State(row[0]), row[1])
 
     def was_found(self, operation: Operation) -> bool:
-        """Whether the reconciler has found this operation at the target, finished or pending."""
+        """True if a look-up has found this operation at the target, finished or pending."""
         with connections["owner"].cursor() as cursor:
             cursor.execute(
                 "SELECT FROM fencewatch.work_item w JOIN fencewatch.work_event e USING (item_id)"

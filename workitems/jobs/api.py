@@ -252,7 +252,7 @@ def _raise_unless_success(work: Work, reply: httpx.Response, cause: Exception | 
 
 
 def _knows_status(work: Work, reply: httpx.Response, outcome: Outcome) -> bool:
-    """Whether the function checks the reply for this very status, which the default classifier can only guess at."""
+    """True if the job's code names the reply's status and raises Terminal for others, so that it judges the reply."""
     reach = work.job.reach
     if not reach.judges_reply or "classify" in work.job.api.usage or outcome.kind in ("succeeded", "refused"):
         return False

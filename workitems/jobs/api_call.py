@@ -1,5 +1,6 @@
 """The call that a job makes to its API: how a handler asks for it, and what the worker knows of it."""
 
+from abc import ABC, abstractmethod
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
@@ -26,7 +27,7 @@ class ApiCall:
     only_asks: bool = False  # a reconcile run, which cannot repeat the call
 
 
-class Calls:
+class Calls(ABC):
     """The ways from a handler to the API of its job. `async def` handlers await them.
 
     A job makes one call, and every attempt sends the same idempotency key. Each method returns the reply of a success,
@@ -59,5 +60,6 @@ class Calls:
         """
         return self._call_api("call_sdk", function)
 
+    @abstractmethod
     def _call_api(self, way: str, /, *arguments: Any, **options: Any) -> Any:
-        raise NotImplementedError
+        """Call the method `way` of the job's Api, or its async twin."""

@@ -54,7 +54,7 @@ class LookUp:
 
     @property
     def is_by_key(self) -> bool:
-        """Whether it asks by the key alone. Only then can it say that an operation never arrived."""
+        """True if the path needs only the idempotency key. Only then can a 404 mean that the call never arrived."""
         return isinstance(self.path, str) and "{reference}" not in self.path
 
     def works(self, work: Work) -> bool | None:

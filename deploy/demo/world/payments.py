@@ -98,11 +98,11 @@ class Payments:
         self._in_review[payment.key] = until
 
     def is_pending(self, payment: Payment) -> bool:
-        """Whether its review still lasts."""
+        """True while the payment is in review, and so pending."""
         return self._in_review.get(payment.key, 0.0) > time.time()
 
     def answer(self, payment: Payment) -> dict[str, object]:
-        """What the API says about a payment now."""
+        """The body of the API's reply about a payment, with its present status."""
         return payment.answer | ({"status": "pending"} if self.is_pending(payment) else {})
 
     def report(self) -> str:
