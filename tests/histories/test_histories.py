@@ -23,7 +23,7 @@ from tests.histories.machine import Histories
 from tests.histories.process import Stop
 from tests.histories.simulation import TENANT, Simulation
 
-HISTORIES = 40  # in `make test`, always the same ones
+HISTORIES = 60  # in `make test`, always the same ones
 MANY = 3_000
 STEPS = 20
 API_SEEDS = range(75, 100)  # in `make test`; a stretch that meets each of MUST_MEET twice
