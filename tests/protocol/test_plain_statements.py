@@ -8,14 +8,10 @@ from fencewatch.workitems import protocol
 from fencewatch.workitems.errors import BadJobType
 from fencewatch.workitems.states import State
 from tests.factories.items import add_job_type, enqueue, guard_off, make_item, row
-from tests.factories.plain_worker import CLAIM, COMPLETE, INSERT, MINE
+from tests.factories.plain_worker import CLAIM, COMPLETE, INSERT, MINE, SWEEP
 
 COMPARE = "SELECT payload_hash, state FROM work_item WHERE tenant_id = %(tenant)s AND operation_id = %(operation)s"
 HEARTBEAT = f"UPDATE work_item SET lease_expires_at = now() + interval '60 seconds', updated_at = now() {MINE}"
-SWEEP = (
-    "UPDATE work_item SET state = 'unknown', updated_at = now() WHERE state = 'claimed'"
-    " AND lease_expires_at < now() AND attempts >= max_attempts"
-)
 
 
 def test_a_foreign_worker_can_insert_claim_heartbeat_and_complete(

@@ -14,7 +14,7 @@ from tests.fixtures.processes import ROOT
 
 FORMATS = {1: "1199ad57", 2: "41715c8e"}
 # A released commit with each earlier number of guards/versions.py. Add main's commit before you raise that number.
-SCHEMAS = {1: FORMATS[2], 2: "b65e9f15"}
+SCHEMAS = {1: FORMATS[2], 2: "b65e9f15", 3: "bc4a034e"}
 
 
 def code_of(commit: str) -> Path:

@@ -36,10 +36,15 @@ $$;
 -- writer. Within the function of a verb, that is the owner of the function.
 
 -- The identity and the payload of an item never change. Only a rotation of keys (operations/rotation.sql) writes a new
--- digest, and it changes nothing else.
+-- digest, and it changes nothing else. Only a row of foreign workers gets another job type (foreign.sql).
 CREATE OR REPLACE FUNCTION fencewatch.guard_identity() RETURNS trigger
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
+    IF current_user = 'fencewatch_owner' AND NEW.job_type <> OLD.job_type THEN
+        IF fencewatch.is_assignment(OLD, NEW) THEN
+            RETURN NEW;
+        END IF;
+    END IF;
     IF NEW.tenant_id <> OLD.tenant_id OR NEW.operation_id <> OLD.operation_id
        OR NEW.payload_hash <> OLD.payload_hash OR NEW.payload_ref <> OLD.payload_ref
        OR NEW.job_type <> OLD.job_type OR NEW.enqueued_at <> OLD.enqueued_at THEN
@@ -115,7 +120,7 @@ BEGIN
     NEW.fence := greatest(NEW.fence, ((timeline + OLD.timeline_shift) << 32) + 1, fencewatch.fence_base() + 1);
     IF NEW.stamping_fence IS DISTINCT FROM OLD.stamping_fence THEN
         NEW.stamping_fence := NEW.fence;   -- a worker that stamps its effects
-    ELSIF OLD.job_type <> 'legacy' AND fencewatch.may_be_lost(OLD.enqueue_timeline, timeline) THEN
+    ELSIF fencewatch.may_be_lost(OLD.enqueue_timeline, timeline) AND NOT fencewatch.is_foreign(OLD.job_type) THEN
         RETURN NULL;   -- an earlier claim may have begun, and a failover may have lost its stamp
     ELSE
         NEW.foreign_claimed := true;   -- a worker that stamps nothing
@@ -140,7 +145,8 @@ BEGIN
                OR fencewatch.moved_since(OLD, OLD.updated_at)) THEN
         NEW.cleared_for_attempt := NULL;   -- the answer no longer counts: see fencewatch.still_cleared
     END IF;
-    IF OLD.attempts = 0 AND OLD.effect_system = '' AND OLD.job_type <> 'legacy' THEN   -- enqueued before its job type
+    -- It was enqueued before its job type was registered.
+    IF OLD.attempts = 0 AND OLD.effect_system = '' AND NOT fencewatch.is_foreign(OLD.job_type) THEN
         NEW.max_attempts := greatest(1, (SELECT max_attempts FROM fencewatch.job_type WHERE name = OLD.job_type));
     END IF;
     IF NEW.outcome_code IS DISTINCT FROM 'knows_pending' AND NEW.stamping_fence = NEW.fence THEN
@@ -165,6 +171,7 @@ DECLARE
 BEGIN
     IF OLD.state <> 'claimed' THEN
         IF current_setting('is_superuser') = 'on'
+           OR NEW.job_type <> OLD.job_type   -- guard_identity judges this
            OR current_user = 'fencewatch_owner' AND OLD.state = 'queued' AND NEW.available_at > OLD.available_at
               AND (NEW.start_when_approved IS NOT DISTINCT FROM OLD.start_when_approved
                    OR OLD.fence = 0 AND OLD.start_when_approved IS NULL AND NEW.start_when_approved = OLD.available_at)

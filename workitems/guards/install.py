@@ -20,6 +20,7 @@ FILES = (
     "guards/rights.sql",
     "guards/worker_scope.sql",
     "placement/move_gate.sql",
+    "guards/foreign.sql",
     "guards/guard.sql",
     "guards/history.sql",
     "protocol/earlier_claims.sql",

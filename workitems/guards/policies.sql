@@ -49,7 +49,8 @@ CREATE POLICY worker_write ON work_item FOR UPDATE TO fencewatch_worker
                    AND effect_fence IS NULL
                    AND (state <> 'queued'
                         OR job_type = 'legacy'
-                        OR NOT fencewatch.may_be_lost(enqueue_timeline, (SELECT fencewatch.timeline()))))
+                        OR NOT fencewatch.may_be_lost(enqueue_timeline, (SELECT fencewatch.timeline()))
+                        OR fencewatch.is_foreign(job_type)))
            AND coalesce(tenant_id = ANY ((SELECT fencewatch.worker_tenants())::text[]), true))
     WITH CHECK (true);
 CREATE POLICY worker_all ON payload TO fencewatch_worker

@@ -67,11 +67,11 @@ BEGIN
     HAVING sum(c.items) <> 0;
 END $$;
 
--- The guard lets an item that waits change only together with its fence.
+-- The guard lets an item that waits change only together with its fence, or get another job type.
 CREATE TRIGGER count_new AFTER INSERT ON work_item FOR EACH ROW
     WHEN (NEW.state NOT IN ('queued', 'succeeded'))
     EXECUTE FUNCTION fencewatch.count_waiting();
-CREATE TRIGGER count_changed AFTER UPDATE OF state, fence ON work_item FOR EACH ROW
+CREATE TRIGGER count_changed AFTER UPDATE OF state, fence, job_type ON work_item FOR EACH ROW
     WHEN (ARRAY[OLD.state, NEW.state] && '{unknown,quarantined,failed_terminal}')
     EXECUTE FUNCTION fencewatch.count_waiting();
 CREATE TRIGGER count_removed AFTER DELETE ON work_item FOR EACH ROW

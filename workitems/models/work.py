@@ -102,6 +102,10 @@ class JobType(ReadOnlyModel):
     fingerprint = models.TextField()
     moved_at = models.DateTimeField(null=True)
     drops_repeats = models.BooleanField(null=True)
+    declared_at = models.DateTimeField(null=True)
+    operation_prefix = models.TextField(null=True)
+    payload_ref_prefix = models.TextField(null=True)
+    reads_payloads = models.BooleanField(null=True)
 
     objects = JobTypes()
 

@@ -146,10 +146,14 @@ BEGIN
     END IF;
     SELECT * INTO former FROM fencewatch.job_type t WHERE t.name = definition ->> 'name';
     new_row := jsonb_populate_record(former, CASE WHEN FOUND THEN definition ELSE defaults || definition END);
+    IF former.declared_at IS NOT NULL AND definition ? 'fingerprint' AND NOT definition ? 'declared_at' THEN
+        RAISE EXCEPTION 'a file has declared the job type % for foreign workers: choose another name', former.name
+            USING ERRCODE = 'FW002';
+    END IF;
     new_row.system := coalesce(nullif(definition ->> 'system', ''), new_row.target);
     IF new_row.system <> former.system THEN
         new_row.moved_at := clock_timestamp();
-        IF former.target = 'D' THEN
+        IF former.target = 'D' AND NOT fencewatch.is_foreign(former.name) THEN
             PERFORM fencewatch.stamp_claims(former.name, former.system);
         END IF;
     END IF;
@@ -162,8 +166,8 @@ BEGIN
             max_attempts, attempts_ceiling, auto_redrives, backoff_seconds, answer_valid_seconds, settle_seconds,
             reconciles, no_reconciler_because, foreign_claims, reasons, second_person, approve_first_run,
             hold_twins_seconds, publish_outcomes, runbook, key_window_seconds, key_scope, key_mismatch, key_source,
-            key_verified_on,
-            key_verified_by, key_expires_on, schemas, fingerprint, moved_at, drops_repeats)
+            key_verified_on, key_verified_by, key_expires_on, schemas, fingerprint, moved_at, drops_repeats,
+            declared_at, operation_prefix, payload_ref_prefix, reads_payloads)
          = (excluded.target, excluded.side_effect, excluded.owner, excluded.producer_team, excluded.system_owner,
             excluded.system, excluded.lease_seconds, excluded.progress_seconds, excluded.max_attempts,
             excluded.attempts_ceiling, excluded.auto_redrives, excluded.backoff_seconds, excluded.answer_valid_seconds,
@@ -172,7 +176,8 @@ BEGIN
             excluded.hold_twins_seconds, excluded.publish_outcomes, excluded.runbook,
             excluded.key_window_seconds, excluded.key_scope, excluded.key_mismatch,
             excluded.key_source, excluded.key_verified_on, excluded.key_verified_by, excluded.key_expires_on,
-            excluded.schemas, excluded.fingerprint, excluded.moved_at, excluded.drops_repeats)
+            excluded.schemas, excluded.fingerprint, excluded.moved_at, excluded.drops_repeats, excluded.declared_at,
+            excluded.operation_prefix, excluded.payload_ref_prefix, excluded.reads_payloads)
      WHERE to_jsonb(t) - left_alone <> to_jsonb(excluded) - left_alone;
     RETURN FOUND;
 END $$;

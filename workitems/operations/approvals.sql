@@ -10,7 +10,9 @@ DECLARE
     look fencewatch.payload_check;
 BEGIN
     SELECT * INTO t FROM fencewatch.job_type j WHERE j.name = w.job_type;
-    IF of_verb = 'replace' AND w.state = 'failed_terminal' THEN
+    IF of_verb = 'replace' AND w.state IN ('quarantined', 'failed_terminal') AND t.declared_at IS NOT NULL THEN
+        RETURN 'foreign_payloads';   -- its workers would not find the new one
+    ELSIF of_verb = 'replace' AND w.state = 'failed_terminal' THEN
         RETURN CASE WHEN EXISTS (SELECT FROM fencewatch.replacement r WHERE r.replaced_digest = w.op_digest)
                     THEN 'replaced_already'
                     WHEN t.name IS NULL THEN 'unregistered' END;
@@ -22,6 +24,9 @@ BEGIN
         RETURN 'unregistered';
     ELSIF of_verb = 'replace' THEN
         RETURN NULL;
+    ELSIF fencewatch.has_unread_payloads(t) THEN   -- an approval rests on two persons instead of a check
+        RETURN CASE WHEN of_verb = 'check' THEN 'payload_unread'
+                    WHEN fencewatch.is_at_ceiling(t, w.attempts) THEN 'ceiling_reached' END;
     ELSIF of_verb = 'check' THEN
         RETURN (SELECT 'check_runs'
                   FROM fencewatch.payload_check c
@@ -37,7 +42,9 @@ BEGIN
      ORDER BY c.check_id DESC
      LIMIT 1;
     RETURN CASE WHEN look.check_id IS NULL
-                     OR look.checked_at + make_interval(secs => t.answer_valid_seconds) <= clock_timestamp()
+                     OR look.checked_at + fencewatch.answer_valid(t) <= clock_timestamp()
+                     OR look.job_type <> w.job_type
+                     OR look.checked_at < t.declared_at
                 THEN 'no_fresh_check'
                 WHEN look.reason IS NOT NULL OR look.hash_found IS DISTINCT FROM w.payload_hash THEN 'not_understood'
                 WHEN w.attempts - w.unspent_attempts - fencewatch.unspent(w.state, w.fence, w.stamping_fence)

@@ -61,10 +61,14 @@ BEGIN
            JOIN fencewatch.job_type t ON t.name = w.job_type
           WHERE w.state = 'quarantined'
             AND NOT w.closed
-            AND w.updated_at > (SELECT clock_timestamp()) - interval '24 hours'
+            AND w.updated_at > (SELECT fencewatch.schedule_horizon())
+            AND greatest(w.updated_at, t.declared_at) > (SELECT clock_timestamp()) - interval '24 hours'
+            AND NOT fencewatch.has_unread_payloads(t)
             AND w.job_type <> ALL (full_types)
             AND (of_types IS NULL OR w.job_type = ANY (of_types))
             AND NOT EXISTS (SELECT FROM fencewatch.payload_check c WHERE c.item_id = w.item_id AND c.fence = w.fence
+                               AND c.job_type = w.job_type
+                               AND (c.started_at < t.declared_at) IS NOT TRUE
                                AND (c.ended_as = 'checked'
                                     OR c.ended_at IS NULL AND c.expires_at > (SELECT clock_timestamp())
                                     OR c.started_at > (SELECT clock_timestamp()) - interval '10 minutes'))

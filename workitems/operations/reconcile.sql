@@ -44,6 +44,7 @@ $$;
 -- the job type's backoff up to an hour; there are at most eight tries, within a day. No row: people decide. This is so
 -- after an answer that leaves the decision to people, without a reconciler, where two persons have to agree, after a
 -- person closed the item, and if the job said that it failed while its call was in doubt.
+-- A job type from a file starts anew with each change of it, and its second try comes after the settle time.
 -- Callers leave out items about which a second person is asked.
 --
 -- The body is BEGIN ATOMIC and has no settings, so that PostgreSQL inlines it. The schedule reads every unknown item of
@@ -58,11 +59,17 @@ LANGUAGE sql STABLE BEGIN ATOMIC
                         (array_agg(r.verdict ORDER BY r.run_id DESC))[1] AS verdict,
                         bool_or(r.by_person) AS by_person
                    FROM fencewatch.reconcile_run r
-                  WHERE r.item_id = w.item_id AND r.started_at >= w.updated_at) before
+                  WHERE r.item_id = w.item_id
+                    AND r.started_at >= w.updated_at
+                    AND (r.by_person OR t.declared_at IS NULL
+                         OR r.started_at >= t.declared_at AND r.job_type = t.name)) before
      CROSS JOIN LATERAL (
-         SELECT coalesce(before.asked_last, w.updated_at)
-                + least(interval '1 hour',
-                        make_interval(secs => greatest(t.backoff_seconds, 1) * 2 ^ before.asked)) AS at) due
+         SELECT CASE WHEN t.declared_at IS NOT NULL THEN fencewatch.settles_at(w, t.settle_seconds) END AS at) settled
+     CROSS JOIN LATERAL (
+         SELECT greatest(coalesce(before.asked_last, w.updated_at)
+                         + least(interval '1 hour',
+                                 make_interval(secs => greatest(t.backoff_seconds, 1) * 2 ^ before.asked)),
+                         CASE WHEN before.asked_last IS NOT NULL THEN settled.at END) AS at) due
      WHERE w.state = 'unknown'
        AND NOT w.closed
        AND NOT t.second_person ? 'reconcile'
@@ -71,7 +78,8 @@ LANGUAGE sql STABLE BEGIN ATOMIC
        AND before.asked < rule.at_most
        AND before.by_person IS NOT TRUE
        AND before.verdict IS DISTINCT FROM 'did_not_happen'
-       AND greatest(due.at, clock_timestamp()) < w.updated_at + interval '24 hours';
+       AND greatest(due.at, clock_timestamp())
+           < greatest(w.updated_at, t.declared_at, settled.at) + interval '24 hours';
 END;
 
 -- The same for pages, about those of these items that the person of the signed context may see. While a request or a
@@ -109,7 +117,7 @@ BEGIN
          CROSS JOIN LATERAL fencewatch.next_ask(w, t) n
          WHERE w.state = 'unknown'
            AND NOT w.closed
-           AND w.updated_at > (SELECT clock_timestamp()) - interval '24 hours'
+           AND w.updated_at > (SELECT fencewatch.schedule_horizon())
            AND w.job_type <> ALL (full_types)
            AND (of_types IS NULL OR w.job_type = ANY (of_types))
            AND CASE WHEN n.due_at <= (SELECT clock_timestamp())   -- in this order
@@ -213,7 +221,7 @@ DECLARE
     item bytea;
     state_now text;
     not_wanted boolean;
-    answer jsonb := coalesce(proof, '{}') || jsonb_build_object('verdict', of_verdict, 'run', of_run);
+    answer jsonb;
 BEGIN
     IF coalesce(of_verdict NOT IN ('happened', 'did_not_happen', 'cannot_tell'), true)
        OR length(proof::text) > 8000
@@ -222,6 +230,11 @@ BEGIN
             'with at most 8,000 characters of evidence' USING ERRCODE = 'FW002';
     END IF;
     SELECT * INTO run FROM fencewatch.reconcile_run r WHERE r.run_id = of_run;
+    IF of_verdict = 'did_not_happen' AND fencewatch.asked_too_early(run) THEN
+        of_verdict := 'cannot_tell';
+        proof := coalesce(proof, '{}') || '{"settle_time": "not over: a call may still arrive"}';
+    END IF;
+    answer := coalesce(proof, '{}') || jsonb_build_object('verdict', of_verdict, 'run', of_run);
     SELECT w.op_digest, w.state, coalesce(w.outcome_code IN ('abandoned', 'rejected', 'superseded'), false)
       INTO item, state_now, not_wanted
       FROM fencewatch.work_item w
@@ -229,6 +242,7 @@ BEGIN
        AND w.operation_id = run.operation_id
        AND w.fence = run.fence
        AND w.state = 'unknown'
+       AND w.job_type = run.job_type
        -- as in `finish`: a failover may have lost a later claim, which may have acted
        AND (of_verdict <> 'did_not_happen' OR code IS NULL
             OR NOT fencewatch.may_be_lost((w.fence >> 32) - w.timeline_shift, fencewatch.timeline()))
@@ -271,6 +285,16 @@ BEGIN
     END IF;
     RETURN state_now;
 END $$;
+
+-- Whether a run has asked about a row of foreign workers before its settle time was over. Their look-up closes no door,
+-- so only that time stands for the calls that are under way.
+CREATE OR REPLACE FUNCTION fencewatch.asked_too_early(run fencewatch.reconcile_run) RETURNS boolean
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT run.asked_at < fencewatch.settles_at(w, t.settle_seconds)
+      FROM fencewatch.work_item w
+      JOIN fencewatch.job_type t ON t.name = w.job_type AND t.declared_at IS NOT NULL
+     WHERE w.tenant_id = run.tenant_id AND w.operation_id = run.operation_id
+$$;
 
 -- Put an item back in the queue after the answer of this run, and return its state.
 CREATE OR REPLACE FUNCTION fencewatch.redrive_on_schedule(run fencewatch.reconcile_run) RETURNS text
@@ -337,7 +361,8 @@ GRANT EXECUTE ON FUNCTION fencewatch.open_run TO fencewatch_actions, fencewatch_
 GRANT EXECUTE ON FUNCTION
     fencewatch.note_run, fencewatch.redrive_on_schedule, fencewatch.refusal, fencewatch.verb_may, fencewatch.fence_base,
     fencewatch.held_types, fencewatch.timeline, fencewatch.nothing_lost, fencewatch.may_be_lost, fencewatch.window_from,
-    fencewatch.can_be_asked, fencewatch.acted_in, fencewatch.next_ask
+    fencewatch.can_be_asked, fencewatch.acted_in, fencewatch.next_ask, fencewatch.settles_at,
+    fencewatch.asked_too_early
     TO fencewatch_reconciling;
 GRANT EXECUTE ON FUNCTION fencewatch.next_asks TO fencewatch_web;
 GRANT EXECUTE ON FUNCTION

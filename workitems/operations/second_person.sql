@@ -14,11 +14,14 @@ $$;
 -- Whether a verb on this item takes two persons. This is so if the job type says so; for a redrive where nothing stops
 -- a second effect: at types D and F, also if the job type has moved since, at a provider that may not drop repeats, and
 -- after a job that may have acted past `work`; if a person's verdict contradicts the system; and if a replacement could
--- repeat what an earlier claim did.
+-- repeat what an earlier claim did. For foreign workers also: a redrive after the provider has forgotten the key, and
+-- an approval of a payload that nobody could check.
 CREATE OR REPLACE FUNCTION fencewatch.takes_two(of_verb text, w fencewatch.work_item) RETURNS boolean
 LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT coalesce((SELECT t.second_person ? of_verb
                             OR of_verb = 'redrive' AND (t.target IN ('D', 'F') OR t.drops_repeats IS FALSE)
+                            OR of_verb = 'redrive' AND t.declared_at IS NOT NULL AND fencewatch.key_is_forgotten(w, t)
+                            OR of_verb = 'approve' AND fencewatch.has_unread_payloads(t)
                        FROM fencewatch.job_type t
                       WHERE t.name = w.job_type), false)
         OR of_verb = 'redrive' AND (w.effect_system ~ '^[DF]( |$)' OR w.effect_system = '?' AND NOT w.foreign_claimed)
@@ -143,9 +146,10 @@ END $$;
 -- no such limit.
 CREATE OR REPLACE FUNCTION fencewatch.answer_ends_at(of_verb text, of_item bigint, of_fence bigint) RETURNS timestamptz
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT max(a.asked_at) + make_interval(secs => coalesce(max(t.answer_valid_seconds), 300))
+    SELECT max(a.asked_at) + max(fencewatch.answer_valid(t))
       FROM fencewatch.reconcile_run a
-      LEFT JOIN fencewatch.job_type t ON t.name = a.job_type
+      JOIN fencewatch.work_item w ON w.tenant_id = a.tenant_id AND w.operation_id = a.operation_id
+      LEFT JOIN fencewatch.job_type t ON t.name = w.job_type
      WHERE of_verb IN ('redrive', 'abandon')
        AND a.item_id = of_item
        AND a.fence = of_fence

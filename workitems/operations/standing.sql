@@ -16,7 +16,8 @@ BEGIN   -- PL/pgSQL keeps the plan over all parts of the history
                         AND NOT r.by_person
                         AND (r.fence >> 32) - item.timeline_shift = fencewatch.timeline()
                         AND (item.enqueue_timeline < 0   -- a failover of the server that it came from
-                             OR fencewatch.may_be_lost(coalesce((item.stamping_fence >> 32) - item.timeline_shift, 0),
+                             OR fencewatch.may_be_lost(coalesce((item.stamping_fence >> 32) - item.timeline_shift,
+                                                                item.enqueue_timeline),
                                                        fencewatch.timeline()))))
            + make_interval(secs => settle_seconds);
 END $$;
@@ -101,13 +102,12 @@ END $$;
 -- The same for a redrive and an abandon, which need a fresh answer that the effect did not happen. An answer is fresh
 -- if it has the present fence of the item and is younger than the job type says. An answer from before a failover does
 -- not count: the failover may have lost a redrive after this answer, and the claim that acted then. An answer from
--- before the job type moved to another system does not count either.
+-- before the job type moved to another system does not count either, nor that of another job type's look-up.
 CREATE OR REPLACE FUNCTION fencewatch.denial_refusal(of_verb text, w fencewatch.work_item, t fencewatch.job_type)
 RETURNS text
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     answer fencewatch.reconcile_run;
-    window_ends timestamptz;   -- until then the provider remembers the key, and the next call has to reach it
 BEGIN
     SELECT * INTO answer
       FROM fencewatch.reconcile_run r
@@ -115,7 +115,8 @@ BEGIN
      ORDER BY r.run_id DESC
      LIMIT 1;
     IF answer.verdict IS DISTINCT FROM 'did_not_happen'
-       OR answer.asked_at + make_interval(secs => coalesce(t.answer_valid_seconds, 300)) <= clock_timestamp()
+       OR answer.asked_at + fencewatch.answer_valid(t) <= clock_timestamp()
+       OR NOT answer.by_person AND (answer.job_type <> w.job_type OR answer.asked_at < t.declared_at)
        OR fencewatch.may_be_lost((w.fence >> 32) - w.timeline_shift, fencewatch.timeline())
        OR fencewatch.moved_since(w, answer.asked_at) THEN
         RETURN CASE WHEN fencewatch.can_be_asked(w, t) THEN 'no_fresh_answer' ELSE 'no_fresh_verdict' END;
@@ -124,13 +125,19 @@ BEGIN
         RETURN CASE WHEN t.target = 'C' AND answer.asked_at < fencewatch.settles_at(w, t.settle_seconds)
                     THEN 'looked_before_settled' END;
     END IF;
-    window_ends := fencewatch.window_from(w, t.system, fencewatch.timeline())
-                   + make_interval(secs => t.key_window_seconds - t.lease_seconds);
     RETURN CASE WHEN t.name IS NULL THEN 'unregistered'
-                WHEN w.attempts - w.unspent_attempts >= t.attempts_ceiling THEN 'ceiling_reached'
-                WHEN t.target = 'C' AND t.drops_repeats IS NOT FALSE AND window_ends <= clock_timestamp()
-                THEN 'key_window_over' END;
+                WHEN fencewatch.is_at_ceiling(t, w.attempts - w.unspent_attempts) THEN 'ceiling_reached'
+                WHEN t.declared_at IS NULL AND fencewatch.key_is_forgotten(w, t) THEN 'key_window_over' END;
 END $$;
+
+-- Whether a type C provider may have forgotten the item's key by the time that the next call reaches it.
+CREATE OR REPLACE FUNCTION fencewatch.key_is_forgotten(w fencewatch.work_item, t fencewatch.job_type) RETURNS boolean
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT t.target = 'C'
+           AND t.drops_repeats IS NOT FALSE
+           AND fencewatch.window_from(w, t.system, fencewatch.timeline())
+               + make_interval(secs => t.key_window_seconds - t.lease_seconds) <= clock_timestamp()
+$$;
 
 -- The state of an item that a person ends without success: failed, or unknown if an earlier claim may have acted. An
 -- unknown item is ended only after the answer "it did not happen", so it fails too.

@@ -19,7 +19,7 @@ LANGUAGE sql STABLE
 BEGIN ATOMIC
     SELECT fencewatch.item_digest(k.inner_pad, k.outer_pad, of_tenant, of_operation), t.tenant_digest, k.version,
            coalesce(j.max_attempts, 1),   -- without a job type; the first claim adds the rest
-           coalesce(j.system, ''),
+           CASE WHEN j.name <> 'legacy' AND j.declared_at IS NULL THEN j.system ELSE '' END,
            -- With this date no worker can claim the item until a person has approved it.
            CASE WHEN j.approve_first_run AND of_state = 'queued' THEN '8999-12-31 00:00Z' ELSE due.at END,
            CASE WHEN j.approve_first_run AND of_state = 'queued' THEN due.at END,
@@ -145,8 +145,10 @@ BEGIN
                tenant_id, operation_id, payload_hash, payload_ref, job_type, state, outcome_code, fault, max_attempts,
                effect_system, available_at, start_when_approved, enqueued_at, updated_at, enqueue_timeline, op_digest,
                tenant_digest, digest_key_version, traceparent, idempotency_key)
-        SELECT o.tenant_id, o.operation_id, o.payload_hash, o.payload_ref, o.job_type, o.state,
-               left(nullif(o.reason, ''), 100),
+        SELECT o.tenant_id, o.operation_id, o.payload_hash, o.payload_ref,
+               CASE o.job_type WHEN 'legacy' THEN fencewatch.type_of_row(o.operation_id, o.payload_ref)
+                               ELSE o.job_type END,
+               o.state, left(nullif(o.reason, ''), 100),
                CASE o.state WHEN 'quarantined' THEN left(coalesce(o.fault, ''), 200) ELSE '' END,
                o.max_attempts, o.effect_system, o.available_at, o.start_when_approved, clock, clock,
                (SELECT fencewatch.timeline()), o.op_digest, o.tenant_digest, o.digest_key_version,
@@ -195,7 +197,7 @@ BEGIN
                           WHERE i.tenant_id = u.tenant_id AND i.operation_id = u.operation_id
                           LIMIT 1) w ON true
       LEFT JOIN LATERAL fencewatch.tombstone_of(u.tenant_id, u.operation_id) b ON w.state IS NULL   -- it was retired
-     CROSS JOIN LATERAL (SELECT coalesce(w.job_type, b.job_type) = u.job_type AS type) same
+     CROSS JOIN LATERAL (SELECT fencewatch.is_same_type(coalesce(w.job_type, b.job_type), u.job_type) AS type) same
      ORDER BY u.place;
 END $$;
 
@@ -227,7 +229,11 @@ BEGIN
     NEW.op_digest := filled.op_digest;
     NEW.tenant_digest := filled.tenant_digest;
     NEW.digest_key_version := filled.digest_key_version;
-    NEW.max_attempts := least(NEW.max_attempts, filled.max_attempts);
+    IF NEW.job_type = 'legacy' THEN
+        NEW.job_type := fencewatch.type_of_row(NEW.operation_id, NEW.payload_ref);
+    ELSIF NOT fencewatch.is_foreign(NEW.job_type) THEN
+        NEW.max_attempts := least(NEW.max_attempts, filled.max_attempts);
+    END IF;
     NEW.effect_system := filled.effect_system;
     NEW.available_at := filled.available_at;
     NEW.start_when_approved := filled.start_when_approved;

@@ -11,7 +11,7 @@ ON_PAYLOADS = (
         done="Check started",
         next="The result will appear below.",
         effect="Checks a payload: the approved bytes, a supported version, the schema.",
-        condition="The item is quarantined, or its first run waits.",
+        condition="The item is quarantined, or its first run waits. Fencewatch can read its payload.",
         states=(State.QUARANTINED,),
         before_first_run=True,
         template="check.html",
@@ -20,7 +20,10 @@ ON_PAYLOADS = (
         for_many=True,
         command="check a payload that waits for its producer team",
         wakes=Process.CHECKERS,
-        refusals={"check_runs": "A check is running. Wait for its result."},
+        refusals={
+            "check_runs": "A check is running. Wait for its result.",
+            "payload_unread": "Fencewatch cannot read its payload. Look at it where your producer keeps it.",
+        },
     ),
     Verb(
         code="approve",
@@ -29,7 +32,7 @@ ON_PAYLOADS = (
         done="Approved",
         effect="Puts the item back to `queued` with the same payload. The claim that ended in quarantine does not"
         " count as an attempt, if the worker did not begin.",
-        condition="A valid check found no fault.",
+        condition="A valid check found no fault. If Fencewatch cannot read the payload: a second person agrees.",
         states=(State.QUARANTINED,),
         leads_to=(State.QUEUED,),
         changes=(
@@ -62,7 +65,7 @@ ON_PAYLOADS = (
         effect="Ends the item as `failed_terminal` and enqueues a **new** operation with the new payload, in one"
         " transaction. The two items link to each other.",
         condition="The item is quarantined or `failed_terminal`. The new operation id is not in use. The new payload"
-        " follows a schema of the job type.",
+        " follows a schema of the job type. The job type is not from a file.",
         states=(State.QUARANTINED, State.FAILED_TERMINAL),
         leads_to=(State.UNKNOWN, State.FAILED_TERMINAL),
         changes=("fault",),
@@ -99,6 +102,10 @@ ON_PAYLOADS = (
         for_two=True,
         command="end an item, and enqueue a new operation with another payload",
         wakes=Process.WORKERS,
+        refusals={
+            "foreign_payloads": "Its workers would not find a payload that Fencewatch stores. Let your producer"
+            " enqueue a new operation instead."
+        },
     ),
     Verb(
         code="reject",

@@ -1,0 +1,135 @@
+-- Foreign job types: only workers of other programs run them, with plain statements. These are `legacy` and the job
+-- types that a file declares (docs/job-types-file.md). Such workers know no job type, so a row gets one by its prefixes.
+
+CREATE OR REPLACE FUNCTION fencewatch.is_foreign(of_type text) RETURNS boolean
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN of_type = 'legacy'
+           OR EXISTS (SELECT FROM fencewatch.job_type t WHERE t.name = of_type AND t.declared_at IS NOT NULL);
+END $$;
+
+-- The job type of a row that names none: the one with the longest prefixes that fit.
+CREATE OR REPLACE FUNCTION fencewatch.type_of_row(of_operation text, of_ref text) RETURNS text
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN coalesce((SELECT t.name
+                       FROM fencewatch.job_type t
+                      WHERE starts_with(of_operation, t.operation_prefix) AND starts_with(of_ref, t.payload_ref_prefix)
+                      ORDER BY length(t.operation_prefix) + length(t.payload_ref_prefix) DESC, t.name COLLATE "C"
+                      LIMIT 1), 'legacy');
+END $$;
+
+-- Whether an enqueue names the job type that the operation has. The file may have given it another one since.
+CREATE OR REPLACE FUNCTION fencewatch.is_same_type(stored text, offered text) RETURNS boolean
+LANGUAGE sql STABLE
+RETURN stored = offered OR fencewatch.is_foreign(offered) AND fencewatch.is_foreign(stored);
+
+-- Whether no process of ours can read the payloads of a job type.
+CREATE OR REPLACE FUNCTION fencewatch.has_unread_payloads(t fencewatch.job_type) RETURNS boolean
+LANGUAGE sql IMMUTABLE PARALLEL SAFE
+RETURN coalesce(t.name = 'legacy' OR NOT t.reads_payloads, false);
+
+-- Whether people may grant no further attempt. Nobody has chosen a ceiling for `legacy`: there, each attempt beyond
+-- the row's own max_attempts takes two persons.
+CREATE OR REPLACE FUNCTION fencewatch.is_at_ceiling(t fencewatch.job_type, attempts int) RETURNS boolean
+LANGUAGE sql IMMUTABLE PARALLEL SAFE
+RETURN t.name <> 'legacy' AND attempts >= t.attempts_ceiling;
+
+-- How long an answer or a payload check counts. At `legacy` a second person has to agree within that time.
+CREATE OR REPLACE FUNCTION fencewatch.answer_valid(t fencewatch.job_type) RETURNS interval
+LANGUAGE sql IMMUTABLE PARALLEL SAFE
+RETURN make_interval(secs => greatest(coalesce(t.answer_valid_seconds, 300),
+                                      CASE t.name WHEN 'legacy' THEN 14400 END));
+
+-- From when on the schedule looks for parked items: a day back. For a day after a file has declared a job type, it
+-- looks at all of them.
+CREATE OR REPLACE FUNCTION fencewatch.schedule_horizon() RETURNS timestamptz
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT CASE WHEN EXISTS (SELECT FROM fencewatch.job_type t WHERE t.declared_at > since) THEN '-infinity'
+                ELSE since END
+      FROM (SELECT clock_timestamp() - interval '24 hours') day (since)
+$$;
+
+-- Write all job types of a file, and return the names of those that changed. The keys are columns of job_type. A job
+-- type that the file no longer has loses its rows and all that was declared about it.
+CREATE OR REPLACE FUNCTION fencewatch.declare_job_types(definitions jsonb) RETURNS text[]
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    defaults CONSTANT jsonb := '{
+        "target": "D", "side_effect": "irreversible", "owner": "service owner", "producer_team": "producer team",
+        "system_owner": "on-call", "system": "", "runbook": "", "lease_seconds": 60, "progress_seconds": 300,
+        "attempts_ceiling": 2147483647, "settle_seconds": 60, "answer_valid_seconds": 14400, "backoff_seconds": 5,
+        "reconciles": false, "reads_payloads": false, "operation_prefix": "", "payload_ref_prefix": "",
+        "second_person": [], "reasons": [], "schemas": {}, "key_window_seconds": null, "key_scope": "not recorded",
+        "key_mismatch": "not recorded", "key_source": "the file of job types"}';
+    changed text[] := '{}';
+    one jsonb;
+    former fencewatch.job_type;
+BEGIN
+    PERFORM pg_advisory_xact_lock(hashtextextended('fencewatch.declare_job_types', 0));
+    FOR one IN SELECT defaults || (SELECT jsonb_object_agg(k, v) FROM jsonb_each(d) e (k, v) WHERE v <> 'null')
+                 FROM jsonb_array_elements(definitions) d
+                UNION ALL
+               SELECT defaults || jsonb_build_object('name', t.name, 'fingerprint', 'removed', 'owner', t.owner,
+                                                     'producer_team', t.producer_team, 'system_owner', t.system_owner,
+                                                     'operation_prefix', NULL, 'payload_ref_prefix', NULL)
+                 FROM fencewatch.job_type t
+                WHERE t.declared_at IS NOT NULL
+                  AND NOT definitions @> jsonb_build_array(jsonb_build_object('name', t.name)) LOOP
+        SELECT * INTO former FROM fencewatch.job_type t WHERE t.name = one ->> 'name';
+        IF FOUND AND former.declared_at IS NULL THEN
+            RAISE EXCEPTION 'the job type % exists already, and is not from a file: choose another name', former.name
+                USING ERRCODE = 'FW002';
+        END IF;
+        CONTINUE WHEN former.fingerprint = one ->> 'fingerprint';
+        PERFORM fencewatch.put_job_type(one || jsonb_build_object(
+            'declared_at', clock_timestamp(), 'foreign_claims', true, 'auto_redrives', 0,
+            'max_attempts', least(5, (one ->> 'attempts_ceiling')::int),
+            'no_reconciler_because', CASE WHEN (one -> 'reconciles')::boolean THEN ''
+                                          ELSE 'the file of job types declares no look-up' END));
+        changed := changed || (one ->> 'name');
+    END LOOP;
+    RETURN changed;
+END $$;
+
+-- Give at most max_rows rows of foreign workers the job type that their prefixes say, and return how many got another
+-- one. Rows that have succeeded keep theirs. It skips locked rows, and leaves the fence alone: a worker may hold it.
+CREATE OR REPLACE FUNCTION fencewatch.assign_job_types(max_rows int) RETURNS bigint
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    types text[] := ARRAY(SELECT t.name FROM fencewatch.job_type t WHERE t.declared_at IS NOT NULL);
+    assigned bigint;
+BEGIN
+    IF types = '{}' THEN
+        RETURN 0;
+    END IF;
+    types := types || 'legacy'::text;
+    UPDATE fencewatch.work_item w
+       SET job_type = fencewatch.type_of_row(w.operation_id, w.payload_ref)
+     WHERE w.ctid = ANY (ARRAY(
+               SELECT i.ctid
+                 FROM fencewatch.work_item i
+                WHERE (i.state = 'queued' AND i.job_type = ANY (types)   -- each of the three has its index
+                       OR i.state = 'claimed' AND i.attempts > 0 AND i.job_type = ANY (types)
+                       OR i.state IN ('unknown', 'quarantined', 'failed_terminal') AND NOT i.closed)
+                  AND CASE WHEN i.job_type = ANY (types)
+                           THEN i.job_type <> fencewatch.type_of_row(i.operation_id, i.payload_ref) END
+                LIMIT max_rows
+                  FOR UPDATE SKIP LOCKED));
+    GET DIAGNOSTICS assigned = ROW_COUNT;
+    RETURN assigned;
+END $$;
+
+-- Whether a write is that of assign_job_types. The guard lets no other one change a job type.
+CREATE OR REPLACE FUNCTION fencewatch.is_assignment(was fencewatch.work_item, is_now fencewatch.work_item)
+RETURNS boolean
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT fencewatch.is_foreign(was.job_type)
+           AND is_now.job_type = fencewatch.type_of_row(was.operation_id, was.payload_ref)
+           AND to_jsonb(is_now) - 'job_type' = to_jsonb(was) - 'job_type'
+$$;
+
+GRANT EXECUTE ON FUNCTION fencewatch.is_foreign
+    TO fencewatch_worker, fencewatch_web, fencewatch_keeping, fencewatch_actions, fencewatch_reconciling;
+GRANT EXECUTE ON FUNCTION fencewatch.has_unread_payloads, fencewatch.schedule_horizon TO fencewatch_reconciling;
+GRANT EXECUTE ON FUNCTION fencewatch.assign_job_types TO fencewatch_keeper;
