@@ -2,7 +2,7 @@
 
 import datetime
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 from uuid import UUID, uuid4
 
@@ -27,6 +27,16 @@ _FIELD_OF = {"reason_missing": "reason", "reason_names_the_item": "reason"} | {
 }
 SECOND_PERSON_NEEDED = "second_person_needed"
 _SETTLING = ("not_settled", "looked_before_settled")
+# Without a look-up for the work of foreign workers, the form of the verdict takes the place of the reconcile.
+_BY_HAND = replace(
+    VERBS["verdict"],
+    button="Reconcile",
+    does="records what the other system says",
+    consequences=(
+        "Look the operation up in the other system yourself. Reveal shows its id.",
+        *VERBS["verdict"].consequences,
+    ),
+)
 
 
 def verbs_of(item: Item) -> tuple[str, ...]:
@@ -58,6 +68,7 @@ class ActForm:
     given: Mapping[str, str] = field(default_factory=dict)
     is_request: bool = False  # the form sends a request to a second person
     url: str = ""
+    caution: str = ""
 
     @property
     def offered(self) -> bool:
@@ -86,7 +97,8 @@ def forms_of(
         is_request = offer.because == SECOND_PERSON_NEEDED
         subject = request_subject(item.full, offer.verb) if is_request else item.full
         return ActForm(
-            verb=VERBS[offer.verb],
+            verb=_BY_HAND if offer.verb == "verdict" and by_hand else VERBS[offer.verb],
+            caution=item.facts.caution(offer.verb),
             why_not="" if is_request else why(offer.because),
             until=offer.settles_at if offer.because in _SETTLING else None,
             token=token_for(user_id, "request" if is_request else offer.verb, subject, item.state, item.fence),
@@ -101,8 +113,9 @@ def forms_of(
             url=reverse("request" if is_request else "act", args=[item.full, offer.verb]),
         )
 
-    applies = verbs_of(item)
-    return tuple(form(offer) for offer in offers if offer.verb in applies)
+    applies, by_hand = verbs_of(item), item.facts.is_reconciled_by_hand
+    forms = [form(offer) for offer in offers if offer.verb in applies and not (by_hand and offer.verb == "reconcile")]
+    return tuple(sorted(forms, key=lambda one: one.verb is not _BY_HAND))
 
 
 def others_of(item: Item, offers: Sequence[Offer]) -> tuple[tuple[str, str], ...]:

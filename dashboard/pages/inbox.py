@@ -45,7 +45,9 @@ def group(request: PersonRequest) -> HttpResponse:
     """The items with one fault, with the newest payload check of each."""
     named = group_in(request.GET)
     found = inboxes.members(request.person.scope, named)
-    not_theirs = inboxes.refusals(GROUP_VERBS, job_type=named.job_type)
+    not_theirs = dict(inboxes.refusals(GROUP_VERBS, job_type=named.job_type))
+    if found.facts.has_unread_payloads:
+        not_theirs["check"] = "payload_unread"
     context: dict[str, Any] = {
         "group": found,
         "at": found.at,

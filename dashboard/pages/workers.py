@@ -14,5 +14,5 @@ from fencewatch.workitems.queries.reading import stamp_of
 def workers(request: PersonRequest) -> HttpResponse:
     """Which workers run, and what they hold."""
     seen = queries.workers(request.person.scope)
-    stamp = stamp_of(seen.at, seen.listed, seen.elsewhere, seen.left_out)
+    stamp = stamp_of(seen.at, seen.listed, seen.foreign, seen.elsewhere, seen.left_out)
     return live(request, "workers", {"workers": seen, "at": seen.at}, stamp=stamp)

@@ -6,6 +6,7 @@ from typing import Any
 from django import template
 from django.utils.safestring import mark_safe
 
+from fencewatch.workitems.queries.job_facts import JobFacts
 from fencewatch.workitems.queries.second_person import Answer, Request
 from fencewatch.workitems.verbs import VERBS
 from fencewatch.workitems.verbs.row import Choice
@@ -54,6 +55,12 @@ def effect_of(request: Request) -> str:
         return VERDICT_DOES.get(request.shown.get("verdict", ""), "")
     does = VERBS[request.verb].does
     return does[:1].upper() + does[1:]
+
+
+@register.filter
+def caution(facts: JobFacts, verb: str) -> str:
+    """The warning before a verb on work of this job type; empty: none."""
+    return facts.caution(verb)
 
 
 @register.filter

@@ -17,7 +17,8 @@ from fencewatch.demo import servers
 from fencewatch.workitems.guards import preconditions
 from fencewatch.workitems.guards.role_script import script
 from fencewatch.workitems.management import examination
-from fencewatch.workitems.management.examination import Finding, examine
+from fencewatch.workitems.management.examination import examine
+from fencewatch.workitems.management.findings import Finding
 from fencewatch.workitems.retention.rules import name_owner
 from fencewatch.workitems.states import State
 from tests.factories.items import add_job_type, enqueue, make_item

@@ -2,7 +2,6 @@
 
 from datetime import timedelta
 
-import psycopg
 import pytest
 from django.db import DatabaseError, connections
 
@@ -267,6 +266,5 @@ def test_the_guard_allows_no_other_change_of_a_job_type(superuser, tenant, opera
     enqueue(tenant, "theirs", job_type="legacy")
     with guard_off(superuser):
         superuser.execute("UPDATE work_item SET job_type = 'legacy' WHERE operation_id = 'theirs'")
-    with pytest.raises(psycopg.Error, match="never change"), superuser.transaction():
-        superuser.execute("SET LOCAL ROLE fencewatch_owner")
-        superuser.execute(f"UPDATE fencewatch.work_item SET {change} WHERE operation_id = %s", [operation])
+    with pytest.raises(DatabaseError, match="never change"), connections["owner"].cursor() as cursor:
+        cursor.execute(f"UPDATE fencewatch.work_item SET {change} WHERE operation_id = %s", [operation])

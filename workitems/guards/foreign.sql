@@ -29,6 +29,14 @@ CREATE OR REPLACE FUNCTION fencewatch.has_unread_payloads(t fencewatch.job_type)
 LANGUAGE sql IMMUTABLE PARALLEL SAFE
 RETURN coalesce(t.name = 'legacy' OR NOT t.reads_payloads, false);
 
+-- What the audit entry of an approval says beside the persons; null: nothing.
+CREATE OR REPLACE FUNCTION fencewatch.about_approval(of_type text) RETURNS jsonb
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT '{"payload": "not read by Fencewatch"}'::jsonb
+      FROM fencewatch.job_type t
+     WHERE t.name = of_type AND fencewatch.has_unread_payloads(t)
+$$;
+
 -- Whether people may grant no further attempt. Nobody has chosen a ceiling for `legacy`: there, each attempt beyond
 -- the row's own max_attempts takes two persons.
 CREATE OR REPLACE FUNCTION fencewatch.is_at_ceiling(t fencewatch.job_type, attempts int) RETURNS boolean
@@ -130,6 +138,8 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
 $$;
 
 GRANT EXECUTE ON FUNCTION fencewatch.is_foreign
-    TO fencewatch_worker, fencewatch_web, fencewatch_keeping, fencewatch_actions, fencewatch_reconciling;
+    TO fencewatch_worker, fencewatch_web, fencewatch_keeping, fencewatch_actions, fencewatch_reconciling,
+       fencewatch_keeper;
+GRANT EXECUTE ON FUNCTION fencewatch.about_approval TO fencewatch_actions;
 GRANT EXECUTE ON FUNCTION fencewatch.has_unread_payloads, fencewatch.schedule_horizon TO fencewatch_reconciling;
 GRANT EXECUTE ON FUNCTION fencewatch.assign_job_types TO fencewatch_keeper;

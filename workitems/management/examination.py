@@ -8,7 +8,6 @@ import re
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from typing import Any, Literal
 
 import psycopg
 from django.db import DatabaseError, connections
@@ -19,30 +18,17 @@ from fencewatch.workitems import environment, options
 from fencewatch.workitems.guards import drift, install, preconditions, sql, versions
 from fencewatch.workitems.guards.safe_roles import VARIABLES, role_fault
 from fencewatch.workitems.identifiers import pads
+from fencewatch.workitems.management.examination_of_work import key_records, statements, workers
+from fencewatch.workitems.management.findings import Finding, Findings, ask
 from fencewatch.workitems.models import JobType
-from fencewatch.workitems.notices.troubles import EVERYWHERE, troubles
+from fencewatch.workitems.notices.troubles import EVERYWHERE
 from fencewatch.workitems.project import database_setup, description, environment_file, host
 from fencewatch.workitems.project.table_rights import quoted
-from fencewatch.workitems.queries.key_records import ending_facts
-from fencewatch.workitems.queries.scope import Scope
-from fencewatch.workitems.readiness.statements import ending
 from fencewatch.workitems.retention.rules import BESIDE, LATE, rules
 
 CLOCKS_DIFFER_SECONDS = 5.0
 SET_OWNER = "fencewatch retention set KIND --days DAYS --owner NAME --reason WHY"
 NAMED = 5  # tables in one sentence
-
-
-@dataclass(frozen=True)
-class Finding:
-    """What was found out about one thing, and the next step."""
-
-    mark: Literal["ok", "note", "WRONG", "-"]  # a note needs nobody at night; `-`: it was not looked at
-    says: str
-    run: str = ""  # a command or a statement to copy
-
-
-type Findings = Iterator[Finding]
 
 
 def _variables() -> Findings:
@@ -127,7 +113,7 @@ def _roles() -> Findings:
 
 
 def _replication() -> Findings:
-    is_standby, waits = _ask(
+    is_standby, waits = ask(
         "SELECT pg_is_in_recovery(), current_setting('synchronous_standby_names') <> ''"
         " AND NOT EXISTS (SELECT FROM pg_stat_replication)"
     )
@@ -147,7 +133,7 @@ def _replication() -> Findings:
 
 
 def _clocks() -> Findings:
-    (theirs,) = _ask("SELECT clock_timestamp()")
+    (theirs,) = ask("SELECT clock_timestamp()")
     ahead = (datetime.now(UTC) - theirs).total_seconds()
     if abs(ahead) > CLOCKS_DIFFER_SECONDS:
         yield Finding(
@@ -161,7 +147,7 @@ def _clocks() -> Findings:
 def _other_programs() -> Findings:
     # The script for the DBA names these roles too, if it runs again.
     (neighbours,) = re.findall(r"neighbours := (ARRAY\(.*?\));", sql("guards/roles.sql"), re.DOTALL)
-    names, has_rights = _ask(
+    names, has_rights = ask(
         f"SELECT {neighbours}::text[], has_language_privilege('beside_fencewatch', 'plpgsql', 'USAGE')"
     )
     if names and has_rights:
@@ -207,7 +193,7 @@ def _project() -> Findings:
         return
     project = description.read(settings)
     with psycopg.connect(make_conninfo(**project.connection), connect_timeout=5) as connection:
-        if connection.execute(_PLACE).fetchone() != _ask(_PLACE):
+        if connection.execute(_PLACE).fetchone() != ask(_PLACE):
             yield Finding(
                 "WRONG",
                 f"{settings} has another database than fencewatch.env, so no worker finds its jobs.",
@@ -227,37 +213,8 @@ def _project() -> Findings:
         )
 
 
-def _workers() -> Findings:
-    for trouble in troubles(Scope(sees_all=True), using="owner"):
-        since = f" since {trouble.since:%d %b %H:%M} UTC" if trouble.since else ""
-        yield Finding(
-            "WRONG" if trouble.stops_work else "note",
-            f"{trouble.title}{since}. {trouble.next_step}",
-            {"no_worker": "fencewatch worker", "no_seal": "fencewatch keeper"}.get(trouble.kind, ""),
-        )
-
-
-def _keys() -> Findings:
-    (at,) = _ask("SELECT clock_timestamp()")
-    for facts in ending_facts(at=at, using="owner"):
-        is_over = facts.key_is_over(at)
-        yield Finding(
-            "WRONG" if is_over else "note",
-            f"the key record of {facts.name} {'expired' if is_over else 'expires'} on {facts.key_expires_on}."
-            f" {'Since then' if is_over else 'After that'}, no worker claims its items. {facts.owner} must check the"
-            " provider's promise, and set verified_on and expires_on in the code. Then:",
-            "fencewatch sync_job_types",
-        )
-
-
-def _statements() -> Findings:
-    if soon := ending(at=_ask("SELECT clock_timestamp()")[0], using="owner"):
-        says = f"{soon.statements:,} to confirm again by {soon.first_on}. {', '.join(soon.owners)} can do so on a page, or:"
-        yield Finding("note", says, "fencewatch job_type confirm --help")
-
-
 def _people() -> Findings:
-    has_tenant, has_member, keys = _ask(
+    has_tenant, has_member, keys = ask(
         "SELECT EXISTS (SELECT FROM fencewatch.tenant), EXISTS (SELECT FROM fencewatch.membership),"
         " ARRAY(SELECT k.inner_pad FROM fencewatch.context_key k WHERE k.retired_at IS NULL)"
     )
@@ -273,12 +230,6 @@ def _people() -> Findings:
         )
 
 
-def _ask(statement: str) -> Any:
-    with connections["owner"].cursor() as cursor:
-        cursor.execute(statement)
-        return cursor.fetchone()
-
-
 @dataclass(frozen=True, kw_only=True)
 class Look:
     """One thing to look at, and what is said if all is well. `is_needed`: everything after it needs it."""
@@ -290,7 +241,7 @@ class Look:
 
 
 def _data() -> Findings:
-    (overdue,) = _ask("SELECT fencewatch.retention_overdue()")
+    (overdue,) = ask("SELECT fencewatch.retention_overdue()")
     if overdue > LATE.total_seconds():
         yield Finding("WRONG", "finished work is not removed in time. `fencewatch keeper` does this; read its log.")
     if any(not rule.owner and rule.kind in BESIDE for rule in rules()):
@@ -308,9 +259,9 @@ LOOKS = (
     Look(at="tables", how=_tables, fine="up to date", is_needed=True),
     Look(at="rules", how=_rules, fine="as this version has them"),
     Look(at="project", how=_project, fine="may enqueue, and workers may use its tables"),
-    Look(at="workers", how=_workers, fine="run, and have the code of each job type"),
-    Look(at="key records", how=_keys, fine="none expires within 30 days"),
-    Look(at="statements", how=_statements, fine="none ends within 30 days"),
+    Look(at="workers", how=workers, fine="run, and have the code of each job type"),
+    Look(at="key records", how=key_records, fine="none expires within 30 days"),
+    Look(at="statements", how=statements, fine="none ends within 30 days"),
     Look(at="old data", how=_data, fine="is removed in time, and somebody answers for it"),
     Look(at="people", how=_people, fine="there is a tenant, and somebody with a role"),
 )

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from django.db import Error, connections
 
 from fencewatch.workitems.databases import REPLICA, replica_lag_seconds
-from fencewatch.workitems.management.examination import Finding
+from fencewatch.workitems.management.findings import Finding
 from fencewatch.workitems.placement import reach
 from fencewatch.workitems.replica.positions import Unfit, ask_primary, ask_replica, with_replica
 

@@ -5,7 +5,8 @@ from collections.abc import Iterator
 from django.db import connections
 
 from fencewatch.workitems.management.everywhere import chosen
-from fencewatch.workitems.management.examination import LOOKS, Finding, Findings, Look, examine
+from fencewatch.workitems.management.examination import LOOKS, Look, examine
+from fencewatch.workitems.management.findings import Finding, Findings
 from fencewatch.workitems.placement import courier, joining, move_traces, reach
 
 # These are about this machine, or about what main decides.

@@ -135,6 +135,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = o
     SELECT 'job_trouble', t.job_type, t.kind, 1
       FROM fencewatch.work_troubles(NULL, 1) t
      WHERE t.kind NOT IN ('held', 'late')
+           OR t.kind = 'late' AND fencewatch.is_foreign(t.job_type)
            OR t.kind = 'late'   -- if nothing wakes the workers, that explains it
               AND NOT EXISTS (SELECT FROM fencewatch.common_troubles() c
                                WHERE c.kind IN ('no_worker', 'no_broker', 'no_beat'))

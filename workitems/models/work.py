@@ -4,11 +4,13 @@ The database gives the role of the pages no right to write, and these models ref
 operation ids and payload references have no field.
 """
 
+import datetime
+
 from django.db import models
 
 from fencewatch.workitems.identifiers import full, show
 from fencewatch.workitems.querysets import ReadOnlyQuerySet, TenantQuerySet, WorkItemQuerySet, refuse
-from fencewatch.workitems.states import State
+from fencewatch.workitems.states import LEGACY, State
 
 
 class ReadOnlyModel(models.Model):
@@ -115,6 +117,15 @@ class JobType(ReadOnlyModel):
 
     def __str__(self) -> str:
         return self.name
+
+    @property
+    def answers_last_seconds(self) -> int:
+        """How long an answer or a payload check counts, as in `fencewatch.answer_valid`."""
+        return max(self.answer_valid_seconds, 14_400 if self.name == LEGACY else 0)
+
+    def outdates(self, *, job_type: str, asked_at: datetime.datetime) -> bool:
+        """Whether a machine's answer is from before the file of job types changed."""
+        return job_type != self.name or (self.declared_at is not None and asked_at < self.declared_at)
 
 
 class Item(ReadOnlyModel):

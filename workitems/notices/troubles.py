@@ -95,6 +95,15 @@ ONE_JOB_TYPE = {
         runbook="",
     ),
 }
+# Late work that only workers of other programs run, if they have claimed anything lately, and if not.
+_FOREIGN_BUSY = replace(
+    ONE_JOB_TYPE["late"], meanwhile="Your workers claim work, but do not get to this in time. Claimed items go on."
+)
+_FOREIGN_GONE = Description(
+    title="Your workers do not claim {job_type}",
+    meanwhile="None of them has claimed, renewed or ended anything for 5 minutes. New work is accepted and waits.",
+    next_step="Check that your own workers run, and read their logs. Fencewatch does not run this work.",
+)
 # The provider of a job type has answered 429, or has sent Retry-After.
 _PAUSES = {
     "paused": Description(
@@ -127,6 +136,12 @@ _AWAY = Description(
 )
 _NOTHING_WAKES = {"no_worker", "no_broker", "no_beat"}  # each of them explains why work is late
 
+_WITH_FOREIGN = """
+SELECT t.*, CASE WHEN t.kind = 'late' AND fencewatch.is_foreign(t.job_type)
+                 THEN (SELECT count(*) FROM fencewatch.foreign_workers() w
+                        WHERE w.seen_at > clock_timestamp() - interval '5 minutes') END AS foreign_workers
+  FROM ({}) t"""
+
 NAMED = 5  # job types in one title
 
 
@@ -141,6 +156,7 @@ class Trouble:
     held_until: datetime.datetime | None = None  # the end of a hold or of a pause
     held_reason: str = ""
     holder: str = ""  # of an old snapshot; empty for a person who does not see all tenants
+    foreign_workers: int | None = None  # how many are at work; None: its job type is not theirs alone
 
     @property
     def is_intended(self) -> bool:
@@ -191,6 +207,8 @@ class Trouble:
     def _description(self) -> Description:
         if self.kind == "old_snapshot":
             return _OLD_SNAPSHOT
+        if self.foreign_workers is not None:
+            return _FOREIGN_BUSY if self.foreign_workers else _FOREIGN_GONE
         if self.is_pause:
             return _PAUSES[self.kind]
         if self.kind.startswith(AWAY):
@@ -214,7 +232,7 @@ def troubles(scope: Scope, *, using: str = DEFAULT_DB_ALIAS) -> tuple[Trouble, .
         " FROM fencewatch.pauses() p"
         " UNION ALL SELECT 'old_snapshot', since, '', 0, NULL, '', holder FROM fencewatch.old_snapshot()"
     )
-    return _merged(common_troubles(using=using), _read(sql, [tenants, tenants], using=using))
+    return _merged(common_troubles(using=using), _read(_WITH_FOREIGN.format(sql), [tenants, tenants], using=using))
 
 
 def troubles_beside_work() -> tuple[Trouble, ...]:
@@ -228,7 +246,9 @@ def troubles_for_notices(tenants: Sequence[bytes], *, using: str) -> tuple[Troub
         "SELECT * FROM fencewatch.troubles_to_tell(%s::bytea[])"
         " UNION ALL SELECT kind, since, job_type, 0, held_until, '' FROM fencewatch.pauses()"
     )
-    found = _merged(common_troubles(using=using), _read(sql, [list(tenants) or None], using=using))
+    found = _merged(
+        common_troubles(using=using), _read(_WITH_FOREIGN.format(sql), [list(tenants) or None], using=using)
+    )
     return tuple(trouble for trouble in found if trouble.stops_work)
 
 
@@ -248,7 +268,8 @@ def _merged(common: tuple[Trouble, ...], work: tuple[Trouble, ...]) -> tuple[Tro
     """All troubles in order. Late work is left out if nothing wakes the workers, because that explains it."""
     is_explained = any(trouble.kind in _NOTHING_WAKES for trouble in common)
     unserved = [trouble for trouble in work if trouble.kind == "unserved"]
-    rest = [trouble for trouble in work if trouble not in unserved and not (is_explained and trouble.kind == "late")]
+    explained = [one for one in work if is_explained and one.kind == "late" and one.foreign_workers is None]
+    rest = [trouble for trouble in work if trouble not in unserved and trouble not in explained]
     rest += _together(unserved)
     return (*common, *sorted(rest, key=lambda trouble: (not trouble.stops_work, trouble.job_type)))
 

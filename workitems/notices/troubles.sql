@@ -30,6 +30,42 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
      WHERE p.seen_at > (SELECT fencewatch.page_clock()) - interval '1 minute'
 $$;
 
+-- Whether workers of other programs do all the work here, so that none of ours is missed.
+CREATE OR REPLACE FUNCTION fencewatch.has_only_foreign_workers() RETURNS boolean
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT NOT EXISTS (SELECT FROM fencewatch.worker_presence)
+           AND NOT EXISTS (SELECT FROM fencewatch.job_type j WHERE NOT j.foreign_claims AND j.name NOT LIKE '% (drill)')
+           AND (EXISTS (SELECT FROM fencewatch.adoption)
+                OR EXISTS (SELECT FROM fencewatch.job_type j WHERE j.declared_at IS NOT NULL)
+                OR EXISTS (SELECT FROM fencewatch.event_total t WHERE t.verb = 'claim'))
+$$;
+
+-- Workers of other programs report nothing, so they are known by their claims: those that run, and those of the last
+-- 15 minutes. Under load it reads only a part of each period of the history.
+CREATE OR REPLACE FUNCTION fencewatch.foreign_workers() RETURNS TABLE (worker text, seen_at timestamptz)
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
+    WITH types AS MATERIALIZED (
+        SELECT ARRAY(SELECT j.name FROM fencewatch.job_type j
+                      WHERE j.name = 'legacy' OR j.declared_at IS NOT NULL) AS names,
+               fencewatch.page_clock() AS clock),
+    seen AS (
+        SELECT e.worker, e.at
+          FROM types t
+         CROSS JOIN unnest('{10 seconds, 2 minutes, 15 minutes}'::interval[]) p (period)
+         CROSS JOIN LATERAL (SELECT i.worker, i.at, i.verb, i.job_type FROM fencewatch.work_event i
+                              WHERE i.at > t.clock - p.period
+                              LIMIT 2000) e
+         WHERE e.verb IN ('claim', 'takeover', 'complete') AND e.job_type = ANY (t.names)
+         UNION ALL
+        SELECT w.lease_owner, w.updated_at
+          FROM types t
+         CROSS JOIN LATERAL (SELECT i.lease_owner, i.updated_at, i.lease_expires_at FROM fencewatch.work_item i
+                              WHERE i.state = 'claimed' AND i.attempts > 0 AND i.job_type = ANY (t.names)
+                              LIMIT 10000) w
+         WHERE w.lease_expires_at > t.clock)
+    SELECT s.worker, max(s.at) FROM seen s GROUP BY s.worker ORDER BY max(s.at) DESC LIMIT 200
+$$;
+
 -- What is wrong with workers, broker, beat or seals, and since when (null: it has never worked). A wake-up reaches only
 -- one worker, so wake-ups are missing only if every worker misses them. Zero rows: nothing is wrong.
 CREATE OR REPLACE FUNCTION fencewatch.common_troubles() RETURNS TABLE (kind text, since timestamptz)
@@ -37,11 +73,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     WITH there AS MATERIALIZED (
         SELECT * FROM fencewatch.present_workers())
     SELECT 'no_worker', (SELECT max(p.seen_at) FROM fencewatch.worker_presence p)
-     WHERE NOT EXISTS (SELECT FROM there)
-       -- Workers of other programs report nothing. None of ours is missed where those do all the work.
-       AND (EXISTS (SELECT FROM fencewatch.worker_presence)
-            OR EXISTS (SELECT FROM fencewatch.job_type j WHERE NOT j.foreign_claims)
-            OR NOT EXISTS (SELECT FROM fencewatch.event_total t WHERE t.verb = 'claim'))
+     WHERE NOT EXISTS (SELECT FROM there) AND NOT fencewatch.has_only_foreign_workers()
     UNION ALL
     SELECT CASE WHEN bool_or(t.broker_answers) THEN 'no_beat' ELSE 'no_broker' END, max(t.woken_at)
       FROM there t
@@ -54,7 +86,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
       FROM (SELECT u.entry_id FROM fencewatch.audit_unsealed u ORDER BY u.entry_id LIMIT 1) oldest
       JOIN fencewatch.audit_entry e USING (entry_id)
      WHERE e.at < (SELECT fencewatch.page_clock()) - interval '5 minutes'
-       AND EXISTS (SELECT FROM there t WHERE t.broker_answers IS NULL)
+       AND (EXISTS (SELECT FROM there t WHERE t.broker_answers IS NULL) OR fencewatch.has_only_foreign_workers())
     UNION ALL
     -- This database has given a tenant up, and has not heard that the other one took it. No page shows its items.
     SELECT 'half_moved', min(m.rests_until)
@@ -187,6 +219,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
                 WHEN j.held_until > (SELECT clock_timestamp())
                 THEN CASE WHEN starts_with(j.held_reason, 'A check failed: ') THEN 'check_failed' ELSE 'held' END
                 WHEN d.kind IS NULL THEN 'unserved'
+                WHEN fencewatch.is_foreign(j.name) THEN 'late'
                 ELSE fencewatch.why_late(j.name, j.fingerprint) END,
            coalesce(d.since, s.seen_at), coalesce(j.name, d.kind), coalesce(d.waiting, 0), j.held_until, j.held_reason
       FROM (SELECT w.*
@@ -217,7 +250,8 @@ CREATE POLICY actions_all ON job_type_presence TO fencewatch_actions USING (true
 CREATE POLICY web_read ON worker_presence FOR SELECT TO fencewatch_web USING (true);  -- workers belong to no tenant
 GRANT EXECUTE ON FUNCTION fencewatch.common_troubles(), fencewatch.troubles_to_tell(bytea[]), fencewatch.pauses(),
     fencewatch.report_worker(text, jsonb, float8, boolean, int, float8) TO fencewatch_keeper;
-GRANT EXECUTE ON FUNCTION fencewatch.common_troubles() TO fencewatch_web;
+GRANT EXECUTE ON FUNCTION fencewatch.common_troubles(), fencewatch.has_only_foreign_workers() TO fencewatch_web;
+GRANT EXECUTE ON FUNCTION fencewatch.foreign_workers() TO fencewatch_web, fencewatch_keeper;
 GRANT EXECUTE ON FUNCTION
     fencewatch.why_late(text, text), fencewatch.unserved_types(), fencewatch.queue_heads(),
     fencewatch.due_work(bytea[], int), fencewatch.work_troubles(bytea[], int), fencewatch.pauses(),

@@ -233,7 +233,8 @@ CREATE OR REPLACE FUNCTION fencewatch.carry_out(INOUT press fencewatch.press)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     call text;
-    about jsonb := CASE press.verb WHEN 'verdict' THEN jsonb_build_object('verdict', press.given ->> 'verdict') END;
+    about jsonb := CASE press.verb WHEN 'verdict' THEN jsonb_build_object('verdict', press.given ->> 'verdict')
+                                   WHEN 'approve' THEN fencewatch.about_approval(press.job_type) END;
 BEGIN
     PERFORM set_config('fencewatch.action', jsonb_strip_nulls(jsonb_build_object(
         'verb', press.verb, 'why', press.why, 'proof', press.proof, 'batch', press.batch,

@@ -9,6 +9,7 @@ from django.db.models import Count
 
 from fencewatch.workitems.identifiers import full, show
 from fencewatch.workitems.models import Batch, BatchItem, Tenant
+from fencewatch.workitems.queries.job_facts import facts_of, registered_types
 from fencewatch.workitems.queries.reading import database_clock, select, stamp_of
 
 SHOWN = 100  # items on one page
@@ -131,6 +132,13 @@ def progress(batch_id: UUID) -> Progress | None:
         expected=tuple(Part(key=forecast or "", count=count) for forecast, count in expected),
         became=tuple(sorted(parts, key=lambda part: KINDS.index(part.key))),
     )
+
+
+def cautions(batch: Batch) -> tuple[str, ...]:
+    """The warnings that the job types of a batch's items have for its verb."""
+    names = BatchItem.objects.filter(batch_id=batch.batch_id).values_list("job_type", flat=True).distinct()
+    found = {facts_of(name, row).caution(batch.verb) for name, row in registered_types(names).items()}
+    return tuple(sorted(found - {""}))
 
 
 def kind_of(result: str) -> str:

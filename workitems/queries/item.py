@@ -77,6 +77,11 @@ class Item(Row):
         return self.lease_owner is not None and self.stamping_fence != self.fence
 
     @property
+    def last_worker(self) -> str:
+        """The worker of its newest claim; empty if that is not on record."""
+        return next((event.worker for event in self.events if event.worker and event.state_before == State.CLAIMED), "")
+
+    @property
     def attempts_before_history(self) -> int:
         """How many claims an adopted item had before its history begins."""
         if not self.began_before_history:

@@ -7,7 +7,9 @@ from dataclasses import dataclass
 from fencewatch.workitems.models import JobType
 from fencewatch.workitems.queries.reading import select
 from fencewatch.workitems.querysets import DatabaseClock
-from fencewatch.workitems.states import DUPLICATE_RISK, TARGET_NAME, State, Target, next_owner
+from fencewatch.workitems.states import DUPLICATE_RISK, LEGACY, TARGET_NAME, State, Target, next_owner
+
+_NO_CEILING = 2**31 - 1  # what a job type from a file stores without one
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -49,6 +51,39 @@ class JobFacts:
     key_verified_by: str = ""
     key_verified_on: datetime.date | None = None
     key_expires_on: datetime.date | None = None
+    declared_at: datetime.datetime | None = None  # by a file; None: the job type is from code
+    operation_prefix: str | None = None
+    payload_ref_prefix: str | None = None
+    reads_payloads: bool | None = None
+
+    @property
+    def is_foreign(self) -> bool:
+        """Whether only workers of other programs run it."""
+        return self.name == LEGACY or self.declared_at is not None
+
+    @property
+    def has_unread_payloads(self) -> bool:
+        """Whether Fencewatch cannot read its payloads, so that an approval rests on two persons."""
+        return self.is_foreign and not self.reads_payloads
+
+    @property
+    def is_reconciled_by_hand(self) -> bool:
+        """Whether a reconcile means that a person asks the other system, and records its answer."""
+        return self.is_foreign and not self.reconciles
+
+    def caution(self, verb: str) -> str:
+        """The warning that both persons get before they use a verb on work of foreign workers; empty: none."""
+        if verb == "approve" and self.has_unread_payloads:
+            return (
+                "Fencewatch could not read the payload. Look at it where your producer keeps it, and compare its hash"
+                " with the one on the item's page."
+            )
+        if verb in ("redrive", "abandon") and self.is_foreign and self.target == Target.D:
+            return (
+                "The worker that held it may only be frozen. If it wakes, nothing stops its call. Make sure that its"
+                " process has ended."
+            )
+        return ""
 
     @property
     def key_window(self) -> str:
@@ -64,7 +99,8 @@ class JobFacts:
             return "A worker may send it again after a lost lease"
         if self.drops_repeats is False:
             return "Nobody has said that the provider drops repeats. A retry may send it again"
-        return DUPLICATE_RISK[Target(self.target)].format(window=self.key_window)
+        risk = DUPLICATE_RISK[Target(self.target)].format(window=self.key_window)
+        return f"{risk}, as the file of job types says" if self.is_foreign else risk
 
     @property
     def holds_twins(self) -> bool:
@@ -103,6 +139,9 @@ def facts_of(name: str, registered: JobType | None) -> JobFacts:
         for field in JobFacts.__dataclass_fields__
         if field not in {"registered", "target_name"}
     }
+    taken["answer_valid_seconds"] = registered.answers_last_seconds
+    if name == LEGACY or registered.attempts_ceiling == _NO_CEILING:
+        taken["attempts_ceiling"] = None
     if registered.drops_repeats is False:
         return JobFacts(registered=True, target_name="API", **taken | {"key_window_seconds": None})
     return JobFacts(registered=True, target_name=TARGET_NAME[Target(registered.target)], **taken)

@@ -110,5 +110,7 @@ def _valid_until(check: PayloadCheck, item: Any, at: datetime.datetime) -> datet
         return None
     if check.fence != item.fence or not waits_for_producer(item):
         return None
-    until: datetime.datetime = check.checked_at + datetime.timedelta(seconds=registered.answer_valid_seconds)
+    if registered.outdates(job_type=check.job_type, asked_at=check.checked_at):
+        return None
+    until: datetime.datetime = check.checked_at + datetime.timedelta(seconds=registered.answers_last_seconds)
     return until if until > at else None

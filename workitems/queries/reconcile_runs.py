@@ -65,5 +65,7 @@ def _valid_until(row: ReconcileRun, item: WorkItem, at: datetime.datetime) -> da
     ):
         return None
     registered = item.registered
-    until = row.asked_at + datetime.timedelta(seconds=registered.answer_valid_seconds if registered else _DEFAULT_VALID)
+    if registered and not row.by_person and registered.outdates(job_type=row.job_type, asked_at=row.asked_at):
+        return None
+    until = row.asked_at + datetime.timedelta(seconds=registered.answers_last_seconds if registered else _DEFAULT_VALID)
     return until if until > at else None

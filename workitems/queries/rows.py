@@ -81,7 +81,7 @@ class Row:
     @property
     def has_own_key(self) -> bool:
         """Whether it may have reached its provider under a key that Fencewatch does not know."""
-        return self.facts.target == Target.C and self.stored.effect_system == FOREIGN
+        return self.facts.target == Target.C and self.stored.effect_system == FOREIGN and not self.facts.is_foreign
 
     @property
     def may_send_again(self) -> bool:

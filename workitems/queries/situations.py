@@ -145,6 +145,8 @@ def _claimed_reason(item: Any, *, facts: JobFacts, lapsed: bool) -> str:
 
 def key_window_left(item: Any, facts: JobFacts) -> float | None:
     """How many seconds the provider still remembers the key of a type C item that has begun; negative after that."""
+    if facts.is_foreign and facts.key_window_seconds is not None and item.foreign_claimed:
+        return float(facts.key_window_seconds - (item.clock - item.enqueued_at).total_seconds())
     if facts.key_window_seconds is None or item.first_effect_at is None or item.effect_system == FOREIGN:
         return None
     return float(facts.key_window_seconds - (item.clock - item.first_effect_at).total_seconds())

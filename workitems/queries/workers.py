@@ -29,11 +29,22 @@ class Worker:
 
 
 @dataclass(frozen=True, kw_only=True)
+class ForeignWorker:
+    """A worker of another program, as its claims show it."""
+
+    name: str
+    seen_at: datetime.datetime
+    holds: tuple[tuple[str, int], ...]
+
+
+@dataclass(frozen=True, kw_only=True)
 class Workers:
-    """All workers, silent ones first. `elsewhere`: items held by processes that do not report."""
+    """All workers, silent ones first. `elsewhere`: items held by processes that are in neither list."""
 
     at: datetime.datetime
     listed: tuple[Worker, ...]
+    foreign: tuple[ForeignWorker, ...]
+    are_only_foreign: bool  # none of ours is needed
     elsewhere: tuple[tuple[str, int], ...]
     left_out: tuple[str, ...]  # the parts that took too long
 
@@ -47,7 +58,15 @@ def workers(scope: Scope) -> Workers:
     """The workers, and the items of `scope` that they hold. It counts the oldest 10,000 claims of each index range."""
     at = database_clock()
     with in_parts() as parts:
-        held = parts.read("what the workers hold", lambda: _held(scope)) or {}
+        by_name = parts.read("what the workers hold", lambda: _held(scope)) or {}
+        seen = parts.read("workers of other programs", lambda: run("SELECT * FROM fencewatch.foreign_workers()", {}))
+    foreign = tuple(
+        ForeignWorker(name=name, seen_at=seen_at, holds=tuple(by_name.pop(name, Counter()).most_common()))
+        for name, seen_at in sorted(seen or ())
+    )
+    held: dict[tuple[str, str], Counter[str]] = defaultdict(Counter)
+    for name, counts in by_name.items():
+        held[_start_of(name)] += counts
     listed = []
     for row in WorkerPresence.objects.order_by("worker"):
         host, process, *_ = row.worker.split("/")
@@ -66,17 +85,24 @@ def workers(scope: Scope) -> Workers:
         )
     listed.sort(key=lambda worker: (worker.is_running, worker.host, worker.started_at))
     elsewhere = sum(held.values(), Counter[str]()).most_common()
-    return Workers(at=at, listed=tuple(listed), elsewhere=tuple(elsewhere), left_out=parts.left_out)
+    return Workers(
+        at=at,
+        listed=tuple(listed),
+        foreign=foreign,
+        are_only_foreign=run("SELECT fencewatch.has_only_foreign_workers()", {})[0][0],
+        elsewhere=tuple(elsewhere),
+        left_out=parts.left_out,
+    )
 
 
-def _held(scope: Scope) -> dict[tuple[str, str], Counter[str]]:
-    """How many items are claimed, by the start of the worker and by job type."""
+def _held(scope: Scope) -> dict[str, Counter[str]]:
+    """How many items are claimed, by worker and by job type."""
     claimed = range_of(State.CLAIMED, scope).head(columns="i.lease_owner, i.job_type", take=str(CAP))
     params = scope.params | ({"kinds": open_kinds()} if scope.sees_all else {})
     sql = f"SELECT c.lease_owner, c.job_type, count(*) FROM ({claimed}) c GROUP BY 1, 2"  # noqa: S608
-    held: dict[tuple[str, str], Counter[str]] = defaultdict(Counter)
+    held: dict[str, Counter[str]] = defaultdict(Counter)
     for owner, job_type, count in run(sql, params):
-        held[_start_of(owner)][job_type] += count
+        held[owner][job_type] += count
     return held
 
 

@@ -1,0 +1,26 @@
+"""A finding of `fencewatch doctor`, and the way in which its checks ask the database."""
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Any, Literal
+
+from django.db import connections
+
+
+@dataclass(frozen=True)
+class Finding:
+    """What was found out about one thing, and the next step."""
+
+    mark: Literal["ok", "note", "WRONG", "-"]  # a note needs nobody at night; `-`: it was not looked at
+    says: str
+    run: str = ""  # a command or a statement to copy
+
+
+type Findings = Iterator[Finding]
+
+
+def ask(statement: str) -> Any:
+    """Run a query as the owner, and return its first row."""
+    with connections["owner"].cursor() as cursor:
+        cursor.execute(statement)
+        return cursor.fetchone()
