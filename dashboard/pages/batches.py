@@ -186,7 +186,6 @@ def _context(
         "batch": of,
         "did": form_done(request, verb__in=[verb.code for verb in ON_BATCHES]),
         "progress": found,
-        "cautions": reading.cautions(found.batch) if found.batch.stage in ("preview", "asked") else (),
         "at": found.at,
         "verb": VERBS[of.verb],
         "forms": {verb: form(verb) for verb in BUTTONS.get(of.stage, ())},

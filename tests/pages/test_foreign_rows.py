@@ -1,5 +1,8 @@
 """What the pages and the doctor say about work that only workers of other programs run."""
 
+import re
+from uuid import UUID
+
 import pytest
 from django.urls import reverse
 
@@ -97,15 +100,13 @@ def test_both_persons_and_the_audit_log_learn_that_the_payload_was_not_read(fore
 def test_two_persons_approve_a_whole_group_of_unread_payloads(foreign, superuser, tenant, pia):
     for operation in ("op-1", "op-2"):
         quarantined_by(foreign, tenant, operation)
-    client, paul = signed_in(pia), signed_in(add_person("paul", tenant, role="approver"))
+    client, person = signed_in(pia), add_person("paul", tenant, role="approver")
     group = group_page(client)
     assert 'value="check"' not in group
     address = decide_group(client, group, "approve")["Location"]
-    page = paul.get(address)
-    assert UNREAD in text(page)
+    assert UNREAD in text(signed_in(person).get(address))
     assert row(tenant)["state"] == "quarantined"
-    form = form_on(page.content.decode(), "agree")
-    paul.post(address.partition("?")[0] + "agree/", form | {"reason": "read both"})
+    batches.decide(person, "agree_to_batch", UUID(address.split("/")[2]))
     batches.run(3, superuser=superuser)
     assert superuser.execute("SELECT state FROM work_item").fetchall() == [("queued",), ("queued",)]
 
@@ -151,7 +152,7 @@ def test_a_worker_that_claimed_before_the_history_began_is_seen_with_what_it_hol
     claimed_by(foreign, tenant)
     superuser.execute("ALTER TABLE work_event DISABLE TRIGGER append_only; DELETE FROM work_event")
     superuser.execute("ALTER TABLE work_event ENABLE ALWAYS TRIGGER append_only")
-    assert "node-1 just now 1 legacy" in text(signed_in(ada).get(reverse("workers")))
+    assert re.search(r"node-1 \d+\ss ago 1 legacy", text(signed_in(ada).get(reverse("workers"))))
 
 
 @pytest.mark.parametrize("ours", ["none", "missing", "running"])

@@ -5,10 +5,11 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from uuid import UUID
 
-from django.db.models import Count
+from django.contrib.postgres.aggregates import ArrayAgg
+from django.db.models import Count, Q
 
 from fencewatch.workitems.identifiers import full, show
-from fencewatch.workitems.models import Batch, BatchItem, Tenant
+from fencewatch.workitems.models import Batch, BatchItem, JobType, Tenant
 from fencewatch.workitems.queries.job_facts import facts_of, registered_types
 from fencewatch.workitems.queries.reading import database_clock, select, stamp_of
 
@@ -60,6 +61,7 @@ class Progress:
     kinds: tuple[Part, ...]  # how many items each class has; together, all of them
     expected: tuple[Part, ...]  # by forecast
     became: tuple[Part, ...]  # by result
+    cautions: tuple[str, ...] = ()  # what the job types of its items warn of before its verb
 
     @property
     def unexamined(self) -> int:
@@ -120,7 +122,11 @@ def progress(batch_id: UUID) -> Progress | None:
     if batch is None:
         return None
     members = BatchItem.objects.filter(batch_id=batch_id)
-    expected = members.values_list("forecast").annotate(number=Count("place")).order_by("-number")
+    of_others = Q(job_type__in=JobType.objects.filter(foreign_claims=True).values("name"))
+    foreign = ArrayAgg("job_type", distinct=True, filter=of_others, default=[])
+    expected = members.values_list("forecast").annotate(number=Count("place"), foreign=foreign).order_by("-number")
+    names = {name for _, _, found in expected for name in found}
+    types = registered_types(names) if names else {}
     became = members.values_list("result", "because").annotate(number=Count("place")).order_by("-number")
     parts = [
         Part(key=kind_of(result), count=count, result=result, because=because) for result, because, count in became
@@ -129,16 +135,10 @@ def progress(batch_id: UUID) -> Progress | None:
         batch=batch,
         at=database_clock(),
         kinds=tuple(Part(key=kind, count=sum(part.count for part in parts if part.key == kind)) for kind in KINDS),
-        expected=tuple(Part(key=forecast or "", count=count) for forecast, count in expected),
+        expected=tuple(Part(key=forecast or "", count=count) for forecast, count, _ in expected),
+        cautions=tuple(sorted({facts_of(name, row).caution(batch.verb) for name, row in types.items()} - {""})),
         became=tuple(sorted(parts, key=lambda part: KINDS.index(part.key))),
     )
-
-
-def cautions(batch: Batch) -> tuple[str, ...]:
-    """The warnings that the job types of a batch's items have for its verb."""
-    names = BatchItem.objects.filter(batch_id=batch.batch_id).values_list("job_type", flat=True).distinct()
-    found = {facts_of(name, row).caution(batch.verb) for name, row in registered_types(names).items()}
-    return tuple(sorted(found - {""}))
 
 
 def kind_of(result: str) -> str:

@@ -11,6 +11,10 @@ from fencewatch.workitems.queries.scope import CAP, Scope, range_of
 from fencewatch.workitems.states import State
 
 SILENT_AFTER = datetime.timedelta(seconds=20)  # they report every 5 seconds
+_FOREIGN = """
+SELECT are_only, w.worker, w.seen_at
+  FROM fencewatch.has_only_foreign_workers() are_only LEFT JOIN fencewatch.foreign_workers() w ON true
+ ORDER BY w.worker"""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -59,10 +63,11 @@ def workers(scope: Scope) -> Workers:
     at = database_clock()
     with in_parts() as parts:
         by_name = parts.read("what the workers hold", lambda: _held(scope)) or {}
-        seen = parts.read("workers of other programs", lambda: run("SELECT * FROM fencewatch.foreign_workers()", {}))
+        seen = parts.read("workers of other programs", lambda: run(_FOREIGN, {})) or []
     foreign = tuple(
         ForeignWorker(name=name, seen_at=seen_at, holds=tuple(by_name.pop(name, Counter()).most_common()))
-        for name, seen_at in sorted(seen or ())
+        for _, name, seen_at in seen
+        if name is not None
     )
     held: dict[tuple[str, str], Counter[str]] = defaultdict(Counter)
     for name, counts in by_name.items():
@@ -89,7 +94,7 @@ def workers(scope: Scope) -> Workers:
         at=at,
         listed=tuple(listed),
         foreign=foreign,
-        are_only_foreign=run("SELECT fencewatch.has_only_foreign_workers()", {})[0][0],
+        are_only_foreign=any(are_only for are_only, _, _ in seen),
         elsewhere=tuple(elsewhere),
         left_out=parts.left_out,
     )
