@@ -5,6 +5,7 @@ import time
 import zlib
 from typing import Any
 
+from django.conf import settings
 from django.http import HttpRequest, HttpResponse, HttpResponseNotModified
 from django.shortcuts import render
 from django.utils.cache import patch_vary_headers
@@ -14,6 +15,7 @@ from fencewatch.dashboard.across.visit import visit_of
 from fencewatch.dashboard.pages.verb_addresses import page_of_form
 from fencewatch.dashboard.people.access import PersonRequest
 from fencewatch.dashboard.people.signed_out import is_htmx
+from fencewatch.workitems.watch import status as mirror
 
 
 def page(request: HttpRequest, name: str, context: dict[str, Any], status: int = 200) -> HttpResponse:
@@ -43,16 +45,27 @@ def live(request: PersonRequest, name: str, context: dict[str, Any], *, stamp: s
 
 def _tag(request: PersonRequest, stamp: str) -> str:
     """With the person's roles, which decide about the buttons, and with the databases that are missing."""
-    visit = visit_of(request)
-    return (
-        f'"{__version__}-{stamp}-{zlib.crc32(repr((request.person.memberships, visit and visit.missing)).encode()):x}"'
-    )
+    visit, watch = visit_of(request), watch_status(request)
+    more = (request.person.memberships, visit and visit.missing, watch and watch.stamp)
+    return f'"{__version__}-{stamp}-{zlib.crc32(repr(more).encode()):x}"'
 
 
 def _age(request: PersonRequest) -> str:
-    """How many seconds ago the data of this answer was read, with the lag of replicas."""
+    """How many seconds ago the data of this answer was read, with the lag of replicas and the age of a mirror."""
     lag = max((source.lag for source in list(request.sources.values())), default=0)
+    if watch := watch_status(request):
+        lag += watch.age_seconds
     return f"{time.monotonic() - request.read_at + lag:.1f}"
+
+
+def watch_status(request: Any) -> mirror.Status | None:
+    """The state of the mirror, read once for a request. None outside `fencewatch watch`, and before the sign-in."""
+    if not getattr(settings, "WATCHES", False) or not hasattr(request, "person"):
+        return None
+    if not hasattr(request, "watch"):
+        request.watch = mirror.status()
+    found: mirror.Status = request.watch
+    return found
 
 
 def _as_live(request: PersonRequest, response: HttpResponse, stamp: str) -> HttpResponse:
@@ -83,6 +96,7 @@ def frame(request: HttpRequest, here: str) -> dict[str, Any]:
         "person": getattr(request, "person", None),
         "to_decide": lambda: _to_decide(request),
         "visit": visit_of(request),
+        "watch": watch_status(request),
         "version": __version__,
         "here": here,
         "own_address": page_of_form(request) if request.method == "POST" else "",

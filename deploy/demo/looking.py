@@ -1,19 +1,23 @@
-"""`fencewatch shadow` for people who only want to look: it brings its own PostgreSQL and pages, and ends them again.
+"""For people who only want to look: a PostgreSQL and pages that end with their command.
 
-What was found stays in the folder, so that the next start goes on with it.
+`fencewatch shadow` keeps what it found in its folder, so that the next start goes on with it. watching.py has
+`fencewatch watch`.
 """
 
+import contextlib
 import os
-import secrets
+import signal
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass
 from pathlib import Path
 from threading import Thread
+from typing import Any
 
 import psycopg
-from django.contrib.auth.hashers import make_password
+from django.contrib.auth.hashers import BasePasswordHasher, get_hasher
 
 from fencewatch.demo import servers
 from fencewatch.demo.keys import new_password
@@ -26,39 +30,82 @@ READY_SECONDS = 120.0
 type Say = Callable[[str], None]
 
 
+@dataclass(frozen=True)
+class Installation:
+    """A database that is set up, and the environment for the programs that use it."""
+
+    admin_url: str
+    environment: Mapping[str, str]
+
+
 def look(broker_url: str, *, folder: Path, port: int, say: Say) -> None:
     """Watch the application of this broker until Ctrl-C. Raises: ServerFailed."""
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+    variables = {"FENCEWATCH_SHADOW_URL": broker_url}
+    with until_signal(), installation(folder, port=port, say=say, variables=variables) as installed:
+        with psycopg.connect(installed.admin_url) as connection:
+            passwords = {PERSON: set_password(connection, PERSON, get_hasher())}
+        programs = {
+            "the watcher": Program((*FENCEWATCH, "shadow"), installed.environment),
+            "the pages": Program((*FENCEWATCH, "web"), installed.environment),
+        }
+        serve(programs, url=f"http://127.0.0.1:{port}/shadow/", passwords=passwords, say=say)
+
+
+@contextlib.contextmanager
+def until_signal() -> Iterator[None]:
+    """Leave the block in order on Ctrl-C, on SIGTERM, and when the terminal is closed."""
+    for number in (signal.SIGTERM, signal.SIGHUP):
+        if signal.getsignal(number) != signal.SIG_IGN:  # as under nohup
+            signal.signal(number, signal.default_int_handler)
+    with contextlib.suppress(KeyboardInterrupt):
+        yield
+
+
+@contextlib.contextmanager
+def installation(
+    folder: Path, *, port: int, say: Say, variables: Mapping[str, str], postgres: Mapping[str, str] | None = None
+) -> Iterator[Installation]:
+    """Start PostgreSQL with these settings, set it up as for any installation, and end it. Raises: ServerFailed."""
+    if not 1 <= port <= 65_535:
+        raise servers.ServerFailed(f"{port} is no port. Choose one from 1024 to 65535.")
     if servers.port_is_taken(port):
         raise servers.ServerFailed(f"port {port} is taken by another program. Choose another one: --port {port + 1}")
-    say("Starting a database and the pages, which takes half a minute at first ...")
-    postgres = servers.start_postgres(folder=folder / "postgres")
+    say("Starting a database and the pages, which can take half a minute ...")
+    server = servers.start_postgres(folder=folder / "postgres", settings=postgres)
     try:
-        postgres.make_database(DATABASE)
-        environment = _environment(folder, broker_url=broker_url, port=port)
-        password = _set_up(postgres, environment, folder=folder)
-        url = f"http://127.0.0.1:{port}/shadow/"
-        Thread(target=_welcome, args=(url, password, say), daemon=True).start()
-        programs = {
-            "the watcher": Program((*FENCEWATCH, "shadow"), environment),
-            "the pages": Program((*FENCEWATCH, "web"), environment),
-        }
-        try:
-            run(programs, tell=say)
-        except subprocess.CalledProcessError as error:
-            raise servers.ServerFailed(f"{error.cmd} could not start; the lines above say why.") from None
+        server.make_database(DATABASE)
+        environment = _environment(folder, port=port) | dict(variables)
+        _set_up(server, environment, folder=folder)
+        yield Installation(server.url(database=DATABASE), environment)
     finally:
-        postgres.stop()
+        server.stop()
 
 
-def _environment(folder: Path, *, broker_url: str, port: int) -> dict[str, str]:
+def set_password(connection: psycopg.Connection[Any], name: str, hasher: BasePasswordHasher) -> str:
+    """Give a person a new password, and return it."""
+    password = new_password()
+    hashed = hasher.encode(password, hasher.salt())
+    connection.execute("UPDATE fencewatch.auth_user SET password = %s WHERE username = %s", [hashed, name])
+    return password
+
+
+def serve(programs: Mapping[str, Program], *, url: str, passwords: Mapping[str, str], say: Say) -> None:
+    """Run the programs until Ctrl-C, and say how to sign in. Raises: ServerFailed."""
+    Thread(target=_welcome, args=(url, passwords, say), daemon=True).start()
+    try:
+        run(programs, tell=say)
+    except subprocess.CalledProcessError as error:
+        raise servers.ServerFailed(f"{error.cmd} could not start; the lines above say why.") from None
+
+
+def _environment(folder: Path, *, port: int) -> dict[str, str]:
     """The caller's environment without settings of Fencewatch, and ours. Everybody can read arguments, but not this."""
     inherited = {
         name: value for name, value in os.environ.items() if not name.startswith(("FENCEWATCH_", "DJANGO_", "PG"))
     }
     return inherited | {
         "FENCEWATCH_ENV_FILE": str(folder / "fencewatch.env"),
-        "FENCEWATCH_SHADOW_URL": broker_url,
         "FENCEWATCH_BIND": f"127.0.0.1:{port}",
         "FENCEWATCH_URL": f"http://127.0.0.1:{port}",
         "FENCEWATCH_LOG_LEVEL": "ERROR",
@@ -66,30 +113,25 @@ def _environment(folder: Path, *, broker_url: str, port: int) -> dict[str, str]:
     }
 
 
-def _set_up(postgres: servers.Postgres, environment: Mapping[str, str], *, folder: Path) -> str:
-    """Prepare the database, as for any installation. Returns the password of the person who looks, a new one."""
+def _set_up(server: servers.Postgres, environment: Mapping[str, str], *, folder: Path) -> None:
     Path(environment["FENCEWATCH_ENV_FILE"]).unlink(missing_ok=True)  # the server has another port each time
-    admin = postgres.url(database=DATABASE)
+    admin = f"postgresql://{servers.SUPERUSER}@127.0.0.1:{server.port}/{DATABASE}"
     done = subprocess.run(
         [*FENCEWATCH, "setup", "--admin-url", admin, "--person", PERSON, "--new-passwords"],
         cwd=folder,
-        env=environment,
+        env={**environment, "PGPASSWORD": server.password},
         capture_output=True,
         text=True,
         check=False,
     )
     if done.returncode:
         raise servers.ServerFailed(f"the database could not be set up: {done.stderr.strip()[-500:]}")
-    password = new_password()
-    with psycopg.connect(admin) as connection:
-        hashed = make_password(password, salt=secrets.token_hex(16))
-        connection.execute("UPDATE fencewatch.auth_user SET password = %s WHERE username = %s", [hashed, PERSON])
-    return password
 
 
-def _welcome(url: str, password: str, say: Say) -> None:
+def _welcome(url: str, passwords: Mapping[str, str], say: Say) -> None:
     """Say how to sign in, as soon as the pages answer."""
     deadline = time.monotonic() + READY_SECONDS
     while time.monotonic() < deadline and not servers.answers_http(url):
         time.sleep(0.3)
-    say(f"\n  Open {url}\n  and sign in as {PERSON} with the password {password}\n")
+    people = "\n  or as ".join(f"{name} with the password {password}" for name, password in passwords.items())
+    say(f"\n  Open {url}\n  and sign in as {people}\n")

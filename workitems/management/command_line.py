@@ -30,6 +30,7 @@ HELP = f"""Fencewatch {__version__} runs background work that must not happen tw
   fencewatch database  add more databases, each for some tenants
   fencewatch readiness say whether each job is safe to run
   fencewatch drill     try faults against a job, in staging
+  fencewatch watch     look at a work table that your own workers fill; it only reads
   fencewatch shadow    watch an existing Celery application: what runs twice?
   fencewatch demo      show a small company with real faults
 
@@ -88,7 +89,9 @@ def _without_database(words: list[str]) -> list[str]:
 
 def _run(words: list[str]) -> None:
     command = words[1] if len(words) > 1 else "help"
-    only_looks = command == "shadow" and not is_installed()
+    if words[1:] == ["help", "watch"]:
+        command, words = "watch", [words[0], "watch", "--help"]
+    only_looks = command == "watch" or (command == "shadow" and not is_installed())
     extra = "demo" if only_looks else extras.EXTRAS.get(command)
     if extra and not extras.has(extra):
         extras.run_with(extra, words)

@@ -1,0 +1,14 @@
+from django.urls import path
+
+from fencewatch.dashboard import urls
+from fencewatch.dashboard.watch import views
+
+urlpatterns = [
+    path("", views.overview, name="overview"),
+    path("act/", views.how_to_act, name="how-to-act"),
+    path("health/", views.health, name="health"),
+    *urls.urlpatterns,
+]
+
+handler404 = urls.handler404
+handler500 = urls.handler500

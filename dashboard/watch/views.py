@@ -1,0 +1,80 @@
+"""The views that differ on a mirror, and the middleware that keeps people from all views that act."""
+
+from collections.abc import Mapping
+from typing import Any
+
+from django.http import HttpRequest, HttpResponse, HttpResponseBase
+from django.template.loader import render_to_string
+from django.views.decorators.http import require_safe
+
+from fencewatch.dashboard.pages.frame import live, page, watch_status
+from fencewatch.dashboard.pages.middleware import GetResponse
+from fencewatch.dashboard.people.access import PersonRequest, operator_view
+from fencewatch.dashboard.people.signed_out import is_htmx
+from fencewatch.workitems.queries import figures
+from fencewatch.workitems.queries.causes import SHOWN
+from fencewatch.workitems.watch.status import status
+
+# The names of the routes that only look. A route that is added later is closed until it is named here.
+LOOKING = {"overview", "work", "item", "find", "inbox", "group", "sign-in", "sign-out", "health", "alive"}
+
+
+@require_safe
+@operator_view
+def overview(request: PersonRequest) -> HttpResponse:
+    """The usual figures, without the messages about workers and keepers."""
+    watch, scope = watch_status(request), request.person.scope
+    assert watch is not None
+    seen = watch.corrected(figures.overview(scope))
+    context = {
+        "watch": watch,
+        "overview": seen,
+        "at": seen.at,
+        "scope": scope,
+        "warnings": [render_to_string("dashboard/_left_out.html", {"left_out": seen.left_out})] * bool(seen.left_out),
+        "is_partial": watch.is_uncertain or seen.left_out,
+        "others": seen.causes[:SHOWN],
+        "more": len(seen.causes[SHOWN:]),
+    }
+    drawn = render_to_string("dashboard/_figures.html", context)
+    return live(request, "overview", {"at": seen.at, "figures": drawn}, stamp=seen.stamp)
+
+
+@operator_view
+def how_to_act(request: PersonRequest) -> HttpResponse:
+    """The page that stands for every action, and for each page that needs an adopted table."""
+    is_refused = request.method not in ("GET", "HEAD")
+    return page(request, "how_to_act", {"is_refused": is_refused}, status=403 if is_refused else 200)
+
+
+@require_safe
+def health(request: HttpRequest) -> HttpResponse:
+    """503 while the pages show old data, or only a part of the table. It needs no sign-in."""
+    found = status()
+    text = "The data is old" if found.is_stale else "OK" if found.is_complete else "The first reading is under way"
+    return HttpResponse(f"{text}\n", status=200 if text == "OK" else 503, content_type="text/plain; charset=utf-8")
+
+
+class OnlyLooking:
+    """Answers all other routes with `how_to_act`, and updates the status together with a live region."""
+
+    def __init__(self, get_response: GetResponse) -> None:
+        self.get_response = get_response
+
+    def __call__(self, request: HttpRequest) -> HttpResponseBase:
+        response = self.get_response(request)
+        if (
+            is_htmx(request)
+            and isinstance(response, HttpResponse)
+            and response.status_code == 200
+            and "ETag" in response
+        ):
+            context = {"watch": watch_status(request), "person": getattr(request, "person", None), "is_update": True}
+            response.write(render_to_string("dashboard/_watch.html", context, request))
+        return response
+
+    def process_view(
+        self, request: HttpRequest, view: Any, args: Any, kwargs: Mapping[str, Any]
+    ) -> HttpResponseBase | None:
+        name = request.resolver_match and request.resolver_match.url_name
+        return None if name in LOOKING or (name == "act" and kwargs["verb"] == "reveal") else how_to_act(request)

@@ -1,0 +1,48 @@
+from argparse import ArgumentParser
+from pathlib import Path
+from typing import Any
+
+from django.core.management.base import BaseCommand, CommandError
+
+from fencewatch.demo.servers import ServerFailed
+from fencewatch.demo.watching import people_of, watch
+from fencewatch.workitems.watch.source import CannotWatch, address_of
+from fencewatch.workitems.watch.table import names_of
+
+
+class Command(BaseCommand):
+    help = (
+        "Show the stalled, unknown and quarantined work of a table that your own workers fill. It needs only SELECT, and"
+        " changes nothing there. Its database and pages end with this command."
+    )
+    requires_system_checks: list[str] = []
+
+    def add_arguments(self, parser: ArgumentParser) -> None:
+        repeated: dict[str, Any] = {"action": "append", "default": []}
+        add = parser.add_argument
+        add("--url", required=True, help="the database or its replica, as postgresql://role@host/shop")
+        add("--table", default="work_item", metavar="NAME", help="the table, as SQL names it (default: %(default)s)")
+        add("--port", type=int, default=8101, help="where the pages listen (default: %(default)s)")
+        add("--column", metavar="NAME=YOURS", help="your name for a column, such as operation_id=id", **repeated)
+        add("--state", metavar="NAME=YOURS", help="your name for a state, such as claimed=running", **repeated)
+        add("--time-zone", default="", metavar="ZONE", help="of timestamps without one (default: the database's)")
+        add("--person", metavar="NAME=TENANT", help="a further person, who sees only this tenant", **repeated)
+
+    def handle(self, *args: Any, **options: Any) -> None:
+        try:
+            watch(
+                address_of(options["url"]),
+                names_of(
+                    options["table"], columns=options["column"], states=options["state"], time_zone=options["time_zone"]
+                ),
+                people=people_of(options["person"]),
+                home=Path.home() / ".cache" / "fencewatch-watch",
+                port=options["port"],
+                say=self._say,
+            )
+        except (CannotWatch, ServerFailed) as error:
+            raise CommandError(str(error)) from None
+
+    def _say(self, text: str) -> None:
+        self.stdout.write(text)
+        self.stdout.flush()

@@ -1,0 +1,171 @@
+"""`fencewatch watch`: an embedded database as the mirror of a work table, and the pages on it.
+
+Each start has a new mirror in a private folder, and deletes it at the end.
+"""
+
+import contextlib
+import fcntl
+import os
+import re
+import shutil
+import signal
+import sys
+import tempfile
+import threading
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+import psycopg
+from django.contrib.auth.hashers import PBKDF2PasswordHasher
+
+from fencewatch.demo import looking, servers
+from fencewatch.workitems.management.side_by_side import Program
+from fencewatch.workitems.project import environment_file
+from fencewatch.workitems.watch.mirror import Mirror
+from fencewatch.workitems.watch.polling import Poller
+from fencewatch.workitems.watch.reader import Reader
+from fencewatch.workitems.watch.source import CannotWatch, Source, cause_of
+from fencewatch.workitems.watch.table import Names, inspect
+
+PAGES = (sys.executable, "-P", "-m", "gunicorn", "--config", "python:fencewatch.dashboard.watch.gunicorn_pages")
+# The mirror is small, and nothing in it has to survive a crash.
+POSTGRES = {
+    "shared_buffers": "16MB",
+    "max_connections": "30",
+    "max_wal_size": "64MB",
+    "min_wal_size": "32MB",
+    "fsync": "off",
+    "full_page_writes": "off",
+    "jit": "off",
+    "io_method": "sync",
+}
+VARIABLES = {
+    "DJANGO_SETTINGS_MODULE": "fencewatch.dashboard.watch.settings",
+    "FENCEWATCH_INSECURE_HTTP": "1",
+    "FENCEWATCH_WEB_THREADS": "3",
+    "FENCEWATCH_POOL_SIZE": "3",
+}
+END_SECONDS = 3.0
+
+
+def people_of(options: Sequence[str]) -> dict[str, list[str]]:
+    """The tenants of each person, from options of the form NAME=TENANT. Raises: CannotWatch."""
+    people: dict[str, list[str]] = {}
+    for option in options:
+        name, _, tenant = option.partition("=")
+        if not re.fullmatch(r"[\w.@+-]{1,150}", name) or name == looking.PERSON or not tenant:
+            raise CannotWatch(
+                f"--person takes a name and a tenant id, such as ann=acme. The name has no spaces, and is not"
+                f" {looking.PERSON}."
+            )
+        people.setdefault(name, []).append(tenant)
+    return people
+
+
+def watch(
+    address: Mapping[str, str],
+    names: Names,
+    *,
+    people: Mapping[str, Sequence[str]],
+    home: Path,
+    port: int,
+    say: looking.Say,
+) -> None:
+    """Watch the table until Ctrl-C. Raises: CannotWatch; ServerFailed."""
+    ends = threading.Event()
+    source = Source(_take_libpq_variables() | dict(address), ends=ends)
+    with looking.until_signal(), contextlib.closing(source), _private_folder(home) as folder:
+        try:
+            table = inspect(source, names)
+        except psycopg.Error as error:
+            raise CannotWatch(f"the database cannot be read: {cause_of(error)}.") from None
+        say(f"Watching {table.name}. Ctrl-C ends it.")
+        if table.absent:
+            say(f"It has no column for {', '.join(table.absent)}. If it has under another name, use --column.")
+        with (
+            looking.installation(folder, port=port, say=say, variables=VARIABLES, postgres=POSTGRES) as installed,
+            psycopg.connect(installed.admin_url, autocommit=True) as connection,
+        ):
+            mirror = Mirror(connection)
+            mirror.add_tenants(tenant for tenants in people.values() for tenant in tenants)
+            passwords = _add_people(connection, people)
+            os.environ["FENCEWATCH_ENV_FILE"] = installed.environment["FENCEWATCH_ENV_FILE"]
+            variables = environment_file.needed_by("pages", {**environment_file.read(), **installed.environment})
+            with _polling(Poller(source, Reader(source, names), mirror, say=say), ends=ends):
+                pages = {"the pages": Program(PAGES, variables)}
+                looking.serve(pages, url=f"http://127.0.0.1:{port}/", passwords=passwords, say=say)
+
+
+def _take_libpq_variables() -> dict[str, str]:
+    """Remove PGPASSWORD and its like from the environment. They are meant for the source, and not for the mirror."""
+    options = psycopg.pq.Conninfo.get_defaults()
+    named = {option.keyword.decode(): option.envvar.decode() for option in options if option.envvar}
+    return {keyword: os.environ.pop(variable) for keyword, variable in named.items() if variable in os.environ}
+
+
+@contextlib.contextmanager
+def _private_folder(home: Path) -> Iterator[Path]:
+    """A new folder, which is locked while it is in use. Folders of commands that were killed are deleted."""
+    home.mkdir(mode=0o700, parents=True, exist_ok=True)
+    with contextlib.ExitStack() as held:
+        with _locked(home, fcntl.LOCK_EX):  # so that nobody takes the new folder for an old one
+            for old in home.glob("mirror-*"):
+                with contextlib.suppress(OSError, servers.ServerFailed), _locked(old, fcntl.LOCK_EX | fcntl.LOCK_NB):
+                    _erase(old)
+            folder = Path(tempfile.mkdtemp(prefix="mirror-", dir=home))
+            held.enter_context(_locked(folder, fcntl.LOCK_EX))
+        held.callback(_erase, folder)
+        yield folder
+
+
+@contextlib.contextmanager
+def _locked(folder: Path, how: int) -> Iterator[None]:
+    descriptor = os.open(folder, os.O_RDONLY)
+    try:
+        fcntl.flock(descriptor, how)
+        yield
+    finally:
+        os.close(descriptor)
+
+
+def _erase(folder: Path) -> None:
+    servers.erase_postgres(folder=folder / "postgres")
+    shutil.rmtree(folder, ignore_errors=True)
+
+
+def _add_people(connection: psycopg.Connection[Any], people: Mapping[str, Sequence[str]]) -> dict[str, str]:
+    """Add people who may only look at their tenants. Returns new passwords for all, also for the first person."""
+    for name, tenants in people.items():
+        connection.execute(
+            "WITH person AS (INSERT INTO fencewatch.auth_user (username, password, is_superuser, is_staff, is_active,"
+            " first_name, last_name, email, date_joined) VALUES (%s, '', false, false, true, '', '', '', now())"
+            " RETURNING id) INSERT INTO fencewatch.membership (user_id, tenant_id, role)"
+            " SELECT DISTINCT id, unnest(%s::text[]), 'viewer' FROM person",
+            [name, list(tenants)],
+        )
+    return {name: looking.set_password(connection, name, PBKDF2PasswordHasher()) for name in (looking.PERSON, *people)}
+
+
+@contextlib.contextmanager
+def _polling(poller: Poller, *, ends: threading.Event) -> Iterator[None]:
+    """Poll in a thread. If that fails, the command ends, since its pages would never change again."""
+    faults: list[Exception] = []
+
+    def poll() -> None:
+        try:
+            poller.run()
+        except Exception as error:  # noqa: BLE001
+            if not ends.is_set():
+                faults.append(error)
+                os.kill(os.getpid(), signal.SIGTERM)
+
+    thread = threading.Thread(target=poll, daemon=True)
+    thread.start()
+    try:
+        yield
+    finally:
+        ends.set()
+        thread.join(END_SECONDS)
+        if faults:
+            raise servers.ServerFailed(f"the mirror could not be written: {cause_of(faults[0])}.") from faults[0]
