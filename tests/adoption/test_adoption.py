@@ -367,9 +367,18 @@ REFUSED = {
     "CREATE RULE quiet AS ON DELETE TO work_item DO INSTEAD NOTHING": "rule quiet is on",
     "ALTER TABLE work_item ENABLE ROW LEVEL SECURITY": "row security of its own",
     "GRANT UPDATE ON work_item TO PUBLIC": "PUBLIC may write the table too",
-    "ALTER TABLE work_item ADD COLUMN team text NOT NULL DEFAULT 'x'; ALTER TABLE work_item ALTER team DROP DEFAULT": (
-        "column team is NOT NULL without a default"
+    "UPDATE work_item SET outcome_code = ''; ALTER TABLE work_item ALTER outcome_code SET NOT NULL": (
+        "column outcome_code is NOT NULL"
     ),
+    "ALTER TABLE work_item ADD job_type text, ADD own_job_type text": "own_job_type is taken too",
+    "CREATE INDEX work_item_queued ON work_item (updated_at)": "ALTER INDEX work_item_queued RENAME TO",
+    "ALTER TABLE work_item ADD CONSTRAINT state_known CHECK (state <> '')": "RENAME CONSTRAINT state_known TO",
+    "ALTER TABLE work_item ADD CONSTRAINT small CHECK (fence < 1000)": "constraint small would refuse 17 rows",
+    "ALTER TABLE work_item ADD CONSTRAINT certain CHECK (state <> 'unknown') NOT VALID": "certain would refuse 3 rows",
+    "CREATE FUNCTION next_one() RETURNS SETOF work_item LANGUAGE sql AS 'TABLE work_item'": (
+        "next_one() uses the row type of work_item"
+    ),
+    "CREATE SCHEMA shop; ALTER TABLE work_item SET SCHEMA shop": "work_item is in the schema shop",
     "UPDATE work_item SET payload_hash = ''"
     " WHERE operation_id IN ('op-1', 'op-2')": "2 rows, whose payload_hash is not",
     "UPDATE work_item SET operation_id = repeat('x', 2000)"
@@ -394,8 +403,11 @@ def test_a_constraint_becomes_valid_only_while_no_worker_writes(
     database: Any, superuser: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """PostgreSQL can crash if a worker writes while a constraint becomes valid."""
-    superuser.execute("ALTER TABLE work_item ADD CONSTRAINT probe CHECK (fence >= 0) NOT VALID")
-    is_valid = "SELECT convalidated FROM pg_constraint WHERE conname = 'probe'"
+    superuser.execute(
+        "ALTER TABLE work_item DROP CONSTRAINT fence_not_negative,"
+        " ADD CONSTRAINT fence_not_negative CHECK (fence >= 0) NOT VALID"
+    )
+    is_valid = "SELECT convalidated FROM pg_constraint WHERE conname = 'fence_not_negative' AND conrelid = 'work_item'::regclass"
     monkeypatch.setattr(locks, "PATIENCE_SECONDS", 0)
     with transaction.atomic(using="worker"), connections["worker"].cursor() as writer:
         writer.execute("UPDATE work_item SET lease_owner = 'w' WHERE false")

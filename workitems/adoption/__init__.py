@@ -15,14 +15,16 @@ from django.core.management import call_command
 from django.db import connections
 from django.db.migrations.recorder import MigrationRecorder
 
+from fencewatch.workitems.adoption import inspection, steps
 from fencewatch.workitems.adoption import rows as conversion
-from fencewatch.workitems.adoption import steps
 from fencewatch.workitems.adoption.flip import flip
-from fencewatch.workitems.adoption.inspection import CannotAdopt, inspect, inspect_rows, quoted
+from fencewatch.workitems.adoption.hand_over import NAME_WORKERS, script
+from fencewatch.workitems.adoption.inspection import CannotAdopt
 from fencewatch.workitems.adoption.locks import Say, one_at_a_time
 from fencewatch.workitems.guards import formats, install
 
 __all__ = ["CannotAdopt", "Report", "adopt", "report", "script"]
+NOTHING_TO_ADOPT = "The work table is Fencewatch's already: there is nothing to adopt."
 FIRST_MIGRATION = "0001_tables"
 
 
@@ -36,43 +38,6 @@ class Report:
     workers: tuple[str, ...]
     rows: int
     normalised: dict[str, int]
-
-
-def script(*, workers: Iterable[str]) -> str:
-    """The SQL that a DBA runs after the script of `fencewatch roles`, best in the same transaction.
-
-    Raises CannotAdopt.
-    """
-    roles = ", ".join(_worker(worker) for worker in workers)
-    if not roles:
-        raise CannotAdopt("Name each role that the table's workers and producers sign in as: --worker NAME.")
-    return f"""\
-SET lock_timeout = '1s';
-DO $adopt$
-BEGIN
-    IF to_regclass('fencewatch.work_item') IS NOT NULL THEN
-        RAISE NOTICE 'work_item is adopted already, or being adopted: nothing is changed';
-        RETURN;
-    END IF;
-    ALTER TABLE public.work_item OWNER TO fencewatch_owner;
-    -- The workers had these rights as owners or through PUBLIC, and need them until the table is adopted.
-    GRANT USAGE ON SCHEMA public TO {roles};
-    GRANT SELECT, INSERT, UPDATE, DELETE ON public.work_item TO {roles};
-    EXECUTE 'GRANT TEMPORARY ON DATABASE ' || quote_ident(current_database()) || $to$ TO {roles} $to$;
-    -- Their rights after the adoption.
-    GRANT fencewatch_worker TO {roles} WITH INHERIT TRUE, SET FALSE;
-END
-$adopt$;
-RESET lock_timeout;
-"""
-
-
-def _worker(role: str) -> str:
-    if not role or "\x00" in role or "$" in role or role.startswith("fencewatch_"):
-        raise CannotAdopt(
-            "Name a worker by the role that it signs in as. The role must be older than Fencewatch, without $ in it."
-        )
-    return quoted(role)
 
 
 def report(*, using: str = "owner") -> Report | None:
@@ -130,17 +95,18 @@ def adopt(*, workers: Iterable[str], using: str = "owner", say: Say = print) -> 
 
 def _convert(workers: tuple[str, ...], *, using: str, say: Say) -> None:
     if not workers:
-        raise CannotAdopt("Name each role that the table's workers and producers sign in as: --worker NAME.")
+        raise CannotAdopt(NAME_WORKERS)
     with connections[using].cursor() as cursor:
-        if _is_ours(cursor):
-            raise CannotAdopt("The work table is Fencewatch's already: there is nothing to adopt.")
-        table = inspect(cursor, workers=workers)
-        say(f"about {table.rows:,} rows to convert; reading each once before anything is changed")
-        most = inspect_rows(cursor)
-    if table.extra_columns:
-        say(f"columns that stay, although Fencewatch does not use them: {', '.join(table.extra_columns)}")
-    if table.others:
-        say(f"roles that will lose their rights on the table: {', '.join(table.others)}")
+        if inspection.stage(cursor) == "own":
+            raise CannotAdopt(NOTHING_TO_ADOPT)
+        say("reading each row once before the table is converted")
+        inspection.inspect(cursor, workers=workers)
+        inspection.require_handed_over(cursor, workers=workers)
+        cursor.execute("SELECT coalesce(max(max_attempts), 1) FROM public.work_item")
+        (most,) = cursor.fetchone()
+        others = inspection.readers(cursor, workers=workers)
+        if extra := [name for name in inspection.columns(cursor) if name not in inspection.COLUMNS]:
+            say(f"columns that stay, although Fencewatch does not use them: {', '.join(extra)}")
     steps.move(using=using, say=say)
     # Once a later migration has run, the steps that lead to the first one would undo it.
     is_past_first = _has_later_migrations(using=using)
@@ -160,13 +126,8 @@ def _convert(workers: tuple[str, ...], *, using: str, say: Say) -> None:
         steps.finish_rows(using=using, say=say)
         steps.add_constraints(using=using, say=say)
     _migrate(using=using)
-    flip(using=using, say=say, workers=workers, others=table.others)
+    flip(using=using, say=say, workers=workers, others=others)
     say("guard, policies and rights are installed: from now on the database enforces the rules")
-
-
-def _is_ours(cursor: Any) -> bool:
-    cursor.execute("SELECT to_regclass('fencewatch.work_item') IS NOT NULL")
-    return bool(cursor.fetchone()[0]) and not install.awaits_adoption(cursor)
 
 
 def _has_later_migrations(*, using: str) -> bool:

@@ -1,12 +1,15 @@
 """Checks whether a work table can be adopted as it is. Each reason against it is one sentence with the next step."""
 
+import json
+import re
 from collections.abc import Iterable
-from dataclasses import dataclass
 from typing import Any
 
-from fencewatch.workitems.errors import BadIdentifier, FencewatchError
-from fencewatch.workitems.guards import drift
-from fencewatch.workitems.identifiers import check_tenant_id
+import psycopg
+from psycopg.sql import Literal
+
+from fencewatch.workitems.errors import FencewatchError
+from fencewatch.workitems.guards import drift, install, sql
 
 # The columns that a table needs, and their types.
 COLUMNS = {
@@ -41,6 +44,27 @@ ROWS = {
     ),
     "fence is above 2^61, where the server's timeline cannot be read from it": "fence > 2305843009213693952",
 }
+_PARKED = (
+    "b.state = 'claimed' AND (b.lease_expires_at IS NULL OR b.fence < 0)"
+    " OR b.state = 'queued' AND greatest(b.attempts, 0) >= greatest(b.max_attempts, 1)"
+)
+_HELD = f"b.state = 'claimed' AND NOT ({_PARKED})"
+# The twelve columns of a row `b`, as the trigger of adopting.sql will leave them.
+CORRECTED = f"""b.tenant_id, b.operation_id, b.payload_hash, b.payload_ref,
+    CASE WHEN {_PARKED} THEN 'unknown' ELSE b.state END AS state,
+    greatest(b.fence, 0) AS fence,
+    CASE WHEN {_HELD} THEN left(coalesce(nullif(b.lease_owner, ''), '?'), 200) END AS lease_owner,
+    CASE WHEN {_HELD} THEN least(b.lease_expires_at, clock_timestamp() + interval '24 hours') END AS lease_expires_at,
+    greatest(b.attempts, ({_HELD})::int) AS attempts,
+    greatest(b.max_attempts, 1) AS max_attempts,
+    left(nullif(b.outcome_code, ''), 100) AS outcome_code,
+    CASE WHEN b.updated_at BETWEEN '2000-01-01 00:00Z' AND clock_timestamp() THEN b.updated_at
+         ELSE clock_timestamp() END AS updated_at"""
+
+
+def literal(text: str) -> str:
+    """A text as an SQL constant."""
+    return Literal(text).as_string()
 
 
 def quoted(name: str) -> str:
@@ -52,169 +76,107 @@ class CannotAdopt(FencewatchError):
     """Why an adoption does not start or go on, and what to do; the step that raises this changed nothing."""
 
 
-@dataclass(frozen=True, kw_only=True)
-class Table:
-    """The work table before its adoption."""
-
-    owner: str
-    rows: int  # the planner's estimate
-    extra_columns: tuple[str, ...]
-    others: tuple[str, ...]  # roles with rights on the table, without Fencewatch's own and the named workers
+def names_of_ours(kind: str) -> dict[str, str]:
+    """The manifest's objects of one kind, such as `index`, by the rest of their names."""
+    objects = drift.manifest().objects
+    return {name.removeprefix(f"{kind} "): text for name, text in objects.items() if name.startswith(f"{kind} ")}
 
 
-def inspect(cursor: Any, *, workers: Iterable[str]) -> Table:
-    """Read the table's definition from the catalog. Raises CannotAdopt with every reason, one a line."""
-    named = tuple(workers)
-    cursor.execute(
-        "SELECT c.oid, pg_get_userbyid(c.relowner), c.relkind, c.relpersistence, c.relrowsecurity, c.relispartition,"
-        "       EXISTS (SELECT FROM pg_inherits i WHERE c.oid IN (i.inhparent, i.inhrelid)),"
-        "       greatest(c.reltuples, 0)::bigint"
-        "  FROM pg_class c WHERE c.oid = coalesce(to_regclass('fencewatch.work_item'), to_regclass('public.work_item'))"
-    )
-    found = cursor.fetchone()
-    if found is None:
-        raise CannotAdopt("There is no table public.work_item to adopt: `fencewatch migrate` makes one.")
-    oid, owner, kind, persistence, secured, partition, inherits, rows = found
-    why: list[str] = []
-    if kind != "r" or persistence != "p" or partition or inherits:
-        why.append("public.work_item is not an ordinary, logged table by itself: copy its rows into one.")
-    if secured:
-        why.append(
-            "public.work_item has row security of its own: drop its policies and disable it, Fencewatch brings its own."
-        )
-    why += _columns(cursor, oid)
-    why += _objects(cursor, oid)
-    why += _roles(cursor, named)
-    if owner != "fencewatch_owner":
-        why.append(f"public.work_item belongs to {owner}: have the DBA run what `fencewatch adopt --script` prints.")
-    others = _others(cursor, oid, named)
-    writers = sorted(role for role, writes in others.items() if writes)
-    if writers:
-        why.append(f"{', '.join(writers)} may write the table too: name each as a worker, or revoke its rights on it.")
-    if why:
-        raise CannotAdopt("\n".join(why))
-    cursor.execute("SELECT attname FROM pg_attribute WHERE attrelid = %s AND attnum > 0 AND NOT attisdropped", [oid])
-    columns = [name for (name,) in cursor.fetchall()]
-    extra = tuple(sorted(set(columns) - _ours()))
-    return Table(owner=owner, rows=rows, extra_columns=extra, others=tuple(sorted(others)))
+def added_columns() -> list[str]:
+    """The columns that an adoption adds."""
+    ours = [name.removeprefix("work_item.") for name in names_of_ours("column") if name.startswith("work_item.")]
+    return [name for name in ours if name not in COLUMNS]
 
 
-def _ours() -> set[str]:
-    return {name.partition(".")[2] for name in drift.manifest().objects if name.startswith("column work_item.")}
+def our_constraints() -> dict[str, str]:
+    """The definitions of the work table's constraints, by name."""
+    found = names_of_ours("constraint").items()
+    return {name.removesuffix(" on work_item"): text for name, text in found if name.endswith(" on work_item")}
 
 
-def _columns(cursor: Any, oid: int) -> list[str]:
-    cursor.execute(
-        "SELECT attname, format_type(atttypid, NULL), attnotnull FROM pg_attribute"
-        " WHERE attrelid = %s AND attnum > 0 AND NOT attisdropped",
-        [oid],
-    )
-    live = {name: (type_, not_null) for name, type_, not_null in cursor.fetchall()}
-    why = []
-    for name, type_ in COLUMNS.items():
-        if name not in live:
-            why.append(f"column {name} is missing: add it with the type {type_}.")
-        elif live[name][0] != type_:
-            why.append(f"column {name} is {live[name][0]}: change it to {type_} first.")
-        elif not live[name][1] and name not in MAY_BE_NULL:
-            why.append(f"column {name} may be null: fill it and set NOT NULL first.")
-    cursor.execute(
-        "SELECT attname FROM pg_attribute WHERE attrelid = %s AND attnum > 0 AND NOT attisdropped AND attnotnull"
-        "   AND NOT atthasdef AND attidentity = '' AND attname <> ALL (%s)",
-        [oid, list(_ours() | COLUMNS.keys())],
-    )
-    for (name,) in cursor.fetchall():
-        why.append(
-            f"column {name} is NOT NULL without a default, and no enqueue of ours would fill it: give it a default."
-        )
-    cursor.execute("SELECT pg_get_constraintdef(oid) FROM pg_constraint WHERE conrelid = %s AND contype = 'p'", [oid])
-    key = cursor.fetchone()
-    if key is None or key[0] != "PRIMARY KEY (tenant_id, operation_id)":
-        why.append("the primary key is not (tenant_id, operation_id): make it so, it is an operation's identity.")
-    return why
+def stage(cursor: Any) -> str:
+    """How far the adoption is: `untouched`, `begun` or `adopted`; `own` if Fencewatch has made the work table."""
+    cursor.execute("SELECT to_regclass('fencewatch.work_item') IS NOT NULL")
+    if not cursor.fetchone()[0]:
+        return "untouched"
+    if install.awaits_adoption(cursor):
+        return "begun"
+    cursor.execute("SELECT EXISTS (SELECT FROM fencewatch.adoption)")
+    return "adopted" if cursor.fetchone()[0] else "own"
 
 
-def _objects(cursor: Any, oid: int) -> list[str]:
-    cursor.execute(
-        "SELECT 'trigger ' || tgname FROM pg_trigger WHERE tgrelid = %(oid)s AND NOT tgisinternal"
-        "   AND tgfoid NOT IN (SELECT p.oid FROM pg_proc p JOIN pg_namespace n ON n.oid = p.pronamespace"
-        "                       WHERE n.nspname = 'fencewatch')"
-        " UNION ALL SELECT 'rule ' || rulename FROM pg_rewrite WHERE ev_class = %(oid)s"
-        " UNION ALL SELECT 'policy ' || polname FROM pg_policy WHERE polrelid = %(oid)s"
-        " ORDER BY 1",
-        {"oid": oid},
-    )
-    return [
-        f"{name} is on public.work_item: drop it, the guard decides alone what a write becomes."
-        for (name,) in cursor.fetchall()
-    ]
+def checks(workers: Iterable[str], *, only_roles: bool = False) -> str:
+    """A statement that changes nothing, and fails with every reason against the adoption, one a line.
 
-
-def _roles(cursor: Any, workers: tuple[str, ...]) -> list[str]:
-    why = []
-    for worker in workers:
-        cursor.execute(
-            "SELECT CASE WHEN r.rolsuper THEN 'is a superuser' WHEN r.rolbypassrls THEN 'has BYPASSRLS'"
-            "            WHEN EXISTS (SELECT FROM pg_database d WHERE d.datname = current_database()"
-            "                          AND pg_has_role(r.oid, d.datdba, 'MEMBER')) THEN 'owns the database'"
-            "            WHEN pg_has_role(r.oid, 'fencewatch_owner', 'MEMBER')"
-            "            THEN 'is a member of fencewatch_owner' END,"
-            "       EXISTS (SELECT FROM pg_auth_members m WHERE m.member = r.oid AND m.inherit_option"
-            "                AND m.roleid = 'fencewatch_worker'::regrole)"
-            "  FROM pg_roles r WHERE r.rolname = %s",
-            [worker],
-        )
-        found = cursor.fetchone()
-        if found is None:
-            why.append(f"there is no role {worker}: name the role that the old workers sign in as.")
-        elif found[0]:
-            why.append(f"{worker} {found[0]}, so that no rule would bind it: give the old workers a role of their own.")
-        elif not found[1]:
-            why.append(
-                f"{worker} is no member of fencewatch_worker: have the DBA run what `fencewatch adopt --script` prints."
-            )
-    return why
-
-
-def _others(cursor: Any, oid: int, workers: tuple[str, ...]) -> dict[str, bool]:
-    """The other roles with rights on the table, and whether each may write."""
-    cursor.execute(
-        "SELECT CASE a.grantee WHEN 0 THEN 'PUBLIC' ELSE pg_get_userbyid(a.grantee) END,"
-        "       bool_or(a.privilege_type IN ('INSERT', 'UPDATE', 'DELETE', 'TRUNCATE'))"
-        "  FROM (SELECT relacl AS acl FROM pg_class WHERE oid = %(oid)s"
-        "        UNION ALL SELECT attacl FROM pg_attribute WHERE attrelid = %(oid)s) given, aclexplode(given.acl) a"
-        " GROUP BY 1",
-        {"oid": oid},
-    )
-    return {
-        role: writes for role, writes in cursor.fetchall() if role not in workers and not role.startswith("fencewatch_")
-    }
-
-
-def inspect_rows(cursor: Any) -> int:
-    """Read every row once, to find values that no adoption can correct; returns the highest max_attempts of a row.
-
-    It reads by the old name, which works before and after the table moves.
-
-    Raises CannotAdopt with counts, and how to find the rows.
+    It is SQL, so that the DBA's script refuses the same tables as the command. If the catalog gives no reason, it reads
+    every row.
     """
-    counts = ", ".join(f"count(*) FILTER (WHERE {condition})" for condition in ROWS.values())
-    cursor.execute(f"SELECT coalesce(max(max_attempts), 1), {counts} FROM public.work_item")
-    most, *bad = cursor.fetchone()
-    why = [
-        f"{count:,} rows, whose {what}: find them by `SELECT * FROM work_item WHERE {condition}`,"
-        " then correct or remove them."
-        for (what, condition), count in zip(ROWS.items(), bad, strict=True)
-        if count
-    ]
-    if why:
+    given = {
+        "workers": list(workers),
+        "only_roles": only_roles,
+        "columns": COLUMNS,
+        "may_be_null": MAY_BE_NULL,
+        "added": added_columns(),
+        "constraints": our_constraints(),
+        "relations": [name.split()[0] for kind in ("table", "index", "sequence") for name in names_of_ours(kind)],
+    }
+    bad_rows = ", ".join(
+        f"CASE WHEN bool_or({condition}) THEN format('%s rows, whose %s: find them by `SELECT * FROM work_item WHERE %s`,"
+        f" then correct or remove them.', count(*) FILTER (WHERE {condition}), {literal(what)}, {literal(condition)}) END"
+        for what, condition in ROWS.items()
+    )
+    parts = {
+        "given": literal(json.dumps(given)),
+        "obstacles": sql("adoption/obstacles.sql"),
+        "bad_rows": bad_rows,
+        "corrected": literal(CORRECTED),
+    }
+    return re.sub(r"\{\{(\w+)\}\}", lambda found: parts[found[1]], sql("adoption/checks.sql"))
+
+
+def inspect(cursor: Any, *, workers: Iterable[str], only_roles: bool = False) -> None:
+    """Run the checks. Raises CannotAdopt with every reason, one a line."""
+    try:
+        with cursor.connection.transaction():
+            cursor.connection.execute(checks(workers, only_roles=only_roles).encode())
+    except psycopg.errors.RaiseException as error:
+        raise CannotAdopt(str(error.diag.message_primary)) from None
+
+
+def require_handed_over(cursor: Any, *, workers: Iterable[str]) -> None:
+    """Raises CannotAdopt if the administrator's part is not done."""
+    cursor.execute(
+        "SELECT format('public.work_item belongs to %%s', pg_get_userbyid(relowner)) FROM pg_class"
+        " WHERE oid = to_regclass('public.work_item') AND relowner <> 'fencewatch_owner'::regrole"
+        " UNION ALL SELECT format('%%s is no member of fencewatch_worker', rolname) FROM pg_roles"
+        " WHERE rolname = ANY (%s) AND NOT pg_has_role(oid, 'fencewatch_worker', 'USAGE')",
+        [list(workers)],
+    )
+    step = "add --admin-url, or have the DBA run what `fencewatch adopt --script` prints."
+    if why := [f"{what}: {step}" for (what,) in cursor.fetchall()]:
         raise CannotAdopt("\n".join(why))
-    for tenant_id in tenants(cursor):
-        try:
-            check_tenant_id(tenant_id)
-        except BadIdentifier as error:
-            raise CannotAdopt(f"a tenant cannot be kept: {error}") from None
-    return int(most)
+
+
+def readers(cursor: Any, *, workers: Iterable[str]) -> tuple[str, ...]:
+    """The roles with rights on the table, without Fencewatch's own and the named workers."""
+    cursor.execute(
+        "SELECT DISTINCT CASE a.grantee WHEN 0 THEN 'PUBLIC' ELSE pg_get_userbyid(a.grantee) END"
+        "  FROM (SELECT relacl AS acl FROM pg_class WHERE oid = 'public.work_item'::regclass"
+        "        UNION ALL SELECT attacl FROM pg_attribute WHERE attrelid = 'public.work_item'::regclass) given,"
+        "       aclexplode(given.acl) a"
+        " ORDER BY 1"
+    )
+    named = set(workers)
+    return tuple(role for (role,) in cursor.fetchall() if role not in named and not role.startswith("fencewatch_"))
+
+
+def columns(cursor: Any) -> list[str]:
+    """The columns that the old programs know, in their order."""
+    cursor.execute(
+        "SELECT attname FROM pg_attribute"
+        " WHERE attrelid = 'public.work_item'::regclass AND attnum > 0 AND NOT attisdropped ORDER BY attnum"
+    )
+    return [name for (name,) in cursor.fetchall()]
 
 
 def tenants(cursor: Any) -> list[str]:

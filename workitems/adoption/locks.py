@@ -53,11 +53,11 @@ def patiently(
     started = time.monotonic()
     reported = False
     while True:
-        finds_gap = time.monotonic() - started < GAP_SECONDS
+        milliseconds = milliseconds_after(time.monotonic() - started)
         try:
             with transaction.atomic(using=using), connections[using].cursor() as cursor:
                 before(cursor)
-                cursor.execute(f"SET LOCAL lock_timeout = {LOCK_MILLISECONDS if finds_gap else LONG_LOCK_MILLISECONDS}")
+                cursor.execute(f"SET LOCAL lock_timeout = {milliseconds}")
                 cursor.execute(f"LOCK TABLE {table} IN ACCESS EXCLUSIVE MODE")
                 step(cursor)
                 return
@@ -66,26 +66,40 @@ def patiently(
                 raise
         now = holders(using)
         if time.monotonic() - started > PATIENCE_SECONDS:
-            raise CannotAdopt(
-                f"The table was never free within {PATIENCE_SECONDS:.0f} s: end the transactions that lock it (now:"
-                f" {now}) and run `fencewatch adopt` again, it goes on from here."
-            )
+            raise never_free(now)
         if not reported:
             say(f"waiting for a moment without long transactions on the table (now: {now})")
             reported = True
         time.sleep(0.5)
 
 
+def milliseconds_after(seconds: float) -> int:
+    """The time that a lock request may wait, after so many seconds of failed ones."""
+    return LOCK_MILLISECONDS if seconds < GAP_SECONDS else LONG_LOCK_MILLISECONDS
+
+
+def never_free(holding: str) -> CannotAdopt:
+    """The error for a table that these sessions lock all the time."""
+    return CannotAdopt(
+        f"The table was never free within {PATIENCE_SECONDS:.0f} s: end the transactions that lock it (now: {holding})"
+        " and run `fencewatch adopt` again, it goes on from here."
+    )
+
+
 def holders(using: str) -> str:
     """The sessions that lock the work table now, by pid and role."""
     with connections[using].cursor() as cursor:
-        cursor.execute(
-            "SELECT string_agg(DISTINCT 'pid ' || l.pid || ' of ' || coalesce(a.usename, '?'), ', ')"
-            "  FROM pg_locks l"
-            "  JOIN pg_stat_activity a ON a.pid = l.pid"
-            " WHERE l.granted"
-            "   AND l.relation = coalesce(to_regclass('fencewatch.work_item'), to_regclass('public.work_item'))"
-            "   AND l.pid <> pg_backend_pid()"
-        )
-        (found,) = cursor.fetchone()
+        return holders_seen_by(cursor)
+
+
+def holders_seen_by(cursor: Any) -> str:
+    """The same, for any role."""
+    cursor.execute(
+        "SELECT string_agg(DISTINCT 'pid ' || l.pid || ' of ' || coalesce(a.usename, '?'), ', ')"
+        "  FROM pg_locks l"
+        "  JOIN pg_stat_activity a ON a.pid = l.pid AND a.datname = current_database()"
+        "  JOIN pg_class c ON c.oid = l.relation AND c.relname = 'work_item'"
+        " WHERE l.granted AND l.pid <> pg_backend_pid()"
+    )
+    (found,) = cursor.fetchone()
     return str(found or "nobody")

@@ -9,41 +9,59 @@ from typing import Any
 from django.db import connections, transaction
 
 from fencewatch.workitems.adoption import template
-from fencewatch.workitems.adoption.inspection import CannotAdopt, quoted
+from fencewatch.workitems.adoption.inspection import (
+    COLUMNS,
+    CannotAdopt,
+    added_columns,
+    columns,
+    literal,
+    our_constraints,
+    quoted,
+)
 from fencewatch.workitems.adoption.locks import PATIENCE_SECONDS, Say, holders, patiently
 from fencewatch.workitems.adoption.rows import UNFILLED, add_tenants, backfill
 from fencewatch.workitems.guards import install, sql
-from fencewatch.workitems.migrating.tables import create_index
+from fencewatch.workitems.migrating.tables import create_index, execute
 
 LEFT = "adopting_left"
 UNNUMBERED = "adopting_item_id"
+# The rights and the defaults of the table, as statements that give them to the view. The table gets our defaults later.
+_FOR_VIEW = """
+SELECT format('GRANT %s %s ON public.work_item TO %s', a.privilege_type, given.columns,
+              CASE a.grantee WHEN 0 THEN 'PUBLIC' ELSE a.grantee::regrole::text END)
+  FROM pg_class c,
+       LATERAL (SELECT c.relacl, '' UNION ALL
+                SELECT attacl, format('(%I)', attname) FROM pg_attribute
+                 WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped) AS given (acl, columns),
+       aclexplode(given.acl) a
+ WHERE c.oid = 'public.work_item'::regclass AND a.grantee <> c.relowner
+   AND a.privilege_type IN ('SELECT', 'INSERT', 'UPDATE', 'DELETE')
+UNION ALL
+SELECT format('ALTER VIEW public.work_item ALTER %I SET DEFAULT %s', a.attname, pg_get_expr(d.adbin, d.adrelid))
+  FROM pg_attrdef d
+  JOIN pg_attribute a ON a.attrelid = d.adrelid AND a.attnum = d.adnum
+ WHERE d.adrelid = 'public.work_item'::regclass AND a.attname = ANY (ARRAY[{columns}])
+""".replace("{columns}", ", ".join(map(literal, COLUMNS)))
 
 
 def move(*, using: str, say: Say) -> None:
-    """Move the table into our schema. A view keeps its old name, with the same columns and the rights of its caller."""
+    """Move the table into our schema. A view keeps its old name, columns and defaults, with the rights of its caller."""
 
     def step(cursor: Any) -> None:
-        cursor.execute(
-            "SELECT string_agg(quote_ident(attname), ', ' ORDER BY attnum) FROM pg_attribute"
-            " WHERE attrelid = 'public.work_item'::regclass AND attnum > 0 AND NOT attisdropped"
-        )
-        (columns,) = cursor.fetchone()
-        cursor.execute(
-            "SELECT CASE a.grantee WHEN 0 THEN 'PUBLIC' ELSE quote_ident(pg_get_userbyid(a.grantee)) END,"
-            "       a.privilege_type"
-            "  FROM pg_class c, aclexplode(c.relacl) a"
-            " WHERE c.oid = 'public.work_item'::regclass AND a.grantee <> c.relowner"
-            "   AND a.privilege_type IN ('SELECT', 'INSERT', 'UPDATE', 'DELETE')"
-        )
-        given = cursor.fetchall()
+        names = columns(cursor)
+        for_view = [statement for (statement,) in execute(cursor, _FOR_VIEW)]
         cursor.execute("ALTER TABLE public.work_item SET SCHEMA fencewatch")
-        cursor.execute(
-            f"CREATE VIEW public.work_item WITH (security_invoker = true) AS SELECT {columns} FROM fencewatch.work_item"
+        execute(
+            cursor,
+            "CREATE VIEW public.work_item WITH (security_invoker = true)"
+            f" AS SELECT {', '.join(map(quoted, names))} FROM fencewatch.work_item",
         )
-        for role, right in given:
-            cursor.execute(f"GRANT {right} ON public.work_item TO {role}")
+        for statement in for_view:
+            execute(cursor, statement)
         # Roles that join the workers later find the view first. The table's own rights still bind them.
         cursor.execute("GRANT SELECT, INSERT, UPDATE ON public.work_item TO fencewatch_worker")
+        for name in set(names) & set(added_columns()):  # the view keeps the old name
+            cursor.execute(f"ALTER TABLE fencewatch.work_item RENAME {name} TO own_{name}")
 
     install.make_schema(using=using)
     with connections[using].cursor() as cursor:
@@ -195,7 +213,8 @@ def validate(*, using: str, say: Say) -> None:
     with connections[using].cursor() as cursor:
         cursor.execute(
             "SELECT conname FROM pg_constraint WHERE conrelid = 'fencewatch.work_item'::regclass"
-            " AND NOT convalidated ORDER BY 1"
+            " AND NOT convalidated AND conname = ANY (%s) ORDER BY 1",
+            [list(our_constraints())],  # the table's own constraints stay as they are
         )
         if names := [name for (name,) in cursor.fetchall()]:
             _validate(names, using=using, say=say)

@@ -259,6 +259,11 @@ $everybody$;
 DO $database$
 BEGIN
     EXECUTE format('GRANT CREATE ON DATABASE %I TO fencewatch_owner', current_database());
+    IF NOT has_database_privilege('public', current_database(), 'CONNECT') THEN
+        EXECUTE format('GRANT CONNECT ON DATABASE %I TO fencewatch_migrator, fencewatch_web, fencewatch_accounts,'
+                       ' fencewatch_worker, fencewatch_reconciler, fencewatch_keeper, fencewatch_intake',
+                       current_database());
+    END IF;
 END
 $database$;
 -- All our tables are in the schema fencewatch. The schema public is for the tables of handlers' projects. `manage.py

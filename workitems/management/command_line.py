@@ -22,7 +22,8 @@ OF_PROJECT = ("worker", "sync_job_types", "readiness", "drill")
 HELP = f"""Fencewatch {__version__} runs background work that must not happen twice.
 
   fencewatch setup     prepare the database of the project in this folder
-  fencewatch worker    run its jobs
+  fencewatch adopt     take over a work table that your own workers fill
+  fencewatch worker    run the project's jobs
   fencewatch web       show them, and let people act
   fencewatch doctor    say what is wrong, and the next step
   fencewatch tenant, member, team, right
@@ -109,7 +110,8 @@ def _run(words: list[str]) -> None:
     is_for_project = command in OF_PROJECT
     project = host.settings_module() or environment_file.read().get("FENCEWATCH_PROJECT") if is_for_project else None
     started_with = set(os.environ)
-    environment_file.load(process=command)
+    sets_up = command == "adopt" and "--undo" not in words and any(word.startswith("--admin-url") for word in words)
+    environment_file.load(process="setup" if sets_up else command)
     variables.adopt(started_with)
     if project:
         host.join(project)
@@ -122,7 +124,7 @@ def _run(words: list[str]) -> None:
         )
     if not os.environ.get("DJANGO_SETTINGS_MODULE", "").startswith("fencewatch."):
         # The settings of the pages end the process if something is missing, and these commands are for that case.
-        is_for_pages = command not in ("setup", "doctor", "runbook") and extras.has("web")
+        is_for_pages = command not in ("setup", "adopt", "doctor", "runbook") and extras.has("web")
         os.environ["DJANGO_SETTINGS_MODULE"] = f"fencewatch.{'dashboard' if is_for_pages else 'workitems'}.settings"
     if command in ("createsuperuser", "changepassword"):
         _change_account(words)

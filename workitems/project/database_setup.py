@@ -165,6 +165,20 @@ def check(connection: psycopg.Connection[Any], *, knows_passwords: bool, upgrade
     return None if is_superuser or owns_database else str(owner)
 
 
+def require_sign_in(variables: Mapping[str, str]) -> None:
+    """Raises CannotSetUp if pg_hba.conf keeps one of the roles out, whatever its password. They need not exist yet."""
+    for variable in VARIABLES.values():
+        try:
+            connect(variables[variable]).close()
+        except psycopg.OperationalError as error:
+            answers = re.findall(r"FATAL: +(.*)", str(error))  # one with TLS and one without
+            if answers and all(re.search(r"pg_hba\.conf|^(Peer|Ident) auth", answer) for answer in answers):
+                raise CannotSetUp(
+                    "the roles of Fencewatch could not sign in. Let pg_hba.conf accept passwords of the roles"
+                    f" fencewatch_* (scram-sha-256): {answers[0]}"
+                ) from None
+
+
 def run(connection: psycopg.Connection[Any], scripts: Sequence[str], *, as_member_of: str | None) -> list[str]:
     """Run the scripts in one transaction, as a member of a role until its end. Returns what PostgreSQL remarked."""
     remarks: list[str] = []

@@ -1,56 +1,43 @@
 """`fencewatch setup`: prepare a database, once, so that the other commands can run."""
 
-import getpass
 import os
-import secrets
 import sys
 from argparse import ArgumentParser
 from io import StringIO
-from pathlib import Path
 from typing import Any
 
 import psycopg
 from django.conf import settings
-from django.contrib.auth import get_user_model
 from django.core.management import call_command
-from django.core.management.base import BaseCommand, CommandError
-from django.db import DatabaseError, IntegrityError, connections
+from django.core.management.base import CommandError
+from django.db import connections
 from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
-from fencewatch.workitems import databases
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.guards.people_rights import people_rights
+from fencewatch.workitems.management.setting_up import ALL_ROLES, ON_THIS_MACHINE, SettingUp, place_of, with_defaults
 from fencewatch.workitems.placement import courier
 from fencewatch.workitems.project import database_setup, description, environment_file, host, table_rights
 from fencewatch.workitems.project.description import Project
 from fencewatch.workitems.retention.rules import name_owner
-from fencewatch.workitems.tenancy import add_membership, add_tenant, install_context_key
+from fencewatch.workitems.tenancy import add_tenant, install_context_key
 from fencewatch.workitems.upgrades import format_1, survey
 from fencewatch.workitems.upgrades import variables as former
 
 FIRST_TENANT = "main"
-OF_FIRST_PERSON = ("operator", "approver", "auditor")
 OWNER = database_setup.VARIABLES["migrator"]
 NO_DATABASE = (
     "there is no manage.py in this folder. Go to the folder of your project; or name a database without one by"
     " --admin-url postgresql://postgres:...@host/database."
 )
-# For the first look, on this machine only. docs/running.md says what a server needs.
-LOCAL_HOSTS = {"FENCEWATCH_ALLOWED_HOSTS": "127.0.0.1,localhost"}
-ON_THIS_MACHINE = {
-    "FENCEWATCH_BIND": "127.0.0.1:8100",
-    "FENCEWATCH_URL": "http://127.0.0.1:8100",
-    "FENCEWATCH_INSECURE_HTTP": "1",
-}
 
 
-class Command(BaseCommand):
+class Command(SettingUp):
     help = (
         "Prepare the database of the project in this folder: roles, tables, keys, the first tenant and the first person."
         " It also upgrades the database of an earlier release. It checks everything before it changes anything. To"
         " repeat it does no harm."
     )
-    requires_system_checks: list[str] = []
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         parser.add_argument(
@@ -113,10 +100,8 @@ class Command(BaseCommand):
             if not (options["admin_url"] or project or OWNER in known):
                 raise CommandError(NO_DATABASE)
             to_set = database_setup.passwords(known)
-        defaults = LOCAL_HOSTS | ({} if known else ON_THIS_MACHINE)  # an installation that has https keeps it
         variables = {
-            **known,
-            **{name: value for name, value in (defaults | database_setup.new_secrets()).items() if name not in known},
+            **with_defaults(known),
             **people,
             **({"FENCEWATCH_PROJECT": module} if module else {}),
             **database_setup.addresses(place, to_set, known=known),
@@ -167,45 +152,7 @@ class Command(BaseCommand):
             if not owners:
                 raise CommandError(NO_DATABASE)
             return {name: str(value) for name, value in conninfo_to_dict(owners[0]).items()}
-        try:
-            given = {name: str(value) for name, value in conninfo_to_dict(admin_url).items()}
-        except psycopg.ProgrammingError:
-            raise CommandError("--admin-url is no PostgreSQL address.") from None
-        if project is not None:
-            given["dbname"] = project.connection["dbname"]
-        if given.get("dbname", "postgres") == "postgres":
-            raise CommandError("--admin-url has to name the database, as in postgresql://postgres:...@host/shop.")
-        return given
-
-    def _prepare(
-        self, at: dict[str, str], scripts: list[str], *, knows_passwords: bool, variables: dict[str, str]
-    ) -> None:
-        with database_setup.administrator(at) as connection:
-            owner = database_setup.check(connection, knows_passwords=knows_passwords)
-            environment_file.write(variables)  # first, so that no password is lost if something fails now
-            self.stdout.write(f"Making the roles, as {connection.info.user} ...")
-            try:
-                remarks = database_setup.run(connection, scripts, as_member_of=owner)
-            except psycopg.Error as error:
-                raise CommandError(f"PostgreSQL refused, and nothing was changed: {error}") from None
-        for remark in remarks:
-            self.stdout.write(f"  note: {remark}")
-
-    def _connect(self, variables: dict[str, str]) -> None:
-        """Let this process use the new roles."""
-        os.environ.update(variables)
-        settings.PEOPLE_TABLE = variables.get("FENCEWATCH_PEOPLE_TABLE", "")
-        settings.PEOPLE_COLUMNS = variables.get("FENCEWATCH_PEOPLE_COLUMNS", "").split(",")
-        for alias, database in databases.of_all().items():
-            settings.DATABASES[alias] = database
-            connections.settings[alias] = connections.configure_settings({"default": {}, alias: database})[alias]
-        try:
-            connections["owner"].ensure_connection()
-        except DatabaseError as error:
-            raise CommandError(
-                "the new roles cannot sign in. Let pg_hba.conf accept passwords of the roles fencewatch_*"
-                f" (scram-sha-256): {' '.join(str(error).split())}"
-            ) from None
+        return place_of(admin_url, database=project.connection["dbname"] if project else None)
 
     def _first_tenant(self, tenant: str) -> bool:
         """Add the tenant if there is none. Returns whether it did."""
@@ -249,29 +196,13 @@ class Command(BaseCommand):
         except EOFError:
             raise CommandError("no answer. To repeat `fencewatch setup` does no harm.") from None
 
-    def _add_person(self, name: str | None) -> None:
-        """Add the first person, or one whose name was given, with all roles."""
-        people: Any = get_user_model()
-        if name is None and people.objects.using("owner").exists():
-            return
-        name = name or getpass.getuser()
-        password = secrets.token_urlsafe(12)
-        try:
-            person = people.objects.db_manager("accounts").create_user(name, password=password)
-        except IntegrityError:  # there is somebody with this name
-            return
-        for role in OF_FIRST_PERSON:
-            add_membership(user_id=person.pk, tenant_id=None, role=role, reason="added by set-up")
-        name_owner(name, reason="added by set-up")
-        self.stdout.write(f"\nSign in as {name} with the password {password}. It is shown only now.")
-
     def _give_people(self, project: Project | None, name: str) -> None:
         """Let people sign in with the accounts of the project, and give the first of them all roles."""
         assert project is not None
         rights = people_rights(settings.PEOPLE_TABLE, settings.PEOPLE_COLUMNS)
         with psycopg.connect(make_conninfo(**project.connection), connect_timeout=5) as connection:
             connection.execute(rights.encode())
-        for role in OF_FIRST_PERSON:
+        for role in ALL_ROLES:
             call_command("member", "add", name, role, "--all-tenants", "--reason", "added by set-up", stdout=StringIO())
         name_owner(name, reason="added by set-up")
         self.stdout.write(
@@ -281,8 +212,7 @@ class Command(BaseCommand):
 
     def _say_what_is_next(self, project: Project | None, variables: dict[str, str]) -> None:
         url = variables.get("FENCEWATCH_URL")
-        if file := _keep_out_of_git():
-            self.stdout.write(f"Added {environment_file.NAME} to {file}, because it holds passwords.")
+        self._keep_out_of_git()
         self.stdout.write(
             "Programs that get a database role later also need: GRANT beside_fencewatch TO their_role;"
             f"\n\nReady. The addresses and passwords are in {environment_file.path()}; keep it private.\n\n"
@@ -294,15 +224,6 @@ class Command(BaseCommand):
 def _names(address: str | None, at: dict[str, str]) -> bool:
     """Return whether there is an address, and it names this database."""
     return conninfo_to_dict(address or "").get("dbname") == at["dbname"]
-
-
-def _keep_out_of_git() -> Path | None:
-    """Name our file in .gitignore, if there is one without it. Returns that file if it was changed."""
-    ignored = Path(".gitignore")
-    if not ignored.is_file() or environment_file.NAME in (text := ignored.read_text()):
-        return None
-    ignored.write_text(f"{text.rstrip()}\n{environment_file.NAME}\n")
-    return ignored
 
 
 def _place_of(project: Project | None) -> dict[str, str]:
