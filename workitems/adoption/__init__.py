@@ -9,7 +9,6 @@ transaction installs the guard, the policies and the rights, and at last the con
 from collections.abc import Iterable
 from dataclasses import dataclass
 from datetime import datetime
-from typing import Any
 
 from django.core.management import call_command
 from django.db import connections
@@ -99,9 +98,9 @@ def _convert(workers: tuple[str, ...], *, using: str, say: Say) -> None:
     with connections[using].cursor() as cursor:
         if inspection.stage(cursor) == "own":
             raise CannotAdopt(NOTHING_TO_ADOPT)
+        inspection.require_handed_over(cursor, workers=workers)
         say("reading each row once before the table is converted")
         inspection.inspect(cursor, workers=workers)
-        inspection.require_handed_over(cursor, workers=workers)
         cursor.execute("SELECT coalesce(max(max_attempts), 1) FROM public.work_item")
         (most,) = cursor.fetchone()
         others = inspection.readers(cursor, workers=workers)

@@ -5,7 +5,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from typing import Any
 
-from fencewatch.workitems.adoption import inspection, programs
+from fencewatch.workitems.adoption import inspection
 from fencewatch.workitems.adoption.rows import NORMALISED
 from fencewatch.workitems.guards import sql
 from fencewatch.workitems.guards.preconditions import ROLES
@@ -36,12 +36,10 @@ def plan(cursor: Any, *, workers: Sequence[str]) -> str:
             *(f"{count:,} to correct: {what}" for what, count in corrections.items()),
             *([] if corrections else ["None has to be corrected."]),
         ],
-        "Statements of your programs that will be refused": programs.REFUSED,
-        "Statements that will have another result": programs.ALTERED,
         "Other roles and objects": found["others"]
         or ["No other role, view, foreign key or publication uses the table."],
     }
-    return "\n".join(_section(title, lines) for title, lines in parts.items())
+    return "\n".join([*(_section(title, lines) for title, lines in parts.items()), sql("adoption/programs.txt")])
 
 
 def count_corrections(cursor: Any) -> tuple[int, dict[str, int]]:
@@ -56,12 +54,16 @@ def _database(workers: Sequence[str]) -> list[str]:
     return [
         f"The server gets the roles beside_fencewatch and {len(ROLES)} named fencewatch_*, unless it has them.",
         "The database gets the schema fencewatch with Fencewatch's tables, and fencewatch_original for an undo.",
-        f"The workers ({', '.join(workers)}) become members of fencewatch_worker: they may read, insert and update the"
-        " rows of all tenants. Their passwords, settings and other tables stay as they are.",
-        "PUBLIC loses TEMPORARY and CREATE on the database, CREATE on the schema public, DO blocks and new PL/pgSQL"
-        " functions, advisory locks, pg_notify, large objects, and a few more functions with which one role can stop all"
-        " others. Every role that exists now keeps them, and CONNECT stays. A later role needs:"
-        " GRANT beside_fencewatch TO its_name;",
+        (
+            f"The workers ({', '.join(workers)}) become members of fencewatch_worker: they may read, insert and update the"
+            " rows of all tenants. Their passwords, settings and other tables stay as they are."
+        ),
+        (
+            "PUBLIC loses TEMPORARY and CREATE on the database, CREATE on the schema public, DO blocks and new PL/pgSQL"
+            " functions, advisory locks, pg_notify, large objects, and a few more functions with which one role can stop all"
+            " others. Every role that exists now keeps them, and CONNECT stays. A later role needs:"
+            " GRANT beside_fencewatch TO its_name;"
+        ),
     ]
 
 
@@ -76,8 +78,10 @@ def _table(cursor: Any, *, rows: int) -> list[str]:
     )
     size, needed = cursor.fetchone()
     return [
-        "It moves to the schema fencewatch. A view keeps its name, its columns and their defaults, so your statements"
-        " still find it.",
+        (
+            "It moves to the schema fencewatch. A view keeps its name, its columns and their defaults, so your statements"
+            " still find it."
+        ),
         f"It gets {len(added)} columns that the view does not show: {', '.join(added)}.",
         *([f"Your own columns stay, and your programs write them as before: {', '.join(own)}."] if own else []),
         *(
@@ -85,8 +89,10 @@ def _table(cursor: Any, *, rows: int) -> list[str]:
             for name in own
             if name in added
         ),
-        f"It gets {len(indexes) - 1} indexes, {len(inspection.our_constraints()) - 1} constraints, fillfactor 70, more"
-        " frequent autovacuum, row security, and triggers that check each write and record its history.",
+        (
+            f"It gets {len(indexes) - 1} indexes, {len(inspection.our_constraints()) - 1} constraints, fillfactor 70, more"
+            " frequent autovacuum, row security, and triggers that check each write and record its history."
+        ),
         f"It takes {size} of disk. The adoption needs about {needed} more, and writes as much WAL.",
         "It is locked a few times for a moment. A statement waits a second at most, or five among long transactions.",
     ]
