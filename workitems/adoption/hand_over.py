@@ -109,6 +109,21 @@ def require_other_administrator(connection: psycopg.Connection[Any], *, workers:
         )
 
 
+def require_schema(cursor: Any) -> None:
+    """Raises CannotAdopt if fencewatch_owner could not get the right to put the view into the schema public."""
+    cursor.execute(
+        "SELECT has_schema_privilege('public', 'CREATE WITH GRANT OPTION')"
+        " OR has_schema_privilege('public', 'public', 'CREATE')"
+        " OR has_schema_privilege(to_regrole('fencewatch_owner'), 'public', 'CREATE'), quote_ident(current_user)"
+    )
+    may, me = cursor.fetchone()
+    if not may:
+        raise CannotAdopt(
+            f"the role {me} cannot give rights on the schema public. Let its owner run this first:"
+            f" GRANT USAGE, CREATE ON SCHEMA public TO {me} WITH GRANT OPTION;"
+        )
+
+
 @contextmanager
 def with_rights_of_owners(connection: psycopg.Connection[Any], *, keep: bool) -> Iterator[None]:
     """A transaction with the rights of the owners of database and table. Without `keep` it only reads.

@@ -139,6 +139,7 @@ class Command(SettingUp):
                     raise CommandError(adoption.NOTHING_TO_ADOPT)
                 inspection.inspect(cursor, workers=workers, only_roles=stage == "adopted")
                 if stage == "untouched":
+                    hand_over.require_schema(cursor)
                     self.stdout.write(plan(cursor, workers=workers))
                 else:
                     self.stdout.write(

@@ -3,6 +3,7 @@
 import os
 import sys
 from argparse import ArgumentParser
+from contextlib import suppress
 from io import StringIO
 from typing import Any
 
@@ -14,6 +15,7 @@ from django.db import connections
 from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
 from fencewatch.workitems.errors import FencewatchError
+from fencewatch.workitems.guards import install
 from fencewatch.workitems.guards.people_rights import people_rights
 from fencewatch.workitems.management.setting_up import ALL_ROLES, ON_THIS_MACHINE, SettingUp, place_of, with_defaults
 from fencewatch.workitems.placement import courier
@@ -126,6 +128,7 @@ class Command(SettingUp):
             )
         else:
             if not database_setup.is_prepared(variables, project):
+                _refuse_plain_table(at)
                 self._prepare(at, scripts, knows_passwords=bool(known) or options["new_passwords"], variables=variables)
             environment_file.write(variables)
         format_1.forget_search_paths(variables)
@@ -219,6 +222,13 @@ class Command(SettingUp):
             "  fencewatch worker   runs the jobs\n"
             f"  fencewatch web      shows them{f' at {url}' if url else ''}\n"
         )
+
+
+def _refuse_plain_table(at: dict[str, str]) -> None:
+    """The migrations would refuse such a table too, but only after the roles are made."""
+    with database_setup.administrator(at) as connection, suppress(psycopg.errors.InsufficientPrivilege):
+        if install.awaits_adoption(connection.cursor()):
+            raise CommandError(install.UNADOPTED)
 
 
 def _names(address: str | None, at: dict[str, str]) -> bool:

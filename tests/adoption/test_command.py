@@ -1,0 +1,229 @@
+"""`fencewatch adopt --admin-url`, typed in an empty folder, on a server that has no roles of Fencewatch."""
+
+import os
+import re
+import secrets
+import subprocess
+import sys
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import psycopg
+import pytest
+
+from fencewatch.demo import servers
+from tests.factories.old_database import INSERT, PUT_RIGHT, TABLE, fill
+from tests.fixtures.cluster import FOLDER
+from tests.fixtures.processes import ROOT, WAIT_SECONDS
+
+pytestmark = [pytest.mark.programs, pytest.mark.xdist_group("adoption by one command")]
+CATALOGS = (
+    "pg_authid pg_auth_members pg_db_role_setting pg_database pg_namespace pg_class pg_attribute pg_proc pg_language"
+    " pg_constraint pg_trigger pg_policy pg_default_acl work_item"
+)
+
+
+@dataclass(frozen=True, kw_only=True)
+class Shop:
+    """The role `app` owns the database and the table. `dba` may create roles, and has made `app`."""
+
+    server: servers.Postgres
+    folder: Path
+    superuser: psycopg.Connection[Any]
+
+    def url(self, role: str = "postgres") -> str:
+        if role == "postgres":
+            return self.server.url(database="shop")
+        return f"postgresql://{role}:secret@127.0.0.1:{self.server.port}/shop"
+
+    def run(self, *words: str, status: int = 0, code: Path = ROOT, **variables: str) -> str:
+        environment = {name: text for name, text in os.environ.items() if not name.startswith(("FENCEWATCH", "DJANGO"))}
+        done = subprocess.run(
+            [sys.executable, "-m", "fencewatch", *words],
+            cwd=self.folder,
+            env={**environment, "PYTHONPATH": str(code / "deploy/package"), **variables},
+            capture_output=True,
+            text=True,
+            timeout=WAIT_SECONDS,
+            check=False,
+        )
+        assert done.returncode == status, done.stdout + done.stderr
+        assert "Traceback" not in done.stderr
+        return done.stdout + done.stderr
+
+    def adopt(self, *words: str, admin: str = "postgres", status: int = 0, **variables: str) -> str:
+        """The output, in one line."""
+        said = self.run("adopt", "--admin-url", self.url(admin), "--worker", "app", *words, status=status, **variables)
+        return " ".join(said.split())
+
+    def as_app(self, statement: str, *values: Any) -> list[Any]:
+        with psycopg.connect(self.url("app"), autocommit=True) as app:
+            cursor = app.execute(statement.encode(), values or None)
+            return cursor.fetchall() if cursor.description else []
+
+    def everything(self) -> list[Any]:
+        """The catalog, the roles, the rows and the folder."""
+        read = "SELECT md5(string_agg(t::text, '' ORDER BY t::text)) FROM {} t"
+        tables = [(name, self.superuser.execute(read.format(name).encode()).fetchone()) for name in CATALOGS.split()]
+        return [*tables, *sorted(self.folder.iterdir())]
+
+
+@pytest.fixture(scope="module")
+def server() -> Iterator[servers.Postgres]:
+    folder = FOLDER / f"adoption-{secrets.token_hex(4)}"
+    started = servers.start_postgres(folder=folder, settings={"fsync": "off", "autovacuum": "off"})
+    yield started
+    started.stop()
+    servers.erase_postgres(folder=folder)
+
+
+@pytest.fixture
+def shop(server: servers.Postgres, tmp_path: Path) -> Iterator[Shop]:
+    with psycopg.connect(server.url(), autocommit=True) as dba:
+        dba.execute("CREATE ROLE dba LOGIN CREATEROLE PASSWORD 'secret'")
+        dba.execute("SET ROLE dba; CREATE ROLE app LOGIN PASSWORD 'secret'; RESET ROLE")
+        dba.execute("CREATE DATABASE shop OWNER app")
+        with psycopg.connect(server.url(database="shop"), autocommit=True) as superuser:
+            made = Shop(server=server, folder=tmp_path, superuser=superuser)
+            with psycopg.connect(made.url("app"), autocommit=True) as app:
+                app.execute(TABLE.encode())
+                fill(app, rows=40)
+            yield made
+        dba.execute("DROP DATABASE shop WITH (FORCE)")
+        roles = dba.execute("SELECT rolname FROM pg_roles WHERE rolname !~ '^(pg_|postgres$)' ORDER BY oid DESC")
+        for (role,) in roles.fetchall():
+            dba.execute(f'DROP ROLE "{role}"'.encode())
+
+
+@pytest.mark.parametrize("admin", ["dba", pytest.param("postgres", marks=pytest.mark.long)])
+def test_a_dry_run_changes_nothing_and_one_command_leads_to_sign_ins(shop: Shop, admin: str) -> None:
+    shop.as_app("REVOKE CONNECT ON DATABASE shop FROM PUBLIC; GRANT CONNECT ON DATABASE shop TO dba")
+    memberships = "SELECT * FROM pg_auth_members WHERE roleid = 'app'::regrole"
+    before, members = shop.everything(), shop.superuser.execute(memberships).fetchall()
+    planned = shop.adopt("--dry-run", "--person", "ann", admin=admin)
+    assert shop.everything() == before
+    assert "Its owner changes from app to fencewatch_owner" in planned
+    assert "app stays the owner of the database" in planned
+
+    said = shop.adopt("--person", "ann", "--person", "bob", admin=admin)
+    for what, count in PUT_RIGHT.items():
+        assert f"{2 * count} to correct: {what}" in planned
+        assert f" {2 * count} {what}" in said
+    assert re.findall(r"Sign in as (\w+) with the password \S+\.", said) == ["ann", "bob"]
+    assert "only one person" not in said
+    assert re.findall(r"fencewatch (web|keeper|worker)", said) == ["web", "keeper"]
+    assert [file.name for file in shop.folder.iterdir()] == ["fencewatch.env"]
+    assert shop.superuser.execute(memberships).fetchall() == members
+    found = shop.superuser.execute(
+        "SELECT (SELECT count(*) FROM fencewatch.membership), (SELECT count(*) FROM fencewatch.context_key),"
+        " ARRAY(SELECT tenant_id FROM fencewatch.tenant ORDER BY 1), datdba::regrole::text"
+        " FROM pg_database WHERE datname = 'shop'"
+    )
+    assert found.fetchone() == (6, 1, ["tenant-0", "tenant-1"], "app")
+    shop.as_app(INSERT, "tenant-0", "afterwards")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("admin", ["dba", "postgres"])
+def test_a_second_run_adds_people_and_workers_and_keeps_the_passwords(shop: Shop, admin: str) -> None:
+    assert "only one person" in shop.adopt("--person", "ann", admin=admin)
+    written = (shop.folder / "fencewatch.env").read_text()
+    shop.superuser.execute("CREATE ROLE later LOGIN PASSWORD 'secret'")
+    said = shop.adopt("--person", "ann", "--person", "bob", "--worker", "later", admin=admin)
+    assert re.findall(r"Sign in as (\w+)", said) == ["bob"]
+    assert "ann has all roles" in said
+    assert (shop.folder / "fencewatch.env").read_text() == written
+    with psycopg.connect(shop.url("later")) as later:
+        assert later.execute("SELECT count(*) FROM work_item").fetchone() == (40,)
+    assert "40 rows converted; workers: app, later" in shop.run("adopt", "--report")
+    assert "adopted already" in shop.adopt("--dry-run", admin=admin)
+
+
+REFUSALS = {
+    "the worker is the administrator": ("ALTER ROLE app CREATEROLE", "app", [], "both a worker and the administrator"),
+    "no rights on the table": (
+        "CREATE ROLE deploy; ALTER TABLE work_item OWNER TO deploy",
+        "dba",
+        [],
+        'GRANT "deploy" TO "dba"',
+    ),
+    "no rights on the schema": (
+        "ALTER SCHEMA public OWNER TO postgres",
+        "dba",
+        [],
+        "GRANT USAGE, CREATE ON SCHEMA public",
+    ),
+    "no CREATEROLE": ("ALTER ROLE dba NOCREATEROLE", "dba", [], "may not create roles"),
+    "roles of another database": ("CREATE ROLE fencewatch_migrator", "postgres", [], "--new-passwords"),
+    "roles of another administrator": (
+        "CREATE ROLE fencewatch_web",
+        "dba",
+        [],
+        "PostgreSQL refused, and nothing was changed",
+    ),
+    "an unknown worker": ("SELECT", "postgres", ["--worker", "nobody"], "there is no role nobody"),
+    "a bad name": ("SELECT", "postgres", ["--person", "x" * 151], "--person takes 1 to 150"),
+    "a bad row": ("UPDATE work_item SET payload_ref = ''", "dba", [], "40 rows, whose payload_ref is not"),
+    "a bad column": ("ALTER TABLE work_item ALTER fence TYPE int", "dba", [], "column fence is integer"),
+    "another writer": ("GRANT INSERT ON work_item TO dba", "postgres", [], "dba may write the table too"),
+}
+
+
+@pytest.mark.parametrize(
+    "case", [pytest.param(case, marks=() if case == "a bad row" else pytest.mark.long) for case in REFUSALS]
+)
+def test_a_refusal_comes_before_any_change(shop: Shop, case: str) -> None:
+    change, admin, words, sentence = REFUSALS[case]
+    shop.superuser.execute(change.encode())
+    before = shop.everything()
+    assert sentence in shop.adopt(*words, admin=admin, status=1)
+    assert shop.everything() == before
+
+
+@pytest.mark.long
+def test_a_folder_or_a_server_that_would_not_take_the_roles_is_refused_before_any_change(shop: Shop) -> None:
+    before = shop.everything()
+    assert "cannot be written" in shop.adopt(status=1, FENCEWATCH_ENV_FILE=str(shop.folder / "missing/file"))
+    assert "--admin-url" in shop.run("adopt", "--worker", "app", status=1)
+    assert "fencewatch adopt" in shop.run("setup", "--admin-url", shop.url(), status=1)
+    rules = Path((shop.superuser.execute("SHOW hba_file").fetchone() or "")[0])
+    former = rules.read_text()
+    try:
+        rules.write_text(f"host all fencewatch_web 127.0.0.1/32 reject\n{former}")
+        shop.superuser.execute("SELECT pg_reload_conf()")
+        assert "Let pg_hba.conf accept" in shop.adopt(status=1)
+    finally:
+        rules.write_text(former)
+        shop.superuser.execute("SELECT pg_reload_conf()")
+    assert shop.everything() == before
+
+
+def addresses(shop: Shop) -> dict[str, str]:
+    roles = ("migrator", "web", "accounts", "worker", "reconciler", "keeper", "intake")
+    return {
+        "FENCEWATCH_SECRET_KEY": secrets.token_urlsafe(64),
+        "FENCEWATCH_CONTEXT_KEY": secrets.token_hex(32),
+        "FENCEWATCH_ALLOWED_HOSTS": "localhost",
+        **{
+            f"FENCEWATCH_{role.replace('migrator', 'owner').upper()}_DATABASE_URL": shop.url(f"fencewatch_{role}")
+            for role in roles
+        },
+    }
+
+
+@pytest.mark.long
+def test_the_script_of_a_dba_fails_before_any_change_or_leads_to_an_adoption(shop: Shop) -> None:
+    script, variables = shop.run("adopt", "--script", "--worker", "app"), addresses(shop)
+    both = (shop.run("roles", **variables) + script).encode()
+    shop.as_app("CREATE INDEX work_item_done ON work_item (state)")
+    before = shop.everything()
+    with pytest.raises(psycopg.Error, match="`fencewatch roles` has not run"):
+        shop.superuser.execute(script.encode())
+    with pytest.raises(psycopg.Error, match="ALTER INDEX work_item_done RENAME"):
+        shop.superuser.execute(both)
+    assert shop.everything() == before
+    shop.as_app("DROP INDEX work_item_done")
+    shop.superuser.execute(both)
+    assert "40 rows converted" in shop.run("adopt", "--worker", "app", **variables)
