@@ -9,10 +9,10 @@ import hashlib
 import json
 import logging
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
 from functools import partial
-from typing import Any
+from typing import Any, Self
 
 from django.db import connections
 
@@ -24,6 +24,7 @@ from fencewatch.workitems.jobs.stores import PayloadStore, payload_store
 from fencewatch.workitems.jobs.structure import preview
 from fencewatch.workitems.jobs.watchdog import watchdog
 from fencewatch.workitems.jobs.worker import never, worker_name
+from fencewatch.workitems.states import QuarantineReason
 
 log = logging.getLogger(__name__)
 
@@ -37,6 +38,7 @@ class TakenCheck:
     check_id: int
     owner: str
     tenant_id: str
+    operation_id: str
     job_type: str
     payload_ref: str
     payload_hash: bytes
@@ -44,6 +46,21 @@ class TakenCheck:
 
     def __repr__(self) -> str:
         return f"<TakenCheck {self.check_id} at {show(self.op_digest)}>"
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Checked:
+    """The result of a check. `reason`: why the payload is not understood; None if it is."""
+
+    reason: QuarantineReason | None
+    findings: Mapping[str, Any]
+    hash_found: bytes | None = None
+    size: int | None = None
+
+    @classmethod
+    def unanswered(cls, cause: str) -> Self:
+        """The store gave no answer. The page shows the cause, and the schedule tries again."""
+        return cls(reason=QuarantineReason.PAYLOAD_MISSING, findings={"not_read": cause, "try_again": True})
 
 
 def schedule(job_types: Mapping[str, JobType] | None = None, *, limit: int = 20, using: str = "reconciler") -> int:
@@ -54,22 +71,23 @@ def schedule(job_types: Mapping[str, JobType] | None = None, *, limit: int = 20,
         return int(cursor.fetchone()[0])
 
 
-def take(job_types: Mapping[str, JobType], *, owner: str, using: str = "reconciler") -> TakenCheck | None:
+def take(job_types: Collection[str], *, owner: str, using: str = "reconciler") -> TakenCheck | None:
     """Take the next check of these job types. None: no check waits."""
     with connections[using].cursor() as cursor:
         cursor.execute(
-            "SELECT check_id, tenant_id, job_type, payload_ref, payload_hash, op_digest"
+            "SELECT check_id, tenant_id, operation_id, job_type, payload_ref, payload_hash, op_digest"
             " FROM fencewatch.take_check(%s, %s)",
             [list(job_types), owner],
         )
         row = cursor.fetchone()
     if row is None:
         return None
-    check_id, tenant_id, job_type, payload_ref, payload_hash, op_digest = row
+    check_id, tenant_id, operation_id, job_type, payload_ref, payload_hash, op_digest = row
     return TakenCheck(
         check_id=check_id,
         owner=owner,
         tenant_id=tenant_id,
+        operation_id=operation_id,
         job_type=job_type,
         payload_ref=payload_ref,
         payload_hash=bytes(payload_hash),
@@ -93,18 +111,22 @@ def carry_out(taken: TakenCheck, job: JobType, *, store: PayloadStore | None = N
 def _carry_out(taken: TakenCheck, job: JobType, *, store: PayloadStore, using: str) -> bool:
     body = store.get(tenant_id=taken.tenant_id, payload_ref=taken.payload_ref)
     found = check(body=body, payload_hash=taken.payload_hash, schemas=job.schema)
-    reason = str(found.reason) if isinstance(found, NotUnderstood) else None
+    checked = Checked(
+        reason=found.reason if isinstance(found, NotUnderstood) else None,
+        hash_found=None if body is None else hashlib.sha256(body).digest(),
+        size=None if body is None else len(body),
+        findings=findings_of(body, found, job),
+    )
+    return land(taken, checked, using=using)
+
+
+def land(taken: TakenCheck, checked: Checked, *, using: str = "reconciler") -> bool:
+    """Write down the result of a check. False: the item has changed meanwhile."""
+    reason = checked.reason and str(checked.reason)
     with connections[using].cursor() as cursor:
         cursor.execute(
             "SELECT fencewatch.land_check(%s, %s, %s, %s, %s, %s::jsonb)",
-            [
-                taken.check_id,
-                taken.owner,
-                reason,
-                None if body is None else hashlib.sha256(body).digest(),
-                None if body is None else len(body),
-                json.dumps(findings_of(body, found, job)),
-            ],
+            [taken.check_id, taken.owner, reason, checked.hash_found, checked.size, json.dumps(checked.findings)],
         )
         landed = bool(cursor.fetchone()[0])
     log.info("%s checked: %s%s", show(taken.op_digest), reason or "understood", "" if landed else ", too late")

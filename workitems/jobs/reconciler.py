@@ -8,7 +8,7 @@ See docs/concepts.md, "Close the door before you look".
 import json
 import logging
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
 from enum import StrEnum
 from functools import partial
@@ -67,7 +67,7 @@ def schedule(job_types: Mapping[str, JobType] | None = None, *, limit: int = 10,
         return int(cursor.fetchone()[0])
 
 
-def take(job_types: Mapping[str, JobType], *, owner: str, using: str = "reconciler") -> Run | None:
+def take(job_types: Collection[str], *, owner: str, using: str = "reconciler") -> Run | None:
     """Take the next run of these job types. None: no run waits.
 
     Raises: RuntimeError inside a transaction, because others have to see that the run is taken before it asks.

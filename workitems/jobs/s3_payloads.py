@@ -79,24 +79,13 @@ class S3Payloads:
         """Read the object's first LIMIT_BYTES + 1 bytes; see PayloadStore."""
         if payload_ref.startswith(REPLACEMENT):
             return self._beside.get(tenant_id=tenant_id, payload_ref=payload_ref)
-        with _answered():
-            stream = self._open(tenant_id, payload_ref)
-            if stream is None:
-                return None
-            try:
-                return _first_bytes(stream, LIMIT_BYTES + 1)
-            finally:
-                stream.close()  # does not read the rest of an object that is too large
+        return self._read(tenant_id, payload_ref, LIMIT_BYTES + 1)
 
     def exists(self, *, tenant_id: str, payload_ref: str) -> bool:
         """Ask for the object without reading it; see PayloadStore."""
         if payload_ref.startswith(REPLACEMENT):
             return self._beside.exists(tenant_id=tenant_id, payload_ref=payload_ref)
-        with _answered():
-            stream = self._open(tenant_id, payload_ref)
-            if stream is not None:
-                stream.close()
-            return stream is not None
+        return self._read(tenant_id, payload_ref, 0) is not None
 
     def delete(self, payloads: Sequence[tuple[str, str]]) -> list[tuple[str, str]]:
         """Delete objects, given by tenant and reference; at most 1,000. Returns those that are not there any more.
@@ -136,14 +125,10 @@ class S3Payloads:
     def _s3(self) -> Any:
         return _client(self.endpoint, os.getpid()) if self.client is None else self.client
 
-    def _open(self, tenant_id: str, payload_ref: str) -> Any | None:
+    def _read(self, tenant_id: str, payload_ref: str, limit: int) -> bytes | None:
         key = key_of(self.prefix, tenant_id=tenant_id, payload_ref=payload_ref)
-        try:
-            return self._s3.get_object(Bucket=self.bucket, Key=key)["Body"]
-        except ClientError as error:
-            if _code(error) in _ABSENT:
-                return None
-            raise
+        with _answered():  # making the client may fail too
+            return read_object(self._s3, bucket=self.bucket, key=key, limit=limit)
 
     def _require_same(self, tenant_id: str, payload_ref: str, body: bytes) -> None:
         there = self.get(tenant_id=tenant_id, payload_ref=payload_ref)
@@ -159,6 +144,21 @@ def key_of(prefix: str, *, tenant_id: str, payload_ref: str) -> str:
     check_reference(payload_ref)
     parts = [hashlib.sha256(part.encode()).hexdigest() for part in (tenant_id, payload_ref)]
     return "/".join([prefix, *parts] if prefix else parts)
+
+
+def read_object(client: Any, *, bucket: str, key: str, limit: int) -> bytes | None:
+    """The first `limit` bytes of an object, or None if there is no such object. Raises: StoreUnreachable."""
+    with _answered():
+        try:
+            stream = client.get_object(Bucket=bucket, Key=key)["Body"]
+        except ClientError as error:
+            if _code(error) in _ABSENT:
+                return None
+            raise
+        try:
+            return _first_bytes(stream, limit)
+        finally:
+            stream.close()  # does not read the rest of an object that is too large
 
 
 def s3(*, endpoint: str | None = None, connect_timeout: float = 2.0, read_timeout: float = 5.0, **access: Any) -> Any:

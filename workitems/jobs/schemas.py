@@ -18,16 +18,17 @@ def schema_faults(schemas: object) -> Iterator[str]:
     for version, schema in schemas.items():
         if not isinstance(version, int) or isinstance(version, bool) or not 1 <= version <= _LARGEST_VERSION:
             yield "has a version that is not a whole number from 1 up."
-        yield from (f"of version {version} {fault}" for fault in _faults(schema))
+        yield from (f"of version {version} {fault}" for fault in faults_of_schema(schema))
 
 
-def _faults(schema: Any) -> Iterator[str]:
+def faults_of_schema(schema: Any) -> Iterator[str]:
+    """The faults of one schema, in the same form."""
     try:
         VALIDATOR.check_schema(dict(schema))
     except (SchemaError, TypeError, ValueError) as error:
         reason = error.message if isinstance(error, SchemaError) else "it is not a JSON object"
         yield f"is no JSON schema of draft 2020-12: {reason}."
-    for keyword, value in _keywords(schema):
+    for keyword, value in keywords(schema):
         if keyword in TOO_SLOW:
             yield f"holds {keyword}, which takes hours on a large payload; use {TOO_SLOW[keyword]}."
         if keyword == "$ref" and isinstance(value, str) and not value.startswith("#"):
@@ -36,11 +37,12 @@ def _faults(schema: Any) -> Iterator[str]:
             yield f"asks for the format {value}, which nobody here checks; use a pattern."
 
 
-def _keywords(schema: object) -> Iterator[tuple[str, object]]:
+def keywords(schema: object) -> Iterator[tuple[str, object]]:
+    """Every key of a schema with its value, at any depth."""
     if isinstance(schema, Mapping):
         for keyword, value in schema.items():
             yield keyword, value
-            yield from _keywords(value)
+            yield from keywords(value)
     elif isinstance(schema, list | tuple):
         for value in schema:
-            yield from _keywords(value)
+            yield from keywords(value)

@@ -60,7 +60,7 @@ def preview(body: bytes | None, schemas: Mapping[int, JsonSchema]) -> Preview:
             encoding=encoding,
             reason=QuarantineReason.UNPARSEABLE,
             rule=refused.rule,
-            region=_region(refused.offset, len(body)),
+            region=region_of(refused.offset, len(body)),
         )
     version = version_of(value, schemas) if isinstance(value, dict) else None
     schema: JsonSchema = {"properties": {"version": True}} if version is None else schemas[version]
@@ -118,7 +118,8 @@ def _why_not(value: Any, version: int | None, found: tuple[Fault, ...]) -> tuple
     return (QuarantineReason.SCHEMA_INVALID, found[0].rule) if found else (None, "")
 
 
-def _region(offset: int | None, size: int) -> tuple[int, int] | None:
+def region_of(offset: int | None, size: int) -> tuple[int, int] | None:
+    """The first and the last offset of the bytes around a fault."""
     if offset is None or not size:
         return None
     first = min(offset, size - 1) // REGION * REGION
