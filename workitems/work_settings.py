@@ -80,6 +80,8 @@ AUDIT_KEY_FILE = environment.text("FENCEWATCH_AUDIT_KEY_FILE", "workers: file of
 NOTICES = environment.text("FENCEWATCH_NOTICES", "workers: TOML file of the channels of notices, mode 600")
 MESSAGES = environment.text("FENCEWATCH_MESSAGES", "intakes, workers: TOML file of the queues, mode 600")
 
+JOB_TYPES = environment.text("FENCEWATCH_JOB_TYPES", "keeper: TOML file of the job types for foreign workers")
+
 SHADOW_URL = environment.text(
     "FENCEWATCH_SHADOW_URL", "`fencewatch shadow`: broker of the Celery application that it watches"
 )

@@ -38,11 +38,11 @@ class TakenCheck:
     check_id: int
     owner: str
     tenant_id: str
-    operation_id: str
     job_type: str
     payload_ref: str
     payload_hash: bytes
     op_digest: bytes
+    operation_id: str = ""
 
     def __repr__(self) -> str:
         return f"<TakenCheck {self.check_id} at {show(self.op_digest)}>"

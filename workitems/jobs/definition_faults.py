@@ -52,7 +52,7 @@ def _faults_of_names(job: JobType) -> Iterator[tuple[str, str]]:
     for field in ("owner", "producer_team", "system_owner"):
         if not _is_line(getattr(job, field)):
             yield field, f"must name who owns the next step, in one line of 1 to {_TEXT_CHARS} characters."
-    if job.runbook != "" and not _is_address(job.runbook):
+    if job.runbook != "" and not is_address(job.runbook):
         yield "runbook", f"must be an http:// or https:// address of at most {_TEXT_CHARS} characters."
     if not _is_line(job.system):
         yield "system", f"must say where the effects happen, in one line of 1 to {_TEXT_CHARS} characters."
@@ -107,7 +107,8 @@ def _is_line(text: object) -> bool:
     return isinstance(text, str) and bool(text.strip()) and len(text) <= _TEXT_CHARS and text.isprintable()
 
 
-def _is_address(text: object) -> bool:
+def is_address(text: object) -> bool:
+    """Whether a page may link to this text."""
     return isinstance(text, str) and len(text) <= _TEXT_CHARS and _ADDRESS.fullmatch(text) is not None
 
 

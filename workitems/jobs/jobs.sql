@@ -31,12 +31,13 @@ SELECT fencewatch.holds_payload(%(tenant_id)s, %(payload_ref)s, %(body)s);
 SELECT t.name, t.fingerprint FROM fencewatch.job_type t WHERE t.name <> 'legacy';
 
 -- name: definitions
--- The fingerprints of all definitions that the database has of each job type: two if it replaces a Celery task.
+-- The fingerprints of all definitions that the database has of each job type from code: two if it replaces a
+-- Celery task.
 SELECT t.name, array_remove(ARRAY[coalesce(r.new_definition ->> 'fingerprint', t.fingerprint),
                                   r.old_definition ->> 'fingerprint'], NULL)
   FROM fencewatch.job_type t
   LEFT JOIN fencewatch.replaced_task r ON r.job_type = t.name
- WHERE t.name <> 'legacy';
+ WHERE t.name <> 'legacy' AND t.declared_at IS NULL;
 
 -- name: put_job_type
 -- Write a definition and its audit entry (operations/administration.sql). What people decided about the job type stays.

@@ -167,7 +167,7 @@ def s3(*, endpoint: str | None = None, connect_timeout: float = 2.0, read_timeou
     Credentials and region come from boto3's usual places, or from `access`, in boto3's own words. It sends no checksums
     that other S3-compatible servers may not know, since each payload is compared with its hash when it is read.
     """
-    return boto3.session.Session().client(
+    client = boto3.session.Session().client(
         "s3",
         endpoint_url=endpoint,
         config=Config(
@@ -179,6 +179,14 @@ def s3(*, endpoint: str | None = None, connect_timeout: float = 2.0, read_timeou
         ),
         **access,
     )
+    client.meta.events.register_first("needs-retry.s3", _refuse_redirect)
+    return client
+
+
+def _refuse_redirect(response: Any, **_: Any) -> None:
+    """After a redirect that names no region, boto3 asks for one again and again, until Python's stack is full."""
+    if response and response[0].status_code in (301, 302, 307) and "x-amz-bucket-region" not in response[0].headers:
+        raise StoreUnreachable("the payload store answered with a redirect.")
 
 
 @cache

@@ -111,7 +111,8 @@ def _run(words: list[str]) -> None:
     project = host.settings_module() or environment_file.read().get("FENCEWATCH_PROJECT") if is_for_project else None
     started_with = set(os.environ)
     sets_up = command == "adopt" and "--undo" not in words and any(word.startswith("--admin-url") for word in words)
-    environment_file.load(process="setup" if sets_up else command)
+    process = environment_file.keeper_process(words) if command == "keeper" else command
+    environment_file.load(process="setup" if sets_up else process)
     variables.adopt(started_with)
     if project:
         host.join(project)

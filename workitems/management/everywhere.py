@@ -8,6 +8,7 @@ from typing import Any
 from django.core.management.base import BaseCommand
 from django.db import connections
 
+from fencewatch.compat import variables
 from fencewatch.workitems.placement import courier, reach
 
 
@@ -38,6 +39,14 @@ class DecidedInMain(BaseCommand):
 
     def _warn(self, text: str) -> None:
         self.stderr.write(text)  # `execute` replaces the stream
+
+
+def give_up_owner() -> None:
+    """Forget the owner's address in every database, before a process runs for long."""
+    for alias in [alias for alias in connections.settings if alias.partition("@")[0] == "owner"]:
+        connections[alias].close()
+        del connections[alias], connections.settings[alias]
+    variables.drop("FENCEWATCH_OWNER_DATABASE_URL")
 
 
 def chosen() -> tuple[str, ...]:

@@ -122,7 +122,8 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     RETURNING c.check_id, w.tenant_id, w.operation_id, w.job_type, w.fence, w.payload_ref, w.payload_hash, w.op_digest
 $$;
 
--- Write the result of a check, if the item still has the same fence. False: the item has changed.
+-- Write the result of a check, if the item still has the same fence. False: the item has changed. If the store gave no
+-- answer (`try_again`), the check ends as one that expired, so the schedule starts another.
 CREATE OR REPLACE FUNCTION fencewatch.land_check(
     of_check bigint, of_owner text, why_not text, found_hash bytea, found_size bigint, found_facts jsonb)
 RETURNS boolean
@@ -138,7 +139,8 @@ BEGIN
        AND (w.state = 'quarantined' OR w.start_when_approved IS NOT NULL);
     UPDATE fencewatch.payload_check c
        SET ended_at = clock_timestamp(),
-           ended_as = CASE WHEN unchanged THEN 'checked' ELSE 'overtaken' END,
+           ended_as = CASE WHEN unchanged IS NULL THEN 'overtaken'
+                           WHEN found_facts ? 'try_again' THEN 'expired' ELSE 'checked' END,
            reason = CASE WHEN unchanged THEN CASE WHEN found_hash = w.payload_hash OR why_not IS NOT NULL THEN why_not
                                                ELSE 'hash_mismatch' END END,
            hash_found = found_hash,

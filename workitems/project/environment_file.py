@@ -6,7 +6,7 @@ databases has spaces, and stands in quotes.
 
 import os
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from django.core.exceptions import ImproperlyConfigured
@@ -19,6 +19,7 @@ _SECRETS_OF = {
     # A worker gives up the owner's address once it has told the database of its jobs.
     "worker": ("WORKER_DATABASE_URL", "RECONCILER_DATABASE_URL", "KEEPER_DATABASE_URL", "OWNER_DATABASE_URL"),
     "keeper": ("KEEPER_DATABASE_URL",),
+    "keeper with job types": ("KEEPER_DATABASE_URL", "RECONCILER_DATABASE_URL", "OWNER_DATABASE_URL"),  # likewise
     "shadow": ("KEEPER_DATABASE_URL",),
     "intake": ("INTAKE_DATABASE_URL",),
     "pages": ("WEB_DATABASE_URL", "ACCOUNTS_DATABASE_URL", "SECRET_KEY", "CONTEXT_KEY", "METRICS_TOKEN"),
@@ -64,6 +65,12 @@ def load(*, process: str = "") -> None:
         return
     for name, value in needed_by(process, read()).items():
         os.environ.setdefault(name, value)
+
+
+def keeper_process(arguments: Sequence[str] = ()) -> str:
+    """The name of a keeper with these arguments, for `load` and `needed_by`."""
+    has_file = any(word.startswith("--j") for word in arguments) or "FENCEWATCH_JOB_TYPES" in read() | os.environ
+    return "keeper with job types" if has_file else "keeper"
 
 
 def needed_by(process: str, variables: Mapping[str, str]) -> dict[str, str]:

@@ -39,7 +39,7 @@ _JOB_TYPES = """
 SELECT t.name, t.target, t.side_effect, t.owner, clock_timestamp() AS clock,
        EXISTS (SELECT FROM fencewatch.drill d WHERE d.job_type = t.name) AS was_drilled
   FROM fencewatch.job_type t
- WHERE t.name = coalesce(%s, t.name) AND t.name <> 'legacy' AND t.name NOT LIKE '%% (drill)'
+ WHERE t.name = coalesce(%s, t.name) AND t.name <> 'legacy' AND t.declared_at IS NULL AND t.name NOT LIKE '%% (drill)'
 """
 _CHECKS = (
     "SELECT job_type, code, passed, says, looked_at, since FROM fencewatch.control_check WHERE job_type = ANY (%s)"
@@ -140,7 +140,7 @@ class Readiness:
 def board(*, job_type: str | None = None, using: str = DEFAULT_DB_ALIAS) -> tuple[Readiness, ...]:
     """The readiness of every job type, or of one. Those whose effects cannot be undone come first.
 
-    Rows without a job type (`legacy`) are left out: no code says what they do, so nothing about them can be shown.
+    The job types of foreign workers are left out: no code says what they do, so nothing about them can be shown.
     """
     rows = _read(_JOB_TYPES, job_type, using=using)
     names = [row.name for row in rows]

@@ -9,7 +9,7 @@ from fencewatch.workitems.queries.job_facts import JobFacts, facts_of
 from fencewatch.workitems.queries.rows import spell
 from fencewatch.workitems.readiness.board import MEANS, MEANS_NOT, ORDER, Readiness, board
 from fencewatch.workitems.spreadsheets import csv_lines
-from fencewatch.workitems.states import LEGACY, SideEffect
+from fencewatch.workitems.states import SideEffect
 
 HEADINGS = (
     *("effect", "job type", "go or no-go", "what is missing", "duplicate risk", "target"),
@@ -42,15 +42,15 @@ class Listed:
 
 
 def inventory() -> tuple[Listed, ...]:
-    """All job types, by side effect and name."""
+    """All job types, by side effect and name, except those that were removed from the file of job types."""
     known = {one.name: one for one in board()}
     drills = _last_drills()
     listed = [
         Listed(facts=facts_of(row.name, row), readiness=known.get(row.name), drill=drills.get(row.name))
-        for row in JobType.objects.order_by("name")
+        for row in JobType.objects.exclude(declared_at__isnull=False, operation_prefix=None).order_by("name")
     ]
     return tuple(
-        sorted(listed, key=lambda one: (one.facts.name == LEGACY, ORDER.index(SideEffect(one.facts.side_effect))))
+        sorted(listed, key=lambda one: (one.readiness is None, ORDER.index(SideEffect(one.facts.side_effect))))
     )
 
 

@@ -64,7 +64,8 @@ def questions(
     Job types for which the same is known share a field. `at` is the database's clock.
     """
     stated = newest(job_type=job_type)
-    rows = JobType.objects.filter(name=job_type) if job_type else JobType.objects.exclude(name=LEGACY).order_by("name")
+    of_code = JobType.objects.filter(declared_at=None).exclude(name=LEGACY)
+    rows = JobType.objects.filter(name=job_type) if job_type else of_code.order_by("name")
     keepers = {rule.job_type: rule.owner for rule in RetentionRule.objects.filter(kind="work").exclude(owner="")}
     fields: dict[tuple[str, str], list[str]] = {}
     for row in rows:

@@ -15,7 +15,7 @@ from django.core.management.base import BaseCommand, CommandError
 
 from fencewatch.compat.variables import without_old
 from fencewatch.workitems.management.side_by_side import Program, run
-from fencewatch.workitems.project.environment_file import needed_by
+from fencewatch.workitems.project.environment_file import keeper_process, needed_by
 
 FENCEWATCH = (sys.executable, "-P", "-m", "fencewatch")
 PAGES = (sys.executable, "-P", "-m", "gunicorn", "--config", "python:fencewatch.dashboard.gunicorn_pages")
@@ -46,7 +46,7 @@ class Command(BaseCommand):
             variables = without_old(os.environ)
             programs = {"the pages": Program(PAGES, needed_by("pages", variables))}
             if not alone:
-                programs["the keeper"] = Program((*FENCEWATCH, "keeper"), needed_by("keeper", variables))
+                programs["the keeper"] = Program((*FENCEWATCH, "keeper"), needed_by(keeper_process(), variables))
             if settings.CELERY_BROKER_URL and not alone:
                 programs["beat"] = Program(BEAT, needed_by("keeper", variables))
             try:

@@ -87,9 +87,8 @@ class Command(DecidedInMain):
         self.stdout.write("done" if found else "it was not on hold")
 
     def _confirm(self, options: dict[str, Any]) -> None:
-        names = options["names"] or list(
-            JobType.objects.using("owner").exclude(name=LEGACY).order_by("name").values_list("name", flat=True)
-        )
+        of_code = JobType.objects.using("owner").filter(declared_at=None).exclude(name=LEGACY)
+        names = options["names"] or list(of_code.order_by("name").values_list("name", flat=True))
         given = {kind: options[kind].strip() for kind in STATEMENTS if options[kind] is not None}
         said = [Stated(job_type=name, kind=kind, says=says) for name in names for kind, says in given.items()]
         because = confirm_by_command(said, months=options["months"])

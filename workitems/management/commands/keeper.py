@@ -2,37 +2,73 @@
 
 import signal
 import time
+from argparse import ArgumentParser
+from collections.abc import Sequence
+from pathlib import Path
+from threading import Event, Thread
 from typing import Any
 
 from django.core.exceptions import ImproperlyConfigured
 from django.core.management.base import BaseCommand, CommandError
+from django.db import connections
 
-from fencewatch.workitems import environment
+from fencewatch.workitems import environment, options
+from fencewatch.workitems.foreign import job_types, runner
+from fencewatch.workitems.foreign.toml_file import BadFile
 from fencewatch.workitems.guards.safe_roles import require_safe_roles
 from fencewatch.workitems.management.duties import OF_KEEPERS, Duties, equipment
 from fencewatch.workitems.management.each_database import run_in_each, served
+from fencewatch.workitems.management.everywhere import decided, give_up_owner
 from fencewatch.workitems.management.files import bad_files
 from fencewatch.workitems.management.turns import Turn
+
+END_SECONDS = 5.0  # for look-ups that are under way; the others expire
 
 
 class Command(BaseCommand):
     help = (
         "Sweep, seal and publish the audit log, and send notices and outcomes, until Ctrl-C. `fencewatch web` starts one"
-        " by itself. Of several keepers one is at work, and another takes over when it dies."
+        " by itself. Of several keepers one is at work, and another takes over when it dies. With a file of job types, it"
+        " also looks up unknown items of foreign workers, and checks their payloads."
     )
     requires_system_checks: list[str] = []
 
-    def handle(self, *args: Any, **options: Any) -> None:
+    def add_arguments(self, parser: ArgumentParser) -> None:
+        parser.add_argument(
+            "--job-types", metavar="FILE", help="the TOML file of job types for foreign workers (FENCEWATCH_JOB_TYPES)"
+        )
+        only = parser.add_mutually_exclusive_group()
+        only.add_argument("--check", action="store_true", help="only read that file; connects to nothing")
+        only.add_argument("--declare", action="store_true", help="only write its job types into the database")
+
+    def handle(self, *args: Any, **given: Any) -> None:
+        file = options.JOB_TYPES if given["job_types"] is None else given["job_types"]
+        if not file and (given["check"] or given["declare"] or given["job_types"] is not None):
+            raise CommandError("Name the file of job types: --job-types FILE.")
         try:
-            environment.required("FENCEWATCH_KEEPER_DATABASE_URL", because="the keeper works with it")
-        except ImproperlyConfigured as error:
+            declared = job_types.read(Path(file)) if file else None
+            if given["check"]:
+                self.stdout.write("\n".join([*(job.summary for job in declared or ()), f"{file} is valid."]))
+            elif given["declare"]:
+                _require("FENCEWATCH_OWNER_DATABASE_URL", because="job types are declared with it")
+                self._declare(declared or ())
+            else:
+                self._keep(file, declared)
+        except BadFile as error:
             raise CommandError(str(error)) from None
+
+    def _keep(self, file: str, declared: Sequence[job_types.Declared] | None) -> None:
+        _require("FENCEWATCH_KEEPER_DATABASE_URL", because="the keeper works with it")
+        if file:
+            _require("FENCEWATCH_RECONCILER_DATABASE_URL", because="look-ups and payload checks are recorded with it")
         for why in bad_files():
             raise CommandError(why)
         if len(served()) > 1:
-            run_in_each("keeper", tell=self.stderr.write)
+            run_in_each("keeper", *([f"--job-types={file}"] if file else []), tell=self.stderr.write)
             return
-        require_safe_roles("keeper")
+        require_safe_roles("keeper", *(["reconciler"] if file else []))
+        if declared is not None:
+            self._prepare(file, declared)
         stopped: list[int] = []
         for number in (signal.SIGTERM, signal.SIGINT):
             signal.signal(number, lambda number, _: stopped.append(number))
@@ -40,6 +76,48 @@ class Command(BaseCommand):
         duties = Duties(OF_KEEPERS, are_mine=turn.is_mine)
         turn.start()
         duties.start()
+        asks, ends = runner.Runner(declared or ()), Event()
+        if declared is not None:  # whoever has the turn: that keeper may have no file
+            asks.start()
+            Thread(target=runner.keep_assigning, args=[ends], name="assign", daemon=True).start()
+            self.stdout.write(f"Job types from {file}: {', '.join(job.name for job in declared) or 'none'}.")
+            self.stdout.flush()
         while not stopped:
             time.sleep(0.2)  # an Event could lock itself up, if the signal comes while it is in use
         duties.end()
+        ends.set()
+        if asks.is_alive():
+            asks.end()
+            asks.join(END_SECONDS)
+
+    def _prepare(self, file: str, declared: Sequence[job_types.Declared]) -> None:
+        """Make sure that the database has the job types of this file, and that its rows have them too."""
+        if job_types.fingerprints() != {job.name: job.row["fingerprint"] for job in declared}:
+            if "owner" not in connections.settings:
+                raise CommandError(
+                    f"The database does not have the job types of {file}. Run `fencewatch keeper --job-types FILE"
+                    " --declare` where FENCEWATCH_OWNER_DATABASE_URL is set."
+                )
+            self._declare(declared)
+        give_up_owner()
+        if assigned := runner.assign():
+            self.stdout.write(f"Rows that got another job type: {assigned:,}.")
+        connections.close_all()
+
+    def _declare(self, declared: Sequence[job_types.Declared]) -> None:
+        with decided(self.stderr.write):
+            changed = job_types.declare(declared)
+        names = {job.name for job in declared}
+        for name in changed:
+            self.stdout.write(
+                f"The database now knows this version of {name}."
+                if name in names
+                else f"{name} is no longer in the file. Its open rows go to another job type, or back to legacy."
+            )
+
+
+def _require(variable: str, *, because: str) -> None:
+    try:
+        environment.required(variable, because=because)
+    except ImproperlyConfigured as error:
+        raise CommandError(str(error)) from None

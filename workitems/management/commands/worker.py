@@ -13,7 +13,7 @@ from django.core.exceptions import ImproperlyConfigured
 from django.core.management.base import BaseCommand, CommandError
 from django.db import DatabaseError, connections
 
-from fencewatch.compat import commands, variables
+from fencewatch.compat import commands
 from fencewatch.workitems import environment, options, trace_export
 from fencewatch.workitems.errors import BadJobType, NotSetUp
 from fencewatch.workitems.guards.safe_roles import require_safe_roles
@@ -26,6 +26,7 @@ from fencewatch.workitems.jobs.watchdog import watchdog
 from fencewatch.workitems.jobs.worker import end_rescuers, rescue, start_rescuer, worker_name
 from fencewatch.workitems.management.duties import OF_WORKERS, PACKAGES, Duties
 from fencewatch.workitems.management.each_database import run_in_each, served
+from fencewatch.workitems.management.everywhere import give_up_owner
 from fencewatch.workitems.management.files import bad_files
 from fencewatch.workitems.management.turns import Turn
 from fencewatch.workitems.placement import courier, reach
@@ -153,10 +154,7 @@ class Command(BaseCommand):
                 with reach.inside(reach.MAIN):
                     self._write(job_types)
                 courier.sync(role="keeper", seconds=3)
-        for alias in [alias for alias in connections.settings if alias.partition("@")[0] == "owner"]:
-            connections[alias].close()
-            del connections[alias], connections.settings[alias]
-        variables.drop("FENCEWATCH_OWNER_DATABASE_URL")
+        give_up_owner()
 
     def _write(self, job_types: Mapping[str, JobType]) -> None:
         found = sync(job_types, reason="a worker with this code started")
