@@ -145,10 +145,14 @@ def next_owner(state: State, *, owner: str, producer_team: str, system_owner: st
         case State.QUEUED | State.CLAIMED:
             return "Workers, automatically"
         case State.FAILED_TERMINAL:
-            return f"{owner} (service owner)"
+            return _with_role(owner, "service owner")
         case State.UNKNOWN:
-            return f"On-call, with {system_owner}"
+            return "On-call" if system_owner == "on-call" else f"On-call, with {system_owner}"
         case State.QUARANTINED:
-            return f"{producer_team} (producer team)"
+            return _with_role(producer_team, "producer team")
         case State.SUCCEEDED:
             return "Nobody"
+
+
+def _with_role(name: str, role: str) -> str:
+    return role.capitalize() if name == role else f"{name} ({role})"

@@ -37,6 +37,7 @@ _BY_HAND = replace(
         *VERBS["verdict"].consequences,
     ),
 )
+_AS_RECONCILE: Mapping[str | None, str] = {"no_fresh_verdict": "no_fresh_answer"}
 
 
 def verbs_of(item: Item) -> tuple[str, ...]:
@@ -99,7 +100,9 @@ def forms_of(
         return ActForm(
             verb=_BY_HAND if offer.verb == "verdict" and by_hand else VERBS[offer.verb],
             caution=item.facts.caution(offer.verb),
-            why_not="" if is_request else why(offer.because),
+            why_not=""
+            if is_request
+            else why(_AS_RECONCILE.get(offer.because, offer.because) if by_hand else offer.because),
             until=offer.settles_at if offer.because in _SETTLING else None,
             token=token_for(user_id, "request" if is_request else offer.verb, subject, item.state, item.fence),
             state=item.state,

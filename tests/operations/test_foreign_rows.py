@@ -18,6 +18,7 @@ from tests.factories.actions import (
     seen,
 )
 from tests.factories.items import HASH, add_job_type, enqueue, fail_over, guard_off, row
+from tests.factories.many_items import fill
 from tests.factories.people import add_person
 from tests.factories.plain_worker import CLAIM, COMPLETE, INSERT, claimed_by, declare, quarantined_by, swept
 from tests.factories.second_person import decide, request_verb
@@ -268,3 +269,27 @@ def test_the_guard_allows_no_other_change_of_a_job_type(superuser, tenant, opera
         superuser.execute("UPDATE work_item SET job_type = 'legacy' WHERE operation_id = 'theirs'")
     with pytest.raises(DatabaseError, match="never change"), connections["owner"].cursor() as cursor:
         cursor.execute(f"UPDATE fencewatch.work_item SET {change} WHERE operation_id = %s", [operation])
+
+
+@pytest.mark.parametrize("rows", [20_000, pytest.param(1_000_000, marks=pytest.mark.long)])
+def test_the_regular_work_for_foreign_rows_does_not_read_the_whole_table(tenants, superuser, rows):
+    fill(superuser, rows=rows, types=("legacy",))
+    with guard_off(superuser):  # some hundred rows are open, the others have succeeded
+        superuser.execute(
+            "UPDATE work_item SET state = 'succeeded', lease_owner = NULL, lease_expires_at = NULL"
+            " WHERE state <> 'succeeded' AND item_id > 2000"
+        )
+    superuser.execute(
+        "INSERT INTO work_event (item_id, tenant_digest, verb, state_after, fence, attempts, job_type, worker, at)"
+        " SELECT item_id, tenant_digest, 'claim', 'claimed', 1, 1, job_type, 'node-1',"
+        " now() - interval '1 day' * (1 - item_id::float8 / %s) FROM work_item ORDER BY item_id",
+        [rows],
+    )
+    declare(LOOK_UP | {"reads_payloads": True})
+    superuser.execute("VACUUM ANALYZE work_item, work_event")
+    for call in ("assign_job_types(1000)", "foreign_workers()", "schedule_reconciles(1)", "schedule_checks(1)"):
+        for _ in range(2):  # the first call also reads the catalog
+            ((found,),) = superuser.execute(f"EXPLAIN (ANALYZE, BUFFERS, FORMAT JSON) SELECT * FROM fencewatch.{call}")
+        pages = found[0]["Plan"]["Shared Hit Blocks"] + found[0]["Plan"]["Shared Read Blocks"]
+        print(f"{pages:6} pages {found[0]['Execution Time']:8.2f} ms  {call}")
+        assert pages < 1500, call

@@ -49,10 +49,13 @@ def test_reconcile_records_a_verdict_and_both_persons_are_warned_of_a_frozen_wor
     swept(foreign, superuser, tenant)
     page = item_page(ada, tenant)
     assert "Reconcile records what the other system says" in text(page)
-    assert "cannot ask its system" not in text(page)
+    assert "Make sure that its process has ended before the other system is asked" in text(page)
+    assert "Began to act not recorded" in text(page)
+    for untrue in ("cannot ask its system", "Record a verdict first", "with on-call"):
+        assert untrue not in text(page)
     assert press(signed_in(ada), digest_of(tenant), "verdict", verdict="did_not_happen").status_code == 303
     shown = text(item_page(ada, tenant))
-    assert FROZEN in shown
+    assert "only if that process had ended before the other system was asked" in shown
     assert "The last one was node-1" in shown
     assert "This is attempt 6." in shown
     assert "people can allow one more at a time" in shown
@@ -138,7 +141,7 @@ def test_the_page_of_job_types_says_which_rows_each_one_has(tenant, ada):
 def test_nobody_is_told_to_start_a_worker_of_ours_for_an_adopted_table(adopted, foreign, tenant, ada):
     client = signed_in(ada)
     assert [(one.mark, one.run) for one in workers()] == [("note", "")]
-    assert "No claim in the last 15 minutes" in text(client.get(reverse("workers")))
+    assert "No claim of the last 15 minutes" in text(client.get(reverse("workers")))
     foreign.execute(COMPLETE, claimed_by(foreign, tenant))
     assert [one.says[:43] for one in workers()] == ["1 of other programs seen by their claims, t"]
     assert "node-1" in text(client.get(reverse("workers")))

@@ -42,7 +42,12 @@ def _variables() -> Findings:
     elif len(missing) < len(wanted):
         yield Finding("note", f"there is none here, and the environment lacks {', '.join(missing)}.")
     else:
-        yield Finding("WRONG", "there is none here. Go to the folder that has it. If none does:", "fencewatch setup")
+        yield Finding(
+            "WRONG",
+            "there is none here. Go to the folder that has it. If none does, adopt a work table that exists already"
+            " (`fencewatch adopt --help`), or else:",
+            "fencewatch setup",
+        )
 
 
 def _broker() -> Findings:

@@ -15,7 +15,7 @@ def workers() -> Findings:
     if count:
         yield Finding("ok", f"{count} of other programs seen by their claims, the last at {seen_at:%H:%M:%S} UTC")
     elif are_all:
-        yield Finding("note", "only your own do the work here, and none has claimed anything in 15 minutes.")
+        yield Finding("note", "only your own do the work here, and no claim of the last 15 minutes is on record.")
     for trouble in troubles(Scope(sees_all=True), using="owner"):
         since = f" since {trouble.since:%d %b %H:%M} UTC" if trouble.since else ""
         yield Finding(

@@ -78,10 +78,15 @@ class JobFacts:
                 "Fencewatch could not read the payload. Look at it where your producer keeps it, and compare its hash"
                 " with the one on the item's page."
             )
-        if verb in ("redrive", "abandon") and self.is_foreign and self.target == Target.D:
+        if not self.is_foreign or self.target != Target.D:
+            return ""
+        frozen = "A worker that held it may only be frozen. If it wakes, nothing stops its call."
+        if verb in ("reconcile", "verdict"):
+            return f"{frozen} Make sure that its process has ended before the other system is asked."
+        if verb in ("redrive", "abandon"):
             return (
-                "The worker that held it may only be frozen. If it wakes, nothing stops its call. Make sure that its"
-                " process has ended."
+                f"{frozen} The answer counts only if that process had ended before the other system was asked."
+                " Otherwise end it, and reconcile again."
             )
         return ""
 

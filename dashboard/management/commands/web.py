@@ -34,7 +34,8 @@ class Command(BaseCommand):
     def handle(self, *args: Any, alone: bool, **options: Any) -> None:
         if not settings.SERVES_PAGES:
             raise CommandError(
-                "FENCEWATCH_WEB_DATABASE_URL is missing. `fencewatch setup` writes it to fencewatch.env."
+                "FENCEWATCH_WEB_DATABASE_URL is missing. `fencewatch setup` writes it to fencewatch.env, and so does"
+                " `fencewatch adopt` for a work table that exists already."
             )
         self._require_free(settings.BIND or "127.0.0.1:8000")
         with tempfile.TemporaryDirectory(prefix="fencewatch-") as folder:
