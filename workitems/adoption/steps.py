@@ -37,6 +37,11 @@ SELECT format('GRANT %s %s ON public.work_item TO %s', a.privilege_type, given.c
  WHERE c.oid = 'public.work_item'::regclass AND a.grantee <> c.relowner
    AND a.privilege_type IN ('SELECT', 'INSERT', 'UPDATE', 'DELETE')
 UNION ALL
+-- The view reads all its columns as its caller. Without USAGE on the schema, the view's own rights still decide.
+SELECT format('GRANT SELECT ON fencewatch.work_item TO %s', a.grantee::regrole)
+  FROM pg_attribute c, aclexplode(c.attacl) a
+ WHERE c.attrelid = 'public.work_item'::regclass AND a.privilege_type = 'SELECT' AND a.grantee <> 0
+UNION ALL
 SELECT format('ALTER VIEW public.work_item ALTER %I SET DEFAULT %s', a.attname, pg_get_expr(d.adbin, d.adrelid))
   FROM pg_attrdef d
   JOIN pg_attribute a ON a.attrelid = d.adrelid AND a.attnum = d.adnum

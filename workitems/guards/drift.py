@@ -66,9 +66,16 @@ def live(*, using: str = "owner") -> Manifest:
 
 
 def differences(*, using: str = "owner") -> tuple[Difference, ...]:
-    """Every object of this database that differs from the manifest, by name."""
+    """Every object of this database that differs from the manifest, by name.
+
+    The columns, indexes, views and rights that came with an adopted table are no differences.
+    """
     wanted = manifest().objects
-    found = live(using=using).objects
+    with transaction.atomic(using=using), connections[using].cursor() as cursor:
+        found = live(using=using).objects
+        cursor.execute(sql("guards/adopted_objects.sql"))  # with the same search path
+        for name in {name for (name,) in cursor.fetchall()} - wanted.keys():
+            found.pop(name, None)
     return tuple(
         Difference(object=name, live=found.get(name), wanted=wanted.get(name))
         for name in sorted(found.keys() | wanted.keys())

@@ -134,7 +134,7 @@ RETURNS boolean
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT fencewatch.is_foreign(was.job_type)
            AND is_now.job_type = fencewatch.type_of_row(was.operation_id, was.payload_ref)
-           AND to_jsonb(is_now) - 'job_type' = to_jsonb(was) - 'job_type'
+           AND NOT fencewatch.changes_more(was, is_now, '{job_type}')
 $$;
 
 GRANT EXECUTE ON FUNCTION fencewatch.is_foreign

@@ -52,8 +52,7 @@ BEGIN
     END IF;
     IF NEW.op_digest IS DISTINCT FROM OLD.op_digest
        AND (current_user <> 'fencewatch_owner'
-            OR to_jsonb(NEW) - '{op_digest,digest_key_version}'::text[]
-               <> to_jsonb(OLD) - '{op_digest,digest_key_version}'::text[]) THEN
+            OR fencewatch.changes_more(OLD, NEW, '{op_digest,digest_key_version}')) THEN
         RAISE EXCEPTION 'a digest changes by rotation only, and nothing with it' USING ERRCODE = 'FW002';
     END IF;
     RETURN NEW;
@@ -78,7 +77,8 @@ BEGIN
 END $$;
 
 -- A claim of a queued item, or a takeover of a claimed item whose lease ran out. If nothing may be claimed, the row is
--- left out without an error, because the statements of a foreign worker expect no other answer.
+-- left out without an error, because the statements of a foreign worker expect no other answer. An item that was
+-- enqueued before its job type was registered gets its max_attempts at the first claim.
 CREATE OR REPLACE FUNCTION fencewatch.guard_claim() RETURNS trigger
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -145,7 +145,6 @@ BEGIN
                OR fencewatch.moved_since(OLD, OLD.updated_at)) THEN
         NEW.cleared_for_attempt := NULL;   -- the answer no longer counts: see fencewatch.still_cleared
     END IF;
-    -- It was enqueued before its job type was registered.
     IF OLD.attempts = 0 AND OLD.effect_system = '' AND NOT fencewatch.is_foreign(OLD.job_type) THEN
         NEW.max_attempts := greatest(1, (SELECT max_attempts FROM fencewatch.job_type WHERE name = OLD.job_type));
     END IF;
@@ -163,7 +162,8 @@ END $$;
 
 -- A change that leaves state and fence as they are. If the item is claimed, this is a heartbeat or the stamp of an
 -- effect. If it is not, it can only begin later (fencewatch.hold_first_runs, fencewatch.put_off). A superuser, who
--- could lift the guard as well, may change more.
+-- could lift the guard as well, may change more. The programs of an adopted table may change max_attempts and their own
+-- columns.
 CREATE OR REPLACE FUNCTION fencewatch.guard_heartbeat() RETURNS trigger
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -175,15 +175,21 @@ BEGIN
            OR current_user = 'fencewatch_owner' AND OLD.state = 'queued' AND NEW.available_at > OLD.available_at
               AND (NEW.start_when_approved IS NOT DISTINCT FROM OLD.start_when_approved
                    OR OLD.fence = 0 AND OLD.start_when_approved IS NULL AND NEW.start_when_approved = OLD.available_at)
-              AND to_jsonb(NEW) - '{available_at,start_when_approved}'::text[]
-                  = to_jsonb(OLD) - '{available_at,start_when_approved}'::text[] THEN
+              AND NOT fencewatch.changes_more(OLD, NEW, '{available_at,start_when_approved}') THEN
+            RETURN NEW;
+        END IF;
+        IF fencewatch.is_adopted_type(OLD.job_type)
+           AND NOT fencewatch.changes_more(OLD, NEW, '{max_attempts,updated_at}') THEN
+            -- In the other states, look-ups and retention count from this time.
+            NEW.updated_at := CASE OLD.state WHEN 'queued' THEN fencewatch.queued_time(NEW.updated_at, clock)
+                                             ELSE OLD.updated_at END;
             RETURN NEW;
         END IF;
         RAISE EXCEPTION 'an item that is % changes by a verb only', OLD.state USING ERRCODE = 'FW002';
     END IF;
     IF NEW.attempts <> OLD.attempts
        OR NEW.lease_owner IS DISTINCT FROM OLD.lease_owner
-       OR NEW.max_attempts <> OLD.max_attempts
+       OR NEW.max_attempts <> OLD.max_attempts AND NOT fencewatch.is_adopted_type(OLD.job_type)
        OR NEW.unspent_attempts <> OLD.unspent_attempts
        OR NEW.stamping_fence IS DISTINCT FROM OLD.stamping_fence
        OR NEW.available_at <> OLD.available_at
@@ -241,7 +247,7 @@ BEGIN
        OR NEW.stamping_fence IS DISTINCT FROM OLD.stamping_fence THEN
         RAISE EXCEPTION 'attempts are never reset and stamps never erased' USING ERRCODE = 'FW002';
     END IF;
-    IF NEW.max_attempts NOT BETWEEN OLD.max_attempts AND OLD.max_attempts + 1
+    IF NEW.max_attempts - OLD.max_attempts NOT IN (0, 1) AND NOT fencewatch.is_adopted_type(OLD.job_type)
        OR NEW.unspent_attempts NOT BETWEEN OLD.unspent_attempts AND OLD.unspent_attempts
               + (NEW.state = 'queued')::int THEN
         RAISE EXCEPTION 'room for one more attempt at a time, and one back at most to an item that is queued again'
@@ -259,7 +265,14 @@ BEGIN
     NEW.lease_owner := NULL;
     NEW.lease_expires_at := NULL;
     NEW.waiting_in_worker := false;
-    NEW.updated_at := clock_timestamp();
+    IF NEW.state <> 'queued' OR NOT fencewatch.is_adopted_type(OLD.job_type) THEN
+        NEW.updated_at := clock_timestamp();
+    ELSIF NEW.attempts < NEW.max_attempts THEN
+        NEW.updated_at := greatest(fencewatch.queued_time(NEW.updated_at, clock_timestamp()), clock_timestamp());
+    ELSE   -- no worker would claim it again, and no page would show it
+        NEW.state := 'unknown';
+        NEW.updated_at := clock_timestamp();
+    END IF;
     RETURN NEW;
 END $$;
 
@@ -304,7 +317,7 @@ BEGIN
                 USING ERRCODE = 'FW002';
         END IF;
     END IF;
-    IF to_jsonb(NEW) - changes <> to_jsonb(OLD) - changes
+    IF fencewatch.changes_more(OLD, NEW, changes)
        OR NEW.max_attempts NOT BETWEEN OLD.max_attempts AND most_attempts
        OR NEW.unspent_attempts NOT BETWEEN OLD.unspent_attempts AND OLD.unspent_attempts + did_nothing::int
        OR NEW.cleared_for_attempt IS DISTINCT FROM OLD.cleared_for_attempt

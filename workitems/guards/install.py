@@ -86,6 +86,7 @@ FILES = (
     "placement/move_traces.sql",
     "guards/triggers.sql",
     "guards/policies.sql",
+    "adoption/adopted.sql",
 )
 
 

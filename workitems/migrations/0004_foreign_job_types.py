@@ -15,6 +15,7 @@ class Migration(migrations.Migration):
         AddColumn("job_type", "operation_prefix", "text"),  # '': any operation id; null: it has no rows
         AddColumn("job_type", "payload_ref_prefix", "text"),
         AddColumn("job_type", "reads_payloads", "boolean"),  # the file says where its payloads are
+        AddColumn("adoption", "erased_tenants", "bytea[] NOT NULL DEFAULT '{}'"),  # by fencewatch.erased_mark
         # Foreign workers retry as they please, and a target that drops no repeats may still have a look-up.
         AlterTable(
             "ALTER TABLE fencewatch.job_type DROP CONSTRAINT plain_external_runs_once,"

@@ -165,10 +165,7 @@ BEGIN
     PERFORM fencewatch.require_recent(clock);   -- it may have waited for another producer
     -- Usually all items are new and queued. Then the answers need no look at the table.
     IF cardinality(made) = cardinality(digests) AND coalesce(array_remove(reasons, NULL), '{}') = '{}' THEN
-        place := 0;
-        outcome := 'enqueued';
-        state := 'queued';
-        fault := '';
+        place := 0; outcome := 'enqueued'; state := 'queued'; fault := '';
         FOREACH op_digest IN ARRAY digests LOOP
             place := place + 1;
             RETURN NEXT;
@@ -217,7 +214,13 @@ BEGIN
     END IF;
     SELECT * INTO filled
       FROM fencewatch.new_item(NEW.tenant_id, NEW.operation_id, NEW.job_type, NEW.state, NEW.available_at, clock);
-    IF NOT FOUND THEN
+    -- Without max_attempts, this is a row that fencewatch.enqueue_many has found no tenant for.
+    IF NOT FOUND AND NEW.max_attempts IS NOT NULL AND fencewatch.is_adopted_type(NEW.job_type) THEN
+        PERFORM fencewatch.admit_tenant(NEW.tenant_id);
+        SELECT * INTO filled
+          FROM fencewatch.new_item(NEW.tenant_id, NEW.operation_id, NEW.job_type, NEW.state, NEW.available_at, clock);
+    END IF;
+    IF filled.op_digest IS NULL THEN
         RAISE EXCEPTION 'unknown tenant: add it before work is enqueued for it' USING ERRCODE = 'FW001';
     END IF;
     -- An operation that retention has removed, or is about to remove, is left out, as if the key still existed.
@@ -247,7 +250,8 @@ BEGIN
     NEW.lease_owner := NULL;
     NEW.lease_expires_at := NULL;
     NEW.enqueued_at := clock;
-    NEW.updated_at := clock;
+    NEW.updated_at := CASE WHEN NEW.state = 'queued' AND fencewatch.is_adopted_type(NEW.job_type)
+                           THEN fencewatch.queued_time(NEW.updated_at, clock) ELSE clock END;
     NEW.enqueue_timeline := fencewatch.timeline();
     NEW.traceparent := fencewatch.valid_trace(NEW.traceparent);
     RETURN NEW;

@@ -1,0 +1,134 @@
+-- What lets the programs of an adopted table go on as before (docs/adopted-table.md). In other databases, none of this
+-- does anything. The view public.work_item is the record of their columns and of their rights.
+
+-- Whether rows of this job type are those of an adopted table's own programs.
+CREATE OR REPLACE FUNCTION fencewatch.is_adopted_type(of_type text) RETURNS boolean
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN EXISTS (SELECT FROM fencewatch.adoption) AND fencewatch.is_foreign(of_type);
+END $$;
+
+-- The columns of the work table that the view shows, by their names in the table.
+CREATE OR REPLACE FUNCTION fencewatch.viewed_columns() RETURNS text[]
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN ARRAY(SELECT a.attname
+                   FROM pg_class v
+                   JOIN pg_rewrite w ON w.ev_class = v.oid
+                   JOIN pg_depend d ON d.classid = 'pg_rewrite'::regclass AND d.objid = w.oid
+                   JOIN pg_attribute a ON a.attrelid = d.refobjid AND a.attnum = d.refobjsubid
+                  WHERE v.relname = 'work_item' AND v.relnamespace = to_regnamespace('public')
+                    AND v.relowner = 'fencewatch_owner'::regrole AND d.refobjid = 'fencewatch.work_item'::regclass
+                  ORDER BY a.attnum);
+END $$;
+
+-- Whether a write changes other columns than these, and than those that mean nothing to Fencewatch. To a trigger, a
+-- generated column always looks changed.
+CREATE OR REPLACE FUNCTION fencewatch.changes_more(was fencewatch.work_item, is_now fencewatch.work_item, than text[])
+RETURNS boolean
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    plain CONSTANT text[] := '{tenant_id, operation_id, payload_hash, payload_ref, state, fence, lease_owner,
+                               lease_expires_at, attempts, max_attempts, outcome_code, updated_at}';
+    own text[];
+BEGIN
+    IF to_jsonb(is_now) - than = to_jsonb(was) - than THEN
+        RETURN false;
+    END IF;
+    own := ARRAY(SELECT c FROM unnest(fencewatch.viewed_columns()) c WHERE c <> ALL (plain));
+    RETURN to_jsonb(is_now) - than - own <> to_jsonb(was) - than - own;
+END $$;
+
+-- The time that a program gives a queued row. It may order or delay its claims by it.
+CREATE OR REPLACE FUNCTION fencewatch.queued_time(given timestamptz, clock timestamptz) RETURNS timestamptz
+LANGUAGE sql IMMUTABLE PARALLEL SAFE
+RETURN CASE WHEN given >= '2000-01-01 00:00Z' AND given < '9000-01-01 00:00Z' THEN given ELSE clock END;
+
+-- All that stays of an erased tenant's id. It tells whether a given id was erased, and leads to no digest.
+CREATE OR REPLACE FUNCTION fencewatch.erased_mark(a fencewatch.adoption, of_tenant text) RETURNS bytea
+LANGUAGE sql STABLE PARALLEL SAFE
+RETURN sha256(timestamptz_send(a.started_at) || fencewatch.length_prefixed(of_tenant));
+
+CREATE OR REPLACE FUNCTION fencewatch.mark_erased() RETURNS trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    UPDATE fencewatch.adoption a SET erased_tenants = a.erased_tenants || fencewatch.erased_mark(a, OLD.tenant_id);
+    RETURN NULL;
+END $$;
+
+CREATE TRIGGER mark_erased AFTER DELETE ON tenant FOR EACH ROW
+    WHEN (OLD.erased_since IS NOT NULL AND OLD.tenant_id NOT LIKE 'fencewatch-drill-%')
+    EXECUTE FUNCTION fencewatch.mark_erased();
+ALTER TABLE tenant ENABLE ALWAYS TRIGGER mark_erased;
+
+-- Add the tenant of a program's first row, unless it was erased. If an earlier release has erased a tenant, nobody
+-- knows which, and none is added.
+CREATE OR REPLACE FUNCTION fencewatch.admit_tenant(new_id text) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    -- The server's strong source gives each of these UUIDs 122 random bits.
+    key bytea := sha256(uuid_send(gen_random_uuid()) || uuid_send(gen_random_uuid()) || uuid_send(gen_random_uuid()))
+                 || decode(repeat('00', 32), 'hex');
+    pads bytea[] := ARRAY(SELECT (SELECT string_agg(set_byte('\x00', 0, get_byte(key, i) # pad), '' ORDER BY i)
+                                    FROM generate_series(0, 63) i)
+                            FROM unnest(ARRAY[x'36'::int, x'5c'::int]) pad);   -- RFC 2104
+BEGIN
+    IF EXISTS (SELECT FROM fencewatch.adoption a, fencewatch.this_database d
+                WHERE d.name = 'main' AND fencewatch.worker_may(new_id)
+                  AND NOT EXISTS (SELECT FROM fencewatch.tenant t WHERE t.tenant_id = new_id)
+                  AND fencewatch.erased_mark(a, new_id) <> ALL (a.erased_tenants)
+                  AND cardinality(a.erased_tenants)
+                      >= (SELECT count(DISTINCT e.tenant_digest) FROM fencewatch.erasure e
+                           WHERE e.whole_tenant AND e.stage = 'ended' AND e.ended_at > a.started_at)) THEN
+        PERFORM fencewatch.add_tenant(new_id, '', pads[1], pads[2]);
+    END IF;
+EXCEPTION WHEN unique_violation THEN   -- another transaction was first, and has committed by now
+    IF current_setting('transaction_isolation') IN ('repeatable read', 'serializable') THEN
+        RAISE EXCEPTION 'another transaction has just added this tenant: repeat this one'
+            USING ERRCODE = 'serialization_failure';
+    END IF;
+END $$;
+
+-- Let the workers name every column of the view, and let the view's other readers read. The guard still judges each
+-- value. What PUBLIC may read goes to beside_fencewatch, since PUBLIC includes the role of the pages.
+CREATE OR REPLACE FUNCTION fencewatch.keep_rights() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    named name[] := (SELECT a.workers FROM fencewatch.adoption a WHERE a.flipped_at IS NOT NULL);
+    columns text := (SELECT string_agg(quote_ident(c), ', ') FROM unnest(fencewatch.viewed_columns()) c);
+    workers text;
+    readers text;
+BEGIN
+    IF named IS NULL OR columns IS NULL THEN
+        RETURN;
+    END IF;
+    SELECT string_agg(quote_ident(r.rolname), ', ') INTO workers
+      FROM pg_roles r
+     WHERE r.rolname = ANY (named) AND pg_has_role(r.oid, 'fencewatch_worker', 'USAGE');
+    IF workers IS NOT NULL THEN
+        EXECUTE format('GRANT INSERT (%1$s), UPDATE (%1$s) ON fencewatch.work_item TO %2$s', columns, workers);
+    END IF;
+    SELECT string_agg(DISTINCT quote_ident(r.rolname), ', ') INTO readers
+      FROM (SELECT relacl FROM pg_class WHERE oid = 'public.work_item'::regclass
+            UNION ALL SELECT attacl FROM pg_attribute WHERE attrelid = 'public.work_item'::regclass) AS given (acl)
+     CROSS JOIN aclexplode(given.acl) a
+      JOIN pg_roles r ON r.oid = a.grantee OR a.grantee = 0 AND r.rolname = 'beside_fencewatch'
+     WHERE a.privilege_type = 'SELECT' AND r.rolname <> ALL (named) AND NOT r.rolname ^@ 'fencewatch_';
+    IF readers IS NOT NULL THEN
+        EXECUTE format('GRANT SELECT (%s) ON fencewatch.work_item TO %s', columns, readers);
+    END IF;
+    IF EXISTS (SELECT FROM pg_policy WHERE polname = 'adopted_readers' AND polrelid = 'fencewatch.work_item'::regclass)
+    THEN
+        DROP POLICY adopted_readers ON fencewatch.work_item;
+    END IF;
+    EXECUTE format('CREATE POLICY adopted_readers ON fencewatch.work_item FOR SELECT TO %s'
+                   ' USING (coalesce(tenant_id = ANY ((SELECT fencewatch.worker_tenants())::text[]), true))',
+                   concat_ws(', ', 'pg_read_all_data', readers));
+    -- Policies call these as whoever reads, also through another role's view. They tell a role only its own tenants.
+    GRANT EXECUTE ON FUNCTION fencewatch.worker_tenants(), fencewatch.scoped_tenants() TO PUBLIC;
+END $$;
+
+GRANT EXECUTE ON FUNCTION
+    fencewatch.is_adopted_type, fencewatch.viewed_columns, fencewatch.changes_more, fencewatch.queued_time
+    TO fencewatch_worker, fencewatch_keeping, fencewatch_actions, fencewatch_reconciling;
+SELECT fencewatch.keep_rights();
