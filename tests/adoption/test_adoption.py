@@ -121,9 +121,10 @@ def test_rows_in_every_state_are_adopted_while_the_old_worker_keeps_running(make
     assert report.finished_at is not None
     with old.superuser() as superuser:
         events = superuser.execute(
-            "SELECT state_before, state_after, count(*) FROM work_event WHERE verb = 'adopt' GROUP BY 1, 2 ORDER BY 1"
+            "SELECT state_before, state_after, worker, count(*) FROM work_event WHERE verb = 'adopt'"
+            " GROUP BY 1, 2, 3 ORDER BY 1"
         ).fetchall()
-        assert events == [("claimed", "unknown", ROWS // 20), ("queued", "unknown", ROWS // 20)]
+        assert events == [("claimed", "unknown", "gone", ROWS // 10), ("queued", "unknown", None, ROWS // 20)]
         verbs = {verb for (verb,) in superuser.execute("SELECT DISTINCT verb FROM work_event").fetchall()}
     assert {"enqueue", "claim", "complete"} <= verbs  # of the old worker, after the guard was installed
 
@@ -213,13 +214,12 @@ def test_the_protocol_works_on_an_adopted_table_and_its_rules_apply_to_the_old_w
         for statement, sqlstate in {
             "UPDATE work_item SET fence = 99 WHERE state = 'claimed'": "FW002",
             "UPDATE work_item SET state = 'queued' WHERE state = 'succeeded'": "FW002",
-            "UPDATE work_item SET tenant_id = 'x'": "42501",
+            "UPDATE work_item SET tenant_id = 'x'": "FW002",
             "DELETE FROM work_item": "42501",
             "TRUNCATE work_item": "42809",  # for this worker, work_item is a view
             "TRUNCATE fencewatch.work_item": "42501",
             "ALTER TABLE work_item DISABLE TRIGGER guard_claim": "42501",
-            "INSERT INTO work_item (tenant_id, operation_id, payload_hash, payload_ref)"
-            " VALUES ('new', 'x', 'x', 'x')": "FW001",
+            "SELECT fencewatch.enqueue('new', 'x', 'x', 'x')": "FW001",
         }.items():
             with pytest.raises(psycopg.Error) as refused:
                 worker.execute(statement.encode())
@@ -451,7 +451,7 @@ def test_constraints_with_quotes_and_sql_in_their_names_are_adopted() -> None:
     assert drift.differences() == ()
 
 
-def test_an_index_of_the_old_application_is_kept_and_reported(
+def test_an_index_of_the_old_application_is_kept_and_is_no_drift(
     make_old: MakeOld, capsys: pytest.CaptureFixture[str]
 ) -> None:
     old = make_old(40)
@@ -462,12 +462,15 @@ def test_an_index_of_the_old_application_is_kept_and_reported(
     old.run_printed_scripts()
     call_command("adopt", worker=[old.role])
     printed = capsys.readouterr()
-    assert "index old_leases on work_item" in printed.out
     assert "40 rows converted" in printed.out
     assert "note" in printed.err
+    assert drift.differences() == ()
+    with old.superuser() as superuser:
+        superuser.execute(f"DROP INDEX old_leases; GRANT UPDATE (closed) ON work_item TO {old.role}".encode())
+        superuser.execute("ALTER POLICY adopted_readers ON work_item TO fencewatch_web")
     assert [difference.object for difference in drift.differences()] == [
-        "column work_item.note",
-        "index old_leases on work_item",
+        "policy adopted_readers on work_item",
+        f"rights of {old.role} on work_item",
     ]
     assert install.is_current()
 

@@ -33,6 +33,8 @@ def test_the_page_says_that_the_history_before_the_adoption_is_not_on_record(ado
     assert "No worker has claimed this item" not in claimed_twice
     assert "May have acted: a worker of another program had it" in claimed_twice
 
+    assert "gone" in page("op-7")  # the worker whose claim a sweep ended before the adoption
+
     with psycopg.connect(adopted.address, autocommit=True) as worker:
         worker.execute(
             "INSERT INTO work_item (tenant_id, operation_id, payload_hash, payload_ref)"

@@ -1,5 +1,5 @@
 -- What lets the programs of an adopted table go on as before (docs/adopted-table.md). In other databases, none of this
--- does anything. The view public.work_item is the record of their columns and of their rights.
+-- does anything. The view public.work_item is the record of their rights.
 
 -- Whether rows of this job type are those of an adopted table's own programs.
 CREATE OR REPLACE FUNCTION fencewatch.is_adopted_type(of_type text) RETURNS boolean
@@ -8,35 +8,29 @@ BEGIN
     RETURN EXISTS (SELECT FROM fencewatch.adoption) AND fencewatch.is_foreign(of_type);
 END $$;
 
--- The columns of the work table that the view shows, by their names in the table.
-CREATE OR REPLACE FUNCTION fencewatch.viewed_columns() RETURNS text[]
+-- The columns of the work table that mean nothing to Fencewatch. The archive has all the others.
+CREATE OR REPLACE FUNCTION fencewatch.own_columns() RETURNS text[]
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     RETURN ARRAY(SELECT a.attname
-                   FROM pg_class v
-                   JOIN pg_rewrite w ON w.ev_class = v.oid
-                   JOIN pg_depend d ON d.classid = 'pg_rewrite'::regclass AND d.objid = w.oid
-                   JOIN pg_attribute a ON a.attrelid = d.refobjid AND a.attnum = d.refobjsubid
-                  WHERE v.relname = 'work_item' AND v.relnamespace = to_regnamespace('public')
-                    AND v.relowner = 'fencewatch_owner'::regrole AND d.refobjid = 'fencewatch.work_item'::regclass
+                   FROM pg_attribute a
+                  WHERE a.attrelid = 'fencewatch.work_item'::regclass AND a.attnum > 0 AND NOT a.attisdropped
+                    AND NOT EXISTS (SELECT FROM pg_attribute o
+                                     WHERE o.attrelid = 'fencewatch.archived_item'::regclass AND o.attname = a.attname)
                   ORDER BY a.attnum);
 END $$;
 
--- Whether a write changes other columns than these, and than those that mean nothing to Fencewatch. To a trigger, a
--- generated column always looks changed.
+-- Whether a write changes more than these columns and the table's own. To a trigger, a generated column always looks
+-- changed.
 CREATE OR REPLACE FUNCTION fencewatch.changes_more(was fencewatch.work_item, is_now fencewatch.work_item, than text[])
 RETURNS boolean
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
-DECLARE
-    plain CONSTANT text[] := '{tenant_id, operation_id, payload_hash, payload_ref, state, fence, lease_owner,
-                               lease_expires_at, attempts, max_attempts, outcome_code, updated_at}';
-    own text[];
 BEGIN
     IF to_jsonb(is_now) - than = to_jsonb(was) - than THEN
         RETURN false;
     END IF;
-    own := ARRAY(SELECT c FROM unnest(fencewatch.viewed_columns()) c WHERE c <> ALL (plain));
-    RETURN to_jsonb(is_now) - than - own <> to_jsonb(was) - than - own;
+    than := than || fencewatch.own_columns();
+    RETURN to_jsonb(is_now) - than <> to_jsonb(was) - than;
 END $$;
 
 -- The time that a program gives a queued row. It may order or delay its claims by it.
@@ -95,11 +89,13 @@ CREATE OR REPLACE FUNCTION fencewatch.keep_rights() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     named name[] := (SELECT a.workers FROM fencewatch.adoption a WHERE a.flipped_at IS NOT NULL);
-    columns text := (SELECT string_agg(quote_ident(c), ', ') FROM unnest(fencewatch.viewed_columns()) c);
+    columns text := concat('tenant_id, operation_id, payload_hash, payload_ref, state, fence, lease_owner,'
+                           ' lease_expires_at, attempts, max_attempts, outcome_code, updated_at',
+                           (SELECT string_agg(format(', %I', c), '') FROM unnest(fencewatch.own_columns()) c));
     workers text;
     readers text;
 BEGIN
-    IF named IS NULL OR columns IS NULL THEN
+    IF named IS NULL OR to_regclass('public.work_item') IS NULL THEN
         RETURN;
     END IF;
     SELECT string_agg(quote_ident(r.rolname), ', ') INTO workers
@@ -129,6 +125,6 @@ BEGIN
 END $$;
 
 GRANT EXECUTE ON FUNCTION
-    fencewatch.is_adopted_type, fencewatch.viewed_columns, fencewatch.changes_more, fencewatch.queued_time
+    fencewatch.is_adopted_type, fencewatch.own_columns, fencewatch.changes_more, fencewatch.queued_time
     TO fencewatch_worker, fencewatch_keeping, fencewatch_actions, fencewatch_reconciling;
 SELECT fencewatch.keep_rights();

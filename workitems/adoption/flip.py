@@ -1,15 +1,17 @@
 """The flip: one short transaction that locks the table. After it, the database enforces the rules of the protocol."""
 
 import json
+from collections.abc import Sequence
 from typing import Any
 
-from fencewatch.workitems.adoption.inspection import quoted
+from fencewatch.workitems.adoption.inspection import columns, quoted
 from fencewatch.workitems.adoption.locks import Say, patiently
 from fencewatch.workitems.adoption.rows import UNFILLED
 from fencewatch.workitems.adoption.steps import UNNUMBERED, finish_rows
 from fencewatch.workitems.audit_context import audit_context
 from fencewatch.workitems.guards import install
 from fencewatch.workitems.migrating import backfill
+from fencewatch.workitems.migrating.tables import execute
 
 
 class _NotYet(Exception):
@@ -19,8 +21,8 @@ class _NotYet(Exception):
 def flip(*, using: str, say: Say, workers: tuple[str, ...], others: tuple[str, ...]) -> None:
     """Give the table its identity column, guard, policies and rights.
 
-    The old workers keep only the rights of fencewatch_worker. `others` are roles that may read the table. No row
-    security policy names them, so they lose their rights.
+    The old workers and the `others`, which may read the table, lose their rights on it. They get back what they need
+    for the view.
     """
 
     def step(cursor: Any) -> None:
@@ -42,6 +44,7 @@ def flip(*, using: str, say: Say, workers: tuple[str, ...], others: tuple[str, .
             for worker in workers:
                 cursor.execute("SELECT fencewatch.allow_worker(%s, NULL)", [worker])
         cursor.execute("UPDATE fencewatch.adoption SET flipped_at = clock_timestamp()")
+        cursor.execute("SELECT fencewatch.keep_rights()")
 
     while True:
         try:
@@ -50,6 +53,32 @@ def flip(*, using: str, say: Say, workers: tuple[str, ...], others: tuple[str, .
             finish_rows(using=using, say=say)
         else:
             return
+
+
+def catch_up(*, workers: Sequence[str], using: str = "owner", say: Say) -> None:
+    """Give an adopted table's rights to later workers and readers, and show later columns in its view."""
+
+    def step(cursor: Any) -> None:
+        cursor.execute(
+            "SELECT w FROM unnest(%s::text[]) w, fencewatch.adoption a WHERE w <> ALL (a.workers)", [list(workers)]
+        )
+        for (worker,) in cursor.fetchall():
+            with audit_context(reason="adoption: one more of the table's workers", using=using):
+                cursor.execute("SELECT fencewatch.allow_worker(%s, NULL)", [worker])
+            cursor.execute("UPDATE fencewatch.adoption SET workers = workers || %s::name", [worker])
+        cursor.execute("SELECT fencewatch.own_columns(), pg_get_viewdef('public.work_item')")
+        own, query = cursor.fetchone()
+        shown = columns(cursor)
+        if new := [name for name in own if name not in shown and name.removeprefix("own_") not in shown]:
+            listed, _, table = query.rpartition("FROM")
+            listed += "".join(f", {quoted(name)} " for name in new)
+            execute(
+                cursor, f"CREATE OR REPLACE VIEW public.work_item WITH (security_invoker = true) AS {listed}FROM{table}"
+            )
+            say(f"new columns of the view: {', '.join(new)}")
+        cursor.execute("SELECT fencewatch.keep_rights()")
+
+    patiently(step, using=using, say=say, table="public.work_item")  # this locks the view first, and then its table
 
 
 def _make_identity(cursor: Any) -> None:

@@ -96,7 +96,7 @@ SELECT format('%s %s, so that no rule would bind it: give the old workers a role
  WHERE rolsuper OR rolbypassrls OR pg_has_role(oid, to_regrole('fencewatch_owner'), 'MEMBER')
 UNION ALL
 SELECT string_agg(DISTINCT r.name, ', ')
-       || ' may write the table too: name each as a worker, or revoke its rights on it.'
+       || ' may write the table too: add --worker ROLE for each role that does, or revoke its rights on it.'
   FROM work,
        LATERAL (SELECT work.relacl UNION ALL SELECT attacl FROM live) AS rights (acl),
        aclexplode(rights.acl) a,

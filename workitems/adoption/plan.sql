@@ -13,6 +13,11 @@ SELECT 'database', format('%%s stays the owner of the database. It can still dro
                           ' log.', datdba::regrole)
   FROM work WHERE NOT (SELECT rolsuper FROM pg_roles WHERE oid = datdba)
 UNION ALL
+SELECT 'database', format('%%s gains %%s on the table.', w.rolname, string_agg(may, ' and '))
+  FROM work, worker w, unnest('{SELECT,INSERT,UPDATE}'::text[]) may
+ WHERE NOT has_table_privilege(w.oid, work.oid, may)
+ GROUP BY w.rolname
+UNION ALL
 SELECT 'database', 'The roles of Fencewatch get CONNECT, which PUBLIC has not.'
  WHERE NOT has_database_privilege('public', current_database(), 'CONNECT')
 UNION ALL

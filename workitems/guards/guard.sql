@@ -229,7 +229,9 @@ CREATE OR REPLACE FUNCTION fencewatch.guard_leave() RETURNS trigger
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     IF OLD.state <> 'claimed' THEN
-        RAISE EXCEPTION 'no arrow from % to %', OLD.state, NEW.state USING ERRCODE = 'FW002';
+        RAISE EXCEPTION 'no arrow from % to %', OLD.state, NEW.state USING ERRCODE = 'FW002',
+            HINT = 'Only a claimed row changes its state by UPDATE. People redrive, approve and close the others on'
+                   ' the pages of Fencewatch.';
     END IF;
     IF NEW.state IN ('queued', 'quarantined') AND OLD.effect_fence = OLD.fence
        AND (current_user = 'fencewatch_owner' AND NEW.outcome_code IN ('pending', 'away:rate_limited'))

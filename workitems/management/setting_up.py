@@ -95,7 +95,7 @@ class SettingUp(BaseCommand):
         if name is None and people.objects.using("owner").exists():
             return False
         name = name or getpass.getuser()
-        password = secrets.token_urlsafe(12)
+        password = "-".join(secrets.token_hex(3) for _ in range(4))  # easy to copy from a sentence
         try:
             person = people.objects.db_manager("accounts").create_user(name, password=password)
         except IntegrityError:  # there is somebody with this name

@@ -12,9 +12,10 @@ from django.db import connections
 
 from fencewatch.workitems import adoption
 from fencewatch.workitems.adoption import hand_over, inspection
+from fencewatch.workitems.adoption.flip import catch_up
 from fencewatch.workitems.adoption.plan import plan
 from fencewatch.workitems.errors import FencewatchError
-from fencewatch.workitems.guards import drift, install
+from fencewatch.workitems.guards import drift
 from fencewatch.workitems.management.setting_up import SettingUp, place_of, with_defaults
 from fencewatch.workitems.project import database_setup, environment_file
 from fencewatch.workitems.tenancy import install_context_key
@@ -34,6 +35,7 @@ Without an administrator's address, set the addresses of the roles in the enviro
 does the rest.
 """
 NO_ADMINISTRATOR = "name the database and its administrator: --admin-url postgresql://postgres:...@host/shop."
+TWO_PEOPLE = "A redrive or an approval takes two people: run this command with one more --person NAME, now or later."
 LONGEST_NAME = 150  # of a person, in Django's table
 
 
@@ -105,6 +107,8 @@ class Command(SettingUp):
             is_untouched = self._look(connection, workers)
             if options["dry_run"]:
                 self.stdout.write(
+                    f"Sign-ins with all roles: {', '.join(people) or 'yours, if there is nobody yet'}."
+                    f"{f' {TWO_PEOPLE}' if len(people) < 2 else ''}\n"
                     f"This folder gets {environment_file.NAME}, with the addresses and passwords of the new roles.\n"
                     "Nothing was changed. To adopt the table, run this command without --dry-run."
                 )
@@ -118,8 +122,10 @@ class Command(SettingUp):
             self._connect(variables)
             hand_over.hand_over(connection, workers=workers, say=self.stderr.write)
         found = adoption.adopt(workers=workers, say=self.stderr.write)
-        if not install.is_current():  # an earlier release adopted the table
-            call_command("migrate", verbosity=0)
+        if not is_untouched:
+            call_command("migrate", verbosity=0)  # an earlier release may have adopted the table
+            catch_up(workers=workers, say=self.stderr.write)
+            found = adoption.report() or found
         install_context_key(key=bytes.fromhex(variables["FENCEWATCH_CONTEXT_KEY"]))
         self._print(found)
         self._add_people(people)
@@ -162,10 +168,7 @@ class Command(SettingUp):
         if not names:
             self._add_person(None)
         if people.count() == 1:
-            self.stdout.write(
-                "There is only one person, and a redrive or an approval takes two. Run this command again with"
-                " --person NAME."
-            )
+            self.stdout.write(f"There is only one person. {TWO_PEOPLE}")
 
     def _print(self, found: adoption.Report) -> None:
         self.stdout.write(f"{found.rows:,} rows converted; workers: {', '.join(found.workers)}")
