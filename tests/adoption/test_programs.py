@@ -270,7 +270,8 @@ def test_people_act_on_rows_that_have_a_generated_column(old: Old) -> None:
     with psycopg.connect(old.address, autocommit=True) as app:
         app.execute(insert(key="'acting', 'op-1'").encode())
         app.execute(f"UPDATE work_item SET {TAKE} WHERE tenant_id = 'acting'".encode())
-    assert act(ada, "revoke", digest_of("acting", "op-1"), seen("acting")).outcome == "applied"
+    acted = act(ada, "revoke", row("acting")["op_digest"], seen("acting"))
+    assert acted.outcome == "applied", acted
     declare({"operation_prefix": "op-"})
     assert row("acting")["job_type"] == "payouts"
     rotate_tenant_key(tenant_id="acting")

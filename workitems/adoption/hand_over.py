@@ -60,7 +60,8 @@ def _table(workers: Sequence[str]) -> str:
     return f"""\
     DECLARE
         former regrole := (SELECT relowner FROM pg_class WHERE oid = 'public.work_item'::regclass);
-        deleters text := (SELECT string_agg(quote_ident(r), ', ') FROM unnest(ARRAY[{", ".join(map(literal, workers))}]) r
+        deleters text := (SELECT string_agg(quote_ident(r), ', ')
+                            FROM unnest(ARRAY[{", ".join(map(literal, workers))}]) r
                            WHERE has_table_privilege(r, 'public.work_item', 'DELETE'));
         numbers regclass;
     BEGIN

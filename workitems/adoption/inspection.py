@@ -44,6 +44,7 @@ ROWS = {
     ),
     "fence is above 2^61, where the server's timeline cannot be read from it": "fence > 2305843009213693952",
 }
+_BAD_ROWS = "%s rows, whose %s: find them by `SELECT * FROM work_item WHERE %s`, then correct or remove them."
 _PARKED = (
     "b.state = 'claimed' AND (b.lease_expires_at IS NULL OR b.fence < 0)"
     " OR b.state = 'queued' AND greatest(b.attempts, 0) >= greatest(b.max_attempts, 1)"
@@ -121,8 +122,8 @@ def checks(workers: Iterable[str], *, only_roles: bool = False) -> str:
         "relations": [name.split()[0] for kind in ("table", "index", "sequence") for name in names_of_ours(kind)],
     }
     bad_rows = ", ".join(
-        f"CASE WHEN bool_or({condition}) THEN format('%s rows, whose %s: find them by `SELECT * FROM work_item WHERE %s`,"
-        f" then correct or remove them.', count(*) FILTER (WHERE {condition}), {literal(what)}, {literal(condition)}) END"
+        f"CASE WHEN bool_or({condition}) THEN format({literal(_BAD_ROWS)}, count(*) FILTER (WHERE {condition}),"
+        f" {literal(what)}, {literal(condition)}) END"
         for what, condition in ROWS.items()
     )
     parts = {

@@ -32,7 +32,8 @@ def plan(cursor: Any, *, workers: Sequence[str]) -> str:
         "The database": [*_database(workers), *found["database"]],
         "The table public.work_item": [*found["table"], *_table(cursor, rows=rows)],
         f"Its {rows:,} rows": [
-            "Each is written once, in small batches, while your workers go on. None is deleted until somebody sets a rule.",
+            "Each is written once, in small batches, while your workers go on.",
+            "Fencewatch deletes none until somebody sets a rule.",
             *(f"{count:,} to correct: {what}" for what, count in corrections.items()),
             *([] if corrections else ["None has to be corrected."]),
         ],
@@ -55,13 +56,13 @@ def _database(workers: Sequence[str]) -> list[str]:
         f"The server gets the roles beside_fencewatch and {len(ROLES)} named fencewatch_*, unless it has them.",
         "The database gets the schema fencewatch with Fencewatch's tables, and fencewatch_original for an undo.",
         (
-            f"The workers ({', '.join(workers)}) become members of fencewatch_worker: they may read, insert and update the"
-            " rows of all tenants. Their passwords, settings and other tables stay as they are."
+            f"The workers ({', '.join(workers)}) become members of fencewatch_worker: they may read, insert and"
+            " update the rows of all tenants. Their passwords, settings and other tables stay as they are."
         ),
         (
             "PUBLIC loses TEMPORARY and CREATE on the database, CREATE on the schema public, DO blocks and new PL/pgSQL"
-            " functions, advisory locks, pg_notify, large objects, and a few more functions with which one role can stop all"
-            " others. Every role that exists now keeps them, and CONNECT stays. A later role needs:"
+            " functions, advisory locks, pg_notify, large objects, and a few more functions with which one role can"
+            " stop all others. Every role that exists now keeps them, and CONNECT stays. A later role needs:"
             " GRANT beside_fencewatch TO its_name;"
         ),
     ]
@@ -73,14 +74,15 @@ def _table(cursor: Any, *, rows: int) -> list[str]:
     own = [name for name in names if name not in inspection.COLUMNS]
     indexes = [name for name in inspection.names_of_ours("index") if name.endswith(" on work_item")]
     cursor.execute(
-        "SELECT pg_size_pretty(size), pg_size_pretty(size + %s::bigint) FROM pg_total_relation_size('public.work_item') size",
+        "SELECT pg_size_pretty(size), pg_size_pretty(size + %s::bigint)"
+        "  FROM pg_total_relation_size('public.work_item') size",
         [rows * ADDED_BYTES_A_ROW + OWN_BYTES],
     )
     size, needed = cursor.fetchone()
     return [
         (
-            "It moves to the schema fencewatch. A view keeps its name, its columns and their defaults, so your statements"
-            " still find it."
+            "It moves to the schema fencewatch. A view keeps its name, its columns and their defaults, so your"
+            " statements still find it."
         ),
         f"It gets {len(added)} columns that the view does not show: {', '.join(added)}.",
         *([f"Your own columns stay, and your programs write them as before: {', '.join(own)}."] if own else []),
@@ -90,8 +92,9 @@ def _table(cursor: Any, *, rows: int) -> list[str]:
             if name in added
         ),
         (
-            f"It gets {len(indexes) - 1} indexes, {len(inspection.our_constraints()) - 1} constraints, fillfactor 70, more"
-            " frequent autovacuum, row security, and triggers that check each write and record its history."
+            f"It gets {len(indexes) - 1} indexes, {len(inspection.our_constraints()) - 1} constraints,"
+            " fillfactor 70, more frequent autovacuum, row security, and triggers that check each write"
+            " and record its history."
         ),
         f"It takes {size} of disk. The adoption needs about {needed} more, and writes as much WAL.",
         "It is locked a few times for a moment. A statement waits a second at most, or five among long transactions.",

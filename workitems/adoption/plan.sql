@@ -31,7 +31,8 @@ SELECT 'table', format('The column %%I is NOT NULL without a default, so only yo
   FROM work JOIN pg_attribute a ON a.attrelid = work.oid
  WHERE attnum > 0 AND attnotnull AND NOT (attisdropped OR atthasdef OR attidentity <> '' OR attname = ANY (%(known)s))
 UNION ALL
-SELECT 'table', format('The sequence %%I moves with it. Defaults still use it, and its old name finds nothing.', c.relname)
+SELECT 'table', format('The sequence %%I moves with it. Defaults still use it, and its old name finds nothing.',
+                       c.relname)
   FROM work
   JOIN pg_depend d ON d.classid = 'pg_class'::regclass AND d.refobjid = work.oid
   JOIN pg_class c ON c.oid = d.objid AND c.relkind = 'S'
@@ -42,7 +43,8 @@ SELECT 'table', 'Your indexes and constraints stay: ' || string_agg(DISTINCT quo
                  WHERE x.indrelid = work.oid AND NOT x.indisprimary
                 UNION ALL
                 SELECT conname FROM pg_constraint
-                 WHERE conrelid = work.oid AND contype = 'c' AND pg_get_constraintdef(oid) <> ALL (%(checks)s)) own (name)
+                 WHERE conrelid = work.oid AND contype = 'c'
+                   AND pg_get_constraintdef(oid) <> ALL (%(checks)s)) own (name)
 HAVING count(*) > 0
 UNION ALL
 SELECT 'others', format('%%s owns the table and is not named as a worker: it can only read from now on.', o.rolname)
@@ -76,7 +78,8 @@ SELECT DISTINCT 'others', format('The view %%s follows the table, and goes on wo
 UNION ALL
 SELECT 'others', format('The publication %%I will send the table as fencewatch.work_item, with the new columns.'
                         ' Subscribers that lack it stop.', p.pubname)
-       || CASE WHEN p.puballtables THEN ' It will also send all other tables of Fencewatch, with their keys.' ELSE '' END
+       || CASE WHEN p.puballtables THEN ' It will also send all other tables of Fencewatch, with their keys.'
+               ELSE '' END
   FROM pg_publication p
  WHERE p.puballtables OR p.oid IN (SELECT prpubid FROM work JOIN pg_publication_rel r ON r.prrelid = work.oid)
 UNION ALL

@@ -50,7 +50,7 @@ SELECT format('ALTER VIEW public.work_item ALTER %I SET DEFAULT %s', a.attname, 
 
 
 def move(*, using: str, say: Say) -> None:
-    """Move the table into our schema. A view keeps its old name, columns and defaults, with the rights of its caller."""
+    """Move the table into our schema. A view with its caller's rights keeps the old name, columns and defaults."""
 
     def step(cursor: Any) -> None:
         names = columns(cursor)

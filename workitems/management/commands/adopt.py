@@ -31,8 +31,8 @@ everything before it changes anything. You can stop it at any time and run it ag
 would change, for the table and for your programs.
 
 Without an administrator's address, set the addresses of the roles in the environment. A DBA then runs the output of
-`fencewatch roles` and `fencewatch adopt --script --worker ROLE` in one transaction, and `fencewatch adopt --worker ROLE`
-does the rest.
+`fencewatch roles` and `fencewatch adopt --script --worker ROLE` in one transaction, and
+`fencewatch adopt --worker ROLE` does the rest.
 """
 NO_ADMINISTRATOR = "name the database and its administrator: --admin-url postgresql://postgres:...@host/shop."
 TWO_PEOPLE = "A redrive or an approval takes two people: run this command with one more --person NAME, now or later."
