@@ -17,7 +17,6 @@ from fencewatch.workitems.identifiers import pads, tenant_digest
 from fencewatch.workitems.operations.rotation import rotate_tenant_key
 from fencewatch.workitems.tenancy import install_context_key
 from tests.factories.actions import act, seen
-from tests.factories.items import row
 from tests.factories.old_database import INSERT, Old, old_database
 from tests.factories.people import add_person, digest_of, signed_in
 from tests.factories.plain_worker import declare
@@ -270,10 +269,12 @@ def test_people_act_on_rows_that_have_a_generated_column(old: Old) -> None:
     with psycopg.connect(old.address, autocommit=True) as app:
         app.execute(insert(key="'acting', 'op-1'").encode())
         app.execute(f"UPDATE work_item SET {TAKE} WHERE tenant_id = 'acting'".encode())
-    acted = act(ada, "revoke", row("acting")["op_digest"], seen("acting"))
+    acted = act(ada, "revoke", bytes.fromhex(digest_of("acting")), seen("acting"))
     assert acted.outcome == "applied", acted
     declare({"operation_prefix": "op-"})
-    assert row("acting")["job_type"] == "payouts"
+    with old.superuser() as superuser:
+        found = superuser.execute("SELECT job_type, own_job_type FROM work_item WHERE tenant_id = 'acting'")
+        assert found.fetchone() == ("payouts", "mail")
     rotate_tenant_key(tenant_id="acting")
 
 
