@@ -107,6 +107,7 @@ def configuration(*, level: str) -> dict[str, Any]:
             # an invalid Host header is text from an attacker
             "django.security.DisallowedHost": {"level": "CRITICAL"},
             "httpx": {"level": "WARNING"},
+            "httpcore": {"level": "WARNING"},  # the headers of a reply may hold identifiers and cookies
             "botocore": {"level": "WARNING"},
             # one line for each try to reach a collector that is away
             "opentelemetry": {"level": "ERROR"},

@@ -110,6 +110,10 @@ def test_encoding_and_line_ends_change_nothing(read, encoding, line_end):
     assert read(GOOD.replace("\n", line_end).encode(encoding)) == read(GOOD)
 
 
+def test_an_accent_that_is_saved_apart_from_its_letter_names_the_same_team(read):
+    assert read(GOOD.replace("ü", "u\u0308")) == read(GOOD)
+
+
 def test_an_oversized_file_is_refused_without_being_read(file):
     with file.open("wb") as opened:
         opened.truncate(LIMIT_BYTES * 2**18)

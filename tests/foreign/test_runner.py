@@ -223,6 +223,7 @@ def test_the_keeper_runs_in_a_folder_of_setup_and_gives_away_no_secret(
     settings.write_text("".join(f"{name}={value}\n" for name, value in written.items()))
     file.write_text(FILE.replace("not_found", 'headers = { Authorization = "${TOKEN}" }\nnot_found'))
     swept(foreign, superuser, tenant)
+    system.answers(404, {}, {"Content-Location": f"/{tenant}/op-1"})
     process, log = start_process(
         *("-m", "fencewatch", "keeper", *([] if by_setting else ["--job-types", str(file)])),
         **dict.fromkeys(urls),

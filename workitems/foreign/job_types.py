@@ -3,6 +3,7 @@
 import hashlib
 import json
 import re
+import unicodedata
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import combinations
@@ -127,7 +128,7 @@ def _columns(table: Table) -> dict[str, Any]:
     """What is left out gets the default of fencewatch.declare_job_types."""
     target = TARGETS[table.choice("target", TARGETS)]
     row: dict[str, Any] = {key: _prefix(table, key) for key in _PREFIXES}
-    row |= {key: table.text(key) for key in (*_OWNERS, "runbook") if key in table}
+    row |= {key: unicodedata.normalize("NFC", table.text(key)) for key in (*_OWNERS, "runbook") if key in table}
     row |= {column: table.seconds(key, most="1d") for key, column in _DURATIONS.items() if key in table}
     row |= {"target": str(target), "second_person": sorted(set(table.texts("second_person")))}
     if "runbook" in row and not is_address(row["runbook"]):

@@ -14,7 +14,14 @@ from fencewatch.workitems.foreign.sources import NoAnswer, Query, Url, source_in
 from fencewatch.workitems.foreign.templates import Identifiers, NotSent
 from fencewatch.workitems.foreign.toml_file import Table
 from fencewatch.workitems.jobs.api_look_up import FOUND
-from fencewatch.workitems.jobs.providers.classifier import at, classify, json_of, reference_in
+from fencewatch.workitems.jobs.providers.classifier import (
+    OF_ENVELOPES,
+    at,
+    classify,
+    json_of,
+    names_an_error,
+    reference_in,
+)
 from fencewatch.workitems.jobs.providers.outcome import Outcome
 from fencewatch.workitems.jobs.providers.statuses import CANCELLED
 from fencewatch.workitems.jobs.reconcile import Answer, cannot_tell, did_not_happen, happened
@@ -36,7 +43,7 @@ _DOUBTS = {
     "no_status": "the record has no status",
     "unknown_status": "the status is not known; name it in the file",
     "mixed_statuses": "the record has statuses that disagree",
-    "error_in_reply": "the reply names an error, or a failure without an id",
+    "error_in_reply": "the reply names an error, or a failure without an id; status_field lets that count",
 }
 _REQUEST = httpx.Request("GET", "/")  # the classifier is stricter with the reply to a look-up
 
@@ -160,6 +167,10 @@ class LookUp:
             status = at(record, *(int(step) if step.isdecimal() else step for step in self.status_field.split(".")))
             if not _is_word(status):
                 return cannot_tell(answer="the record lacks the file's status_field")
+            is_vague = _word(status) in OF_ENVELOPES - self.words["succeeded"]
+            is_anonymous = not is_row and isinstance(record, dict) and self._classify(record).reference is None
+            if is_anonymous and (is_vague or names_an_error(record)):
+                return cannot_tell(answer="the reply has no id, and its status may be that of the request")
             record = {"status": _word(status)}
         # The classifier believes a failure only of a record with an id. Here the file has said what the record is.
         outcome = self._classify({**record, "id": "-"} if is_row or self.status_field else record)

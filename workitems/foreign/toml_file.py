@@ -115,7 +115,7 @@ class Table:
     def choice(self, key: str, choices: Collection[str]) -> str:
         """One of these texts. The first is the default."""
         value = self.get(key, str, next(iter(choices))).lower()
-        found = [choice for choice in choices if re.sub("[ _-]", "", value) == re.sub("[ _-]", "", choice)]
+        found = [choice for choice in choices if re.sub(r"[\s_-]", "", value) == re.sub(r"[\s_-]", "", choice)]
         if not found:
             self.refuse(key, f"""must be one of {", ".join(f'"{choice}"' for choice in choices)}.""")
         return found[0]

@@ -18,7 +18,7 @@ REFUSALS = frozenset({400, 402, 404, 405, 406, 410, 413, 414, 415, 422})
 _STATUS_FIELDS = ("status", "state", "resultCode", "result", "outcome")
 _REFERENCE_FIELDS = ("id", "pspReference", "sid", "payout_batch_id", "MessageId")
 _NOT_DONE = statuses.PENDING | statuses.REFUSED
-_OF_ENVELOPES = frozenset({"ok", "success", "successful"})  # these may only say that the request was understood
+OF_ENVELOPES = frozenset({"ok", "success", "successful"})  # these may only say that the request was understood
 _ENVELOPES = ("data", "result")
 # In lower case. The last five are how AWS reports that a part of a call failed.
 _ERROR_FIELDS = frozenset(
@@ -113,11 +113,11 @@ def _of_body(response: httpx.Response, body: _Object, words: Mapping[str, str]) 
         if reference is None and (_is_look_up(response) or _KEY_WAS_USED.search(response.content[:_SEARCHED_BYTES])):
             return Outcome.doubt("error_in_reply")
         return Outcome.refused(said[-1], reference=reference, conclusive=reference is not None)
-    if set(said) <= _OF_ENVELOPES and _has_trouble(body):
+    if set(said) <= OF_ENVELOPES and _has_trouble(body):
         return Outcome.doubt("mixed_statuses", reference=reference)
-    if said and set(said) <= _OF_ENVELOPES and reference is None and _is_look_up(response):
+    if said and set(said) <= OF_ENVELOPES and reference is None and _is_look_up(response):
         return Outcome.doubt("no_status")  # the look-up has succeeded, and has named no operation
-    if any(map(_names_an_error, layers)):
+    if any(map(names_an_error, layers)):
         return Outcome.doubt("error_in_reply", reference=reference)
     if not kinds:
         return _without_status(response, layers, reference)
@@ -215,7 +215,8 @@ def _asks_for(request: httpx.Request, status: str) -> bool:
     return False
 
 
-def _names_an_error(layer: _Object) -> bool:
+def names_an_error(layer: _Object) -> bool:
+    """Whether an object has a field with an error, or a flag that denies success."""
     has_field = any(value and value != "0" for name, value in layer.items() if name.lower() in _ERROR_FIELDS)
     return has_field or any(layer.get(name) is False for name in ("ok", "success", "approved"))
 
