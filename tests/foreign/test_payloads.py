@@ -65,6 +65,12 @@ def test_the_preview_names_faults_and_declared_keys(check, system):
     assert [member["key"] for member in findings["structure"]["members"]] == ["cents", "undeclared key of 2 characters"]
 
 
+def test_a_required_key_counts_as_declared(check, system):
+    system.answers(200, BODY)
+    members = check(URL + 'schema = { required = ["cents"] }').findings["structure"]["members"]
+    assert [member["declared"] for member in members] == [True, False]
+
+
 def test_only_a_payload_with_a_schema_has_to_be_json(check, system):
     system.answers(200, b"<refund/>")
     stored = hashlib.sha256(b"<refund/>").digest()

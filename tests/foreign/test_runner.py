@@ -98,6 +98,20 @@ def test_did_not_happen_is_evidence_for_a_redrive_after_the_settle_time(
     assert act(ada, "redrive", digest, seen(tenant)).because == because
 
 
+@pytest.mark.parametrize(
+    ("status", "headline"),
+    [(401, "The look-up failed: HTTP 401"), (404, "No certain answer: not found, but the reply is a web page")],
+)
+def test_the_page_says_why_a_look_up_cannot_tell(
+    keeper, system, foreign, superuser, tenant, ada, caplog, status, headline
+):
+    digest = swept(foreign, superuser, tenant)
+    system.answers(status, b"<html>")
+    until(keeper(FILE), lambda: verdicts(superuser))
+    assert headline in signed_in(ada).get(reverse("item", args=[digest.hex()])).text
+    assert ("a look-up of refund failed: HTTP 401" in caplog.text) == (status == 401)
+
+
 def test_a_slow_system_holds_up_no_other(keeper, system, other_system, foreign, superuser, tenant, ada):
     for number in range(runner.AT_ONCE + 2):
         swept(foreign, superuser, tenant, f"slow-{number}")

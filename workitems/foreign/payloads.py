@@ -93,8 +93,14 @@ class Payloads:
                 return None, {}
             return QuarantineReason.UNPARSEABLE, {"rule": refused.rule, "region": region_of(refused.offset, len(body))}
         broken = [asdict(fault) for fault in faults(value, self.schema)] if self.schema else []
-        findings = {"structure": structure(value, self.schema or {})}
+        findings = {"structure": structure(value, _with_required(self.schema or {}))}
         return (QuarantineReason.SCHEMA_INVALID, {**findings, "faults": broken}) if broken else (None, findings)
+
+
+def _with_required(schema: JsonSchema) -> JsonSchema:
+    """A schema for the preview, in which keys that are only required count as declared too."""
+    lists = [names for keyword, names in keywords(schema) if keyword == "required" and isinstance(names, list)]
+    return {"allOf": [schema], "properties": {str(name): True for names in lists for name in names}}
 
 
 def _written_like(stored: bytes, digest: bytes) -> bytes:

@@ -130,11 +130,15 @@ class Runner(Thread):
             result = _unanswered(taken, _CHANGED)
         if isinstance(taken, reconciler.Run):
             assert isinstance(result, Answer)
+            if cause := result.evidence.get("error"):
+                log.warning("a look-up of %s failed: %s", slot[1], cause)
             if pause := result.evidence.get(PAUSE):
                 self._paused_until[slot[1]] = time.monotonic() + float(pause)
             reconciler.land(taken, result, using=self._using)
         else:
             assert isinstance(result, checker.Checked)
+            if cause := result.findings.get("not_read"):
+                log.warning("a payload of %s was not read: %s", slot[1], cause)
             checker.land(taken, result, using=self._using)
 
 

@@ -144,7 +144,7 @@ def land(run: Run, answer: Answer, *, using: str = "reconciler") -> Landed:
             [run.run_id, run.owner, str(answer.verdict), code, json.dumps(dict(answer.evidence))],
         )
         landed = _LANDED.get(cursor.fetchone()[0], Landed.UNKNOWN)
-    log.info("%s asked: %s, %s", show(run.claim.op_digest), answer.verdict, landed)
+    log.info("%s asked: the answer is %s, and the item is %s", show(run.claim.op_digest), answer.verdict, landed)
     return landed
 
 

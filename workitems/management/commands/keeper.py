@@ -81,6 +81,7 @@ class Command(BaseCommand):
             asks.start()
             Thread(target=runner.keep_assigning, args=[ends], name="assign", daemon=True).start()
             self.stdout.write(f"Job types from {file}: {', '.join(job.name for job in declared) or 'none'}.")
+            self.stdout.write("This keeper runs their look-ups and checks, also while another one has the turn.")
             self.stdout.flush()
         while not stopped:
             time.sleep(0.2)  # an Event could lock itself up, if the signal comes while it is in use
