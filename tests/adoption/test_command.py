@@ -5,7 +5,8 @@ import re
 import secrets
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -14,9 +15,10 @@ import psycopg
 import pytest
 
 from fencewatch.demo import servers
-from tests.factories.old_database import INSERT, PUT_RIGHT, TABLE, fill
+from tests.factories.old_database import INSERT, PUT_RIGHT, TABLE, OldWorker, fill
 from tests.fixtures.cluster import FOLDER
-from tests.fixtures.processes import ROOT, WAIT_SECONDS
+from tests.fixtures.processes import ROOT, WAIT_SECONDS, wait_until
+from tests.upgrades.releases import SCHEMAS, code_of
 
 pytestmark = [pytest.mark.programs, pytest.mark.xdist_group("adoption by one command")]
 CATALOGS = (
@@ -38,10 +40,17 @@ class Shop:
             return self.server.url(database="shop")
         return f"postgresql://{role}:secret@127.0.0.1:{self.server.port}/shop"
 
-    def run(self, *words: str, status: int = 0, code: Path = ROOT, **variables: str) -> str:
+    def run(
+        self,
+        *words: str,
+        status: int = 0,
+        code: Path = ROOT,
+        program: Sequence[str] = ("-m", "fencewatch"),
+        **variables: str,
+    ) -> str:
         environment = {name: text for name, text in os.environ.items() if not name.startswith(("FENCEWATCH", "DJANGO"))}
         done = subprocess.run(
-            [sys.executable, "-m", "fencewatch", *words],
+            [sys.executable, *program, *words],
             cwd=self.folder,
             env={**environment, "PYTHONPATH": str(code / "deploy/package"), **variables},
             capture_output=True,
@@ -99,6 +108,7 @@ def shop(server: servers.Postgres, tmp_path: Path) -> Iterator[Shop]:
 
 @pytest.mark.parametrize("admin", ["dba", pytest.param("postgres", marks=pytest.mark.long)])
 def test_a_dry_run_changes_nothing_and_one_command_leads_to_sign_ins(shop: Shop, admin: str) -> None:
+    shop.as_app("CREATE TABLE django_migrations (app text, name text); CREATE TABLE auth_user (id int)")
     shop.as_app("REVOKE CONNECT ON DATABASE shop FROM PUBLIC; GRANT CONNECT ON DATABASE shop TO dba")
     memberships = "SELECT * FROM pg_auth_members WHERE roleid = 'app'::regrole"
     before, members = shop.everything(), shop.superuser.execute(memberships).fetchall()
@@ -227,3 +237,119 @@ def test_the_script_of_a_dba_fails_before_any_change_or_leads_to_an_adoption(sho
     shop.as_app("DROP INDEX work_item_done")
     shop.superuser.execute(both)
     assert "40 rows converted" in shop.run("adopt", "--worker", "app", **variables)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("upgrade", ["migrate", "adopt"])
+def test_a_table_that_an_earlier_release_adopted_gets_the_new_behaviour_by_the_upgrade(
+    shop: Shop, upgrade: str
+) -> None:
+    earlier, variables = code_of(SCHEMAS[3]), addresses(shop)
+    shop.superuser.execute("CREATE ROLE reader LOGIN PASSWORD 'secret'")
+    shop.superuser.execute("ALTER DATABASE shop OWNER TO postgres")  # that release refuses a worker who owns it
+    shop.as_app("ALTER TABLE work_item ADD note text; GRANT SELECT ON work_item TO reader")
+    scripts = [
+        shop.run(*words, code=earlier, **variables) for words in (["roles"], ["adopt", "--script", "--worker", "app"])
+    ]
+    shop.superuser.execute("".join(scripts).encode())
+    shop.run("adopt", "--worker", "app", code=earlier, **variables)
+    insert = (
+        "INSERT INTO work_item (tenant_id, operation_id, payload_hash, payload_ref, max_attempts, note, updated_at)"
+        " VALUES ('new', 'a', 'h', 'r', 8, 'kept', now()) RETURNING max_attempts, note"
+    )
+    with pytest.raises(psycopg.errors.InsufficientPrivilege):
+        shop.as_app(insert)
+    if upgrade == "migrate":
+        shop.run("migrate", **variables)
+    else:
+        assert "Sign in as ann" in shop.adopt("--new-passwords", "--person", "ann")
+        variables = {}
+    assert shop.as_app(insert) == [(8, "kept")]
+    with psycopg.connect(shop.url("reader")) as reader:
+        assert reader.execute("SELECT count(*) FROM work_item").fetchone() == (41,)
+    assert "no differences" in shop.run("drift", **variables)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("admin", ["dba", "postgres"])
+def test_the_command_is_stopped_after_each_step_while_the_programs_go_on(shop: Shop, admin: str) -> None:
+    shop.superuser.execute("CREATE ROLE counter LOGIN PASSWORD 'secret'")
+    shop.as_app("ALTER TABLE work_item ADD number serial, ADD fault text; GRANT SELECT (state) ON work_item TO counter")
+    stop = (
+        "import os, sys, django; from importlib import import_module; from fencewatch.workitems.management import command_line\n"
+        "set_up = django.setup\n"
+        "def setup():\n"
+        "    set_up(); module, name = os.environ['STOP_AT'].split(':')\n"
+        "    setattr(import_module(f'fencewatch.workitems.{module}'), name, lambda *a, **k: os._exit(9))\n"
+        "django.setup = setup; command_line.main(['fencewatch', *sys.argv[1:]])"
+    )
+    words = ["adopt", "--admin-url", shop.url(admin), "--worker", "app", "--person", "ann"]
+    worker = OldWorker(shop.url("app"), lock_timeout="10s")
+    with worker.working(), psycopg.connect(shop.url("counter"), autocommit=True) as counter:
+        for step in (
+            "adoption.hand_over:hand_over",
+            "adoption.steps:move",
+            "adoption:_migrate",
+            "adoption.steps:add_columns",
+            "adoption.steps:add_indexes",
+            "adoption:flip",
+            "adoption.steps:validate",
+            "management.setting_up:add_membership",
+        ):
+            shop.run(*words, program=["-c", stop], status=9, STOP_AT=step)
+            shop.adopt("--dry-run", admin=admin)
+            shop.as_app("UPDATE work_item SET fault = 'mine' WHERE operation_id = 'op-1'")
+            assert counter.execute("SELECT count(state) >= 40 FROM work_item").fetchone() == (True,), step
+        assert "ann has all roles" in shop.run(*words)
+    assert (worker.error, worker.lost) == (None, 0)
+    assert worker.completed
+
+
+@pytest.mark.long
+def test_the_command_waits_for_a_long_transaction_without_stopping_others(shop: Shop) -> None:
+    waits = "SELECT count(*) > 0 FROM pg_locks WHERE NOT granted AND relation = 'work_item'::regclass"
+    with psycopg.connect(shop.url("app")) as holder, ThreadPoolExecutor(1) as threads:
+        holder.execute("SELECT FROM work_item")
+        said = threads.submit(shop.adopt)
+        wait_until(
+            lambda: said.done() or shop.superuser.execute(waits).fetchone() == (True,), what="it asks for the lock"
+        )
+        shop.as_app(INSERT, "tenant-0", "meanwhile")
+        holder.rollback()
+        assert "waiting for a moment without long transactions" in said.result()
+
+
+@pytest.mark.long
+def test_publications_and_dumps_behave_as_the_dry_run_says(shop: Shop) -> None:
+    shop.superuser.execute("CREATE PUBLICATION everything FOR ALL TABLES; CREATE PUBLICATION work FOR TABLE work_item")
+    shop.as_app("CREATE TABLE invoice (id int)")
+    said = shop.adopt()
+    assert "The publication work will send the table as fencewatch.work_item" in said
+    assert "all other tables of Fencewatch" in said
+    shop.as_app(INSERT, "new", "a")
+    (folder,) = shop.superuser.execute("SELECT setting FROM pg_config WHERE name = 'BINDIR'").fetchone() or ()
+
+    def dump(*options: str) -> subprocess.CompletedProcess[str]:
+        return subprocess.run(
+            [f"{folder}/pg_dump", *options, shop.url("app")], capture_output=True, text=True, check=False
+        )
+
+    assert "permission denied" in dump().stderr
+    assert "--exclude-schema='fencewatch*'" in said
+    assert "CREATE TABLE public.invoice" in dump("--exclude-schema=fencewatch*", "--exclude-table=work_item").stdout
+    shop.superuser.execute("ALTER ROLE app BYPASSRLS; GRANT pg_read_all_data TO app")
+    assert "COPY fencewatch.work_item" in dump().stdout
+
+
+@pytest.mark.long
+def test_the_disk_of_the_dry_run_is_enough(shop: Shop) -> None:
+    shop.as_app("TRUNCATE work_item")
+    with psycopg.connect(shop.url("app"), autocommit=True) as app:
+        fill(app, rows=50_000)
+        app.execute("VACUUM FULL work_item")
+    size = "SELECT pg_database_size('shop') / 2 ^ 20, pg_current_wal_lsn() - '0/0'"
+    before, wal = shop.superuser.execute(size).fetchone() or ()
+    (needed,) = re.findall(r"needs about (\d+) MB more", shop.adopt())
+    after, wal_after = shop.superuser.execute(size).fetchone() or ()
+    print(f"said {needed} MB, took {after - before:.0f} MB and {(wal_after - wal) / 2**20:.0f} MB of WAL")
+    assert int(needed) / 2 < after - before < int(needed)

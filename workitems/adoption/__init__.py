@@ -77,6 +77,7 @@ def adopt(*, workers: Iterable[str], using: str = "owner", say: Say = print) -> 
     with connections[using].cursor() as cursor:
         if wrong_format := formats.why_not_migrate(cursor):
             raise CannotAdopt(wrong_format)
+        cursor.execute("SET statement_timeout = 0")  # the database may have a limit for all its roles
     with one_at_a_time(using=using, say=say):
         so_far = report(using=using)
         if so_far is None or so_far.flipped_at is None:

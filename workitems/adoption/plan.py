@@ -96,7 +96,7 @@ def _table(cursor: Any, *, rows: int) -> list[str]:
             " fillfactor 70, more frequent autovacuum, row security, and triggers that check each write"
             " and record its history."
         ),
-        f"It takes {size} of disk. The adoption needs about {needed} more, and writes as much WAL.",
+        f"It takes {size} of disk. The adoption needs about {needed} more, and writes at least as much WAL.",
         "It is locked a few times for a moment. A statement waits a second at most, or five among long transactions.",
     ]
 

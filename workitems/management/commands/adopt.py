@@ -184,7 +184,8 @@ class Command(SettingUp):
             return
         self.stdout.write(f"adopted {found.flipped_at:%Y-%m-%d %H:%M} UTC")
         for difference in drift.differences():
-            self.stdout.write(f"difference from a new table: {difference.sentence}")
+            if "work_item" in difference.object:
+                self.stdout.write(f"difference from a new table: {difference.sentence}")
 
 
 def _check_arguments(workers: list[str], people: list[str]) -> None:
