@@ -99,7 +99,7 @@ def forms_of(
         subject = request_subject(item.full, offer.verb) if is_request else item.full
         return ActForm(
             verb=_BY_HAND if offer.verb == "verdict" and by_hand else VERBS[offer.verb],
-            caution=item.facts.caution(offer.verb),
+            caution=item.facts.caution(offer.verb, claims=item.attempts),
             why_not=""
             if is_request
             else why(_AS_RECONCILE.get(offer.because, offer.because) if by_hand else offer.because),

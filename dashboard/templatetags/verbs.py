@@ -6,7 +6,7 @@ from typing import Any
 from django import template
 from django.utils.safestring import mark_safe
 
-from fencewatch.workitems.queries.job_facts import JobFacts
+from fencewatch.workitems.queries.rows import Row
 from fencewatch.workitems.queries.second_person import Answer, Request
 from fencewatch.workitems.verbs import VERBS
 from fencewatch.workitems.verbs.row import Choice
@@ -58,9 +58,9 @@ def effect_of(request: Request) -> str:
 
 
 @register.filter
-def caution(facts: JobFacts, verb: str) -> str:
-    """The warning before a verb on work of this job type; empty: none."""
-    return facts.caution(verb)
+def caution(item: Row, verb: str) -> str:
+    """The warning before a verb on this item; empty: none."""
+    return item.facts.caution(verb, claims=item.attempts)
 
 
 @register.filter

@@ -17,7 +17,7 @@ from tests.factories.actions import (
     check_payload_now,
     seen,
 )
-from tests.factories.items import HASH, add_job_type, enqueue, fail_over, guard_off, row
+from tests.factories.items import HASH, add_job_type, enqueue, fail_over, guard_off, let_leases_run_out, row
 from tests.factories.many_items import fill
 from tests.factories.people import add_person
 from tests.factories.plain_worker import CLAIM, COMPLETE, INSERT, claimed_by, declare, quarantined_by, swept
@@ -293,3 +293,17 @@ def test_the_regular_work_for_foreign_rows_does_not_read_the_whole_table(tenants
         pages = found[0]["Plan"]["Shared Hit Blocks"] + found[0]["Plan"]["Shared Read Blocks"]
         print(f"{pages:6} pages {found[0]['Execution Time']:8.2f} ms  {call}")
         assert pages < 1500, call
+
+
+@pytest.mark.parametrize(
+    ("target", "because"), [({}, "second_person_needed"), ({"target": "B"}, None), (DROPS_REPEATS, None)]
+)
+def test_a_clean_check_does_not_let_one_person_repeat_an_earlier_attempt(
+    foreign, superuser, tenant, pia, target, because
+):
+    declare({"reads_payloads": True} | target)
+    claimed_by(foreign, tenant)
+    let_leases_run_out(superuser)
+    digest = quarantined_by(foreign, tenant)
+    check_payload_now(pia, digest, tenant, job_type="payouts")
+    assert act(pia, "approve", digest, seen(tenant)).because == because

@@ -1,16 +1,19 @@
 """What the pages and the doctor say about work that only workers of other programs run."""
 
+import json
 import re
+from types import SimpleNamespace
 from uuid import UUID
 
 import pytest
 from django.urls import reverse
 
+from fencewatch.workitems.foreign.runner import Runner
 from fencewatch.workitems.management.examination_of_work import workers
 from fencewatch.workitems.notices.troubles import common_troubles
 from tests.factories import batches
 from tests.factories.actions import act, answer_waiting_run, seen
-from tests.factories.items import HASH, add_job_type, row
+from tests.factories.items import HASH, add_job_type, let_leases_run_out, row
 from tests.factories.page_forms import decide_group, form_on, group_page, press, text
 from tests.factories.people import add_person, digest_of, signed_in
 from tests.factories.plain_worker import COMPLETE, INSERT, claimed_by, declare, quarantined_by, swept
@@ -91,6 +94,7 @@ def test_both_persons_and_the_audit_log_learn_that_the_payload_was_not_read(fore
     paul = add_person("paul", tenant, role="approver")
     page = item_page(pia, tenant)
     assert UNREAD in text(page)
+    assert "An attempt before" not in text(page)
     assert HASH.hex()[:16] in text(page)
     assert form_on(page.content.decode(), "check") is None
     request = request_verb(pia, "approve", tenant)
@@ -112,6 +116,23 @@ def test_two_persons_approve_a_whole_group_of_unread_payloads(foreign, superuser
     batches.decide(person, "agree_to_batch", UUID(address.split("/")[2]))
     batches.run(3, superuser=superuser)
     assert superuser.execute("SELECT state FROM work_item").fetchall() == [("queued",), ("queued",)]
+
+
+def test_an_approval_warns_of_an_earlier_attempt(foreign, superuser, tenant, pia):
+    claimed_by(foreign, tenant)
+    let_leases_run_out(superuser)
+    quarantined_by(foreign, tenant)
+    assert "An attempt before the one that quarantined it may have acted" in text(item_page(pia, tenant))
+
+
+def test_overview_and_doctor_say_when_no_keeper_runs_the_file(superuser, ada):
+    declare({"reconciles": True}, {"name": "by hand", "operation_prefix": "x"})
+    pass_minutes(superuser, 3, "job_type_presence", "seen_at")
+    assert "No keeper runs the file of job types" in text(signed_in(ada).get(reverse("overview")))
+    assert [one.mark for one in workers()] == ["note", "WRONG"]
+    fingerprint = json.dumps({"reconciles": True})
+    Runner([SimpleNamespace(name="payouts", row={"fingerprint": fingerprint}, look_up=None, payloads=None)]).step()
+    assert [one.mark for one in workers()] == ["note"]
 
 
 def test_replace_says_what_the_workers_need_or_is_not_offered(foreign, tenant, pia):

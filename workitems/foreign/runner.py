@@ -26,6 +26,7 @@ log = logging.getLogger(__name__)
 
 AT_ONCE = 4  # look-ups of one job type, and as many checks
 POLL_SECONDS = 0.5
+REPORT_SECONDS = 30.0
 ASSIGN_ROWS = 5_000
 _BATCH = 10  # so few wait that none expires behind a slow system
 _CHANGED = "the file of job types has changed meanwhile"
@@ -47,6 +48,7 @@ class Runner(Thread):
         self._results: SimpleQueue[tuple[Slot, Taken, Answer | checker.Checked] | None] = SimpleQueue()
         self._paused_until: dict[str, float] = {}
         self._schedule_at = {"reconcile": 0.0, "check": 0.0}
+        self._report_at = 0.0
         self._ends = Event()
 
     def run(self) -> None:
@@ -69,6 +71,7 @@ class Runner(Thread):
         """Start what is due or waits, and write down the next result if one comes soon."""
         if not self._ends.is_set():
             self._compare()
+            self._report()
             self._schedule()
             self._take()
         with suppress(Empty):
@@ -81,6 +84,12 @@ class Runner(Thread):
         for name in self._in_force - in_force:
             log.error("another file has changed or removed %s: start this keeper again with that file", name)
         self._in_force = in_force
+
+    def _report(self) -> None:
+        if self._report_at <= time.monotonic():
+            self._report_at = time.monotonic() + REPORT_SECONDS
+            with connections[self._using].cursor() as cursor:
+                cursor.execute("SELECT fencewatch.report_job_types(%s)", [list(self._in_force)])
 
     def _able(self, kind: str) -> list[str]:
         jobs = (self._job_types[name] for name in self._in_force)

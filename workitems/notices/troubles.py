@@ -126,6 +126,13 @@ _OLD_SNAPSHOT = Description(
     next_step="If this is a dump or a report that will end soon, do nothing. Otherwise ask your DBA to end it.",
     runbook="old-snapshot",
 )
+# This one too. If it matters, the notice about unknown work comes.
+_NO_FILE_KEEPER = Description(
+    title="No keeper runs the file of job types",
+    meanwhile="Your workers go on. Unknown items are not looked up, and payloads are not checked.",
+    next_step="Start `fencewatch keeper --job-types FILE` with the current file, or read its log.",
+    runbook="",
+)
 # Only notices tell this one. Its kind is this word and the name of the database.
 AWAY = "away "
 _AWAY = Description(
@@ -207,6 +214,8 @@ class Trouble:
     def _description(self) -> Description:
         if self.kind == "old_snapshot":
             return _OLD_SNAPSHOT
+        if self.kind == "no_file_keeper":
+            return _NO_FILE_KEEPER
         if self.foreign_workers is not None:
             return _FOREIGN_BUSY if self.foreign_workers else _FOREIGN_GONE
         if self.is_pause:
@@ -231,6 +240,7 @@ def troubles(scope: Scope, *, using: str = DEFAULT_DB_ALIAS) -> tuple[Trouble, .
         " coalesce((SELECT d.waiting FROM due d WHERE d.kind = p.job_type), 0), p.held_until, '', ''"
         " FROM fencewatch.pauses() p"
         " UNION ALL SELECT 'old_snapshot', since, '', 0, NULL, '', holder FROM fencewatch.old_snapshot()"
+        " UNION ALL SELECT 'no_file_keeper', since, '', 0, NULL, '', '' FROM fencewatch.without_keeper_since() since"
     )
     return _merged(common_troubles(using=using), _read(_WITH_FOREIGN.format(sql), [tenants, tenants], using=using))
 

@@ -66,6 +66,25 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET e
     SELECT s.worker, max(s.at) FROM seen s GROUP BY s.worker ORDER BY max(s.at) DESC LIMIT 200
 $$;
 
+-- A keeper reports twice a minute for which job types of its file it does the look-ups and payload checks.
+CREATE OR REPLACE FUNCTION fencewatch.report_job_types(names text[]) RETURNS void
+LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    INSERT INTO fencewatch.job_type_presence (job_type)
+    SELECT j.name FROM fencewatch.job_type j WHERE j.name = ANY (names) AND j.declared_at IS NOT NULL ORDER BY j.name
+    ON CONFLICT (job_type) DO UPDATE SET seen_at = clock_timestamp()
+$$;
+
+-- Since when no keeper has done so for a job type that needs it. Zero rows: each one has a keeper. This is no part of
+-- common_troubles, since earlier releases have no words for it.
+CREATE OR REPLACE FUNCTION fencewatch.without_keeper_since() RETURNS SETOF timestamptz
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT min(s.seen_at)
+      FROM fencewatch.job_type j
+      JOIN fencewatch.job_type_presence s ON s.job_type = j.name
+     WHERE j.declared_at IS NOT NULL AND (j.reconciles OR j.reads_payloads)
+    HAVING min(s.seen_at) < fencewatch.page_clock() - interval '2 minutes'
+$$;
+
 -- What is wrong with workers, broker, beat or seals, and since when (null: it has never worked). A wake-up reaches only
 -- one worker, so wake-ups are missing only if every worker misses them. Zero rows: nothing is wrong.
 CREATE OR REPLACE FUNCTION fencewatch.common_troubles() RETURNS TABLE (kind text, since timestamptz)
@@ -251,6 +270,8 @@ CREATE POLICY web_read ON worker_presence FOR SELECT TO fencewatch_web USING (tr
 GRANT EXECUTE ON FUNCTION fencewatch.common_troubles(), fencewatch.troubles_to_tell(bytea[]), fencewatch.pauses(),
     fencewatch.report_worker(text, jsonb, float8, boolean, int, float8) TO fencewatch_keeper;
 GRANT EXECUTE ON FUNCTION fencewatch.common_troubles(), fencewatch.has_only_foreign_workers() TO fencewatch_web;
+GRANT EXECUTE ON FUNCTION fencewatch.without_keeper_since() TO fencewatch_web;
+GRANT EXECUTE ON FUNCTION fencewatch.report_job_types(text[]) TO fencewatch_reconciler;
 GRANT EXECUTE ON FUNCTION fencewatch.foreign_workers() TO fencewatch_web, fencewatch_keeper;
 GRANT EXECUTE ON FUNCTION
     fencewatch.why_late(text, text), fencewatch.unserved_types(), fencewatch.queue_heads(),

@@ -14,14 +14,16 @@ $$;
 -- Whether a verb on this item takes two persons. This is so if the job type says so; for a redrive where nothing stops
 -- a second effect: at types D and F, also if the job type has moved since, at a provider that may not drop repeats, and
 -- after a job that may have acted past `work`; if a person's verdict contradicts the system; and if a replacement could
--- repeat what an earlier claim did. For foreign workers also: a redrive after the provider has forgotten the key, and
--- an approval of a payload that nobody could check.
+-- repeat what an earlier claim did. For foreign workers also: an approval of a payload that nobody could check;
+-- and a redrive, or an approval after an earlier claim, where the target would not drop a repeat.
 CREATE OR REPLACE FUNCTION fencewatch.takes_two(of_verb text, w fencewatch.work_item) RETURNS boolean
 LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT coalesce((SELECT t.second_person ? of_verb
                             OR of_verb = 'redrive' AND (t.target IN ('D', 'F') OR t.drops_repeats IS FALSE)
-                            OR of_verb = 'redrive' AND t.declared_at IS NOT NULL AND fencewatch.key_is_forgotten(w, t)
                             OR of_verb = 'approve' AND fencewatch.has_unread_payloads(t)
+                            OR t.declared_at IS NOT NULL
+                               AND (of_verb = 'redrive' OR of_verb = 'approve' AND w.attempts > 1)
+                               AND (t.target = 'D' OR fencewatch.key_is_forgotten(w, t))
                        FROM fencewatch.job_type t
                       WHERE t.name = w.job_type), false)
         OR of_verb = 'redrive' AND (w.effect_system ~ '^[DF]( |$)' OR w.effect_system = '?' AND NOT w.foreign_claimed)

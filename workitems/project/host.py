@@ -14,7 +14,10 @@ from django.utils.module_loading import module_has_submodule
 from fencewatch.workitems import databases, options
 from fencewatch.workitems.project import logs
 
-NO_JOBS = "There are no jobs. Write them in the module jobs.py of an app, or name modules in FENCEWATCH_JOB_MODULES."
+NO_JOBS = (
+    "There are no jobs. Write them in the module jobs.py of an app, or name modules in FENCEWATCH_JOB_MODULES. An adopted"
+    " table that only your own workers use needs none."
+)
 _OURS = "fencewatch."
 _IN_MANAGE_PY = re.compile(r"""DJANGO_SETTINGS_MODULE["']\s*,\s*["']([\w.]+)["']""")
 

@@ -10,6 +10,11 @@ from fencewatch.workitems.querysets import DatabaseClock
 from fencewatch.workitems.states import DUPLICATE_RISK, LEGACY, TARGET_NAME, State, Target, next_owner
 
 _NO_CEILING = 2**31 - 1  # what a job type from a file stores without one
+_UNREAD = (
+    "Fencewatch could not read the payload. Look at it where your producer keeps it, and compare its hash with the one"
+    " on the item's page."
+)
+_EARLIER = "An attempt before the one that quarantined it may have acted. Look it up in the other system first."
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -71,14 +76,15 @@ class JobFacts:
         """Whether a reconcile means that a person asks the other system, and records its answer."""
         return self.is_foreign and not self.reconciles
 
-    def caution(self, verb: str) -> str:
-        """The warning that both persons get before they use a verb on work of foreign workers; empty: none."""
-        if verb == "approve" and self.has_unread_payloads:
-            return (
-                "Fencewatch could not read the payload. Look at it where your producer keeps it, and compare its hash"
-                " with the one on the item's page."
-            )
-        if not self.is_foreign or self.target != Target.D:
+    def caution(self, verb: str, *, claims: int = 2) -> str:
+        """The warning that people get before they use a verb on work of foreign workers; empty: none.
+
+        `claims`: how often the item was claimed. The default is for several items at once.
+        """
+        if verb == "approve":
+            is_unsafe = self.is_foreign and self.target in (Target.C, Target.D) and claims > 1
+            return " ".join([_UNREAD] * self.has_unread_payloads + [_EARLIER] * is_unsafe)
+        if not self.is_foreign or self.target != Target.D or not claims:
             return ""
         frozen = "A worker that held it may only be frozen. If it wakes, nothing stops its call."
         if verb in ("reconcile", "verdict"):
@@ -89,6 +95,11 @@ class JobFacts:
                 " Otherwise end it, and reconcile again."
             )
         return ""
+
+    @property
+    def other_system(self) -> str:
+        """The system in which it acts, by its owner if the job type names one."""
+        return "the other system" if self.system_owner == "on-call" else f"the system of {self.system_owner}"
 
     @property
     def key_window(self) -> str:
