@@ -1,5 +1,5 @@
 .DEFAULT_GOAL := help
-.PHONY: help venv wheel demo outage quick test test-long hosts bench bench-pages mutate lint types style imports bytecode templates migrations
+.PHONY: help venv wheel demo outage quick test test-long hosts bench bench-pages bench-watch mutate lint types style imports bytecode templates migrations
 .PHONY: format manifest lock check sizing system-packages
 
 PYTHON := .venv/bin/python
@@ -49,6 +49,9 @@ bench: venv .venv-peers/installed requirements/node_modules/.package-lock.json #
 
 bench-pages: venv ## measure only the pages: 20 minutes, 30 GB of disk; ARGS="--share 0.05 --seconds 20" is quicker
 	@exec $(PYTHON) -m tests.benchmarks.pages $(ARGS)
+
+bench-watch: venv ## measure `fencewatch watch` on ten million rows: 7 minutes, 4 GB of disk; ARGS="--rows 200000 --rounds 2" is quicker
+	@exec $(PYTHON) -m tests.benchmarks.watch $(ARGS)
 
 sizing: venv ## measure what one item costs, for docs/sizing.md: ten minutes, 10 GB of disk; ARGS="--sizes 10000" is quicker
 	@exec $(PYTHON) -m tests.benchmarks.sizing $(ARGS)

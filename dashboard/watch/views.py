@@ -2,15 +2,19 @@
 
 from collections.abc import Mapping
 from typing import Any
+from urllib.parse import urlencode
 
 from django.http import HttpRequest, HttpResponse, HttpResponseBase
+from django.shortcuts import redirect
 from django.template.loader import render_to_string
+from django.urls import reverse
 from django.views.decorators.http import require_safe
 
 from fencewatch.dashboard.pages.frame import live, page, watch_status
 from fencewatch.dashboard.pages.middleware import GetResponse
 from fencewatch.dashboard.people.access import PersonRequest, operator_view
 from fencewatch.dashboard.people.signed_out import is_htmx
+from fencewatch.workitems.causes import NO_CODE
 from fencewatch.workitems.queries import figures
 from fencewatch.workitems.queries.causes import SHOWN
 from fencewatch.workitems.watch.status import status
@@ -38,6 +42,13 @@ def overview(request: PersonRequest) -> HttpResponse:
     }
     drawn = render_to_string("dashboard/_figures.html", context)
     return live(request, "overview", {"at": seen.at, "figures": drawn}, stamp=seen.stamp)
+
+
+@require_safe
+def group(request: HttpRequest) -> HttpResponse:
+    """The list of a group of the inbox. The usual page for it is a form."""
+    query = urlencode({"state": "quarantined", "because": request.GET.get("because") or NO_CODE, "order": "oldest"})
+    return redirect(f"{reverse('work')}?{query}")
 
 
 @operator_view

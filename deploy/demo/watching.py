@@ -68,6 +68,7 @@ def watch(
     names: Names,
     *,
     people: Mapping[str, Sequence[str]],
+    longest_claim_seconds: int,
     home: Path,
     port: int,
     say: looking.Say,
@@ -80,14 +81,18 @@ def watch(
             table = inspect(source, names)
         except psycopg.Error as error:
             raise CannotWatch(f"the database cannot be read: {cause_of(error)}.") from None
+        if people and "tenant_id" in table.absent:
+            raise CannotWatch(
+                f"--person needs tenants, and {table.name} has none. Name their column: --column tenant_id=…"
+            )
         say(f"Watching {table.name}. Ctrl-C ends it.")
         if table.absent:
-            say(f"It has no column for {', '.join(table.absent)}. If it has under another name, use --column.")
+            say(f"It has no column for {', '.join(table.absent)}. Name columns that are called otherwise by --column.")
         with (
             looking.installation(folder, port=port, say=say, variables=VARIABLES, postgres=POSTGRES) as installed,
             psycopg.connect(installed.admin_url, autocommit=True) as connection,
         ):
-            mirror = Mirror(connection)
+            mirror = Mirror(connection, longest_claim_seconds=longest_claim_seconds)
             mirror.add_tenants(tenant for tenants in people.values() for tenant in tenants)
             passwords = _add_people(connection, people)
             os.environ["FENCEWATCH_ENV_FILE"] = installed.environment["FENCEWATCH_ENV_FILE"]

@@ -16,6 +16,7 @@ from typing import Any
 import psycopg
 
 from fencewatch.workitems.identifiers import pads
+from fencewatch.workitems.states import State
 from fencewatch.workitems.watch.reader import NOT_LISTED, Group, Key, Reading, Row
 
 ROWS_AT_ONCE = 1_000
@@ -23,12 +24,15 @@ _PREPARE = """
 ALTER TABLE fencewatch.work_item DISABLE TRIGGER USER,
     DROP CONSTRAINT queued_has_attempts_left, DROP CONSTRAINT fence_not_negative, DROP CONSTRAINT attempts_not_negative;
 ALTER TABLE fencewatch.tenant DROP CONSTRAINT tenant_id_bounded, DROP CONSTRAINT tenant_label_is_not_the_id;
+DELETE FROM fencewatch.tenant_key;
+DELETE FROM fencewatch.tenant;
 DELETE FROM fencewatch.verb_right WHERE verb NOT IN ('search', 'reveal');
 
 CREATE TABLE fencewatch.watch_status (
     table_name text NOT NULL DEFAULT '', absent text[] NOT NULL DEFAULT '{}', hides_rows boolean NOT NULL DEFAULT false,
     has_index boolean NOT NULL DEFAULT true, index_statement text NOT NULL DEFAULT '',
     source_clock timestamptz, read_at timestamptz, lag_seconds float8 NOT NULL DEFAULT 0,
+    took_seconds float8 NOT NULL DEFAULT 0,
     share float8, is_complete boolean NOT NULL DEFAULT false, fault text NOT NULL DEFAULT '');
 INSERT INTO fencewatch.watch_status DEFAULT VALUES;
 CREATE TABLE fencewatch.watch_count (
@@ -46,6 +50,7 @@ LANGUAGE sql VOLATILE
 RETURN coalesce((SELECT s.source_clock FROM fencewatch.watch_status s), clock_timestamp());
 """
 # A heartbeat changes updated_at, so claimed_at keeps its value while the fence and the attempt stay the same.
+# A claim may also leave updated_at alone, but one that the last reading did not show has begun since then.
 _WRITE = """
 WITH written AS (
     INSERT INTO fencewatch.work_item AS w (
@@ -57,7 +62,8 @@ WITH written AS (
            greatest(least(coalesce(r.max_attempts, 0), 1e9), 0),
            CASE WHEN is_claimed THEN coalesce(r.lease_owner, '?') END,
            CASE WHEN is_claimed THEN coalesce(to_timestamp(r.lease_expires_at), seen_at - interval '1 ms') END,
-           r.outcome_code, coalesce(changed_at, seen_at), seen_at, seen_at, CASE WHEN is_claimed THEN seen_at END,
+           r.outcome_code, coalesce(changed_at, seen_at), seen_at, seen_at,
+           CASE WHEN is_claimed THEN greatest(seen_at, to_timestamp(%(last_at)s)) END,
            was_claimed, CASE WHEN was_claimed THEN '?' ELSE '' END, fencewatch.timeline(),
            fencewatch.item_digest(k.inner_pad, k.outer_pad, r.tenant_id, r.operation_id), t.tenant_digest, k.version
       FROM json_to_recordset(%(rows)s::json) AS r (
@@ -100,7 +106,7 @@ _STATUS = """
 UPDATE fencewatch.watch_status
    SET table_name = %s, absent = %s, hides_rows = %s, has_index = %s, index_statement = %s,
        source_clock = to_timestamp(%s), read_at = clock_timestamp() - make_interval(secs => %s), lag_seconds = %s,
-       share = %s, is_complete = %s, fault = ''
+       took_seconds = %s, share = %s, is_complete = %s, fault = ''
 """
 UNLISTED = "unlisted"  # the flaw of rows beyond the limit of their state
 
@@ -108,12 +114,14 @@ UNLISTED = "unlisted"  # the flaw of rows beyond the limit of their state
 class Mirror:
     """Turns a newly set-up database into a mirror. The connection is a superuser's, in autocommit."""
 
-    def __init__(self, connection: psycopg.Connection[Any]) -> None:
+    def __init__(self, connection: psycopg.Connection[Any], *, longest_claim_seconds: int) -> None:
         self._connection = connection
         self._rows: dict[Key, Row] = {}
+        self._tenants: set[str] = set()
+        self._last_at: float | None = None  # of the last reading, if it had all claims
         self._analyzed_rows = 0
         connection.execute(_PREPARE)
-        self._tenants = {tenant for (tenant,) in connection.execute("SELECT tenant_id FROM fencewatch.tenant")}
+        connection.execute("UPDATE fencewatch.job_type SET progress_seconds = %s", [longest_claim_seconds])
 
     def add_tenants(self, tenants: Iterable[str]) -> None:
         """Add those that are new, each with a random key."""
@@ -127,12 +135,13 @@ class Mirror:
         """Let the pages show this reading instead of the last one. Only rows that differ are written."""
         changed = [row for key, row in reading.rows.items() if self._rows.get(key) != row]
         gone, counts, table = self._rows.keys() - reading.rows.keys(), _counts(reading), reading.table
-        self.add_tenants(one.tenant_id for one in (*changed, *counts) if one.tenant_id is not None)
+        self.add_tenants(row.tenant_id for row in changed)
+        self.add_tenants(group.tenant_id for group in counts if group.tenant_id is not None)
         execute = self._connection.execute
         with self._connection.transaction():
             for rows in itertools.batched(changed, ROWS_AT_ONCE):
                 named = [row._asdict() | {"payload_hash": _hash(row.payload_hash).hex()} for row in rows]
-                execute(_WRITE, {"rows": json.dumps(named), "at": reading.at})
+                execute(_WRITE, {"rows": json.dumps(named), "at": reading.at, "last_at": self._last_at})
             if gone:
                 execute(_REMOVE, [list(column) for column in zip(*gone, strict=True)], prepare=False)
             if changed or gone:
@@ -141,9 +150,11 @@ class Mirror:
             numbers = [group._asdict() | {"items": items, "oldest": at} for group, (items, at) in counts.items()]
             execute(_COUNT, [json.dumps(numbers)])
             about_table = [table.name, table.absent, table.hides_rows, reading.has_index, table.index]
-            times = [reading.at, time.monotonic() - reading.began, reading.lag_seconds]
+            age = time.monotonic() - reading.began
+            times = [reading.at, age, reading.lag_seconds, age - reading.lag_seconds]
             execute(_STATUS, [*about_table, *times, reading.share, reading.is_complete])
         self._rows = dict(reading.rows)
+        self._last_at = reading.at if reading.is_complete and State.CLAIMED not in reading.bounds else None
         if len(self._rows) > 2 * self._analyzed_rows + 100:  # autovacuum would come a minute later
             self._analyzed_rows = len(self._rows)
             execute("ANALYZE fencewatch.work_item, fencewatch.item_key, fencewatch.tenant, fencewatch.tenant_key")

@@ -8,7 +8,7 @@ import psycopg
 
 from fencewatch.workitems.watch.mirror import Mirror
 from fencewatch.workitems.watch.reader import Reader, Reading
-from fencewatch.workitems.watch.source import PAUSE_FACTOR, CannotWatch, Ended, Source, cause_of
+from fencewatch.workitems.watch.source import CannotWatch, Ended, Source, cause_of, pause_after
 
 REST_SECONDS = 2.0  # between two readings, and between two views of the first one
 
@@ -26,7 +26,7 @@ class Poller:
         """Poll until the source is told to end."""
         with contextlib.suppress(Ended), contextlib.closing(self._source):
             while True:
-                self._source.rest(seconds=max(REST_SECONDS, PAUSE_FACTOR * self.poll()))
+                self._source.rest(seconds=max(REST_SECONDS, pause_after(self.poll())))
 
     def poll(self) -> float:
         """Make one reading, and show it or its fault. Returns the seconds that it took to bring the mirror in line.

@@ -14,11 +14,11 @@ from typing import Any, NamedTuple
 import psycopg
 
 from fencewatch.workitems.states import State
-from fencewatch.workitems.watch.source import Source
+from fencewatch.workitems.watch.source import CannotWatch, Source
 from fencewatch.workitems.watch.table import Names, Table, inspect
 
 # So many rows of each state are listed. The others are counted.
-LIMITS: Mapping[str, int] = dict.fromkeys(State, 10_000) | {State.QUEUED: 1_000, State.SUCCEEDED: 200}
+LIMITS: Mapping[str, int] = {state.value: 10_000 for state in State} | {"queued": 1_000, "succeeded": 200}
 # The rows with the lowest values come first: the oldest ones, the leases that end first, the newest failures.
 _ORDER = {
     State.QUEUED: "updated_at",
@@ -32,6 +32,7 @@ ROWS_OF_PAGE = 8
 QUICK_SECONDS, SLOW_SECONDS = 0.1, 0.25  # slices grow after a quick statement, and shrink after a slow one
 TRIES = 3
 KEYS_AT_ONCE = 1_000
+MOST_UNMAPPED = 100
 _BY_INDEX = {"enable_seqscan": "off", "enable_bitmapscan": "off", "enable_sort": "off"}
 _BY_PAGES = {**_BY_INDEX, "enable_indexscan": "off"}
 _PASSING = (psycopg.errors.QueryCanceled, psycopg.errors.SerializationFailure, psycopg.errors.DeadlockDetected)
@@ -70,6 +71,17 @@ class Row(NamedTuple):
     outcome_code: str | None
     payload_hash: str | None
     payload_ref: str | None
+
+    @property
+    def key(self) -> Key:
+        """The tenant and the operation."""
+        return self.tenant_id, self.operation_id
+
+    def is_troubled(self, *, at: float) -> bool:
+        """True if it is unknown or quarantined, or its lease had run out at that time."""
+        if self.state == State.CLAIMED:
+            return (self.lease_expires_at or 0) < at
+        return self.state in (State.UNKNOWN, State.QUARANTINED)
 
 
 class Group(NamedTuple):
@@ -110,6 +122,7 @@ class Reader:
         self._size = FIRST
         self._last: Reading | None = None
         self._trusts_index = True
+        self._troubled: set[Key] = set()  # listed rows that were stalled, unknown or quarantined in some reading
 
     def read(self, *, meanwhile: Callable[[Reading], None] = lambda _: None) -> Reading:
         """Read the table once. `meanwhile` gets the reading after each slice. Raises: as Source.read."""
@@ -189,6 +202,11 @@ class Reader:
         for *named, items, oldest in counts or ():
             before, earlier = reading.counts.get(Group(*named), (0, None))
             reading.counts[Group(*named)] = (before + items, min(filter(None, (_time(oldest), earlier)), default=None))
+        if len({group.state for group in reading.counts}) > MOST_UNMAPPED:
+            name = reading.table.columns["state"].name
+            raise CannotWatch(
+                f"{name} has over {MOST_UNMAPPED} different values. Name the right column: --column state=…"
+            )
         self._add(reading, map(_row, rows or ()))
         return size, (sum(group[-2] for group in counts or ()), last)
 
@@ -221,7 +239,7 @@ SELECT (SELECT json_agg(json_build_array(tenant, state, flaw, items, oldest))
         They have succeeded, were deleted, are beyond a limit, or have moved to a page that was read before.
         """
         known = self._last.rows if self._last else {}
-        table = reading.table
+        table, found = reading.table, list[Row]()
         for keys in itertools.batched(known.keys() - reading.rows.keys(), KEYS_AT_ONCE):
             same = " AND ".join(
                 f"{column.quoted} = wanted.{part}::{column.type}"
@@ -234,11 +252,19 @@ SELECT (SELECT json_agg(json_build_array(tenant, state, flaw, items, oldest))
             )
             values = [list(column) for column in zip(*keys, strict=True)]
             ((rows,),) = self._source.read(statement, values, {**_BY_INDEX, **self._zone})
-            self._add(reading, map(_row, rows or ()))
+            found += map(_row, rows or ())
+        self._add(reading, (row for row in found if row.state != State.SUCCEEDED))
+        # Somebody may have the page of a troubled item open, so these stay longest.
+        done = sorted((row for row in found if row.state == State.SUCCEEDED), key=lambda row: -(row.updated_at or 0))
+        done.sort(key=lambda row: row.key not in self._troubled)
+        reading.rows |= {row.key: row for row in done[: self._limits[State.SUCCEEDED]]}
+        self._troubled = {
+            key for key, row in reading.rows.items() if key in self._troubled or row.is_troubled(at=reading.at)
+        }
 
     def _add(self, reading: Reading, rows: Iterable[Row]) -> None:
         """Add rows, and drop those that are now beyond the limit of their state."""
-        new = {(row.tenant_id, row.operation_id): row for row in rows}
+        new = {row.key: row for row in rows}
         reading.rows |= new
         for state in {row.state for row in new.values()}:
             found, limit = [row for row in reading.rows.values() if row.state == state], self._limits[state]
@@ -246,11 +272,11 @@ SELECT (SELECT json_agg(json_build_array(tenant, state, flaw, items, oldest))
                 found.sort(key=_rank)
                 reading.bounds[state] = _rank(found[limit - 1])
                 for row in found[limit:]:
-                    del reading.rows[row.tenant_id, row.operation_id]
+                    del reading.rows[row.key]
 
 
 def _rank(row: Row) -> float:
-    order = _ORDER.get(State(row.state), "-updated_at")
+    order = _ORDER[State(row.state)]
     value: float | None = getattr(row, order.lstrip("-"))
     return float("-inf") if value is None else -value if order.startswith("-") else value
 

@@ -13,10 +13,11 @@ from psycopg.conninfo import conninfo_to_dict
 from fencewatch.workitems.errors import FencewatchError
 
 PAUSE_FACTOR = 20  # a statement is followed by a pause of so many times its length
+LONGEST_SECONDS = 2  # the server cancels a statement that takes longer
 OLDEST_SERVER = 14  # earlier ones cannot read a range of pages
 # These hold for one transaction only, so a pooler can give the session to somebody else afterwards.
 SETTINGS = {
-    "statement_timeout": "2s",
+    "statement_timeout": f"{LONGEST_SECONDS}s",
     "lock_timeout": "500ms",
     "max_parallel_workers_per_gather": "0",
     "jit": "off",
@@ -60,6 +61,11 @@ def cause_of(error: Exception) -> str:
     return str(error).strip().partition("\n")[0].removeprefix("connection failed: ").rstrip(".")
 
 
+def pause_after(seconds: float) -> float:
+    """The pause that so much work earns. If this process was suspended meanwhile, the server did not work so long."""
+    return PAUSE_FACTOR * min(seconds, LONGEST_SECONDS + 1)
+
+
 class Source:
     """One connection, which is opened again after an error. It keeps no state in its session."""
 
@@ -87,7 +93,7 @@ class Source:
             raise
         finally:
             self.last_seconds = time.monotonic() - began
-            self._free_at = time.monotonic() + PAUSE_FACTOR * self.last_seconds
+            self._free_at = time.monotonic() + pause_after(self.last_seconds)
 
     def rest(self, *, seconds: float = 0.0) -> None:
         """Wait until the last pause is over, and at least so long. Raises: Ended."""

@@ -11,11 +11,11 @@ from fencewatch.workitems.watch.mirror import UNLISTED
 from fencewatch.workitems.watch.reader import NOT_LISTED
 
 STALE_SECONDS = 120
-SLOW_SECONDS = 15  # from this age on, the pages name the index or the lag of the replica
+SLOW_SECONDS = 15  # the pages name the index if a reading takes longer, and a replica's lag if it is greater
 MOST_COUNTS = 20
 _STATUS = """
 SELECT table_name, absent, hides_rows, has_index, index_statement, share, is_complete, fault, lag_seconds,
-       source_clock, coalesce(date_part('epoch', clock_timestamp() - read_at), 0)
+       took_seconds, source_clock, coalesce(date_part('epoch', clock_timestamp() - read_at), 0)
   FROM fencewatch.watch_status
 """
 # Row security leaves out the tenants of other people. Unmapped states come last, since there may be any number of them.
@@ -54,6 +54,7 @@ class Status:
     is_complete: bool
     fault: str
     lag_seconds: float
+    took_seconds: float
     at: datetime.datetime | None
     age_seconds: float
     counts: Sequence[Count]
@@ -71,7 +72,7 @@ class Status:
     @property
     def is_slow(self) -> bool:
         """True if reading takes long for want of the index."""
-        return not self.has_index and not self.fault and self.age_seconds - self.lag_seconds > SLOW_SECONDS
+        return not self.has_index and self.took_seconds > SLOW_SECONDS
 
     @property
     def is_uncertain(self) -> bool:
@@ -82,7 +83,7 @@ class Status:
     @property
     def stamp(self) -> str:
         """A text that changes whenever something shown changes."""
-        return repr((replace(self, age_seconds=0), self.is_stale, self.is_slow))
+        return repr((replace(self, age_seconds=0), self.is_stale))
 
     def corrected(self, overview: Overview) -> Overview:
         """The overview with the rows that are counted but not listed, and without rates, which need a history."""

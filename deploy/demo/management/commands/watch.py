@@ -9,6 +9,8 @@ from fencewatch.demo.watching import people_of, watch
 from fencewatch.workitems.watch.source import CannotWatch, address_of
 from fencewatch.workitems.watch.table import names_of
 
+YEAR_SECONDS = 365 * 24 * 60 * 60
+
 
 class Command(BaseCommand):
     help = (
@@ -27,8 +29,17 @@ class Command(BaseCommand):
         add("--state", metavar="NAME=YOURS", help="your name for a state, such as claimed=running", **repeated)
         add("--time-zone", default="", metavar="ZONE", help="of timestamps without one (default: the database's)")
         add("--person", metavar="NAME=TENANT", help="a further person, who sees only this tenant", **repeated)
+        add(
+            "--longest-claim",
+            type=int,
+            default=300,
+            metavar="SECONDS",
+            help="a claim that is held for longer counts as stalled, in spite of heartbeats (default: %(default)s)",
+        )
 
     def handle(self, *args: Any, **options: Any) -> None:
+        if not 1 <= options["longest_claim"] <= YEAR_SECONDS:
+            raise CommandError(f"--longest-claim takes seconds, from 1 to {YEAR_SECONDS}.")
         try:
             watch(
                 address_of(options["url"]),
@@ -36,6 +47,7 @@ class Command(BaseCommand):
                     options["table"], columns=options["column"], states=options["state"], time_zone=options["time_zone"]
                 ),
                 people=people_of(options["person"]),
+                longest_claim_seconds=options["longest_claim"],
                 home=Path.home() / ".cache" / "fencewatch-watch",
                 port=options["port"],
                 say=self._say,

@@ -1,0 +1,28 @@
+"""What a team does to its own table."""
+
+from dataclasses import dataclass
+from typing import Any
+
+import psycopg
+
+
+@dataclass(frozen=True, kw_only=True)
+class Team:
+    """`url` is that of a role with SELECT only."""
+
+    superuser: psycopg.Connection[Any]
+    role: str
+    url: str
+
+    def run(self, statement: str) -> Any:
+        return self.superuser.execute(statement.encode())
+
+    def add(self, state: str, rows: int = 1, *, tenant: str = "acme", name: str = "", lease: str = "-1 hour") -> None:
+        """Add rows named `state-1` and so on. Each is a minute older than the one before."""
+        self.superuser.execute(
+            "INSERT INTO work_item SELECT %(tenant)s, %(name)s || '-' || n, sha256('p'), 'ref-' || n, %(state)s, tried,"
+            " CASE WHEN leased THEN 'node-1' END, CASE WHEN leased THEN now() + %(lease)s::interval END, tried, 5, NULL,"
+            " now() - n * interval '1 minute' FROM generate_series(1, %(rows)s) n,"
+            " (SELECT (%(state)s <> 'queued')::int, %(state)s IN ('claimed', 'unknown')) s (tried, leased)",
+            {"tenant": tenant, "name": name or state, "state": state, "rows": rows, "lease": lease},
+        )
