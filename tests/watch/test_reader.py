@@ -176,7 +176,7 @@ def test_it_reads_all_partitions_with_numbers_as_keys_and_states(team: Team, sou
 @pytest.mark.parametrize(
     ("change", "options", "cause"),
     [
-        ("", {"table": "no.such"}, "there is no table no.such"),
+        ("", {"table": "no.such"}, "there is no table no.such in the database team_"),
         ("", {"table": 'a"; DROP TABLE work_item; --'}, "there is no table"),
         ("CREATE VIEW v AS SELECT * FROM work_item", {"table": "v"}, "name the table behind it"),
         ("REVOKE SELECT ON work_item FROM {role}", {}, "It needs SELECT"),
@@ -205,6 +205,11 @@ def test_a_bad_url_is_refused_without_quoting_it(url: str) -> None:
     with pytest.raises(CannotWatch, match="must have the form") as refused:
         address_of(url)
     assert "hunter2" not in str(refused.value)
+
+
+def test_a_parameter_of_another_driver_is_named() -> None:
+    with pytest.raises(CannotWatch, match=r"no parameter schema.*--table"):
+        address_of("postgresql://u:p@db/shop?schema=public")
 
 
 def test_each_statement_is_read_only_and_leaves_no_snapshot_and_no_setting(team: Team, source: Source) -> None:
@@ -256,6 +261,7 @@ def test_it_reads_through_a_pooler_in_transaction_mode(
 
 
 @pytest.mark.long
+@pytest.mark.programs
 def test_a_replica_is_judged_by_its_clock_until_it_falls_behind(
     backup: Path, source_at: Callable[[str], Source]
 ) -> None:

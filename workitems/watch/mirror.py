@@ -21,7 +21,7 @@ from fencewatch.workitems.watch.reader import NOT_LISTED, Group, Key, Reading, R
 
 ROWS_AT_ONCE = 1_000
 _PREPARE = """
-ALTER TABLE fencewatch.work_item DISABLE TRIGGER USER,
+ALTER TABLE fencewatch.work_item DISABLE TRIGGER USER, DROP CONSTRAINT claimed_iff_leased,
     DROP CONSTRAINT queued_has_attempts_left, DROP CONSTRAINT fence_not_negative, DROP CONSTRAINT attempts_not_negative;
 ALTER TABLE fencewatch.tenant DROP CONSTRAINT tenant_id_bounded, DROP CONSTRAINT tenant_label_is_not_the_id;
 DELETE FROM fencewatch.tenant_key;
@@ -60,7 +60,7 @@ WITH written AS (
     SELECT r.tenant_id, r.operation_id, decode(r.payload_hash, 'hex'), coalesce(r.payload_ref, ''), r.state,
            coalesce(r.fence, 0), greatest(least(coalesce(r.attempts, 0), 1e9), is_claimed::int),
            greatest(least(coalesce(r.max_attempts, 0), 1e9), 0),
-           CASE WHEN is_claimed THEN coalesce(r.lease_owner, '?') END,
+           coalesce(r.lease_owner, CASE WHEN is_claimed THEN '?' END),
            CASE WHEN is_claimed THEN coalesce(to_timestamp(r.lease_expires_at), seen_at - interval '1 ms') END,
            r.outcome_code, coalesce(changed_at, seen_at), seen_at, seen_at,
            CASE WHEN is_claimed THEN greatest(seen_at, to_timestamp(%(last_at)s)) END,

@@ -18,7 +18,10 @@ from fencewatch.workitems.watch.source import CannotWatch, Source
 from fencewatch.workitems.watch.table import Names, Table, inspect
 
 # So many rows of each state are listed. The others are counted.
-LIMITS: Mapping[str, int] = {state.value: 10_000 for state in State} | {"queued": 1_000, "succeeded": 200}
+LIMITS: Mapping[str, int] = {
+    **dict.fromkeys(("claimed", "unknown", "quarantined"), 10_000),
+    **{"queued": 1_000, "failed_terminal": 1_000, "succeeded": 200},
+}
 # The rows with the lowest values come first: the oldest ones, the leases that end first, the newest failures.
 _ORDER = {
     State.QUEUED: "updated_at",

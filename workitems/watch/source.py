@@ -44,7 +44,11 @@ def address_of(url: str) -> dict[str, str]:
     """The parts of a URL, for libpq. Raises: CannotWatch, whose message never quotes the URL."""
     try:
         parts = {name: str(value) for name, value in conninfo_to_dict(url).items()}
-    except psycopg.ProgrammingError:
+    except psycopg.ProgrammingError as error:
+        unknown = re.search(r'invalid URI query parameter: "(\w+)"', str(error))
+        if unknown and "@" not in url.partition("?")[2]:  # otherwise the ? may be part of the password
+            hint = " Name the schema in --table." if unknown[1] == "schema" else ""
+            raise CannotWatch(f"PostgreSQL has no parameter {unknown[1]}. Remove it from --url.{hint}") from None
         parts = {}
     # With a bare @ or / in the password, libpq takes a part of it for the host, and names that in its errors.
     is_torn = "@" in parts.get("host", "")[1:] + parts.get("dbname", "")

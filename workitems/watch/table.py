@@ -159,8 +159,10 @@ def inspect(source: Source, names: Names) -> Table:
     except psycopg.errors.InvalidParameterValue:
         raise CannotWatch(f"--time-zone {names.time_zone} is not known to the database.") from None
     if not found:
+        ((database,),) = source.read("SELECT current_database()::text")
         raise CannotWatch(
-            f"there is no table {names.table}. Name it by --table, as in SQL: --table jobs.work_item, or --table"
+            f"there is no table {names.table} in the database {database}. Name it as in SQL: --table jobs.work_item, or"
+            " --table"
             ' \'"Jobs"."WorkItem"\'.'
         )
     name, kind, hides_rows, may_read, role, pages, described, unique = found[0]
