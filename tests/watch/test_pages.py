@@ -89,7 +89,7 @@ def test_no_form_changes_the_mirror_and_only_reveal_works(team: Team, watching: 
         response = watching.client.post(path)
         assert (path, response.status_code, "Nothing was done" in response.text) == (path, 403, True)
     form = dict(re.findall(r'name="(token|state|fence)" value="([^"]*)"', watching.client.get(item).text))
-    form |= {"field": "operation_id", "reason": "to ask the bank"}
+    form |= {"field": "operation_id", "reason": "-"}
     assert "unknown-1" in watching.client.post(f"{item}reveal/", form, follow=True).text
     assert watching.database.superuser.execute(everything).fetchall() == before
 

@@ -23,7 +23,7 @@ LIMITS: Mapping[str, int] = {
     **{"queued": 1_000, "failed_terminal": 1_000, "succeeded": 200},
 }
 # The rows with the lowest values come first: the oldest ones, the leases that end first, the newest failures.
-_ORDER = {
+_ORDER: Mapping[str, str] = {
     State.QUEUED: "updated_at",
     State.CLAIMED: "lease_expires_at",
     State.UNKNOWN: "updated_at",
@@ -279,7 +279,7 @@ SELECT (SELECT json_agg(json_build_array(tenant, state, flaw, items, oldest))
 
 
 def _rank(row: Row) -> float:
-    order = _ORDER[State(row.state)]
+    order = _ORDER[row.state]
     value: float | None = getattr(row, order.lstrip("-"))
     return float("-inf") if value is None else -value if order.startswith("-") else value
 
