@@ -118,6 +118,25 @@ def test_beyond_a_limit_it_lists_the_most_urgent_rows_and_counts_all(
     assert reading.counts[Group("acme", "queued", "")][0] == 300
 
 
+def test_older_failures_are_listed_again_when_the_newer_ones_are_deleted(team: Team, source: Source) -> None:
+    team.add("failed_terminal", 5)
+    watcher = Reader(source, Names(), limits=dict.fromkeys(LIMITS, 2))
+    assert set(states(watcher.read())) == set(states(watcher.read())) == {"failed_terminal-1", "failed_terminal-2"}
+    team.run("DELETE FROM work_item WHERE operation_id < 'failed_terminal-3'")
+    assert "failed_terminal" in watcher.read().bounds, "the pages say that rows are not listed"
+    assert set(states(watcher.read())) == {"failed_terminal-3", "failed_terminal-4"}
+
+
+def test_a_backlog_that_fills_the_table_is_read_page_by_page(team: Team, source: Source) -> None:
+    team.add("queued", 200)
+    team.run(INDEX)
+    watcher = Reader(source, Names())
+    assert [(one.has_index, one.share, len(one.rows)) for one in (watcher.read(), watcher.read())] == [
+        (True, None, 200),
+        (True, 1, 200),
+    ]
+
+
 def test_of_the_rows_that_succeed_the_troubled_ones_stay_longest(team: Team, source: Source) -> None:
     team.add("claimed", 3, lease="1 hour")
     team.add("unknown", 1)

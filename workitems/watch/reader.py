@@ -20,7 +20,9 @@ from fencewatch.workitems.watch.table import Names, Table, inspect
 # So many rows of each state are listed. The others are counted.
 LIMITS: Mapping[str, int] = {
     **dict.fromkeys(("claimed", "unknown", "quarantined"), 10_000),
-    **{"queued": 1_000, "failed_terminal": 1_000, "succeeded": 200},
+    "queued": 1_000,
+    "failed_terminal": 1_000,
+    "succeeded": 200,
 }
 # The rows with the lowest values come first: the oldest ones, the leases that end first, the newest failures.
 _ORDER: Mapping[str, str] = {
@@ -47,11 +49,12 @@ SELECT date_part('epoch', clock_timestamp()),
                                     AND EXISTS (SELECT FROM pg_stat_wal_receiver) THEN clock_timestamp()
                                ELSE coalesce(pg_last_xact_replay_timestamp(), pg_postmaster_start_time()) END)
 """
+_HAS_KEY = "(octet_length(tenant_id) <= 128 AND octet_length(operation_id) <= 2500)"  # null if one of them is
 _FLAW = """
 CASE WHEN state IS NULL THEN 'unmapped'
-     WHEN (octet_length(tenant_id) <= 128 AND octet_length(operation_id) <= 2500) IS NOT TRUE THEN 'no_key'
-     WHEN state = 'claimed' AND lease_expires_at IS NULL THEN 'no_lease'
-     WHEN state = 'queued' AND attempts >= max_attempts THEN 'no_attempts'
+     WHEN has_key IS NOT TRUE THEN 'no_key'
+     WHEN state = 'claimed' AND no_lease THEN 'no_lease'
+     WHEN state = 'queued' AND no_attempts THEN 'no_attempts'
      ELSE '' END
 """
 NOT_LISTED = ("unmapped", "no_key")
@@ -135,8 +138,9 @@ class Reader:
         at = replayed if self._last is None or replayed >= clock else max(replayed, self._last.at)
         lag = max(0.0, clock - at)
         reading = Reading(table=table, at=at, began=time.monotonic() - lag, lag_seconds=lag, has_index=has_index)
+        reading.bounds |= self._lasting_bounds()
         try:
-            for _ in self._along_index(reading) if has_index else self._page_by_page(reading):
+            for _ in self._along_index(reading) if has_index and self._is_sparse() else self._page_by_page(reading):
                 meanwhile(reading)
         except psycopg.errors.QueryCanceled:
             self._trusts_index = not has_index  # the planner may have left the index for some of the slices
@@ -144,6 +148,17 @@ class Reader:
         self._follow_up(reading)
         reading.is_complete, self._last, self._trusts_index = True, reading, True
         return reading
+
+    def _is_sparse(self) -> bool:
+        """False under a backlog that fills much of the table. The index would then lead to each page many times."""
+        rows = sum(items for items, _ in self._last.counts.values()) if self._last else 0
+        return not self._last or rows <= max(self._last.table.pages, LARGEST) * ROWS_OF_PAGE
+
+    def _lasting_bounds(self) -> dict[str, float]:
+        """Failures that were too old for the last reading are still too old, as long as enough newer ones are left."""
+        failed = [row for row in self._last.rows.values() if row.state == State.FAILED_TERMINAL] if self._last else []
+        is_full = len(failed) == self._limits[State.FAILED_TERMINAL]
+        return {State.FAILED_TERMINAL: max(map(_rank, failed)) + 0.001} if is_full else {}
 
     def _has_index(self, table: Table) -> bool:
         """Ask the planner. An index fits if it gives the rows in order, and none has to be filtered out."""
@@ -155,44 +170,44 @@ class Reader:
         return not re.search(r"^[ >-]*(Filter:|(Incremental )?Sort  |Seq Scan)", plan, re.MULTILINE)
 
     def _page_by_page(self, reading: Reading) -> Iterator[None]:
-        start, pages = 0, reading.table.pages
+        start, pages, is_dense = 0, reading.table.pages, False
 
         def next_pages(size: int) -> tuple[str, list[str]]:
-            return "AND ctid >= $1::tid AND ctid < $2::tid", [f"({start},0)", f"({start + size},0)"]
+            statement = self._statement(reading, "AND ctid >= $1::tid AND ctid < $2::tid", is_dense=is_dense)
+            return statement, [f"({start},0)", f"({start + size},0)"]
 
         while start < pages:
-            size, _ = self._slice(reading, next_pages, _BY_PAGES)
-            start += size
+            size, rows, _ = self._slice(reading, next_pages, _BY_PAGES)
+            start, is_dense = start + size, rows > size * ROWS_OF_PAGE
             reading.share = min(1.0, start / pages)
             yield
 
     def _along_index(self, reading: Reading) -> Iterator[None]:
-        key = ", ".join(column.quoted for column in reading.table.key)
-        marks = ", ".join(f"${n}::text::{column.type}" for n, column in enumerate(reading.table.key, start=1))
-        after: list[str] = []
+        table = reading.table
+        key = ", ".join(column.quoted for column in table.key)
+        texts = ", ".join(f"{column.quoted}::text" for column in table.key)
+        marks = ", ".join(f"${n}::text::{column.type}" for n, column in enumerate(table.key, start=1))
+        after: list[str] | None = []
         reading.share = None
 
         def next_rows(size: int) -> tuple[str, list[str]]:
-            return f"{f'AND ({key}) > ({marks})' if after else ''} ORDER BY {key} LIMIT {size * ROWS_OF_PAGE}", after
+            rows, order = size * ROWS_OF_PAGE, f"{f'AND ({key}) > ({marks})' if after else ''} ORDER BY {key}"
+            last = f"SELECT {key} FROM {table.name} WHERE {table.unfinished} {order} OFFSET {rows - 1} LIMIT 1"
+            last = f"SELECT ARRAY[{texts}] FROM ({last}) t"
+            return self._statement(reading, f"{order} LIMIT {rows}", is_dense=False, last=last), after or []
 
-        while True:
-            size, (rows, last) = self._slice(reading, next_rows, _BY_INDEX)
-            if rows < size * ROWS_OF_PAGE:
-                return
-            after = last[-len(reading.table.key) :]
+        while after is not None:
+            *_, after = self._slice(reading, next_rows, _BY_INDEX)
             yield
 
     def _slice(
-        self, reading: Reading, part: Callable[[int], tuple[str, list[str]]], settings: Mapping[str, str]
-    ) -> tuple[int, tuple[int, list[str]]]:
-        """Add a slice to the reading. Returns its size, the number of its rows, and the key of the last one."""
+        self, reading: Reading, of_size: Callable[[int], tuple[str, list[str]]], settings: Mapping[str, str]
+    ) -> tuple[int, int, list[str] | None]:
+        """Add a slice to the reading. Returns its size, the number of its rows, and the key after which more may come."""
         for left in reversed(range(TRIES)):
             size = self._size
-            rest, values = part(size)
             try:
-                ((counts, rows, last),) = self._source.read(
-                    self._statement(reading, rest), values, {**settings, **self._zone}
-                )
+                ((counts, rows, last),) = self._source.read(*of_size(size), {**settings, **self._zone})
                 break
             except _PASSING:  # too slow, or in the way of a replica's recovery
                 self._size = max(SMALLEST, size // 4)
@@ -211,29 +226,31 @@ class Reader:
                 f"{name} has over {MOST_UNMAPPED} different values. Name the right column: --column state=…"
             )
         self._add(reading, map(_row, rows or ()))
-        return size, (sum(group[-2] for group in counts or ()), last)
+        return size, sum(group[-2] for group in counts or ()), last
 
-    def _statement(self, reading: Reading, rest: str) -> str:
-        """Counts of all unfinished rows of a slice, and those of its rows that may be among the first of their state."""
-        table, firsts = reading.table, []
-        for state, order in _ORDER.items():
-            rank = f"coalesce({order}, '-infinity')"
-            bound = f"AND {rank} < '{reading.bounds[state]}'" if state in reading.bounds else ""
-            firsts.append(
-                f"(SELECT * FROM slice WHERE state = '{state}' AND flaw <> 'no_key' {bound}"
-                f" ORDER BY {rank}, place LIMIT {self._limits[state]})"
-            )
+    def _statement(self, reading: Reading, rest: str, *, is_dense: bool, last: str = "NULL") -> str:
+        """Counts of all unfinished rows of a slice, and those of its rows that may be among the first of their state.
+
+        If many rows of the slice are unfinished, it is cheaper to read it twice than to store it in between.
+        """
+        table = reading.table
+        ranks = {state: f"coalesce({order}, '-infinity')" for state, order in _ORDER.items()}
+        within = "".join(f"WHEN '{state}' THEN {ranks[state]} < '{bound}' " for state, bound in reading.bounds.items())
+        firsts = " UNION ALL ".join(
+            f"(SELECT * FROM listed WHERE state = '{state}' ORDER BY {rank}, operation_id LIMIT {self._limits[state]})"
+            for state, rank in ranks.items()
+        )
         return f"""
-WITH slice AS MATERIALIZED (
-    SELECT *, {_FLAW} AS flaw, row_number() OVER () AS place
-      FROM (SELECT {table.selected} FROM (SELECT * FROM {table.name} WHERE {table.unfinished} {rest}) t) t)
-SELECT (SELECT json_agg(json_build_array(tenant, state, flaw, items, oldest))
-          FROM (SELECT CASE WHEN octet_length(tenant_id) <= 128 THEN tenant_id END AS tenant,
-                       coalesce(state, left(own_state, 60), 'NULL') AS state, flaw, count(*) AS items,
-                       min(updated_at) AS oldest
-                  FROM slice GROUP BY 1, 2, 3) c),
-       (SELECT json_agg({_ROW}) FROM ({" UNION ALL ".join(firsts)}) r),
-       (SELECT ARRAY[tenant_id, operation_id] FROM slice ORDER BY place DESC LIMIT 1)
+WITH slice AS {"NOT" if is_dense else ""} MATERIALIZED (
+    SELECT {table.selected} FROM (SELECT * FROM {table.name} WHERE {table.unfinished} {rest}) t),
+listed AS MATERIALIZED (SELECT * FROM slice WHERE CASE state {within} WHEN '' THEN false ELSE true END AND {_HAS_KEY})
+SELECT (SELECT json_agg(json_build_array(CASE WHEN octet_length(tenant_id) <= 128 THEN tenant_id END,
+                                         coalesce(state, left(own_state, 60), 'NULL'), {_FLAW}, items, oldest))
+          FROM (SELECT tenant_id, own_state, state, {_HAS_KEY} AS has_key, lease_expires_at IS NULL AS no_lease,
+                       attempts >= max_attempts AS no_attempts, count(*) AS items, min(updated_at) AS oldest
+                  FROM slice GROUP BY 1, 2, 3, 4, 5, 6) c),
+       (SELECT json_agg({_ROW}) FROM ({firsts}) r),
+       ({last})
 """
 
     def _follow_up(self, reading: Reading) -> None:
