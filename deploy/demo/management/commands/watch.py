@@ -14,8 +14,8 @@ YEAR_SECONDS = 365 * 24 * 60 * 60
 
 class Command(BaseCommand):
     help = (
-        "Show the stalled, unknown and quarantined work of a table that your own workers fill. It needs only SELECT, and"
-        " changes nothing there. Its database and pages end with this command."
+        "Show the stalled, unknown and quarantined work of a table that your own workers fill. It needs only SELECT,"
+        " and changes nothing there. Its database and pages end with this command."
     )
     requires_system_checks: list[str] = []
 
