@@ -18,7 +18,7 @@ WITHOUT_ROW_SECURITY = {
     *("shadow_application", "shadow_finding", "shadow_period", "shadow_task"),
     *("archive_round", "retention_rule", "retention_round", "history_part", "history_round", "held_snapshot"),
     *("decided", "erased_tenant", "owed_erasure", "parcel_key", "shared_hold"),
-    *("early_webhook", "key_namespace", "rate_limit"),
+    *("deleted_key", "early_webhook", "key_namespace", "rate_limit"),
     *("counted", "duration_total", "event_total"),
 }
 OURS = "n.nspname IN ('public', 'fencewatch')"

@@ -215,7 +215,7 @@ def test_the_protocol_works_on_an_adopted_table_and_its_rules_apply_to_the_old_w
             "UPDATE work_item SET fence = 99 WHERE state = 'claimed'": "FW002",
             "UPDATE work_item SET state = 'queued' WHERE state = 'succeeded'": "FW002",
             "UPDATE work_item SET tenant_id = 'x'": "FW002",
-            "DELETE FROM work_item": "42501",
+            "DELETE FROM work_item": "FW003",
             "TRUNCATE work_item": "42809",  # for this worker, work_item is a view
             "TRUNCATE fencewatch.work_item": "42501",
             "ALTER TABLE work_item DISABLE TRIGGER guard_claim": "42501",

@@ -14,7 +14,7 @@ from django.core.management import call_command
 from django.db import connections
 from django.db.migrations.recorder import MigrationRecorder
 
-from fencewatch.workitems.adoption import inspection, steps
+from fencewatch.workitems.adoption import inspection, steps, undo_stand_in
 from fencewatch.workitems.adoption import rows as conversion
 from fencewatch.workitems.adoption.flip import flip
 from fencewatch.workitems.adoption.hand_over import NAME_WORKERS, script
@@ -107,6 +107,7 @@ def _convert(workers: tuple[str, ...], *, using: str, say: Say) -> None:
         others = inspection.readers(cursor, workers=workers)
         if extra := [name for name in inspection.columns(cursor) if name not in inspection.COLUMNS]:
             say(f"columns that stay, although Fencewatch does not use them: {', '.join(extra)}")
+    is_again = undo_stand_in.take_away(using=using)
     steps.move(using=using, say=say)
     # Once a later migration has run, the steps that lead to the first one would undo it.
     is_past_first = _has_later_migrations(using=using)
@@ -118,13 +119,15 @@ def _convert(workers: tuple[str, ...], *, using: str, say: Say) -> None:
             " ON CONFLICT (only_row) DO UPDATE SET workers = excluded.workers, most_attempts = excluded.most_attempts",
             [list(workers), most],
         )
-    if not is_past_first:
+    if is_again or not is_past_first:
         steps.add_columns(using=using, say=say)
         conversion.add_tenants(using=using)
         conversion.backfill(using=using, say=say)
         steps.add_indexes(using=using, say=say)
         steps.finish_rows(using=using, say=say)
         steps.add_constraints(using=using, say=say)
+    if is_again:
+        undo_stand_in.catch_up(using=using)
     _migrate(using=using)
     flip(using=using, say=say, workers=workers, others=others)
     say("guard, policies and rights are installed: from now on the database enforces the rules")

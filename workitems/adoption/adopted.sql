@@ -104,6 +104,12 @@ BEGIN
     IF workers IS NOT NULL THEN
         EXECUTE format('GRANT INSERT (%1$s), UPDATE (%1$s) ON fencewatch.work_item TO %2$s', columns, workers);
     END IF;
+    SELECT string_agg(quote_ident(r.rolname), ', ') INTO workers   -- retention/deletes.sql
+      FROM pg_roles r
+     WHERE r.rolname = ANY (named) AND has_table_privilege(r.oid, 'public.work_item', 'DELETE');
+    IF workers IS NOT NULL THEN
+        EXECUTE format('GRANT DELETE ON fencewatch.work_item TO %s', workers);
+    END IF;
     SELECT string_agg(DISTINCT quote_ident(r.rolname), ', ') INTO readers
       FROM (SELECT relacl FROM pg_class WHERE oid = 'public.work_item'::regclass
             UNION ALL SELECT attacl FROM pg_attribute WHERE attrelid = 'public.work_item'::regclass) AS given (acl)

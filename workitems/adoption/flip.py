@@ -35,7 +35,7 @@ def flip(*, using: str, say: Say, workers: tuple[str, ...], others: tuple[str, .
         install.install_on_work_table(cursor)
         for role in (*workers, *others):
             whom = "PUBLIC" if role == "PUBLIC" else quoted(role)
-            cursor.execute(f"REVOKE ALL ON fencewatch.work_item FROM {whom}")
+            cursor.execute(f"REVOKE ALL ON fencewatch.work_item FROM {whom} CASCADE")
         _raise_ceiling(cursor, using=using)
         # The old programs may read finished rows, and the archive has no place for columns of their own.
         with audit_context(reason="adoption: finished rows stay where the table's programs read them", using=using):
@@ -43,6 +43,11 @@ def flip(*, using: str, say: Say, workers: tuple[str, ...], others: tuple[str, .
         with audit_context(reason="adoption: the table's workers see the tenants that they saw", using=using):
             for worker in workers:
                 cursor.execute("SELECT fencewatch.allow_worker(%s, NULL)", [worker])
+        with audit_context(using=using):
+            cursor.execute(
+                "SELECT fencewatch.enter('adopt_again', 'applied')"
+                " WHERE EXISTS (SELECT FROM fencewatch.audit_entry WHERE verb = 'adopt_undo')"
+            )
         cursor.execute("UPDATE fencewatch.adoption SET flipped_at = clock_timestamp()")
         cursor.execute("SELECT fencewatch.keep_rights()")
 

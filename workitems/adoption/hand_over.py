@@ -7,12 +7,16 @@ from typing import Any
 
 import psycopg
 
-from fencewatch.workitems.adoption import locks
+from fencewatch.workitems.adoption import locks, original
 from fencewatch.workitems.adoption.inspection import CannotAdopt, checks, literal, quoted
+from fencewatch.workitems.guards import stand_in
 
 NAME_WORKERS = "Name each role that the table's workers and producers sign in as: --worker NAME."
 # Without USAGE on the schema, to_regclass would fail.
-IS_MOVED = "EXISTS (SELECT FROM pg_tables WHERE schemaname = 'fencewatch' AND tablename = 'work_item')"
+IS_MOVED = (
+    "(EXISTS (SELECT FROM pg_tables WHERE schemaname = 'fencewatch' AND tablename = 'work_item')"
+    f" AND NOT {stand_in.IS_THERE})"
+)
 
 
 def script(*, workers: Iterable[str]) -> str:
@@ -58,6 +62,8 @@ def roles_of(workers: Sequence[str]) -> str:
 def _table(workers: Sequence[str]) -> str:
     roles = roles_of(workers)
     return f"""\
+    EXECUTE $record$
+{original.record()}$record$;
     DECLARE
         former regrole := (SELECT relowner FROM pg_class WHERE oid = 'public.work_item'::regclass);
         deleters text := (SELECT string_agg(quote_ident(r), ', ')
@@ -88,10 +94,10 @@ def _memberships(roles: str) -> str:
 _LACKING = """
 SELECT r.rolname, pg_has_role(r.oid, 'USAGE WITH ADMIN OPTION')
   FROM pg_roles r
- WHERE (r.rolname = 'fencewatch_owner'
-        OR r.oid = (SELECT datdba FROM pg_database WHERE datname = current_database())
-        OR r.rolname IN (SELECT tableowner FROM pg_tables WHERE schemaname = 'public' AND tablename = 'work_item'))
-   AND NOT (pg_has_role(r.oid, 'USAGE') AND (r.rolname <> 'fencewatch_owner' OR pg_has_role(r.oid, 'SET')))
+ WHERE (r.oid = (SELECT datdba FROM pg_database WHERE datname = current_database())
+        OR r.rolname IN (SELECT tableowner FROM pg_tables WHERE schemaname = 'public' AND tablename = 'work_item')
+        OR r.rolname = ANY (%(also)s))
+   AND NOT (pg_has_role(r.oid, 'USAGE') AND (r.rolname <> ALL (%(also)s) OR pg_has_role(r.oid, 'SET')))
  ORDER BY 1
 """
 
@@ -126,14 +132,17 @@ def require_schema(cursor: Any) -> None:
 
 
 @contextmanager
-def with_rights_of_owners(connection: psycopg.Connection[Any], *, keep: bool) -> Iterator[None]:
+def with_rights_of_owners(
+    connection: psycopg.Connection[Any], *, keep: bool, also: Sequence[str] = ()
+) -> Iterator[None]:
     """A transaction with the rights of the owners of database and table. Without `keep` it only reads.
 
-    An administrator who is no superuser becomes a member of these roles meanwhile. Raises CannotAdopt.
+    An administrator who is no superuser becomes a member of these roles meanwhile. `also` names more roles that it
+    has to act as. Raises CannotAdopt.
     """
     me = quoted(connection.info.user)
     with connection.transaction(force_rollback=not keep):
-        lacking = connection.execute(_LACKING).fetchall()
+        lacking = connection.execute(_LACKING, {"also": ["fencewatch_owner", *also]}).fetchall()
         if refused := [quoted(role) for role, may_grant in lacking if not may_grant]:
             raise CannotAdopt(
                 f"the role {connection.info.user} is no superuser, and needs the rights of {', '.join(refused)}. Let a"

@@ -9,7 +9,7 @@ import psycopg
 from psycopg.sql import Literal
 
 from fencewatch.workitems.errors import FencewatchError
-from fencewatch.workitems.guards import drift, install, sql
+from fencewatch.workitems.guards import drift, install, sql, stand_in
 
 # The columns that a table needs, and their types.
 COLUMNS = {
@@ -98,7 +98,7 @@ def our_constraints() -> dict[str, str]:
 def stage(cursor: Any) -> str:
     """How far the adoption is: `untouched`, `begun` or `adopted`; `own` if Fencewatch has made the work table."""
     cursor.execute("SELECT to_regclass('fencewatch.work_item') IS NOT NULL")
-    if not cursor.fetchone()[0]:
+    if not cursor.fetchone()[0] or stand_in.is_there(cursor):
         return "untouched"
     if install.awaits_adoption(cursor):
         return "begun"

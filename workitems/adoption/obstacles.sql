@@ -4,6 +4,7 @@ WITH work AS (   -- the table in its old place, or where an adoption that was st
       FROM pg_class c
       JOIN pg_namespace n ON n.oid = c.relnamespace
      WHERE c.relname = 'work_item' AND n.nspname IN ('fencewatch', 'public') AND NOT only_roles
+       AND NOT EXISTS (SELECT FROM pg_constraint k WHERE k.conrelid = c.oid AND k.conname = 'adoption_was_undone')
      ORDER BY is_moved DESC
      LIMIT 1),
 live AS (

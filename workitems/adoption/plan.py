@@ -40,7 +40,7 @@ def plan(cursor: Any, *, workers: Sequence[str]) -> str:
         "Other roles and objects": found["others"]
         or ["No other role, view, foreign key or publication uses the table."],
     }
-    return "\n".join([*(_section(title, lines) for title, lines in parts.items()), sql("adoption/programs.txt")])
+    return "\n".join([*(section(title, lines) for title, lines in parts.items()), sql("adoption/programs.txt")])
 
 
 def count_corrections(cursor: Any) -> tuple[int, dict[str, int]]:
@@ -101,7 +101,8 @@ def _table(cursor: Any, *, rows: int) -> list[str]:
     ]
 
 
-def _section(title: str, lines: Iterable[str]) -> str:
+def section(title: str, lines: Iterable[str]) -> str:
+    """A heading with its list."""
     wrapped = (
         textwrap.fill(line, 116, initial_indent="  - ", subsequent_indent="    ", break_on_hyphens=False)
         for line in lines

@@ -26,6 +26,10 @@ BEGIN
     INSERT INTO fencewatch.item_key (op_digest, tenant_digest, tenant_id, operation_id)
     SELECT n.op_digest, n.tenant_digest, n.tenant_id, n.operation_id FROM enqueued n
     ON CONFLICT DO NOTHING;
+    IF EXISTS (SELECT FROM fencewatch.adoption) THEN   -- retention/deletes.sql
+        PERFORM fencewatch.refuse_deleted(array_agg(fencewatch.key_hash(n.tenant_id, n.operation_id))) FROM enqueued n
+         HAVING count(*) > 0;
+    END IF;
     IF EXISTS (SELECT FROM fencewatch.job_type t
                 WHERE t.hold_twins_seconds > 0
                   AND t.name = ANY (ARRAY(SELECT n.job_type FROM enqueued n))) THEN

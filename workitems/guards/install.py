@@ -69,6 +69,7 @@ FILES = (
     "messages/outbox.sql",
     "messages/http/producers.sql",
     "retention/forgetting.sql",
+    "retention/deletes.sql",
     "retention/snapshots.sql",
     "retention/history_parts.sql",
     "retention/erasures.sql",

@@ -183,3 +183,8 @@ REVOKE CREATE ON SCHEMA fencewatch FROM fencewatch_keeping;
 SET LOCAL ROLE fencewatch_actions;
 GRANT EXECUTE ON FUNCTION fencewatch.act TO fencewatch_owner;
 SET LOCAL ROLE fencewatch_owner;
+
+-- The owner needs this to make the trigger of the function (retention/deletes.sql).
+SET LOCAL ROLE fencewatch_keeping;
+GRANT EXECUTE ON FUNCTION fencewatch.bury_deleted TO fencewatch_owner;
+SET LOCAL ROLE fencewatch_owner;

@@ -15,7 +15,7 @@ from django.db.migrations.executor import MigrationExecutor
 from psycopg.conninfo import make_conninfo
 
 from fencewatch.workitems import environment, options
-from fencewatch.workitems.guards import drift, install, preconditions, sql, versions
+from fencewatch.workitems.guards import drift, install, preconditions, sql, stand_in, versions
 from fencewatch.workitems.guards.safe_roles import VARIABLES, role_fault
 from fencewatch.workitems.identifiers import pads
 from fencewatch.workitems.management.examination_of_work import key_records, statements, workers
@@ -150,6 +150,8 @@ def _clocks() -> Findings:
 
 
 def _other_programs() -> Findings:
+    if ask(f"SELECT {stand_in.IS_THERE}")[0]:  # everybody has these rights again
+        return
     # The script for the DBA names these roles too, if it runs again.
     (neighbours,) = re.findall(r"neighbours := (ARRAY\(.*?\));", sql("guards/roles.sql"), re.DOTALL)
     names, has_rights = ask(
@@ -167,7 +169,9 @@ def _other_programs() -> Findings:
 def _tables() -> Findings:
     executor = MigrationExecutor(connections["owner"])
     waiting = executor.migration_plan(executor.loader.graph.leaf_nodes())
-    if waiting and not executor.loader.applied_migrations:
+    if ask(f"SELECT {stand_in.IS_THERE}")[0]:
+        yield Finding("note", stand_in.UNDONE)
+    elif waiting and not executor.loader.applied_migrations:
         yield Finding("WRONG", "this database has no tables of Fencewatch yet.", "fencewatch setup")
     elif waiting:
         yield Finding("WRONG", f"migrations that have not run here: {len(waiting)}.", "fencewatch migrate")

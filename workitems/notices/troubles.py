@@ -133,6 +133,13 @@ _NO_FILE_KEEPER = Description(
     next_step="Start `fencewatch keeper --job-types FILE` with the current file, or read its log.",
     runbook="",
 )
+# Only the overview shows this one.
+_UNDONE = Description(
+    title="The adoption of the work table is undone",
+    meanwhile="Its workers go on without Fencewatch, so these pages show no work. The audit log is still here.",
+    next_step="Nothing to do. `fencewatch adopt` takes the table over again.",
+    runbook="",
+)
 # Only notices tell this one. Its kind is this word and the name of the database.
 AWAY = "away "
 _AWAY = Description(
@@ -178,7 +185,7 @@ class Trouble:
     @property
     def stops_work(self) -> bool:
         """Whether work waits that nobody wants to wait."""
-        return self.kind not in {"held", "paused", "unserved", "old_snapshot"}
+        return self.kind not in {"held", "paused", "unserved", "old_snapshot", "undone"}
 
     @property
     def mark(self) -> str:
@@ -216,6 +223,8 @@ class Trouble:
             return _OLD_SNAPSHOT
         if self.kind == "no_file_keeper":
             return _NO_FILE_KEEPER
+        if self.kind == "undone":
+            return _UNDONE
         if self.foreign_workers is not None:
             return _FOREIGN_BUSY if self.foreign_workers else _FOREIGN_GONE
         if self.is_pause:
@@ -241,6 +250,7 @@ def troubles(scope: Scope, *, using: str = DEFAULT_DB_ALIAS) -> tuple[Trouble, .
         " FROM fencewatch.pauses() p"
         " UNION ALL SELECT 'old_snapshot', since, '', 0, NULL, '', holder FROM fencewatch.old_snapshot()"
         " UNION ALL SELECT 'no_file_keeper', since, '', 0, NULL, '', '' FROM fencewatch.without_keeper_since() since"
+        " UNION ALL SELECT 'undone', since, '', 0, NULL, '', '' FROM fencewatch.undone_at() since"
     )
     return _merged(common_troubles(using=using), _read(_WITH_FOREIGN.format(sql), [tenants, tenants], using=using))
 

@@ -30,6 +30,15 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
      WHERE p.seen_at > (SELECT fencewatch.page_clock()) - interval '1 minute'
 $$;
 
+-- When the adoption of the work table was undone (guards/stand_in.py). Zero rows: it was not, or another one followed.
+CREATE OR REPLACE FUNCTION fencewatch.undone_at() RETURNS SETOF timestamptz
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT (SELECT e.at FROM fencewatch.audit_entry e WHERE e.verb = 'adopt_undo' ORDER BY e.entry_id DESC LIMIT 1)
+      FROM pg_constraint k
+     WHERE k.conrelid = 'fencewatch.work_item'::regclass AND k.conname = 'adoption_was_undone'
+$$;
+GRANT EXECUTE ON FUNCTION fencewatch.undone_at() TO fencewatch_web;
+
 -- Whether workers of other programs do all the work here, so that none of ours is missed.
 CREATE OR REPLACE FUNCTION fencewatch.has_only_foreign_workers() RETURNS boolean
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -93,6 +102,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
         SELECT * FROM fencewatch.present_workers())
     SELECT 'no_worker', (SELECT max(p.seen_at) FROM fencewatch.worker_presence p)
      WHERE NOT EXISTS (SELECT FROM there) AND NOT fencewatch.has_only_foreign_workers()
+       AND NOT EXISTS (SELECT FROM fencewatch.undone_at())
     UNION ALL
     SELECT CASE WHEN bool_or(t.broker_answers) THEN 'no_beat' ELSE 'no_broker' END, max(t.woken_at)
       FROM there t

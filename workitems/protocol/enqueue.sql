@@ -212,6 +212,9 @@ BEGIN
         RAISE EXCEPTION 'an operation id has 1 to 1,000 characters of at most 2,500 bytes, a payload hash 1 to 64'
             ' bytes, and a payload reference 1 to 2,000 characters of at most 2,550 bytes' USING ERRCODE = 'FW002';
     END IF;
+    IF EXISTS (SELECT FROM fencewatch.adoption) AND fencewatch.was_just_deleted(NEW.tenant_id, NEW.operation_id) THEN
+        RETURN NULL;   -- retention/deletes.sql
+    END IF;
     SELECT * INTO filled
       FROM fencewatch.new_item(NEW.tenant_id, NEW.operation_id, NEW.job_type, NEW.state, NEW.available_at, clock);
     -- Without max_attempts, this is a row that fencewatch.enqueue_many has found no tenant for.

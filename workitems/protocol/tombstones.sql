@@ -99,10 +99,20 @@ END $$;
 
 -- A row can be removed only if its tombstone has the same content and is so old that no enqueue can have missed it, or
 -- if its whole tenant is being erased, which takes no new work any more. A move removes the rows of a tenant
--- that lives in another database.
+-- that lives in another database. In an adopted table, any other DELETE of a finished row writes the tombstone itself
+-- (retention/deletes.sql).
 CREATE OR REPLACE FUNCTION fencewatch.require_tombstone() RETURNS trigger
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
+    IF TG_TABLE_NAME = 'work_item' AND current_user <> 'fencewatch_keeping'
+       AND (current_user <> 'fencewatch_owner' OR coalesce(current_setting('fencewatch.moves', true), '') = '')
+       AND fencewatch.is_adopted() THEN
+        IF OLD.state NOT IN ('succeeded', 'failed_terminal') THEN
+            RAISE EXCEPTION 'a row that is % cannot be deleted: only finished rows can', OLD.state
+                USING ERRCODE = 'FW003', HINT = 'Add to the condition: state IN (''succeeded'', ''failed_terminal'').';
+        END IF;
+        RETURN OLD;
+    END IF;
     IF current_user = 'fencewatch_owner' THEN
         IF OLD.tenant_digest = fencewatch.moved_tenant() THEN
             RETURN OLD;

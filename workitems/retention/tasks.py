@@ -18,7 +18,7 @@ FORGET_ROWS = 1_000
 FORGET_ROUNDS = 20
 FORGETS = (
     *("forget", "forget_messages", "forget_history", "forget_reasons", "forget_payloads", "forget_reports"),
-    "forget_drills",
+    *("forget_drills", "forget_deleted"),
 )
 STEP_SECONDS = (0.05, 0.15)  # between these, a step has the right number of pages
 MOST_PAGES = 1_024  # all of their items may be due

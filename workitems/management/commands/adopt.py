@@ -2,6 +2,7 @@
 
 import os
 from argparse import ArgumentParser, RawDescriptionHelpFormatter
+from contextlib import nullcontext
 from typing import Any
 
 import psycopg
@@ -11,7 +12,7 @@ from django.core.management.base import CommandError
 from django.db import connections
 
 from fencewatch.workitems import adoption
-from fencewatch.workitems.adoption import hand_over, inspection
+from fencewatch.workitems.adoption import hand_over, inspection, undo
 from fencewatch.workitems.adoption.flip import catch_up
 from fencewatch.workitems.adoption.plan import plan
 from fencewatch.workitems.errors import FencewatchError
@@ -33,6 +34,11 @@ would change, for the table and for your programs.
 Without an administrator's address, set the addresses of the roles in the environment. A DBA then runs the output of
 `fencewatch roles` and `fencewatch adopt --script --worker ROLE` in one transaction, and
 `fencewatch adopt --worker ROLE` does the rest.
+
+  fencewatch adopt --undo --admin-url postgresql://postgres:...@host/shop
+
+This gives the table back as it was, with all rows, while its workers go on. The audit log stays. Without --admin-url it
+prints the last statements for a DBA.
 """
 NO_ADMINISTRATOR = "name the database and its administrator: --admin-url postgresql://postgres:...@host/shop."
 TWO_PEOPLE = "A redrive or an approval takes two people: run this command with one more --person NAME, now or later."
@@ -70,6 +76,7 @@ class Command(SettingUp):
         what = parser.add_mutually_exclusive_group()
         what.add_argument("--script", action="store_true", help="print the DBA's part and change nothing")
         what.add_argument("--report", action="store_true", help="print what the adoption has done")
+        what.add_argument("--undo", action="store_true", help="give the table back to its former owner")
 
     def handle(self, *args: Any, **options: Any) -> None:
         try:
@@ -85,12 +92,23 @@ class Command(SettingUp):
             if (found := adoption.report()) is None:
                 raise CommandError("the work table of this database was not adopted.")
             self._print(found)
+        elif options["undo"]:
+            self._undo(options)
         elif options["admin_url"]:
             self._as_administrator(workers, options)
         elif options["dry_run"] or options["person"] or options["new_passwords"] or "owner" not in connections.settings:
             raise CommandError(NO_ADMINISTRATOR)
         else:
             self._print(adoption.adopt(workers=workers, say=self.stderr.write))
+
+    def _undo(self, options: dict[str, Any]) -> None:
+        if options["worker"] or options["person"] or options["new_passwords"]:
+            raise CommandError("--undo takes only --admin-url and --dry-run.")
+        if "owner" not in connections.settings:
+            raise CommandError(f"run this in the folder with the {environment_file.NAME} that the adoption wrote.")
+        url = options["admin_url"]
+        with database_setup.administrator(place_of(url)) if url else nullcontext() as administrator:
+            undo.undo(administrator=administrator, dry_run=options["dry_run"], say=self.stdout.write)
 
     def _as_administrator(self, workers: list[str], options: dict[str, Any]) -> None:
         people = list(dict.fromkeys(options["person"]))

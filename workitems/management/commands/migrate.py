@@ -3,8 +3,9 @@ from typing import Any
 
 from django.core.management.base import CommandError, CommandParser
 from django.core.management.commands import migrate
+from django.db import connections
 
-from fencewatch.workitems.guards import install, locks, preconditions, versions
+from fencewatch.workitems.guards import install, locks, preconditions, stand_in, versions
 from fencewatch.workitems.management.everywhere import chosen, usable
 from fencewatch.workitems.placement import courier, joining, reach
 
@@ -42,3 +43,6 @@ class Command(migrate.Command):
             # No migration waits long for a lock, not even one of Django's: workers would queue up behind it.
             with locks.timeout("3s", using=using):
                 locks.retrying(partial(super().handle, *args, **options), using=using)
+            with connections[using].cursor() as cursor:
+                if options["verbosity"] and stand_in.is_there(cursor):
+                    self.stdout.write(stand_in.UNDONE)

@@ -15,7 +15,7 @@ from django.db import connections
 from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
 from fencewatch.workitems.errors import FencewatchError
-from fencewatch.workitems.guards import install
+from fencewatch.workitems.guards import install, stand_in
 from fencewatch.workitems.guards.people_rights import people_rights
 from fencewatch.workitems.management.setting_up import ALL_ROLES, ON_THIS_MACHINE, SettingUp, place_of, with_defaults
 from fencewatch.workitems.placement import courier
@@ -229,6 +229,8 @@ def _refuse_plain_table(at: dict[str, str]) -> None:
     with database_setup.administrator(at) as connection, suppress(psycopg.errors.InsufficientPrivilege):
         if install.awaits_adoption(connection.cursor()):
             raise CommandError(install.UNADOPTED)
+        if stand_in.is_there(connection.cursor()):
+            raise CommandError(stand_in.UNDONE)
 
 
 def _names(address: str | None, at: dict[str, str]) -> bool:
