@@ -138,6 +138,19 @@ def test_a_legal_hold_refuses_the_delete(item: str, app: Any, dba: Any) -> None:
     assert app.execute(DELETE, key).rowcount == 1
 
 
+def test_a_foreign_key_that_cascades_leaves_tombstones_too(app: Any, dba: Any) -> None:
+    key = finished(app)
+    with dba.transaction(force_rollback=True):
+        dba.execute("CREATE TABLE public.purchase (id text PRIMARY KEY)")
+        dba.execute("INSERT INTO public.purchase VALUES (%s)", key[1:])
+        dba.execute(
+            "ALTER TABLE work_item ADD FOREIGN KEY (operation_id) REFERENCES public.purchase ON DELETE CASCADE NOT VALID;"
+            "DELETE FROM public.purchase"
+        )
+        assert dba.execute(SELECT, key).fetchall() == []
+        assert dba.execute(INSERT, key).rowcount == 0
+
+
 def test_one_statement_cannot_delete_a_row_and_insert_it_again(app: Any) -> None:
     key = finished(app)
     with pytest.raises(psycopg.Error, match="give the new one another id"):

@@ -6,7 +6,7 @@ from typing import Any, TypedDict
 
 from fencewatch.workitems.guards import drift, sql
 
-RECORD = "fencewatch_original.work_item"
+RECORD = "fencewatch_original.record"
 OUR_OWNER = "fencewatch_owner"
 OUR_SETTINGS = ("fillfactor", "autovacuum_vacuum_scale_factor", "autovacuum_analyze_scale_factor")
 
@@ -108,7 +108,7 @@ def read(cursor: Any, *, table: str) -> Original:
         found["grants"] = _with_owner(found["grants"], found["owner"], owner)
         found["owner"] = owner
     if live != named:
-        found["grants"] += _of_later_roles(cursor, found, named)
+        found["grants"] += _given_later(cursor, found, live=live, view=named)
     relations = {grant["relation"] for grant in live["grants"]}
     columns = {None, *(column["name"] for column in (*live["columns"], *named["columns"]))}
     found["grants"] = [
@@ -136,8 +136,8 @@ def _workers(cursor: Any, named: Definition) -> list[str]:
     return sorted(set(named["members"]) & {grant["role"] or "" for grant in named["grants"]})
 
 
-def _of_later_roles(cursor: Any, original: Original, view: Definition) -> list[Grant]:
-    """The rights of workers and readers that had none on the table, so that they go on too."""
+def _given_later(cursor: Any, original: Original, *, live: Definition, view: Definition) -> list[Grant]:
+    """The rights of workers and readers that had none on the table, and on new sequences, so that all go on."""
     had = {original["owner"], *(grant["role"] for grant in original["grants"] if grant["relation"] == "work_item")}
     given = {(grant["role"], grant["column"], grant["privilege"]) for grant in view["grants"]}
     given |= {(worker, None, right) for worker in original["workers"] for right in ("SELECT", "INSERT", "UPDATE")}
@@ -148,11 +148,20 @@ def _of_later_roles(cursor: Any, original: Original, view: Definition) -> list[G
     )
     later = {name for (name,) in cursor.fetchall()} | {None} - had
     owner = original["owner"]
+    known = {grant["relation"] for grant in original["grants"]}
     return [
         Grant(relation="work_item", column=column, role=role, grantor=owner, privilege=right, is_grantable=False)
         for role, column, right in sorted(given, key=str)
         if role in later
+    ] + [
+        grant
+        for grant in _with_owner(_of_sequences(live), OUR_OWNER, owner)
+        if grant["role"] in later or grant["relation"] not in known
     ]
+
+
+def _of_sequences(live: Definition) -> list[Grant]:
+    return [grant for grant in live["grants"] if grant["relation"] not in ("work_item", "work_item_item_id_seq")]
 
 
 def _likely_owner(cursor: Any, workers: list[str]) -> str:
@@ -181,8 +190,8 @@ def _with_owner(grants: list[Grant], former: str, owner: str) -> list[Grant]:
 
 def _guess(live: Definition, named: Definition, *, workers: list[str], owner: str) -> Original:
     """The table as far as its view tells. `named` is the view, or the table itself if it has not moved yet."""
-    sequences = [grant for grant in live["grants"] if grant["relation"] not in ("work_item", "work_item_item_id_seq")]
-    grants = _with_owner([g for g in named["grants"] if g["relation"] == "work_item"] + sequences, OUR_OWNER, owner)
+    on_table = [grant for grant in named["grants"] if grant["relation"] == "work_item"]
+    grants = _with_owner(on_table + _of_sequences(live), OUR_OWNER, owner)
     found: Original = {
         **live,
         "owner": owner,
