@@ -370,7 +370,7 @@ REFUSED = {
     "UPDATE work_item SET outcome_code = ''; ALTER TABLE work_item ALTER outcome_code SET NOT NULL": (
         "column outcome_code is NOT NULL"
     ),
-    "ALTER TABLE work_item ADD job_type text, ADD own_job_type text": "own_job_type is taken too",
+    "ALTER TABLE work_item ADD job_type text, ADD own_job_type text": "own_job_type, which is taken too",
     "CREATE INDEX work_item_queued ON work_item (updated_at)": "ALTER INDEX work_item_queued RENAME TO",
     "ALTER TABLE work_item ADD CONSTRAINT state_known CHECK (state <> '')": "RENAME CONSTRAINT state_known TO",
     "ALTER TABLE work_item ADD CONSTRAINT small CHECK (fence < 1000)": "constraint small would refuse 17 rows",

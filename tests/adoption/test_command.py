@@ -82,7 +82,9 @@ class Shop:
 @pytest.fixture(scope="module")
 def server() -> Iterator[servers.Postgres]:
     folder = FOLDER / f"adoption-{secrets.token_hex(4)}"
-    started = servers.start_postgres(folder=folder, settings={"fsync": "off", "autovacuum": "off"})
+    started = servers.start_postgres(
+        folder=folder, settings={"fsync": "off", "shared_preload_libraries": "pg_stat_statements"}
+    )
     yield started
     started.stop()
     servers.erase_postgres(folder=folder)
@@ -317,6 +319,17 @@ def test_the_command_waits_for_a_long_transaction_without_stopping_others(shop: 
         shop.as_app(INSERT, "tenant-0", "meanwhile")
         holder.rollback()
         assert "waiting for a moment without long transactions" in said.result()
+
+
+@pytest.mark.long
+def test_the_dry_run_quotes_recorded_statements_that_will_fail(shop: Shop) -> None:
+    shop.superuser.execute("CREATE EXTENSION pg_stat_statements")
+    shop.as_app(INSERT.replace("(tenant_id, operation_id) DO", "ON CONSTRAINT work_item_pkey DO"), "tenant-0", "a")
+    shop.as_app(INSERT, "tenant-0", "b")
+    for _ in range(2):  # the first run is recorded too
+        said = shop.adopt("--dry-run", admin="dba")
+        assert re.findall(r"This statement of (\w+)", said) == ["app"]
+    assert "ON CONSTRAINT work_item_pkey DO NOTHING" in said
 
 
 @pytest.mark.long

@@ -30,6 +30,7 @@ CREATE TABLE tenant (id text PRIMARY KEY);
 CREATE TABLE receipt (tenant_id text, operation_id text, fence int, FOREIGN KEY (tenant_id, operation_id) REFERENCES work_item);
 ALTER TABLE work_item ALTER max_attempts SET DEFAULT 3, ALTER payload_ref SET DEFAULT 'inline',
     ADD number serial, ADD "Note %" text, ADD job_type text NOT NULL DEFAULT 'mail', ADD available_at date,
+    ADD kind text, ADD code text, ADD tenant text, ADD "order" int, ADD max_rows int,
     ADD is_retry boolean GENERATED ALWAYS AS (attempts > 1) STORED;
 CREATE INDEX due ON work_item (updated_at) WHERE state = 'queued';
 CREATE VIEW backlog AS SELECT state, count(*) FROM work_item GROUP BY 1;
@@ -168,7 +169,7 @@ def result(connection: psycopg.Connection[Any], statements: str) -> Any:
                 with cursor.copy(statements.encode()) as copy:
                     if "STDOUT" in statements:
                         return list(copy.rows())
-                    copy.write("t\tnew\th\tr\tqueued\t0\t\\N\t\\N\t0\t3\t\\N\tnow\t9\t\\N\tmail\t\\N\n")
+                    copy.write("t\tnew\th\tr\tqueued\t0\t\\N\t\\N\t0\t3\t\\N\tnow\t9\t\\N\tmail" + 6 * "\t\\N" + "\n")
                 return "copied"
             cursor.execute(f"{statements}; SET LOCAL SESSION AUTHORIZATION DEFAULT; {ROWS}".encode())
             answers = [_answer(cursor)]
@@ -239,7 +240,7 @@ def test_the_dry_run_names_the_objects_and_roles_that_use_the_table(shared: Comp
         f"{READER} goes on reading",
         "The view backlog",
         "The foreign key receipt_tenant_id_operation_id_fkey of receipt",
-        "Your column job_type is renamed to own_job_type",
+        "these get new names: own_number, own_job_type, own_available_at,",
         "Your indexes and constraints stay: due.",
     ):
         assert words in shared.dry_run

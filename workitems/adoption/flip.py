@@ -7,7 +7,7 @@ from typing import Any
 from fencewatch.workitems.adoption.inspection import columns, quoted
 from fencewatch.workitems.adoption.locks import Say, patiently
 from fencewatch.workitems.adoption.rows import UNFILLED
-from fencewatch.workitems.adoption.steps import UNNUMBERED, finish_rows
+from fencewatch.workitems.adoption.steps import UNNUMBERED, finish_rows, hide
 from fencewatch.workitems.audit_context import audit_context
 from fencewatch.workitems.guards import install
 from fencewatch.workitems.migrating import backfill
@@ -80,6 +80,7 @@ def catch_up(*, workers: Sequence[str], using: str = "owner", say: Say) -> None:
             execute(
                 cursor, f"CREATE OR REPLACE VIEW public.work_item WITH (security_invoker = true) AS {listed}FROM{table}"
             )
+            hide(cursor, new)
             say(f"new columns of the view: {', '.join(new)}")
         cursor.execute("SELECT fencewatch.keep_rights()")
 

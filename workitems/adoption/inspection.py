@@ -89,6 +89,14 @@ def added_columns() -> list[str]:
     return [name for name in ours if name not in COLUMNS]
 
 
+def hidden(name: str) -> str:
+    """The name in the table of a column that the view shows under this one.
+
+    A plain name could be that of one of our columns, or of a variable in one of our functions, now or in a later release.
+    """
+    return f"own_{name}" if name not in COLUMNS and re.fullmatch("(?!own_)[a-z][a-z0-9_]{0,58}", name) else name
+
+
 def our_constraints() -> dict[str, str]:
     """The definitions of the work table's constraints, by name."""
     found = names_of_ours("constraint").items()
@@ -117,7 +125,6 @@ def checks(workers: Iterable[str], *, only_roles: bool = False) -> str:
         "only_roles": only_roles,
         "columns": COLUMNS,
         "may_be_null": MAY_BE_NULL,
-        "added": added_columns(),
         "constraints": our_constraints(),
         "relations": [name.split()[0] for kind in ("table", "index", "sequence") for name in names_of_ours(kind)],
     }

@@ -42,9 +42,9 @@ SELECT 'column ' || c.key
  WHERE live.type IS DISTINCT FROM c.value OR live.attgenerated <> '' OR live.attidentity <> ''
     OR live.attnotnull = (given -> 'may_be_null' ? c.key)
 UNION ALL
-SELECT format('column %1$s has a name that Fencewatch needs, and own_%1$s is taken too: rename one.', live.attname)
+SELECT format('column %1$s is to be renamed to own_%1$s, which is taken too: rename one.', live.attname)
   FROM work, live
- WHERE NOT is_moved AND given -> 'added' ? live.attname
+ WHERE NOT is_moved AND NOT given -> 'columns' ? live.attname
    AND EXISTS (SELECT FROM live other WHERE other.attname = 'own_' || live.attname)
 UNION ALL
 SELECT 'the primary key is not (tenant_id, operation_id): make it so, it is an operation''s identity.'

@@ -3,7 +3,10 @@
 import textwrap
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from typing import Any
+
+import psycopg
 
 from fencewatch.workitems.adoption import inspection
 from fencewatch.workitems.adoption.rows import NORMALISED
@@ -27,6 +30,7 @@ def plan(cursor: Any, *, workers: Sequence[str]) -> str:
     cursor.execute(sql("adoption/plan.sql"), asked)
     for part, sentence in cursor.fetchall():
         found[part].append(sentence)
+    found["others"] += _recorded_statements(cursor)
     rows, corrections = count_corrections(cursor)
     parts = {
         "The database": [*_database(workers), *found["database"]],
@@ -51,6 +55,25 @@ def count_corrections(cursor: Any) -> tuple[int, dict[str, int]]:
     return rows, {what: count for what, count in zip(NORMALISED, changed, strict=True) if count}
 
 
+def _recorded_statements(cursor: Any) -> list[str]:
+    """The statements that will fail, as far as pg_stat_statements has them and shows them to this role."""
+    cursor.execute("SELECT extnamespace::regnamespace::text FROM pg_extension WHERE extname = 'pg_stat_statements'")
+    for (schema,) in cursor.fetchall():
+        # The extension may be there without its library.
+        with suppress(psycopg.errors.ObjectNotInPrerequisiteState), cursor.connection.transaction():
+            cursor.execute(
+                f"SELECT userid::regrole::text, calls, left(query, 300) FROM {schema.replace('%', '%%')}.pg_stat_statements"
+                " WHERE dbid = (SELECT oid FROM pg_database WHERE datname = current_database())"
+                r"  AND query ~* '\mwork_item\M' AND query ~* %s ORDER BY calls DESC LIMIT 10",
+                [FAILING],
+            )
+            return [
+                f"This statement of {role} (calls: {calls:,}) may fail from now on: {' '.join(query.split())}"
+                for role, calls, query in cursor.fetchall()
+            ]
+    return []
+
+
 def _database(workers: Sequence[str]) -> list[str]:
     return [
         f"The server gets the roles beside_fencewatch and {len(ROLES)} named fencewatch_*, unless it has them.",
@@ -72,6 +95,7 @@ def _table(cursor: Any, *, rows: int) -> list[str]:
     names = inspection.columns(cursor)
     added = inspection.added_columns()
     own = [name for name in names if name not in inspection.COLUMNS]
+    renamed = [inspection.hidden(name) for name in own if inspection.hidden(name) != name]
     indexes = [name for name in inspection.names_of_ours("index") if name.endswith(" on work_item")]
     cursor.execute(
         "SELECT pg_size_pretty(size), pg_size_pretty(size + %s::bigint)"
@@ -86,11 +110,7 @@ def _table(cursor: Any, *, rows: int) -> list[str]:
         ),
         f"It gets {len(added)} columns that the view does not show: {', '.join(added)}.",
         *([f"Your own columns stay, and your programs write them as before: {', '.join(own)}."] if own else []),
-        *(
-            f"Your column {name} is renamed to own_{name}, and keeps its name in the view."
-            for name in own
-            if name in added
-        ),
+        *([f"Outside the view, also in error messages, these get new names: {', '.join(renamed)}."] if renamed else []),
         (
             f"It gets {len(indexes) - 1} indexes, {len(inspection.our_constraints()) - 1} constraints,"
             " fillfactor 70, more frequent autovacuum, row security, and triggers that check each write"

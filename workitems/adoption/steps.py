@@ -12,8 +12,8 @@ from fencewatch.workitems.adoption import template
 from fencewatch.workitems.adoption.inspection import (
     COLUMNS,
     CannotAdopt,
-    added_columns,
     columns,
+    hidden,
     literal,
     our_constraints,
     quoted,
@@ -65,8 +65,7 @@ def move(*, using: str, say: Say) -> None:
             execute(cursor, statement)
         # Roles that join the workers later find the view first. The table's own rights still bind them.
         cursor.execute("GRANT SELECT, INSERT, UPDATE ON public.work_item TO fencewatch_worker")
-        for name in set(names) & set(added_columns()):  # the view keeps the old name
-            cursor.execute(f"ALTER TABLE fencewatch.work_item RENAME {name} TO own_{name}")
+        hide(cursor, names)
 
     install.make_schema(using=using)
     with connections[using].cursor() as cursor:
@@ -75,6 +74,13 @@ def move(*, using: str, say: Say) -> None:
             return
     patiently(step, using=using, say=say, table="public.work_item")
     say("the table is in schema fencewatch now; a view under its old name leads to it")
+
+
+def hide(cursor: Any, names: list[str]) -> None:
+    """Rename the table's own columns among these. The view keeps their names."""
+    for name in names:
+        if hidden(name) != name:
+            cursor.execute(f"ALTER TABLE fencewatch.work_item RENAME {quoted(name)} TO {hidden(name)}")
 
 
 def add_columns(*, using: str, say: Say) -> None:
