@@ -323,7 +323,7 @@ def test_the_command_waits_for_a_long_transaction_without_stopping_others(shop: 
 
 @pytest.mark.long
 def test_the_dry_run_quotes_recorded_statements_that_will_fail(shop: Shop) -> None:
-    shop.superuser.execute("CREATE EXTENSION pg_stat_statements")
+    shop.superuser.execute("CREATE EXTENSION pg_stat_statements; GRANT pg_read_all_stats TO dba")
     shop.as_app(INSERT.replace("(tenant_id, operation_id) DO", "ON CONSTRAINT work_item_pkey DO"), "tenant-0", "a")
     shop.as_app(INSERT, "tenant-0", "b")
     for _ in range(2):  # the first run is recorded too
