@@ -132,6 +132,7 @@ MAY_CALL: dict[str, set[str]] = {
     "accounts": {"common_version", "common_state", "pack_parcel", "take_parcel"},
     "worker": {
         *TIMELINES,
+        *("changes_more", "is_adopted_type", "own_columns", "queued_time"),
         *(
             "enqueue",
             "enqueue_many",

@@ -203,6 +203,7 @@ def test_in_an_adopted_table_which_has_a_column_of_that_name(release: Callable[[
     superuser, adopt, see_working = plain_table
     superuser.execute("ALTER TABLE work_item ADD lane text DEFAULT 'theirs'")
     adopt()
+    superuser.execute("ALTER TABLE work_item RENAME own_lane TO lane")  # as releases before schema 4 left it
     release()
     with pytest.raises(CommandError, match="a column lane of your own") as refused:
         migrate()

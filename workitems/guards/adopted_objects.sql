@@ -10,6 +10,10 @@ viewed AS (
       FROM work
       JOIN pg_depend d ON d.classid = 'pg_rewrite'::regclass AND d.objid = work.rule AND d.refobjid = work.oid
       JOIN pg_attribute a ON a.attrelid = work.oid AND a.attnum = d.refobjsubid),
+on_ours AS (   -- objects that use a column which the view does not show
+    SELECT d.objid
+      FROM work JOIN pg_depend d ON d.refclassid = 'pg_class'::regclass AND d.refobjid = work.oid
+     WHERE d.refobjsubid > 0 AND d.refobjsubid NOT IN (SELECT attnum FROM viewed)),
 theirs AS (
     SELECT oid, rolname FROM pg_roles WHERE NOT rolname ^@ 'fencewatch_'),
 numbers AS (
@@ -22,8 +26,11 @@ SELECT 'column work_item.' || attname FROM viewed
 UNION ALL
 SELECT 'index ' || i.relname || ' on work_item'
   FROM work JOIN pg_index x ON x.indrelid = work.oid JOIN pg_class i ON i.oid = x.indexrelid
+ WHERE i.oid NOT IN (SELECT objid FROM on_ours)
 UNION ALL
-SELECT 'constraint ' || k.conname || ' on work_item' FROM work JOIN pg_constraint k ON k.conrelid = work.oid
+SELECT 'constraint ' || k.conname || ' on work_item'
+  FROM work JOIN pg_constraint k ON k.conrelid = work.oid
+ WHERE k.oid NOT IN (SELECT objid FROM on_ours)
 UNION ALL
 SELECT 'sequence ' || relname FROM numbers
 UNION ALL
