@@ -105,6 +105,7 @@ SAME = [
     "UPDATE work_item SET max_attempts = 100",
     "UPDATE work_item SET \"Note %\" = 'seen', job_type = 'sms'",
     update("done", FREE),
+    "DELETE FROM work_item WHERE state = 'succeeded' RETURNING operation_id, kind",
     "SELECT operation_id FROM work_item WHERE state <> 'succeeded' ORDER BY 1 FOR UPDATE SKIP LOCKED",
     "SELECT * FROM work_item WHERE false",
     "SELECT open_work(), (SELECT count(*) FROM tenant), (SELECT sum(count) FROM backlog)",
@@ -145,6 +146,8 @@ NAMED = {
     insert(then="RETURNING xmax = 0"): "xmax",
     "SELECT first_place() IS NULL": "The function first_place() names work_item and CTID",
     "SELECT nextval('work_item_number_seq') > 0": "The sequence work_item_number_seq moves",
+    "DELETE FROM work_item WHERE operation_id = 'done';"
+    + insert(key="'t', 'done'"): "an INSERT of the same operation adds no row",
     "DELETE FROM work_item WHERE operation_id = 'queued'": "DELETE of a row that has not finished",
     "TRUNCATE work_item CASCADE": "TRUNCATE",
     "COPY work_item (operation_id) TO STDOUT": "COPY work_item TO",

@@ -362,7 +362,10 @@ def test_archived_rows_that_the_table_would_refuse_keep_it_adopted(make_old: Mak
         archive(superuser)
     with pytest.raises(adoption.CannotAdopt, match="no value for the column team"):
         undo(old)
-    change(old, "ALTER TABLE fencewatch.work_item ALTER team SET DEFAULT '', ADD CONSTRAINT named CHECK (team <> '')")
+    change(
+        old,
+        "ALTER TABLE fencewatch.work_item ALTER own_team SET DEFAULT '', ADD CONSTRAINT named CHECK (own_team <> '')",
+    )
     with pytest.raises(adoption.CannotAdopt, match=r'"named"\. Drop it'):
         undo(old)
     change(old, "ALTER TABLE fencewatch.work_item DROP CONSTRAINT named")

@@ -146,12 +146,9 @@ def test_an_adopted_table_keeps_what_its_users_made_while_their_session_stays(tm
         key = "SELECT confrelid = 'fencewatch.work_item'::regclass FROM pg_constraint WHERE conrelid = 'receipt'::regclass"
         assert shop.ask(key) == [(True,)]
         differences = {line.partition(":")[0] for line in shop.new("drift", status=1).splitlines()}
-        assert differences == {
-            *(
-                "column work_item.remark",
-                "constraint work_item_remark_check on work_item",
-                "index by_remark on work_item",
-            ),
-            *("view public.open_work over work_item", "rights of reporter on audit_entry", "CommandError"),
-        }
+        assert differences == {"rights of reporter on audit_entry", "CommandError"}
+        own = "SELECT count(*) FROM pg_class WHERE relname IN ('by_remark', 'open_work')"
+        assert shop.ask(
+            f"{own} UNION ALL SELECT count(*) FROM pg_constraint WHERE conname = 'work_item_remark_check'"
+        ) == [(2,), (1,)]
         assert "2 rows converted" in shop.new("adopt", "--report")

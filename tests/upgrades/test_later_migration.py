@@ -212,7 +212,6 @@ def test_in_an_adopted_table_which_has_a_column_of_that_name(release: Callable[[
     migrate()
     see_working()
     assert superuser.execute("SELECT DISTINCT lane FROM public.work_item").fetchall() == [("theirs",)]
-    superuser.execute("ALTER TABLE work_item DROP own_lane CASCADE")
     require_upgraded(superuser, rows=400)
 
 

@@ -5,7 +5,7 @@ from typing import Any
 
 from django.db import connections, transaction
 
-from fencewatch.workitems.adoption.inspection import literal, quoted
+from fencewatch.workitems.adoption.inspection import columns, literal, quoted
 from fencewatch.workitems.adoption.locks import Say
 from fencewatch.workitems.adoption.original import OUR_SETTINGS, Definition, Original, definition, ours
 from fencewatch.workitems.adoption.rows import PAUSE
@@ -76,13 +76,13 @@ def bring_back(cursor: Any, *, most: int | None) -> int:
         " WHERE attrelid = 'fencewatch.archived_item'::regclass"
         "   AND attnum > 0 AND NOT attisdropped AND attname <> 'archived_at'"
     )
-    (columns,) = cursor.fetchone()
+    (names,) = cursor.fetchone()
     cursor.execute("SET LOCAL fencewatch.moves = 'back'")  # these rows have their history and their keys already
     cursor.execute("ALTER TABLE fencewatch.archived_item DISABLE TRIGGER require_tombstone")
     cursor.execute(
         "WITH gone AS (DELETE FROM fencewatch.archived_item"
         "               WHERE ctid = ANY (ARRAY(SELECT ctid FROM fencewatch.archived_item LIMIT %s)) RETURNING *)"
-        f" INSERT INTO {TABLE} ({columns}) OVERRIDING SYSTEM VALUE SELECT {columns} FROM gone",
+        f" INSERT INTO {TABLE} ({names}) OVERRIDING SYSTEM VALUE SELECT {names} FROM gone",
         [most],
     )
     moved = int(cursor.rowcount)
@@ -106,7 +106,7 @@ def give_back(cursor: Any, original: Original) -> None:
         f"ALTER TABLE {TABLE} DISABLE ROW LEVEL SECURITY, NO FORCE ROW LEVEL SECURITY",
         *(f"DROP INDEX fencewatch.{name}" for name in _added(live["indexes"], original["indexes"], "index")),
         *_constraints(live, original),
-        *_columns(live, original),
+        *_columns(live, original, shown=columns(cursor)),
         *_settings(live, original),
         f"ALTER TABLE {TABLE} SET SCHEMA public",
     ]
@@ -141,12 +141,12 @@ def _constraints(live: Definition, original: Original) -> list[str]:
     return [f"ALTER TABLE {TABLE} DROP CONSTRAINT {name}" for name in added] + statements
 
 
-def _columns(live: Definition, original: Original) -> list[str]:
+def _columns(live: Definition, original: Original, *, shown: list[str]) -> list[str]:
     """Drop our columns, and give the others their names and defaults. Columns that people have added since stay."""
     now = {column["name"]: column for column in live["columns"]}
     theirs = {column["name"]: column for column in original["columns"]}
     our_names = ours("column")
-    renamed = [name for name in theirs if name in our_names and f"own_{name}" in now.keys() - theirs.keys()]
+    renamed = [name for name in shown if f"own_{name}" in now.keys() - set(shown)]
     changes = [f"DROP COLUMN {name}" for name in now if name in our_names and (name not in theirs or name in renamed)]
     for name in theirs.keys() & now.keys() & our_names - set(renamed):
         was = theirs[name]
@@ -155,7 +155,7 @@ def _columns(live: Definition, original: Original) -> list[str]:
         if now[name]["default"] != was["default"]:
             changes.append(f"ALTER {name} " + (f"SET DEFAULT {was['default']}" if was["default"] else "DROP DEFAULT"))
     statements = [f"ALTER TABLE {TABLE} {', '.join(changes)}"] if changes else []
-    return statements + [f"ALTER TABLE {TABLE} RENAME own_{name} TO {name}" for name in renamed]
+    return statements + [f"ALTER TABLE {TABLE} RENAME own_{name} TO {quoted(name)}" for name in renamed]
 
 
 def _settings(live: Definition, original: Original) -> list[str]:
