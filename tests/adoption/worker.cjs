@@ -76,6 +76,7 @@ async function enqueue(tenant_id, operation_id, body) {
   await run('INSERT INTO payload (ref, body) VALUES (:payload_ref, :body) ON CONFLICT DO NOTHING', item)
   if ((await run(ENQUEUE, item)).rowCount) return console.log('enqueued')
   const [stored] = (await run(STORED, item)).rows
+  if (!stored) return console.log('deleted')
   console.log(stored.payload_hash.equals(payload_hash) ? `replay ${stored.state}` : 'conflict')
 }
 
