@@ -32,6 +32,8 @@ ALTER TABLE work_item ALTER max_attempts SET DEFAULT 3, ALTER payload_ref SET DE
     ADD number serial, ADD "Note %" text, ADD job_type text NOT NULL DEFAULT 'mail', ADD available_at date,
     ADD kind text, ADD code text, ADD tenant text, ADD "order" int, ADD max_rows int,
     ADD is_retry boolean GENERATED ALWAYS AS (attempts > 1) STORED;
+CREATE TABLE orders (id text PRIMARY KEY);
+INSERT INTO orders VALUES ('queued'), ('done'), ('noted');
 CREATE INDEX due ON work_item (updated_at) WHERE state = 'queued';
 CREATE VIEW backlog AS SELECT state, count(*) FROM work_item GROUP BY 1;
 CREATE FUNCTION open_work() RETURNS bigint LANGUAGE sql AS $$SELECT count(*) FROM work_item WHERE state = 'queued'$$;
@@ -44,6 +46,9 @@ VALUES ('t', 'queued', 'h', 'queued', 0, 0, NULL, NULL), ('t', 'held', 'h', 'cla
        ('t', 'last', 'h', 'claimed', 3, 3, 'w', now() - interval '1h'), ('t', 'lost', 'h', 'claimed', 1, 1, 'w', now() - interval '1h'),
        ('t', 'unknown', 'h', 'unknown', 3, 3, NULL, NULL), ('t', 'bad', 'h', 'quarantined', 1, 1, NULL, NULL),
        ('t', 'done', 'h', 'succeeded', 1, 1, NULL, NULL);
+ALTER TABLE work_item ADD FOREIGN KEY (kind) REFERENCES orders ON DELETE CASCADE,
+    ADD FOREIGN KEY (code) REFERENCES orders ON DELETE SET NULL;
+UPDATE work_item SET kind = operation_id, code = 'noted' WHERE operation_id IN ('queued', 'done');
 """
 # All but the fence, the serial number and exact times.
 ROWS = """
@@ -105,6 +110,8 @@ SAME = [
     "UPDATE work_item SET max_attempts = 100",
     "UPDATE work_item SET \"Note %\" = 'seen', job_type = 'sms'",
     update("done", FREE),
+    "DELETE FROM orders WHERE id = 'noted'",
+    "DELETE FROM orders WHERE id = 'done'",
     "DELETE FROM work_item WHERE state = 'succeeded' RETURNING operation_id, kind",
     "SELECT operation_id FROM work_item WHERE state <> 'succeeded' ORDER BY 1 FOR UPDATE SKIP LOCKED",
     "SELECT * FROM work_item WHERE false",
@@ -149,6 +156,7 @@ NAMED = {
     "DELETE FROM work_item WHERE operation_id = 'done';"
     + insert(key="'t', 'done'"): "an INSERT of the same operation adds no row",
     "DELETE FROM work_item WHERE operation_id = 'queued'": "DELETE of a row that has not finished",
+    "DELETE FROM orders WHERE id = 'queued'": "Its ON DELETE CASCADE fails where it reaches a row that has not finished",
     "TRUNCATE work_item CASCADE": "TRUNCATE",
     "COPY work_item (operation_id) TO STDOUT": "COPY work_item TO",
     "COPY work_item FROM STDIN": "COPY work_item FROM",

@@ -65,7 +65,7 @@ SELECT 'others', format('%%s writes by pg_write_all_data, and will be refused: n
 UNION ALL
 SELECT 'others', format('The foreign key %%I of %%s stays.', k.conname, k.conrelid::regclass)
        || CASE WHEN k.conrelid = work.oid AND k.confdeltype = 'c'
-               THEN ' Its ON DELETE CASCADE fails where it reaches a row of work_item: delete finished rows first.'
+               THEN ' Its ON DELETE CASCADE fails where it reaches a row that has not finished.'
                WHEN k.conrelid = work.oid AND k.confupdtype = 'c'
                THEN ' Its ON UPDATE CASCADE cannot change the identity or the payload of a row.'
                ELSE '' END
