@@ -15,6 +15,7 @@ import psycopg
 import pytest
 
 from fencewatch.demo import servers
+from fencewatch.workitems.project import database_setup
 from tests.factories.old_database import INSERT, PUT_RIGHT, TABLE, OldWorker, fill
 from tests.fixtures.cluster import FOLDER
 from tests.fixtures.processes import ROOT, WAIT_SECONDS, wait_until
@@ -198,6 +199,8 @@ def test_a_refusal_comes_before_any_change(shop: Shop, case: str) -> None:
 def test_a_folder_or_a_server_that_would_not_take_the_roles_is_refused_before_any_change(shop: Shop) -> None:
     before = shop.everything()
     assert "cannot be written" in shop.adopt(status=1, FENCEWATCH_ENV_FILE=str(shop.folder / "missing/file"))
+    elsewhere = shop.run("adopt", "--admin-url", shop.server.url(database="postgres"), "--worker", "app", status=1)
+    assert "no table public.work_item to adopt in the database postgres" in elsewhere
     assert "--admin-url" in shop.run("adopt", "--worker", "app", status=1)
     assert "fencewatch adopt" in shop.run("setup", "--admin-url", shop.url(), status=1)
     rules = Path((shop.superuser.execute("SHOW hba_file").fetchone() or "")[0])
@@ -210,6 +213,11 @@ def test_a_folder_or_a_server_that_would_not_take_the_roles_is_refused_before_an
         rules.write_text(former)
         shop.superuser.execute("SELECT pg_reload_conf()")
     assert shop.everything() == before
+
+
+def test_the_address_of_a_role_keeps_an_ipv6_host() -> None:
+    (address,) = database_setup.addresses({"host": "::1", "port": "5", "dbname": "d"}, {"web": "p"}, known={}).values()
+    assert address == "postgresql://fencewatch_web:p@[::1]:5/d"
 
 
 def addresses(shop: Shop) -> dict[str, str]:

@@ -29,15 +29,18 @@ ON_THIS_MACHINE = {
 }
 
 
-def place_of(admin_url: str, *, database: str | None = None) -> dict[str, str]:
-    """The parts of an administrator's address. `database` replaces the one that it names."""
+def place_of(admin_url: str, *, database: str | None = None, takes_postgres: bool = False) -> dict[str, str]:
+    """The parts of an administrator's address. `database` replaces the one that it names.
+
+    `takes_postgres`: the database may be `postgres`, which is otherwise taken for a slip.
+    """
     try:
         given = {name: str(value) for name, value in conninfo_to_dict(admin_url).items()}
     except psycopg.ProgrammingError:
         raise CommandError("--admin-url is no PostgreSQL address.") from None
     if database is not None:
         given["dbname"] = database
-    if given.get("dbname", "postgres") == "postgres":
+    if not given.get("dbname") or (given["dbname"] == "postgres" and not takes_postgres):
         raise CommandError("--admin-url has to name the database, as in postgresql://postgres:...@host/shop.")
     return given
 

@@ -70,6 +70,8 @@ def addresses(
     host, port = connection.get("host", ""), connection.get("port", "")
     if host.startswith("/"):  # a socket
         rest["host"], host = host, ""
+    elif ":" in host:  # an IPv6 address
+        host = f"[{host}]"
     place = f"{host}{f':{port}' if port else ''}/{quote(connection['dbname'], safe='')}"
     new = {
         VARIABLES[role]: f"postgresql://fencewatch_{role}:{password}@{place}{f'?{urlencode(rest)}' if rest else ''}"

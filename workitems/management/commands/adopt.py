@@ -1,6 +1,7 @@
 """`fencewatch adopt`: take over an existing work table."""
 
 import os
+import unicodedata
 from argparse import ArgumentParser, RawDescriptionHelpFormatter
 from contextlib import nullcontext
 from typing import Any
@@ -111,9 +112,9 @@ class Command(SettingUp):
             undo.undo(administrator=administrator, dry_run=options["dry_run"], say=self.stdout.write)
 
     def _as_administrator(self, workers: list[str], options: dict[str, Any]) -> None:
-        people = list(dict.fromkeys(options["person"]))
+        people = list(dict.fromkeys(unicodedata.normalize("NFKC", name) for name in options["person"]))
         _check_arguments(workers, people)
-        at = place_of(options["admin_url"])
+        at = place_of(options["admin_url"], takes_postgres=True)
         known = environment_file.read()
         variables = _variables(at, known)
         knows_passwords = bool(known) or options["new_passwords"]
