@@ -1,112 +1,19 @@
 """`fencewatch adopt --admin-url`, typed in an empty folder, on a server that has no roles of Fencewatch."""
 
-import os
 import re
-import secrets
 import subprocess
-import sys
-from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
 
 import psycopg
 import pytest
 
-from fencewatch.demo import servers
 from fencewatch.workitems.project import database_setup
-from tests.factories.old_database import INSERT, PUT_RIGHT, TABLE, OldWorker, fill
-from tests.fixtures.cluster import FOLDER
-from tests.fixtures.processes import ROOT, WAIT_SECONDS, wait_until
-from tests.upgrades.releases import SCHEMAS, code_of
+from tests.factories.old_database import INSERT, PUT_RIGHT, OldWorker, fill
+from tests.factories.plain_shop import Shop, addresses
+from tests.fixtures.processes import wait_until
 
 pytestmark = [pytest.mark.programs, pytest.mark.xdist_group("adoption by one command")]
-CATALOGS = (
-    "pg_authid pg_auth_members pg_db_role_setting pg_database pg_namespace pg_class pg_attribute pg_proc pg_language"
-    " pg_constraint pg_trigger pg_policy pg_default_acl work_item"
-)
-
-
-@dataclass(frozen=True, kw_only=True)
-class Shop:
-    """The role `app` owns the database and the table. `dba` may create roles, and has made `app`."""
-
-    server: servers.Postgres
-    folder: Path
-    superuser: psycopg.Connection[Any]
-
-    def url(self, role: str = "postgres") -> str:
-        if role == "postgres":
-            return self.server.url(database="shop")
-        return f"postgresql://{role}:secret@127.0.0.1:{self.server.port}/shop"
-
-    def run(
-        self,
-        *words: str,
-        status: int = 0,
-        code: Path = ROOT,
-        program: Sequence[str] = ("-m", "fencewatch"),
-        **variables: str,
-    ) -> str:
-        environment = {name: text for name, text in os.environ.items() if not name.startswith(("FENCEWATCH", "DJANGO"))}
-        done = subprocess.run(
-            [sys.executable, *program, *words],
-            cwd=self.folder,
-            env={**environment, "PYTHONPATH": str(code / "deploy/package"), **variables},
-            capture_output=True,
-            text=True,
-            timeout=WAIT_SECONDS,
-            check=False,
-        )
-        assert done.returncode == status, done.stdout + done.stderr
-        assert "Traceback" not in done.stderr
-        return done.stdout + done.stderr
-
-    def adopt(self, *words: str, admin: str = "postgres", status: int = 0, **variables: str) -> str:
-        """The output, in one line."""
-        said = self.run("adopt", "--admin-url", self.url(admin), "--worker", "app", *words, status=status, **variables)
-        return " ".join(said.split())
-
-    def as_app(self, statement: str, *values: Any) -> list[Any]:
-        with psycopg.connect(self.url("app"), autocommit=True) as app:
-            cursor = app.execute(statement.encode(), values or None)
-            return cursor.fetchall() if cursor.description else []
-
-    def everything(self) -> list[Any]:
-        """The catalog, the roles, the rows and the folder."""
-        read = "SELECT md5(string_agg(t::text, '' ORDER BY t::text)) FROM {} t"
-        tables = [(name, self.superuser.execute(read.format(name).encode()).fetchone()) for name in CATALOGS.split()]
-        return [*tables, *sorted(self.folder.iterdir())]
-
-
-@pytest.fixture(scope="module")
-def server() -> Iterator[servers.Postgres]:
-    folder = FOLDER / f"adoption-{secrets.token_hex(4)}"
-    started = servers.start_postgres(
-        folder=folder, settings={"fsync": "off", "shared_preload_libraries": "pg_stat_statements"}
-    )
-    yield started
-    started.stop()
-    servers.erase_postgres(folder=folder)
-
-
-@pytest.fixture
-def shop(server: servers.Postgres, tmp_path: Path) -> Iterator[Shop]:
-    with psycopg.connect(server.url(), autocommit=True) as dba:
-        dba.execute("CREATE ROLE dba LOGIN CREATEROLE PASSWORD 'secret'")
-        dba.execute("SET ROLE dba; CREATE ROLE app LOGIN PASSWORD 'secret'; RESET ROLE")
-        dba.execute("CREATE DATABASE shop OWNER app")
-        with psycopg.connect(server.url(database="shop"), autocommit=True) as superuser:
-            made = Shop(server=server, folder=tmp_path, superuser=superuser)
-            with psycopg.connect(made.url("app"), autocommit=True) as app:
-                app.execute(TABLE.encode())
-                fill(app, rows=40)
-            yield made
-        dba.execute("DROP DATABASE shop WITH (FORCE)")
-        roles = dba.execute("SELECT rolname FROM pg_roles WHERE rolname !~ '^(pg_|postgres$)' ORDER BY oid DESC")
-        for (role,) in roles.fetchall():
-            dba.execute(f'DROP ROLE "{role}"'.encode())
 
 
 @pytest.mark.parametrize("admin", ["dba", pytest.param("postgres", marks=pytest.mark.long)])
@@ -220,19 +127,6 @@ def test_the_address_of_a_role_keeps_an_ipv6_host() -> None:
     assert address == "postgresql://fencewatch_web:p@[::1]:5/d"
 
 
-def addresses(shop: Shop) -> dict[str, str]:
-    roles = ("migrator", "web", "accounts", "worker", "reconciler", "keeper", "intake")
-    return {
-        "FENCEWATCH_SECRET_KEY": secrets.token_urlsafe(64),
-        "FENCEWATCH_CONTEXT_KEY": secrets.token_hex(32),
-        "FENCEWATCH_ALLOWED_HOSTS": "localhost",
-        **{
-            f"FENCEWATCH_{role.replace('migrator', 'owner').upper()}_DATABASE_URL": shop.url(f"fencewatch_{role}")
-            for role in roles
-        },
-    }
-
-
 @pytest.mark.long
 def test_the_script_of_a_dba_fails_before_any_change_or_leads_to_an_adoption(shop: Shop) -> None:
     script, variables = shop.run("adopt", "--script", "--worker", "app"), addresses(shop)
@@ -247,37 +141,6 @@ def test_the_script_of_a_dba_fails_before_any_change_or_leads_to_an_adoption(sho
     shop.as_app("DROP INDEX work_item_done")
     shop.superuser.execute(both)
     assert "40 rows converted" in shop.run("adopt", "--worker", "app", **variables)
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("upgrade", ["migrate", "adopt"])
-def test_a_table_that_an_earlier_release_adopted_gets_the_new_behaviour_by_the_upgrade(
-    shop: Shop, upgrade: str
-) -> None:
-    earlier, variables = code_of(SCHEMAS[3]), addresses(shop)
-    shop.superuser.execute("CREATE ROLE reader LOGIN PASSWORD 'secret'")
-    shop.superuser.execute("ALTER DATABASE shop OWNER TO postgres")  # that release refuses a worker who owns it
-    shop.as_app("ALTER TABLE work_item ADD note text; GRANT SELECT ON work_item TO reader")
-    scripts = [
-        shop.run(*words, code=earlier, **variables) for words in (["roles"], ["adopt", "--script", "--worker", "app"])
-    ]
-    shop.superuser.execute("".join(scripts).encode())
-    shop.run("adopt", "--worker", "app", code=earlier, **variables)
-    insert = (
-        "INSERT INTO work_item (tenant_id, operation_id, payload_hash, payload_ref, max_attempts, note, updated_at)"
-        " VALUES ('new', 'a', 'h', 'r', 8, 'kept', now()) RETURNING max_attempts, note"
-    )
-    with pytest.raises(psycopg.errors.InsufficientPrivilege):
-        shop.as_app(insert)
-    if upgrade == "migrate":
-        shop.run("migrate", **variables)
-    else:
-        assert "Sign in as ann" in shop.adopt("--new-passwords", "--person", "ann")
-        variables = {}
-    assert shop.as_app(insert) == [(8, "kept")]
-    with psycopg.connect(shop.url("reader")) as reader:
-        assert reader.execute("SELECT count(*) FROM work_item").fetchone() == (41,)
-    assert "no differences" in shop.run("drift", **variables)
 
 
 @pytest.mark.long

@@ -121,7 +121,7 @@ BEGIN
     END IF;
     IF EXISTS (SELECT FROM pg_policy WHERE polname = 'adopted_readers' AND polrelid = 'fencewatch.work_item'::regclass)
     THEN
-        DROP POLICY adopted_readers ON fencewatch.work_item;
+        EXECUTE 'DROP POLICY adopted_readers ON fencewatch.work_item';
     END IF;
     EXECUTE format('CREATE POLICY adopted_readers ON fencewatch.work_item FOR SELECT TO %s'
                    ' USING (coalesce(tenant_id = ANY ((SELECT fencewatch.worker_tenants())::text[]), true))',

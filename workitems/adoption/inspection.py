@@ -92,7 +92,7 @@ def added_columns() -> list[str]:
 def hidden(name: str) -> str:
     """The name in the table of a column that the view shows under this one.
 
-    A plain name could be that of one of our columns, or of a variable in one of our functions, now or in a later release.
+    A plain name could be that of one of our columns, or of a variable in one of our functions, now or later.
     """
     return f"own_{name}" if name not in COLUMNS and re.fullmatch("(?!own_)[a-z][a-z0-9_]{0,58}", name) else name
 

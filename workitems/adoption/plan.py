@@ -62,7 +62,8 @@ def _recorded_statements(cursor: Any) -> list[str]:
         # The extension may be there without its library.
         with suppress(psycopg.errors.ObjectNotInPrerequisiteState), cursor.connection.transaction():
             cursor.execute(
-                f"SELECT userid::regrole::text, calls, left(query, 300) FROM {schema.replace('%', '%%')}.pg_stat_statements"
+                "SELECT userid::regrole::text, calls, left(query, 300)"
+                f"  FROM {schema.replace('%', '%%')}.pg_stat_statements"
                 " WHERE dbid = (SELECT oid FROM pg_database WHERE datname = current_database())"
                 r"  AND query ~* '\mwork_item\M' AND query ~* %s AND query !~ 'fencewatch'"
                 " ORDER BY calls DESC LIMIT 10",
