@@ -127,7 +127,7 @@ BEGIN
                    ' USING (coalesce(tenant_id = ANY ((SELECT fencewatch.worker_tenants())::text[]), true))',
                    concat_ws(', ', 'pg_read_all_data', readers));
     -- Policies call these as whoever reads, also through another role's view. They tell a role only its own tenants.
-    GRANT EXECUTE ON FUNCTION fencewatch.worker_tenants(), fencewatch.scoped_tenants() TO PUBLIC;
+    EXECUTE 'GRANT EXECUTE ON FUNCTION fencewatch.worker_tenants(), fencewatch.scoped_tenants() TO PUBLIC';
 END $$;
 
 GRANT EXECUTE ON FUNCTION
