@@ -210,11 +210,11 @@ def _move_out(found: Found, *, using: str, say: Say) -> None:
 
 
 def _index_suspects(found: Found, *, using: str) -> None:
-    """If many rows are queued, let the check under the lock read only those that could be kept back."""
+    """If many rows are open, let the check under the lock read only those that could be kept back."""
     _drop_index(using=using)
     with connections[using].cursor() as cursor:
         cursor.execute(
-            "SELECT FROM fencewatch.work_item WHERE state = 'queued' OFFSET %s LIMIT 1",
+            "SELECT FROM fencewatch.work_item WHERE state = 'queued' OR state = 'claimed' AND attempts > 0 OFFSET %s LIMIT 1",
             [LONG_QUEUE],
         )
         if cursor.rowcount:

@@ -117,9 +117,10 @@ def suspects(cursor: Any, *, since: datetime) -> str:
     )
     open_types, due = (Literal(value).as_string() for value in (cursor.fetchone()[0], since.isoformat()))
     return (
-        "(state = 'claimed' OR state = 'queued' AND (effect_fence IS NOT NULL OR pending_since IS NOT NULL"
+        "state IN ('queued', 'claimed') AND (effect_fence IS NOT NULL OR stamping_fence = fence"
+        " OR pending_since IS NOT NULL"
         f" OR start_when_approved IS NOT NULL OR available_at > {due}::timestamptz"
-        f" OR job_type <> ALL ({open_types}::text[])))"
+        f" OR job_type <> ALL ({open_types}::text[]))"
     )
 
 
