@@ -1,5 +1,7 @@
 """`fencewatch adopt --undo` gives the table back as it was, while its workers go on."""
 
+import io
+import zipfile
 from collections.abc import Iterator
 from typing import Any
 
@@ -21,7 +23,7 @@ from tests.factories.items import HASH
 from tests.factories.old_database import INSERT, MakeOld, Old, OldWorker, old_database
 from tests.factories.people import add_person, signed_in
 from tests.fixtures.cluster import Cluster, point_aliases_at
-from tests.fixtures.processes import wait_until
+from tests.fixtures.processes import StartProcess, wait_until
 
 pytestmark = pytest.mark.programs
 SHARING = pytest.mark.xdist_group("undo")
@@ -103,6 +105,9 @@ def test_the_audit_log_stays_and_a_second_adoption_continues_it(make_old: MakeOl
         assert (seals.verify().is_whole, seals.verify().unsealed) == (True, 0)
         browser = signed_in(person)
         assert "adopt_undo" in browser.get(reverse("audit")).content.decode()
+        exported = browser.post(reverse("audit-export"), {"format": "csv", "reason": "to keep"})
+        files = zipfile.ZipFile(io.BytesIO(b"".join(exported.streaming_content)))  # type: ignore[attr-defined]
+        assert any(b"adopt_undo" in files.read(name) for name in files.namelist())
         overview = browser.get(reverse("overview")).content.decode()
         assert "The adoption of the work table is undone" in overview
         assert "No worker is running" not in overview
@@ -349,6 +354,19 @@ def test_without_an_administrator_the_last_statements_are_printed_for_a_dba(make
         assert worker.execute(INSERT, ("new", "meanwhile")).rowcount == 1
     change(old, said[said.index("BEGIN;") :])
     assert dump(old, "--schema", "public") == before
+
+
+@pytest.mark.long
+def test_a_keeper_that_runs_through_the_undo_seals_its_entry(make_old: MakeOld, start_process: StartProcess) -> None:
+    def is_sealed() -> bool:
+        return ask(old, "SELECT FROM fencewatch.audit_unsealed") == []
+
+    old = make_old(40)
+    adopt(old)
+    keeper, _ = start_process("manage.py", "keeper", **old.environment)
+    wait_until(is_sealed, what="the adoption is sealed", process=keeper)
+    undo(old)
+    wait_until(is_sealed, what="the undo is sealed", process=keeper)
 
 
 @pytest.mark.long
