@@ -378,7 +378,7 @@ def test_archived_rows_that_the_table_would_refuse_keep_it_adopted(make_old: Mak
     adopt(old)
     with old.superuser() as superuser:
         archive(superuser)
-    with pytest.raises(adoption.CannotAdopt, match="no value for the column team"):
+    with pytest.raises(adoption.CannotAdopt, match="no value for the column own_team"):
         undo(old)
     change(
         old,

@@ -13,6 +13,7 @@ from typing import Any
 import psycopg
 
 from fencewatch.demo import servers
+from fencewatch.demo.servers.postgres import _postgres_binaries
 from tests.factories.old_database import TABLE, fill
 from tests.fixtures.cluster import FOLDER
 from tests.fixtures.processes import ROOT, WAIT_SECONDS
@@ -67,6 +68,14 @@ class Shop:
         with psycopg.connect(self.url("app"), autocommit=True) as app:
             cursor = app.execute(statement.encode(), values or None)
             return cursor.fetchall() if cursor.description else []
+
+    def ask(self, query: str) -> list[Any]:
+        return self.superuser.execute(query.encode()).fetchall()
+
+    def dump(self, *what: str) -> list[str]:
+        """The lines of pg_dump --schema-only."""
+        command = [_postgres_binaries() / "pg_dump", "--schema-only", "--restrict-key=test", *what, self.url()]
+        return subprocess.run(command, check=True, capture_output=True, text=True).stdout.splitlines()
 
     def everything(self) -> list[Any]:
         """The catalog, the roles, the rows and the folder."""

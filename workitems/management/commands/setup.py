@@ -133,6 +133,9 @@ class Command(SettingUp):
             environment_file.write(variables)
         format_1.forget_search_paths(variables)
         self._connect(variables)
+        with connections["owner"].cursor() as cursor:
+            if stand_in.is_there(cursor):
+                raise CommandError(stand_in.UNDONE)
         self.stdout.write("Making the tables ...")
         call_command("migrate", verbosity=0)
         install_context_key(key=bytes.fromhex(variables["FENCEWATCH_CONTEXT_KEY"]))
