@@ -121,7 +121,7 @@ def test_the_audit_log_stays_and_a_second_adoption_continues_it(make_old: MakeOl
             )
 
         adopt(old)
-        assert drift.differences() == ()
+        assert [difference.sentence for difference in drift.differences()] == []
         assert install.is_current()
         assert worker.execute(INSERT, ("tenant-0", "op-14")).rowcount == 0  # its tombstone counts again
         assert worker.execute(INSERT, ("tenant-0", "new")).rowcount == 1

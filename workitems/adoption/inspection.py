@@ -170,7 +170,8 @@ def readers(cursor: Any, *, workers: Iterable[str]) -> tuple[str, ...]:
     cursor.execute(
         "SELECT DISTINCT CASE a.grantee WHEN 0 THEN 'PUBLIC' ELSE pg_get_userbyid(a.grantee) END"
         "  FROM (SELECT relacl AS acl FROM pg_class WHERE oid = 'public.work_item'::regclass"
-        "        UNION ALL SELECT attacl FROM pg_attribute WHERE attrelid = 'public.work_item'::regclass) given,"
+        "        UNION ALL SELECT attacl FROM pg_attribute"
+        "                   WHERE attrelid = 'public.work_item'::regclass AND NOT attisdropped) given,"
         "       aclexplode(given.acl) a"
         " ORDER BY 1"
     )

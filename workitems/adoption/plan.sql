@@ -54,7 +54,8 @@ SELECT 'others', format('%%s goes on reading all rows.', o.rolname)
   FROM work, other o
  WHERE o.oid <> work.relowner
    AND o.oid IN (SELECT (aclexplode(work.relacl)).grantee
-                 UNION ALL SELECT (aclexplode(attacl)).grantee FROM pg_attribute WHERE attrelid = work.oid
+                 UNION ALL SELECT (aclexplode(attacl)).grantee FROM pg_attribute
+                            WHERE attrelid = work.oid AND NOT attisdropped
                  UNION ALL SELECT member FROM pg_auth_members WHERE roleid = 'pg_read_all_data'::regrole)
 UNION ALL
 SELECT 'others', 'PUBLIC may read the table. From now on that holds for the members of beside_fencewatch.'

@@ -40,7 +40,8 @@ UNION ALL
 -- The view reads all its columns as its caller. Without USAGE on the schema, the view's own rights still decide.
 SELECT format('GRANT SELECT ON fencewatch.work_item TO %s', a.grantee::regrole)
   FROM pg_attribute c, aclexplode(c.attacl) a
- WHERE c.attrelid = 'public.work_item'::regclass AND a.privilege_type = 'SELECT' AND a.grantee <> 0
+ WHERE c.attrelid = 'public.work_item'::regclass AND NOT c.attisdropped
+   AND a.privilege_type = 'SELECT' AND a.grantee <> 0
 UNION ALL
 SELECT format('ALTER VIEW public.work_item ALTER %I SET DEFAULT %s', a.attname, pg_get_expr(d.adbin, d.adrelid))
   FROM pg_attrdef d

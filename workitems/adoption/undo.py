@@ -214,7 +214,8 @@ def _index_suspects(found: Found, *, using: str) -> None:
     _drop_index(using=using)
     with connections[using].cursor() as cursor:
         cursor.execute(
-            "SELECT FROM fencewatch.work_item WHERE state = 'queued' OR state = 'claimed' AND attempts > 0 OFFSET %s LIMIT 1",
+            "SELECT FROM fencewatch.work_item WHERE state = 'queued' OR state = 'claimed' AND attempts > 0"
+            " OFFSET %s LIMIT 1",
             [LONG_QUEUE],
         )
         if cursor.rowcount:

@@ -7,7 +7,7 @@ from django.db import connections, transaction
 
 from fencewatch.workitems.adoption.inspection import columns, literal, quoted
 from fencewatch.workitems.adoption.locks import Say
-from fencewatch.workitems.adoption.original import OUR_SETTINGS, Definition, Original, definition, ours
+from fencewatch.workitems.adoption.original import OUR_OWNER, OUR_SETTINGS, Definition, Original, definition, ours
 from fencewatch.workitems.adoption.rows import PAUSE
 from fencewatch.workitems.guards import locks
 from fencewatch.workitems.migrating.tables import execute
@@ -100,8 +100,11 @@ def give_back(cursor: Any, original: Original) -> None:
     for (numbers,) in cursor.fetchall():  # tombstones keep their numbers, so the next adoption goes on from here
         cursor.execute("CREATE SEQUENCE IF NOT EXISTS fencewatch.adopting_item")
         cursor.execute("SELECT setval('fencewatch.adopting_item', nextval(%s))", [numbers])
+    our_roles = {role for grant in live["grants"] if (role := grant["role"] or "").startswith("fencewatch_")}
     statements = [
         "DROP VIEW public.work_item",
+        # PostgreSQL 16 keeps the rights on a dropped column, and nobody could revoke them later.
+        *(f"REVOKE ALL ON {TABLE} FROM {quoted(role)}" for role in sorted(our_roles - {OUR_OWNER})),
         *(statement for _, statement in execute(cursor, _DROP_RULES).fetchall()),
         f"ALTER TABLE {TABLE} DISABLE ROW LEVEL SECURITY, NO FORCE ROW LEVEL SECURITY",
         *(f"DROP INDEX fencewatch.{name}" for name in _added(live["indexes"], original["indexes"], "index")),

@@ -47,7 +47,8 @@ UNION ALL
 SELECT 'rights of ' || r.rolname || ' on work_item'
   FROM work,
        LATERAL (SELECT work.relacl, 0 UNION ALL
-                SELECT attacl, attnum FROM pg_attribute WHERE attrelid = work.oid) AS given (acl, attnum),
+                SELECT attacl, attnum FROM pg_attribute
+                 WHERE attrelid = work.oid AND NOT attisdropped) AS given (acl, attnum),
        aclexplode(given.acl) a
   JOIN theirs r ON r.oid = a.grantee
  GROUP BY r.rolname
