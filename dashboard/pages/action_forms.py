@@ -37,7 +37,6 @@ _BY_HAND = replace(
         *VERBS["verdict"].consequences,
     ),
 )
-_AS_RECONCILE: Mapping[str | None, str] = {"no_fresh_verdict": "no_fresh_answer"}
 
 
 def verbs_of(item: Item) -> tuple[str, ...]:
@@ -100,9 +99,7 @@ def forms_of(
         return ActForm(
             verb=_BY_HAND if offer.verb == "verdict" and by_hand else VERBS[offer.verb],
             caution=item.facts.caution(offer.verb, claims=item.attempts),
-            why_not=""
-            if is_request
-            else why(_AS_RECONCILE.get(offer.because, offer.because) if by_hand else offer.because),
+            why_not="" if is_request else _why_not(offer.because, item),
             until=offer.settles_at if offer.because in _SETTLING else None,
             token=token_for(user_id, "request" if is_request else offer.verb, subject, item.state, item.fence),
             state=item.state,
@@ -119,6 +116,15 @@ def forms_of(
     applies, by_hand = verbs_of(item), item.facts.is_reconciled_by_hand
     forms = [form(offer) for offer in offers if offer.verb in applies and not (by_hand and offer.verb == "reconcile")]
     return tuple(sorted(forms, key=lambda one: one.verb is not _BY_HAND))
+
+
+def _why_not(because: str | None, item: Item) -> str:
+    """Why a verb is not available, with a next step that this item's page offers."""
+    if because == "no_fresh_verdict" and item.facts.is_reconciled_by_hand:
+        return why("no_fresh_answer")
+    if because == "not_understood" and item.facts.is_foreign:
+        return "The payload is invalid. Correct the file of job types, or let your producer enqueue a new operation."
+    return why(because)
 
 
 def others_of(item: Item, offers: Sequence[Offer]) -> tuple[tuple[str, str], ...]:

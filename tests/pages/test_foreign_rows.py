@@ -12,7 +12,7 @@ from fencewatch.workitems.foreign.runner import Runner
 from fencewatch.workitems.management.examination_of_work import workers
 from fencewatch.workitems.notices.troubles import common_troubles
 from tests.factories import batches
-from tests.factories.actions import act, answer_waiting_run, seen
+from tests.factories.actions import act, answer_check, answer_waiting_run, seen
 from tests.factories.items import HASH, add_job_type, let_leases_run_out, row
 from tests.factories.page_forms import decide_group, form_on, group_page, press, text
 from tests.factories.people import add_person, digest_of, signed_in
@@ -116,6 +116,15 @@ def test_two_persons_approve_a_whole_group_of_unread_payloads(foreign, superuser
     batches.decide(person, "agree_to_batch", UUID(address.split("/")[2]))
     batches.run(3, superuser=superuser)
     assert superuser.execute("SELECT state FROM work_item").fetchall() == [("queued",), ("queued",)]
+
+
+def test_an_invalid_payload_gets_a_next_step_that_is_offered(foreign, tenant, pia):
+    declare({"reads_payloads": True})
+    act(pia, "check", quarantined_by(foreign, tenant), seen(tenant))
+    answer_check(job_type="payouts", reason="schema_invalid")
+    shown = text(item_page(pia, tenant))
+    assert "The payload is invalid. Correct the file of job types" in shown
+    assert "Check the payload first" not in shown
 
 
 def test_an_approval_warns_of_an_earlier_attempt(foreign, superuser, tenant, pia):

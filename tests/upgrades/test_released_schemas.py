@@ -15,7 +15,7 @@ from tests.upgrades.releases import SCHEMAS, code_of
 
 CHECKSUMS = Path(__file__).with_name("checksums.txt")
 # Changes that the comparison reports, each with the reason why no earlier release minds.
-HARMLESS = {"constraint job_type.plain_external_runs_once": "it allows more, and only for job types from a file"}
+HARMLESS = {"constraint plain_external_runs_once on job_type": "it allows more, and only for job types from a file"}
 
 
 def checksums_of_migrations(code: Path) -> dict[str, str]:

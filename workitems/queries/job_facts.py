@@ -14,7 +14,10 @@ _UNREAD = (
     "Fencewatch could not read the payload. Look at it where your producer keeps it, and compare its hash with the one"
     " on the item's page."
 )
-_EARLIER = "An attempt before the one that quarantined it may have acted. Look it up in the other system first."
+_EARLIER = (
+    "An attempt before the one that quarantined it may have acted. Look it up in the other system first. If it happened,"
+    " reject it: it becomes unknown, and a reconcile ends it."
+)
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -43,6 +43,7 @@ REMAINS = (
     "The audit log keeps who decided what and when, with digests instead of ids.",
     "Backups, archived WAL and replicas that lag still have the data until they are replaced.",
     "The systems on which the work acted, its producers, brokers and logs of your own programs keep their own copies.",
+    "Payloads that your own programs store are not erased, and their references go. Erase such payloads first.",
 )
 OWED = (
     "Not erased yet: reasons, evidence and batches in the database {name}, where the tenant lived before. The keeper"
