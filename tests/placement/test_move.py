@@ -44,7 +44,9 @@ def test_each_table_with_data_of_tenants_moves_or_is_known_to_stay(superuser: An
     moved = {table.name: table for table in move_tables.MOVED}
     signs = ("tenant", "digest", "item_id", "operation", "payload", "batch_id", "report_id", "erasure_id")
     of_tenants = {table for table, column, _ in columns if any(sign in column for sign in signs)} - {
+        "adoption",  # hashes of erased tenants
         "archive_round",
+        "job_type",  # prefixes
         "retention_round",
     }
     named = {*moved, *move_tables.DERIVED, *move_tables.IN_EVERY_DATABASE, *move_tables.STAYING}
