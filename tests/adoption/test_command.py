@@ -27,7 +27,7 @@ def test_a_dry_run_changes_nothing_and_one_command_leads_to_sign_ins(shop: Shop,
     assert "Its owner changes from app to fencewatch_owner" in planned
     assert "app stays the owner of the database" in planned
 
-    said = shop.adopt("--person", "ann", "--person", "bob", admin=admin)
+    said = shop.adopt("--person", "ann", "bob", admin=admin)
     for what, count in PUT_RIGHT.items():
         assert f"{2 * count} to correct: {what}" in planned
         assert f" {2 * count} {what}" in said

@@ -65,10 +65,11 @@ class Command(SettingUp):
         )
         parser.add_argument(
             "--person",
-            action="append",
+            action="extend",
+            nargs="+",
             default=[],
             metavar="NAME",
-            help="a person who gets a sign-in with all roles; can be repeated (default: you, if there is nobody yet)",
+            help="people who get a sign-in with all roles; can be repeated (default: you, if there is nobody yet)",
         )
         parser.add_argument("--dry-run", action="store_true", help="list all that would change, and change nothing")
         parser.add_argument(
