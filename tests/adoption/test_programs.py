@@ -290,6 +290,21 @@ def test_people_act_on_rows_that_have_a_generated_column(old: Old) -> None:
     rotate_tenant_key(tenant_id="acting")
 
 
+@pytest.mark.parametrize(("target", "takes_two"), [("C", True), ("B", False)])
+def test_a_key_from_before_the_adoption_may_be_forgotten(old: Old, target: str, takes_two: bool) -> None:
+    declare({"operation_prefix": "held", "target": target, "key_window_seconds": 86400 if target == "C" else None})
+    with psycopg.connect(old.address, autocommit=True) as app:
+        app.execute(insert(key=f"'later', 'held-{target}'").encode())
+    with old.superuser() as superuser:
+        found = superuser.execute(
+            "SELECT fencewatch.takes_two('redrive', w) FROM fencewatch.work_item w"
+            " WHERE operation_id IN ('held', %s) ORDER BY operation_id",
+            [f"held-{target}"],
+        )
+        assert found.fetchall() == [(takes_two,), (False,)]
+    declare()
+
+
 def test_a_new_tenant_gets_a_random_key_and_shows_on_the_pages(old: Old) -> None:
     with psycopg.connect(old.address, autocommit=True) as app:
         for tenant in ("east", "west"):

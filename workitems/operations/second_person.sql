@@ -15,7 +15,8 @@ $$;
 -- a second effect: at types D and F, also if the job type has moved since, at a provider that may not drop repeats, and
 -- after a job that may have acted past `work`; if a person's verdict contradicts the system; and if a replacement could
 -- repeat what an earlier claim did. For foreign workers also: an approval of a payload that nobody could check;
--- and a redrive, or an approval after an earlier claim, where the target would not drop a repeat.
+-- and a redrive, or an approval after an earlier claim, where the target would not drop a repeat. A row from before an
+-- adoption tells only its last change, so its key may be of any age.
 CREATE OR REPLACE FUNCTION fencewatch.takes_two(of_verb text, w fencewatch.work_item) RETURNS boolean
 LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT coalesce((SELECT t.second_person ? of_verb
@@ -23,7 +24,8 @@ LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS 
                             OR of_verb = 'approve' AND fencewatch.has_unread_payloads(t)
                             OR t.declared_at IS NOT NULL
                                AND (of_verb = 'redrive' OR of_verb = 'approve' AND w.attempts > 1)
-                               AND (t.target = 'D' OR fencewatch.key_is_forgotten(w, t))
+                               AND (t.target = 'D' OR fencewatch.key_is_forgotten(w, t)
+                                    OR t.target = 'C' AND w.enqueued_at <= (SELECT flipped_at FROM fencewatch.adoption))
                        FROM fencewatch.job_type t
                       WHERE t.name = w.job_type), false)
         OR of_verb = 'redrive' AND (w.effect_system ~ '^[DF]( |$)' OR w.effect_system = '?' AND NOT w.foreign_claimed)
