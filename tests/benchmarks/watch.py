@@ -2,6 +2,8 @@
 
 import argparse
 import contextlib
+import datetime
+import itertools
 import os
 import re
 import signal
@@ -66,7 +68,7 @@ UPDATE work_item SET state = 'succeeded', outcome_code = 'ok', lease_owner = NUL
 def main() -> int:
     parser = argparse.ArgumentParser(prog="make bench-watch")
     parser.add_argument("--rows", type=int, default=10_000_000)
-    parser.add_argument("--rounds", type=int, default=10, help="pairs of runs, with and without watch; at least 2")
+    parser.add_argument("--rounds", type=int, default=5, help="each has four runs: without, with, with, without watch")
     options = parser.parse_args()
     servers.erase_postgres(folder=HOME / "source")
     # Commits do not wait for the disk, so that the workers need every processor that watch takes from them.
@@ -78,6 +80,7 @@ def main() -> int:
             _fill(superuser, rows=options.rows)
             missed += _measure("without the index", server, superuser, rounds=max(2, options.rounds))
             superuser.execute(INDEX)
+            superuser.execute("VACUUM (INDEX_CLEANUP ON) work_item")  # dead entries of their index slow the claims
             missed += _measure("with the index", server, superuser, rounds=max(2, options.rounds))
     finally:
         server.stop()
@@ -106,11 +109,12 @@ def _measure(title: str, server: servers.Postgres, superuser: psycopg.Connection
             first, whole = watch.start()
         busy, longest = _statements(server, lambda: _speed(server, watch, seconds=UNBROKEN_SECONDS))
         speeds: dict[bool, list[float]] = {True: [], False: []}
-        for number in range(rounds):
-            for watches in (True, False) if number % 2 else (False, True):
+        for _ in range(rounds):
+            for watches in (False, True, True, False):  # in this order, a steady loss of speed cancels out
                 with contextlib.nullcontext() if watches else watch.suspended(superuser):
                     speeds[watches].append(_speed(server, watch if watches else None, seconds=ROUND_SECONDS))
-    losses = [1 - one / other for one, other in zip(speeds[True], speeds[False], strict=True)]
+    of_rounds = zip(itertools.batched(speeds[True], 2), itertools.batched(speeds[False], 2), strict=True)
+    losses = [1 - sum(one) / sum(other) for one, other in of_rounds]
     slowdown, error = 1 - sum(speeds[True]) / sum(speeds[False]), statistics.stdev(losses) / rounds**0.5
     megabytes = watch.most_bytes / 1e6
     print(
@@ -154,13 +158,20 @@ def _speed(server: servers.Postgres, watch: "Watch | None", *, seconds: int) -> 
 
 
 def _statements(server: servers.Postgres, during: Callable[[], object]) -> tuple[float, float]:
-    """By the server's log: the share of this time that watch's statements take, and the longest one in seconds."""
+    """By the server's log: the share of the time that watch's statements take, and the longest one in seconds.
+
+    The time runs from the beginning of one transaction to that of another, so that each statement has its pause.
+    """
     with (server.folder / "postgres.log").open() as log:
         log.seek(0, os.SEEK_END)
-        began = time.monotonic()
         during()
-        took = [float(found) / 1000 for found in re.findall(r" reader \w+ LOG:  duration: ([\d.]+) ms", log.read())]
-    return sum(took) / (time.monotonic() - began), max(took, default=0)
+        lines = re.findall(r"^(\S+ \S+) .* reader \w+ LOG:  duration: ([\d.]+) ms(.*)", log.read(), re.MULTILINE)
+    took = [float(milliseconds) / 1000 for _, milliseconds, _ in lines]
+    begins = [number for number, (*_, text) in enumerate(lines) if "parse <unnamed>: BEGIN" in text]
+    if len(begins) < 2:
+        return float("nan"), max(took, default=0)
+    first, last = (datetime.datetime.fromisoformat(lines[number][0]) for number in (begins[0], begins[-1]))
+    return sum(took[begins[0] : begins[-1]]) / (last - first).total_seconds(), max(took)
 
 
 class Watch:
