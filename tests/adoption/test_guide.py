@@ -156,6 +156,7 @@ def act_by_hand(team: Team, ada: Person, ben: Person, *, paid: str, unpaid: str,
 
     team.app.execute("INSERT INTO currency VALUES ('chf')")
     ada.find(strange)
+    expect(ada.offer("Approve")).to_contain_text("could not read the payload")
     ada.choose("Approve")
     assert team.state(strange) == "quarantined"
     ben.agree()
