@@ -1,5 +1,6 @@
 """The page `docs/adoption.md`, followed word by word by a team whose Node.js workers are frozen and killed."""
 
+import signal
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -11,7 +12,7 @@ from playwright.sync_api import Page, expect
 from fencewatch.demo import servers
 from tests.adoption import guide
 from tests.adoption.guide import Person, passwords_in, serve, shows, typed
-from tests.adoption.node_team import Team, node_team
+from tests.adoption.node_team import Program, Team, node_team
 from tests.fixtures.stripe_mock import StripeMock
 
 BY_HAND = "UPDATE work_item SET state = 'queued', max_attempts = attempts + 1 WHERE operation_id = %s"
@@ -109,7 +110,7 @@ def test_the_guide_leads_to_one_effect_for_each_operation(team: Team, new_page: 
     ada, ben = (Person(page=new_page(), url=url) for _ in passwords)
     ada.sign_in("ada", passwords["ada"])
     ben.sign_in("ben", passwords["ben"])
-    act_by_hand(team, ada, ben, paid=paid, unpaid=unpaid, strange=strange)
+    act_by_hand(team, worker, ada, ben, paid=paid, unpaid=unpaid, strange=strange)
     guide.save_file(team)
     keeper = team.start(typed(guide.KEEPER, team))
     keeper.wait_for(f"Job types from {guide.FILE_NAME}: refund")
@@ -133,12 +134,18 @@ def test_the_guide_leads_to_one_effect_for_each_operation(team: Team, new_page: 
     assert read(team, "SELECT state, count(*) FROM public.work_item GROUP BY state") == [("succeeded", 11)]
 
 
-def act_by_hand(team: Team, ada: Person, ben: Person, *, paid: str, unpaid: str, strange: str) -> None:
+def act_by_hand(team: Team, worker: Program, ada: Person, ben: Person, *, paid: str, unpaid: str, strange: str) -> None:
     frozen_paid, late = team.freeze("paid")
-    frozen_claimed, early = team.freeze("claimed")
     parked(team, frozen_paid)
-    ada.find(frozen_claimed)
+
+    # A stalled item with attempts left is revoked before the other worker can take it over.
+    worker.process.send_signal(signal.SIGSTOP)
+    frozen_claimed, early = team.freeze("claimed")
+    team.app.execute("UPDATE work_item SET max_attempts = 8 WHERE operation_id = %s", [frozen_claimed])
+    team.let_pass(frozen_claimed, "1 hour")
+    shows(ada.find(frozen_claimed), "Stalled")
     ada.choose("Revoke")
+    worker.process.send_signal(signal.SIGCONT)
 
     for charge in (paid, unpaid, frozen_paid, frozen_claimed):
         team.let_pass(charge, "1 hour")
