@@ -28,8 +28,7 @@ def test_the_database_comes_back_and_the_commands_say_what_happened(shop: Shop, 
     before, members = theirs(), shop.ask(MEMBERS)
     for _ in range(2):
         shop.adopt("--person", "ann", admin=admin)
-        assert "takes only" in shop.run("adopt", "--undo", "--worker", "app", status=1)
-        said = shop.run("adopt", "--undo", "--admin-url", shop.url(admin))
+        said = shop.run("adopt", "--admin-url", shop.url(admin), "--worker", "app", "--person", "ann", "--undo")
         assert "belongs to app again" in said
         assert "refused" not in said
         assert shop.ask(MEMBERS) == members
@@ -43,6 +42,28 @@ def test_the_database_comes_back_and_the_commands_say_what_happened(shop: Shop, 
         assert "unchanged" in shop.run("audit", "verify")
         assert "undone already" in shop.run("adopt", "--undo")
         assert "adopt" in shop.run("setup", "--admin-url", shop.url(admin), status=1)
+
+
+@pytest.mark.parametrize(
+    ("admin", "owner", "afterwards"),
+    [("postgres", "app", "app"), ("dba", "app", "fencewatch_owner"), ("postgres", "postgres", "fencewatch_owner")],
+)
+def test_an_undo_without_an_administrator_gives_a_worker_its_table(shop: Shop, admin, owner, afterwards) -> None:
+    now = "SELECT tableowner FROM pg_tables WHERE tablename = 'work_item' AND schemaname = 'public'"
+    shop.as_app("GRANT SELECT (state) ON work_item TO PUBLIC")
+    if owner != "app":
+        shop.superuser.execute("ALTER TABLE work_item OWNER TO postgres; GRANT ALL ON work_item TO app")
+    before, members = shop.dump("-t", "public.work_item"), shop.ask(MEMBERS)
+    shop.adopt(admin=admin)
+    assert ("The adoption is undone" in shop.run("adopt", "--undo")) == (afterwards == "app")
+    assert shop.ask(now) == [(afterwards,)]
+    if afterwards == "app":  # the dump also has the rights on PL/pgSQL, which only an administrator can restore
+        dumped = shop.dump("-t", "public.work_item")
+        assert [line for line in dumped if line not in before and "plpgsql" not in line] == []
+        assert set(before) <= set(dumped)
+    shop.run("adopt", "--undo", "--admin-url", shop.url(admin))
+    assert (shop.dump("-t", "public.work_item"), shop.ask(MEMBERS)) == (before, members)
+    assert shop.ask("SELECT to_regnamespace('fencewatch_original')") == [(None,)]
 
 
 def test_later_workers_readers_and_columns_stay(shop: Shop) -> None:

@@ -176,6 +176,13 @@ def test_rows_that_break_the_usual_rules_are_shown_or_named(team: Team, watching
     assert "5 of 5" in watching.text(watching.item("queued-1"))
 
 
+def test_a_long_outcome_code_is_cut_to_what_the_filter_of_a_list_takes(team: Team, watching: Watching) -> None:
+    team.add("quarantined")
+    team.run("UPDATE work_item SET outcome_code = repeat('x', 150)")
+    watching.poll()
+    assert "1 item" in watching.text(f"/work/?state=quarantined&because={'x' * 100}")
+
+
 def test_no_page_is_all_clear_on_old_or_partial_data(team: Team, watching: Watching) -> None:
     def calm() -> list[bool]:
         said = {"/": "All clear", "/work/": "No unfinished work", "/inbox/": "Nothing to decide", "/health/": "OK"}

@@ -83,7 +83,8 @@ def definition(cursor: Any, relation: str) -> Definition:
     return found
 
 
-def _is_recorded(cursor: Any) -> bool:
+def is_recorded(cursor: Any) -> bool:
+    """Whether there is a record. It stays until an administrator has finished the undo."""
     cursor.execute("SELECT to_regnamespace('fencewatch_original') IS NOT NULL")
     return bool(cursor.fetchone()[0])
 
@@ -93,11 +94,13 @@ def read(cursor: Any, *, table: str) -> Original:
     live, named = definition(cursor, table), definition(cursor, "public.work_item")
     workers = _workers(cursor, named)
     found: Original
-    if live["owner"] != OUR_OWNER:  # nothing has changed it yet
-        found = {**live, "workers": [], "assumed": []}
-    elif _is_recorded(cursor):
+    if is_recorded(cursor):
         cursor.execute(f"SELECT definition::text FROM {RECORD}")
         found = {"workers": workers, "assumed": [], **json.loads(cursor.fetchone()[0])}  # type: ignore[typeddict-item]
+        if live["owner"] != OUR_OWNER:  # it is back with its owner, who may have changed its rights since
+            found["owner"], found["grants"] = live["owner"], live["grants"]
+    elif live["owner"] != OUR_OWNER:  # nothing has changed it yet
+        found = {**live, "workers": [], "assumed": []}
     else:
         found = _guess(live, named, workers=workers, owner=_likely_owner(cursor, workers))
     cursor.execute("SELECT rolname FROM pg_roles")

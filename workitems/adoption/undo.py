@@ -29,6 +29,12 @@ from fencewatch.workitems.migrating.tables import create_index, execute
 LONG_QUEUE = 20_000  # rows; reading more than these under the lock would take too long
 LEFT = "undoing_left"
 NOT_ADOPTED = "The work table of this database was not adopted: there is nothing to undo."
+_UNDONE = "The adoption is undone: public.work_item belongs to {} again."
+_RIGHTS_STAY = "Only an administrator can give PUBLIC its rights again, and end the memberships of your workers."
+_ONLY_BACK = (
+    "The table is back, and its programs go on. Only an administrator can restore its owner and the rights in the"
+    " database."
+)
 
 _PLACE = "SELECT current_database()::text, pg_postmaster_start_time()"
 _STAGE = f"""
@@ -81,13 +87,15 @@ def undo(
             say("Nothing was changed. To give the table back, run this command without --dry-run.")
             return
         _give_back(found, using=using, say=say)
+        is_ours = found.is_ours and (administrator is not None or not _return_to_owner(found, using=using, say=say))
         with _reading(using) as cursor:
-            of_table = undo_rights.of_table(cursor, found.original) if found.is_ours else []
+            of_table = undo_rights.of_table(cursor, found.original) if is_ours else []
+            of_table += ["DROP SCHEMA fencewatch_original CASCADE"] if records.is_recorded(cursor) else []
             of_database, _ = undo_rights.of_database(cursor, found.original, keeps_log=found.keeps_log)
         if administrator is None:
             say(
-                "The table is back, and its programs go on. Only an administrator can restore its owner and the rights"
-                " in the database. Run this command again with --admin-url, or let a DBA run this in the database:\n\n"
+                (_ONLY_BACK if is_ours else f"{_UNDONE.format(found.original['owner'])} {_RIGHTS_STAY}")
+                + " Run this command again with --admin-url, or let a DBA run this in the database:\n\n"
                 + ";\n".join(["BEGIN", "SET LOCAL lock_timeout = '1s'", *of_table, *of_database, "COMMIT;"])
             )
         else:
@@ -170,6 +178,21 @@ def _give_back(found: Found, *, using: str, say: Say) -> None:
         with connections[using].cursor() as cursor:
             cursor.execute("DROP SCHEMA IF EXISTS fencewatch CASCADE")
             cursor.execute("ALTER DEFAULT PRIVILEGES GRANT EXECUTE ON FUNCTIONS TO PUBLIC")  # as before migration 0001
+
+
+def _return_to_owner(found: Found, *, using: str, say: Say) -> bool:
+    """Change the owner by the function that a superuser's adoption has left. False: that takes an administrator."""
+    answers: list[bool] = []
+
+    def step(cursor: Any) -> None:
+        answers[:] = cursor.connection.execute("SELECT fencewatch_original.give_back()").fetchone()
+
+    with _reading(using) as cursor:
+        cursor.execute("SELECT to_regprocedure('fencewatch_original.give_back()') IS NOT NULL")
+        is_possible = cursor.fetchone()[0] and _roles(found) == [found.original["owner"]]  # no other role had granted
+    if is_possible:
+        patiently(step, using=using, say=say, table="public.work_item")
+    return any(answers)
 
 
 def _move_out(found: Found, *, using: str, say: Say) -> None:
@@ -258,6 +281,6 @@ def _hand_back(
                 f"The table is back, and its programs go on, but it still belongs to {OUR_OWNER}. PostgreSQL refused:"
                 f" {error.diag.message_primary or error}. Run this command again with a superuser in --admin-url."
             ) from None
-    say(f"The adoption is undone: public.work_item belongs to {found.original['owner']} again.")
+    say(_UNDONE.format(found.original["owner"]))
     if left:
         say("\n".join(["PostgreSQL refused these statements. A superuser can run them:", *left]))

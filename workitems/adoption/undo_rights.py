@@ -55,7 +55,7 @@ def of_table(cursor: Any, original: Original) -> list[str]:
     for grantor, statement in _granted(original["grants"]):
         is_owner = grantor == original["owner"]
         statements += [statement] if is_owner else [f"SET LOCAL ROLE {quoted(grantor)}", statement, "RESET ROLE"]
-    return [*statements, "DROP SCHEMA fencewatch_original CASCADE"]
+    return statements
 
 
 def _on(relation: str) -> str:

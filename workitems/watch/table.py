@@ -26,6 +26,7 @@ COLUMNS = {
     "payload_hash": _TEXT,
     "payload_ref": _TEXT,
 }
+_LONGEST = {"payload_ref": 2000, "outcome_code": 100}  # characters, as in our own table
 REQUIRED = ("operation_id", "state", "lease_expires_at", "updated_at")
 _TYPES = {
     _NUMBER: ("smallint", "integer", "bigint", "numeric"),
@@ -148,7 +149,7 @@ class Table:
             return f"{column.quoted}::bigint"
         is_hash = name == "payload_hash" and column.type == "bytea"
         text = f"encode({column.quoted}, 'hex')" if is_hash else f"{column.quoted}::text"
-        return text if column in self.key else f"left({text}, {2000 if name == 'payload_ref' else 200})"
+        return text if column in self.key else f"left({text}, {_LONGEST.get(name, 200)})"
 
 
 def inspect(source: Source, names: Names) -> Table:

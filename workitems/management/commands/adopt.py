@@ -39,7 +39,7 @@ Without an administrator's address, set the addresses of the roles in the enviro
   fencewatch adopt --undo --admin-url postgresql://postgres:...@host/shop
 
 This gives the table back as it was, with all rows, while its workers go on. The audit log stays. Without --admin-url it
-prints the last statements for a DBA.
+prints the statements that only a DBA can run.
 """
 NO_ADMINISTRATOR = "name the database and its administrator: --admin-url postgresql://postgres:...@host/shop."
 TWO_PEOPLE = "A redrive or an approval takes two people: run this command with one more --person NAME, now or later."
@@ -104,8 +104,7 @@ class Command(SettingUp):
             self._print(adoption.adopt(workers=workers, say=self.stderr.write))
 
     def _undo(self, options: dict[str, Any]) -> None:
-        if options["worker"] or options["person"] or options["new_passwords"]:
-            raise CommandError("--undo takes only --admin-url and --dry-run.")
+        """It passes over the other options, so that --undo can be added to the line that adopted the table."""
         if "owner" not in connections.settings:
             raise CommandError(f"run this in the folder with the {environment_file.NAME} that the adoption wrote.")
         url = options["admin_url"]
