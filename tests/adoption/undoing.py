@@ -1,4 +1,4 @@
-"""What the tests of the undo share."""
+"""Shared steps of the tests of the undo."""
 
 import subprocess
 from typing import Any

@@ -1,4 +1,4 @@
-"""What the pages and the doctor say about work that only workers of other programs run."""
+"""The pages and the doctor, for work that only workers of other programs run."""
 
 import json
 import re

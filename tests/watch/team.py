@@ -1,4 +1,4 @@
-"""What a team does to its own table."""
+"""A team's own table, and the changes that its programs make."""
 
 from dataclasses import dataclass
 from typing import Any

@@ -55,7 +55,7 @@ class Definition(TypedDict):
 
 
 class Original(Definition):
-    """What an undo restores. `assumed` has one sentence for each guess."""
+    """The definition that an undo restores. `assumed` has one sentence for each guess."""
 
     workers: list[str]
     assumed: list[str]
@@ -84,7 +84,7 @@ def definition(cursor: Any, relation: str) -> Definition:
 
 
 def is_recorded(cursor: Any) -> bool:
-    """Whether there is a record. It stays until an administrator has finished the undo."""
+    """Return whether there is a record. It stays until an administrator has finished the undo."""
     cursor.execute("SELECT to_regnamespace('fencewatch_original') IS NOT NULL")
     return bool(cursor.fetchone()[0])
 

@@ -19,7 +19,7 @@ OF_ITEMS = (
 
 
 def had_rules(cursor: Any) -> bool:
-    """Whether the rules were ever installed in this database, so that it has an audit log."""
+    """Return whether the rules were ever installed in this database, so that it has an audit log."""
     cursor.execute("SELECT to_regclass('fencewatch.installed') IS NOT NULL")
     if not cursor.fetchone()[0]:
         return False

@@ -125,7 +125,7 @@ def _job_type(tables: Table, name: str) -> Declared:
 
 
 def _columns(table: Table) -> dict[str, Any]:
-    """What is left out gets the default of fencewatch.declare_job_types."""
+    """A key that is left out gets the default of fencewatch.declare_job_types."""
     target = TARGETS[table.choice("target", TARGETS)]
     row: dict[str, Any] = {key: _prefix(table, key) for key in _PREFIXES}
     row |= {key: unicodedata.normalize("NFC", table.text(key)) for key in (*_OWNERS, "runbook") if key in table}

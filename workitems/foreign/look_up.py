@@ -89,7 +89,7 @@ class LookUp:
         )
 
     def ask(self, *, tenant_id: str, operation_id: str) -> Answer:
-        """What the system says about an operation. The database decides whether the settle time is over."""
+        """Ask the system about an operation. The database decides whether the settle time is over."""
         identifiers = {"tenant_id": tenant_id, "operation_id": operation_id}
         try:
             if isinstance(self.source, Query):

@@ -86,7 +86,7 @@ class Template:
         return value
 
     def has_slash_in_path(self, identifiers: Identifiers) -> bool:
-        """Whether an identifier with a slash stands before the query."""
+        """Return whether an identifier with a slash stands before the query."""
         return any(
             "/" in identifiers[name] and "?" not in "".join(self.texts[: place + 1])
             for place, name in enumerate(self.placeholders)

@@ -14,6 +14,6 @@ UNDONE = (
 
 
 def is_there(cursor: Any) -> bool:
-    """Whether the adoption of this database's work table was undone, and no other one has begun."""
+    """Return whether the adoption of this database's work table was undone, and no other one has begun."""
     cursor.execute(f"SELECT {IS_THERE}")
     return bool(cursor.fetchone()[0])

@@ -108,7 +108,7 @@ def _is_line(text: object) -> bool:
 
 
 def is_address(text: object) -> bool:
-    """Whether a page may link to this text."""
+    """Return whether a page may link to this text."""
     return isinstance(text, str) and len(text) <= _TEXT_CHARS and _ADDRESS.fullmatch(text) is not None
 
 

@@ -9,7 +9,7 @@ from django.db import connections
 
 @dataclass(frozen=True)
 class Finding:
-    """What was found out about one thing, and the next step."""
+    """The result of one check, and the next step."""
 
     mark: Literal["ok", "note", "WRONG", "-"]  # a note needs nobody at night; `-`: it was not looked at
     says: str

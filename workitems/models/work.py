@@ -124,7 +124,7 @@ class JobType(ReadOnlyModel):
         return max(self.answer_valid_seconds, 14_400 if self.name == LEGACY else 0)
 
     def outdates(self, *, job_type: str, asked_at: datetime.datetime) -> bool:
-        """Whether a machine's answer is from before the file of job types changed."""
+        """Return whether a machine's answer is from before the file of job types changed."""
         return job_type != self.name or (self.declared_at is not None and asked_at < self.declared_at)
 
 

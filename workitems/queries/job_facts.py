@@ -66,17 +66,17 @@ class JobFacts:
 
     @property
     def is_foreign(self) -> bool:
-        """Whether only workers of other programs run it."""
+        """True if only workers of other programs run it."""
         return self.name == LEGACY or self.declared_at is not None
 
     @property
     def has_unread_payloads(self) -> bool:
-        """Whether Fencewatch cannot read its payloads, so that an approval rests on two persons."""
+        """True if Fencewatch cannot read its payloads, so that an approval rests on two persons."""
         return self.is_foreign and not self.reads_payloads
 
     @property
     def is_reconciled_by_hand(self) -> bool:
-        """Whether a reconcile means that a person asks the other system, and records its answer."""
+        """True if a reconcile means that a person asks the other system, and records its answer."""
         return self.is_foreign and not self.reconciles
 
     def caution(self, verb: str, *, claims: int = 2) -> str:

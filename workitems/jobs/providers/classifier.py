@@ -216,7 +216,7 @@ def _asks_for(request: httpx.Request, status: str) -> bool:
 
 
 def names_an_error(layer: _Object) -> bool:
-    """Whether an object has a field with an error, or a flag that denies success."""
+    """Return whether an object has a field with an error, or a flag that denies success."""
     has_field = any(value and value != "0" for name, value in layer.items() if name.lower() in _ERROR_FIELDS)
     return has_field or any(layer.get(name) is False for name in ("ok", "success", "approved"))
 
