@@ -68,7 +68,7 @@ class Shop:
         return [key for method, key in self.bank.requests if method == "POST"]
 
 
-@pytest.fixture(params=SCHEMAS.values())
+@pytest.fixture(params=[SCHEMAS[1], SCHEMAS[2]])  # later releases know UUID keys and pending items
 def shop(request: pytest.FixtureRequest, database: Database, bank: Provider, tmp_path: Path) -> Shop:
     made = Shop(Hosts(release=code_of(request.param), database=database, folder=tmp_path), bank)
     made.write_job()

@@ -11,11 +11,9 @@ from fencewatch.workitems.guards import drift, versions
 from fencewatch.workitems.placement import move_tables
 from tests.fixtures.processes import ROOT
 from tests.upgrades.catalogs import breaches, catalog_of
-from tests.upgrades.releases import SCHEMAS, code_of
+from tests.upgrades.releases import HARMLESS, SCHEMAS, code_of
 
 CHECKSUMS = Path(__file__).with_name("checksums.txt")
-# Changes that the comparison reports, each with the reason why no earlier release minds.
-HARMLESS = {"constraint plain_external_runs_once on job_type": "it allows more, and only for job types from a file"}
 
 
 def checksums_of_migrations(code: Path) -> dict[str, str]:

@@ -16,7 +16,7 @@ from tests.factories.people import add_person, digest_of, signed_in
 from tests.fixtures.cluster import TENANTS, Cluster, Database
 from tests.fixtures.processes import _answers, wait_until
 from tests.upgrades.hosts import Hosts, running_release
-from tests.upgrades.releases import SCHEMAS
+from tests.upgrades.releases import HARMLESS, SCHEMAS
 
 NORTH = next(iter(TENANTS))
 
@@ -80,8 +80,12 @@ def test_an_upgrade_that_is_killed_with_the_tables_locked_leaves_the_old_release
     hosts.see_working("old worker")
     hosts.start("old drift", "fencewatch", "drift").wait(300)
     differences = [line for line in hosts.log("old drift").splitlines() if "The database says" in line]
-    # The migrations have committed, and they only add.
-    assert [line for line in differences if "nothing of the repository's" not in line] == []
+    # The migrations have committed, and they only add or allow more.
+    assert [
+        line
+        for line in differences
+        if "nothing of the repository's" not in line and line.partition(":")[0] not in HARMLESS
+    ] == []
     assert not install.is_current()
     assert hosts.start("upgrade again", "fencewatch", "migrate").wait(300) == 0, hosts.log("upgrade again")
     assert drift.differences() == ()
