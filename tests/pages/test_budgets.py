@@ -39,7 +39,7 @@ BUDGETS = {
     "job-types": ("/job-types/", 18, 4),
     "readiness": ("/readiness/", 20, 6),
     "cut-overs": ("/cut-over/", 12, 4),
-    "workers": ("/workers/", 17, 4),
+    "workers": ("/workers/", 16, 4),
     "shadow": ("/shadow/", 12, 4),
     "data": ("/data/", 19, 10),
     "erasure": ("{erasure}", 14, 4),

@@ -40,7 +40,7 @@ def beside_lock(superuser: Any, table: str, client: Client, address: str, **head
         ("work_item", "/", "claimed and stalled items; queued items", "No worker"),
         ("waiting_count", "/work/", "Items, not counted in time", "2 shown"),
         ("waiting_count", "/inbox/", "does not show invalid payloads .", "Decisions for"),
-        ("work_item", "/workers/", "does not show what the workers hold", "Workers"),
+        ("work_item", "/workers/", "does not show what the workers hold .", "Workers"),
         ("batch", "/", "asks next; batches .", "Requests ? to decide"),
         ("twin", "/work/{}/", "does not show answers, requests and references; what you may do .", "History"),
         ("twin", "/inbox/", "does not show twins .", "1 test.job"),

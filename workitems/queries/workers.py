@@ -3,6 +3,7 @@
 import datetime
 from collections import Counter, defaultdict
 from dataclasses import dataclass
+from typing import Any
 
 from fencewatch.workitems.models import WorkerPresence
 from fencewatch.workitems.queries.lists import open_kinds
@@ -11,10 +12,12 @@ from fencewatch.workitems.queries.scope import CAP, Scope, range_of
 from fencewatch.workitems.states import State
 
 SILENT_AFTER = datetime.timedelta(seconds=20)  # they report every 5 seconds
-_FOREIGN = """
-SELECT are_only, w.worker, w.seen_at
-  FROM fencewatch.has_only_foreign_workers() are_only LEFT JOIN fencewatch.foreign_workers() w ON true
- ORDER BY w.worker"""
+# Rows with a job type count claims. The others name a foreign worker; one of them is there even without any.
+_CLAIMS = """\
+SELECT c.lease_owner, c.job_type, count(*), NULL::timestamptz, NULL::boolean FROM ({claimed}) c GROUP BY 1, 2
+ UNION ALL
+SELECT w.worker, NULL, NULL, w.seen_at, are_only
+  FROM fencewatch.has_only_foreign_workers() are_only LEFT JOIN fencewatch.foreign_workers() w ON true"""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -62,12 +65,14 @@ def workers(scope: Scope) -> Workers:
     """The workers, and the items of `scope` that they hold. It counts the oldest 10,000 claims of each index range."""
     at = database_clock()
     with in_parts() as parts:
-        by_name = parts.read("what the workers hold", lambda: _held(scope)) or {}
-        seen = parts.read("workers of other programs", lambda: run(_FOREIGN, {})) or []
+        rows = parts.read("what the workers hold", lambda: _claims(scope)) or []
+    by_name: dict[str, Counter[str]] = defaultdict(Counter)
+    for name, job_type, count, _, _ in rows:
+        if job_type is not None:
+            by_name[name][job_type] += count
     foreign = tuple(
         ForeignWorker(name=name, seen_at=seen_at, holds=tuple(by_name.pop(name, Counter()).most_common()))
-        for _, name, seen_at in seen
-        if name is not None
+        for name, seen_at in sorted((name, seen_at) for name, _, _, seen_at, _ in rows if name and seen_at)
     )
     held: dict[tuple[str, str], Counter[str]] = defaultdict(Counter)
     for name, counts in by_name.items():
@@ -94,21 +99,17 @@ def workers(scope: Scope) -> Workers:
         at=at,
         listed=tuple(listed),
         foreign=foreign,
-        are_only_foreign=any(are_only for are_only, _, _ in seen),
+        are_only_foreign=any(are_only for *_, are_only in rows),
         elsewhere=tuple(elsewhere),
         left_out=parts.left_out,
     )
 
 
-def _held(scope: Scope) -> dict[str, Counter[str]]:
-    """How many items are claimed, by worker and by job type."""
+def _claims(scope: Scope) -> list[tuple[Any, ...]]:
+    """Count the claims by worker and job type, and find the foreign workers, in one statement."""
     claimed = range_of(State.CLAIMED, scope).head(columns="i.lease_owner, i.job_type", take=str(CAP))
     params = scope.params | ({"kinds": open_kinds()} if scope.sees_all else {})
-    sql = f"SELECT c.lease_owner, c.job_type, count(*) FROM ({claimed}) c GROUP BY 1, 2"  # noqa: S608
-    held: dict[str, Counter[str]] = defaultdict(Counter)
-    for owner, job_type, count in run(sql, params):
-        held[owner][job_type] += count
-    return held
+    return run(_CLAIMS.format(claimed=claimed), params)
 
 
 def _start_of(worker: str) -> tuple[str, str]:
