@@ -41,14 +41,14 @@ def given_to_sdk(steps: list[dis.Instruction], calls: Mapping[int, int]) -> set[
 
 
 def uses_result(following: list[dis.Instruction]) -> bool:
-    """Whether the steps after a call keep its result, awaited or not."""
+    """Return whether the bytecode after a call uses its result, with or without `await`."""
     if following[0].opname == "GET_AWAITABLE":
         following = list(dropwhile(lambda step: step.opname != "END_SEND", following))[1:]
     return following[0].opname != "POP_TOP"
 
 
 def is_for_closure(steps: list[dis.Instruction]) -> bool:
-    """Whether the first step only hands a variable to an inner function."""
+    """Return whether the first instruction only passes a variable into a closure."""
     rest = list(dropwhile(lambda step: step.opname.startswith(("LOAD_FAST", "LOAD_CLOSURE")), steps))
     return len(rest) > 1 and rest[0].opname == "BUILD_TUPLE" and isinstance(rest[1].argval, CodeType)
 

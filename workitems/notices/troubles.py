@@ -179,7 +179,7 @@ class Trouble:
 
     @property
     def is_pause(self) -> bool:
-        """Whether the provider has asked for this. `since` is then when the pause began."""
+        """True for a pause after a rate limit of the provider. `since` is then when the pause began."""
         return self.kind in _PAUSES
 
     @property

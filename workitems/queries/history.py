@@ -33,7 +33,7 @@ class Event:
 
     @property
     def is_by_webhook(self) -> bool:
-        """Whether a webhook has ended the item, or has contradicted how it ended."""
+        """True if a webhook has ended the item, or has contradicted how it ended."""
         return self.verb == "webhook" or bool(self.contradicts_with)
 
     @property

@@ -111,7 +111,7 @@ class Item(Row):
 
     @property
     def contradiction_words(self) -> str:
-        """What a webhook has said against the outcome; empty if none has."""
+        """The sentence about a webhook that contradicts the outcome; empty if there is none."""
         if self.contradiction is None:
             return ""
         if self.contradiction.contradicts_with == State.SUCCEEDED:

@@ -80,12 +80,12 @@ class Row:
 
     @property
     def has_own_key(self) -> bool:
-        """Whether it may have reached its provider under a key that Fencewatch does not know."""
+        """True if it may have reached its provider under an idempotency key that Fencewatch does not know."""
         return self.facts.target == Target.C and self.stored.effect_system == FOREIGN and not self.facts.is_foreign
 
     @property
     def may_send_again(self) -> bool:
-        """Whether nothing is known to drop the call of a redrive, if an earlier one has acted after all."""
+        """True if the target is not known to deduplicate the call of a redrive."""
         return self.facts.target == Target.D or self.facts.drops_repeats is False or self.has_own_key
 
     @property

@@ -129,7 +129,7 @@ def _of_body(response: httpx.Response, body: _Object, words: Mapping[str, str]) 
 
 
 def _has_trouble(value: Any, depth: int = 4) -> bool:
-    """Whether an inner object has a status that is no success, in a reply that has no telling status of its own."""
+    """Return whether a nested object reports no success, in a reply whose own status decides nothing."""
     parts = value.values() if isinstance(value, Mapping) else _list(value)
     inner = [part for part in parts if isinstance(part, Mapping | list)] if depth else []
     is_said = any(status in _NOT_DONE for part in inner if isinstance(part, Mapping) for status in _statuses_in(part))
