@@ -30,7 +30,8 @@ from fencewatch.workitems.queries.figures import Filters, JobFacts
 from fencewatch.workitems.queries.reading import database_clock
 from fencewatch.workitems.reports import reports
 from fencewatch.workitems.reports.columns import Columns, Covered, guessed, read
-from fencewatch.workitems.reports.provider_file import BadFile, Described, describe
+from fencewatch.workitems.reports.provider_file import Described, describe
+from fencewatch.workitems.reports.table import BadFile
 from fencewatch.workitems.states import State
 
 TARGETS = ("C", "D")  # only outside systems write such files

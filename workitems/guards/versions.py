@@ -10,7 +10,7 @@ from typing import Any
 
 from django.db import connections
 
-SCHEMA = 5  # rises with each release that changes anything in the database
+SCHEMA = 6  # rises with each release that changes anything in the database
 SERVES_FROM = 1  # code that was made for this schema, or for a later one, can run with ours; it never rises
 
 # Every other release reads this text, so its form never changes.

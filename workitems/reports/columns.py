@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from typing import IO, Any
 
-from fencewatch.workitems.reports.provider_file import Described, records
+from fencewatch.workitems.reports.provider_file import Described, open_table
 
 type Covered = tuple[datetime.datetime, datetime.datetime]
 """From when until when a file names everything that happened."""
@@ -69,9 +69,7 @@ def read(file: IO[bytes], described: Described, columns: Columns) -> Lines:
     """Read the lines as these columns say. Raises: BadFile."""
     keys, says = [], []
     since = until = None
-    lines = records(file, described.encoding, described.separator)
-    next(lines)
-    for fields in lines:
+    for _, fields in open_table(file, encoding=described.encoding).rows:
         keys.append(hash_of_key(fields[columns.key]))
         says.append(_says(fields, columns))
         moments = None if columns.time is None else moments_of(fields[columns.time])

@@ -14,13 +14,11 @@ from io import TextIOWrapper
 from itertools import batched, islice
 from typing import IO
 
-from fencewatch.workitems.errors import FencewatchError
+from fencewatch.workitems.reports.table import MOST_COLUMNS, MOST_LINES, BadFile, Notes, Row, Table
 
 ENCODINGS = {"": "Recognise it", "cp1252": "Windows-1252 (Western Europe)", "cp1250": "Windows-1250 (Central Europe)"}
 SEPARATORS = ",;\t|"
-MOST_LINES = 500_000
 MOST_LINE_CHARS = 1_000_000
-MOST_COLUMNS = 200
 MOST_VALUES, MOST_VALUE_CHARS = 30, 60  # of a column that may hold a status
 MOST_HEADING_CHARS = 100
 SAMPLE_LINES = 3
@@ -32,14 +30,6 @@ _PLAIN = re.compile(  # a word, an amount, a time
     r"|([A-Z]{3} |\W{0,3})(\d{1,3}|\d{1,3}([,.' ]?\d{3})*[.,]\d{1,3})(\W{0,3}| [A-Z]{3})"
     r"|\d{4}-\d\d-\d\d([T ][\d:.]+ ?(Z|[-+][\d:]+)?)?"
 )
-
-
-class BadFile(FencewatchError):
-    """This file cannot be read. The message names the line and the next step."""
-
-    def __init__(self, message: str, *, encoding: str = "") -> None:
-        super().__init__(message)
-        self.encoding = encoding  # with which the person could try again
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -57,6 +47,11 @@ class Described:
     sample: Sequence[Sequence[str]]
     values: Sequence[Sequence[str] | None]
     key: int | None = None  # the column in which known keys were found
+    format: str = ""  # empty: an earlier release described the file, by other rules
+    first_rows: Sequence[Row] = ()  # those of the sample, unshortened
+    skipped: Sequence[tuple[int, str]] = ()
+    skipped_count: int = 0
+    partial: str = ""
 
     @property
     def headings_hash(self) -> bytes:
@@ -66,39 +61,51 @@ class Described:
 
 def describe(file: IO[bytes], *, encoding: str = "") -> Described:
     """Read the whole file once. `encoding`: as the person said; empty: recognise it. Raises: BadFile."""
-    encoding = encoding or _encoding(file)
-    separator = _separator(file, encoding)
-    lines = records(file, encoding, separator)
-    headings = next(lines, None)
-    if headings is None:
-        raise BadFile("The file is empty. Download it again from the provider.")
-    _check_headings(headings)
+    table = open_table(file, encoding=encoding)
+    headings = table.headings
     few: list[set[str] | None] = [set() for _ in headings]
 
     def repeats(values: set[str] | None) -> bool:
         return values is not None and 2 * len(values) <= count
 
-    sample: list[list[str]] = []
+    sample: list[Row] = []
     count = 0
-    for some in batched(lines, 2_000):
+    for some in batched(table.rows, 2_000):
         sample += some[: SAMPLE_LINES - len(sample)]
         count += len(some)
-        for column, values in enumerate(zip(*some, strict=True)):
+        for column, values in enumerate(zip(*(fields for _, fields in some), strict=True)):
             few[column] = _with(few[column], values)
     if not count:
         raise BadFile("The file has headings, but no line below them. Choose a longer time at the provider.")
     return Described(
-        encoding=encoding,
-        separator=separator,
+        encoding=table.encoding,
+        separator=table.separator,
         headings=[heading.strip()[:MOST_HEADING_CHARS] for heading in headings],
         lines=count,
         sha256=_sha256(file),
-        sample=[list(map(_shortened, fields, map(repeats, few))) for fields in sample],
+        sample=[list(map(_shortened, fields, map(repeats, few))) for _, fields in sample],
         values=[None if values is None else sorted(values) for values in few],
+        format=table.format,
+        first_rows=[(number, [text[:MOST_HEADING_CHARS] for text in fields]) for number, fields in sample],
+        skipped=table.notes.skipped,
+        skipped_count=table.notes.skipped_count,
+        partial=table.notes.partial,
     )
 
 
-def records(file: IO[bytes], encoding: str, separator: str) -> Iterator[list[str]]:
+def open_table(file: IO[bytes], *, encoding: str = "") -> Table:
+    """The file as a table, whatever its format. `encoding`: as in `describe`. Raises: BadFile."""
+    encoding = encoding or _encoding(file)
+    separator = _separator(file, encoding)
+    rows = _records(file, encoding, separator)
+    first = next(rows, None)
+    if first is None:
+        raise BadFile("The file is empty. Download it again from the provider.")
+    _check_headings(first[1])
+    return Table(format="CSV", headings=first[1], rows=rows, notes=Notes(), encoding=encoding, separator=separator)
+
+
+def _records(file: IO[bytes], encoding: str, separator: str) -> Iterator[Row]:
     """Each line with its fields; the headings come first, and empty lines are left out.
 
     Raises: BadFile at the first line that cannot be read, or that has more or fewer fields than the headings.
@@ -118,7 +125,7 @@ def records(file: IO[bytes], encoding: str, separator: str) -> Iterator[list[str
             count += 1
             if count > MOST_LINES + 1:
                 raise BadFile(f"The file has more than {MOST_LINES:,} lines. Choose a shorter time at the provider.")
-            yield fields
+            yield reader.line_num, fields
     except csv.Error as error:
         raise BadFile(
             f"Line {reader.line_num:,}: {_csv_fault(error)} Download the file again, or correct this line."

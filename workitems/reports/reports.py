@@ -20,7 +20,7 @@ from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.models import Report, ReportColumns, ReportItem, ReportPart, WorkItem
 from fencewatch.workitems.operations import batches
 from fencewatch.workitems.reports.columns import Columns, Covered, Lines, hash_of_key
-from fencewatch.workitems.reports.provider_file import Described, records
+from fencewatch.workitems.reports.provider_file import Described, open_table
 from fencewatch.workitems.reports.sealed_file import parts_of, seal, unseal
 from fencewatch.workitems.states import State
 
@@ -101,8 +101,8 @@ def items(report: UUID, finding: str, *, after: bytes = b"", take: int) -> list[
 
 def _key_column(file: IO[bytes], described: Described, *, job_type: str, tenant: bytes | None) -> int | None:
     """The column in which the first lines have keys or references of this job type."""
-    lines = records(file, described.encoding, described.separator)
-    texts = [(text, column) for fields in islice(lines, 1, KEY_LINES) for column, text in enumerate(fields) if text]
+    lines = open_table(file, encoding=described.encoding).rows
+    texts = [(text, column) for _, fields in islice(lines, KEY_LINES) for column, text in enumerate(fields) if text]
     values = [job_type, tenant, [hash_of_key(text) for text, _ in texts], [column for _, column in texts]]
     found: int | None = _call("SELECT number FROM fencewatch.key_columns(%s, %s, %b, %b::int[]) LIMIT 1", values)
     return found

@@ -14,7 +14,8 @@ from fencewatch.workitems.operations.sentences import why
 from fencewatch.workitems.queries.figures import BadFilter, Filters
 from fencewatch.workitems.reports import reports
 from fencewatch.workitems.reports.columns import read
-from fencewatch.workitems.reports.provider_file import ENCODINGS, BadFile, describe
+from fencewatch.workitems.reports.provider_file import ENCODINGS, describe
+from fencewatch.workitems.reports.table import BadFile
 from fencewatch.workitems.states import State
 
 

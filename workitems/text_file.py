@@ -1,0 +1,39 @@
+"""Text as editors, shells and spreadsheets save it: UTF-8 or UTF-16, with or without a byte order mark."""
+
+import codecs
+from typing import IO
+
+from fencewatch.workitems.errors import FencewatchError
+
+_MARKS = {
+    "utf-32": (codecs.BOM_UTF32_LE, codecs.BOM_UTF32_BE),  # before UTF-16, whose mark begins alike
+    "utf-16": (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE),
+    "utf-8-sig": (codecs.BOM_UTF8,),
+}
+
+
+class BadText(FencewatchError):
+    """A file is no text, or too large. The message continues a sentence that begins with the file's name."""
+
+
+def encoding_of(start: bytes) -> str:
+    """The encoding of a file that begins with these four or more bytes. Without any sign of another, it is UTF-8."""
+    marked = next((name for name, marks in _MARKS.items() if start.startswith(marks)), "")
+    if not marked and len(start) > 1 and start[:2].count(0) == 1:  # UTF-16 without a mark
+        return "utf-16-le" if start[0] else "utf-16-be"
+    return marked or "utf-8"
+
+
+def read_text(file: IO[bytes], *, most_bytes: int) -> str:
+    """The text of a file, without a byte order mark, and with a line feed for each line end. Raises: BadText."""
+    data = file.read(most_bytes + 1)
+    if len(data) > most_bytes:
+        size = f"{most_bytes >> 20} MiB" if most_bytes >= 1 << 20 else f"{most_bytes >> 10} KiB"
+        raise BadText(f"is larger than {size}.")
+    encoding = encoding_of(data).removesuffix("-sig")
+    try:
+        text = data.decode(encoding)
+    except UnicodeDecodeError as error:
+        line = data[: error.start].decode(encoding, errors="replace").count("\n") + 1
+        raise BadText(f"is no text in {encoding.upper()} in line {line}. Save the file as UTF-8.") from None
+    return text.lstrip("\ufeff").replace("\r\n", "\n").replace("\r", "\n")
