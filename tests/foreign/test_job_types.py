@@ -80,7 +80,7 @@ FAULTS = [
     (STORE + 'schema = { pattern = "(" }\n', 5, "no JSON schema"),
     (STORE + "schema = { const = 2026-01-01 }\n", 5, "such as a date"),
     (STORE + "schema = 5\n", 5, "a JSON object"),
-    (STORE + "schema = '''{\n\"type\": }'''\n", 5, "in line 2 of the schema"),
+    (STORE + "schema = '''{\n\"type\": }'''\n", 5, "at line 2, column 9 of the schema"),
     (STORE + 'schema = "absent.json"\n', 5, "absent.json cannot be read"),
     (STORE + 'schema = { "$ref" = "#/$defs/absent" }\n', 5, "leads to no part"),
     (STORE + 'schema = { dependencies = { a = ["b"] } }\n', 5, "dependentRequired"),

@@ -93,6 +93,7 @@ def test_a_fault_is_recorded_by_path_and_rule(
     found_reason, found, size, findings = latest_check(superuser)
     assert (found_reason, bytes(found), size) == (reason, hashlib.sha256(body).digest(), len(body))
     assert findings["rule"]
+    assert (findings.get("line"), findings.get("column")) == ((1, 1) if reason == "unparseable" else (None, None))
 
 
 def test_a_missing_payload_is_recorded_as_missing(tenants: tuple[str, str], superuser: Any) -> None:

@@ -250,7 +250,7 @@ def test_a_payload_in_a_bucket_is_revealed_too_and_one_that_is_gone_or_out_of_re
     ("payload", "says"),
     [
         ("{" + '"a": "' + "x" * 1_100_000 + '"}', "rule size|1,048,576 bytes"),
-        ('{"version": 1, "a": "\x00"}', "rule json"),
+        ('{"version": 1, "a": "\x00"}', "not valid JSON at line 1, column 22 .rule json"),
         ('{"version": NaN}', "rule finite_numbers"),
         ("", "rule json|1,048,576"),
         ("[" * 100, "rule depth"),

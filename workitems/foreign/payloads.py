@@ -17,7 +17,8 @@ from fencewatch.workitems.foreign.templates import NotSent
 from fencewatch.workitems.foreign.toml_file import BadFile, Table, read_text
 from fencewatch.workitems.jobs.checker import Checked, TakenCheck
 from fencewatch.workitems.jobs.definition import JsonSchema
-from fencewatch.workitems.jobs.payloads import LIMIT_BYTES, Unparseable, faults, parse
+from fencewatch.workitems.jobs.json_faults import is_too_deep, place_of
+from fencewatch.workitems.jobs.payloads import LIMIT_BYTES, LIMIT_DEPTH, Unparseable, faults, parse
 from fencewatch.workitems.jobs.schemas import faults_of_schema, keywords
 from fencewatch.workitems.jobs.structure import encoding_of, region_of, structure
 from fencewatch.workitems.states import QuarantineReason
@@ -91,7 +92,9 @@ class Payloads:
         except Unparseable as refused:
             if self.schema is None:
                 return None, {}
-            return QuarantineReason.UNPARSEABLE, {"rule": refused.rule, "region": region_of(refused.offset, len(body))}
+            place = place_of(body, refused)
+            where = {"region": region_of(refused.offset, len(body)), **(asdict(place) if place else {})}
+            return QuarantineReason.UNPARSEABLE, {"rule": refused.rule, **where}
         broken = [asdict(fault) for fault in faults(value, self.schema)] if self.schema else []
         findings = {"structure": structure(value, _with_required(self.schema or {}))}
         return (QuarantineReason.SCHEMA_INVALID, {**findings, "faults": broken}) if broken else (None, findings)
@@ -120,13 +123,15 @@ def _schema(table: Table) -> JsonSchema:
             if "://" in given:
                 table.refuse("schema", "is a URL, and nothing is fetched. Save the schema as a file.")
             given = _text_of_file(table)
+        if is_too_deep(given.encode()):
+            table.refuse("schema", f"is too deep: it has more than {LIMIT_DEPTH} levels.")
         schema = json.loads(given)
         json.dumps(schema, allow_nan=False, ensure_ascii=False).encode()
         if not isinstance(schema, dict):
             table.refuse("schema", "must be a JSON object, or the name of a file that holds one.")
         fault = next(faults_of_schema(schema), None) or _unchecked_part(schema)
     except json.JSONDecodeError as error:
-        table.refuse("schema", f"is no JSON: {error.msg}, in line {error.lineno} of the schema.")
+        table.refuse("schema", f"is not valid JSON at line {error.lineno}, column {error.colno} of the schema.")
     except (TypeError, ValueError, RecursionError):
         table.refuse("schema", "is too deep, or has a value that JSON does not have, such as a date.")
     if fault:

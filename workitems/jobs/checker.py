@@ -10,7 +10,7 @@ import json
 import logging
 import time
 from collections.abc import Callable, Collection, Mapping
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from functools import partial
 from typing import Any, Self
 
@@ -140,6 +140,7 @@ def findings_of(body: bytes | None, found: Mapping[str, Any] | NotUnderstood, jo
         "encoding": shown.encoding,
         "version": shown.version,
         "region": shown.region,
+        **(asdict(shown.place) if shown.place else {}),
         "is_cut": shown.is_cut,
         "structure": shown.structure,
         "faults": [{"path": fault.path, "rule": fault.rule, "detail": fault.detail} for fault in shown.faults],

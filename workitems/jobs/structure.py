@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from fencewatch.workitems.jobs.definition import JsonSchema
+from fencewatch.workitems.jobs.json_faults import Place, place_of
 from fencewatch.workitems.jobs.payloads import LIMIT_BYTES, Fault, Unparseable, declared, faults, parse, version_of
 from fencewatch.workitems.states import QuarantineReason
 
@@ -27,7 +28,7 @@ class Preview:
     """What people may see of a payload without a reveal.
 
     `reason`: why it is not understood now; None if it is. Whether its bytes are the enqueued ones is another check.
-    `region`: the first and the last byte offset near the fault.
+    `region`: the first and the last byte offset near the fault. `place`: its line and column.
     `size`: in bytes. Of a payload over LIMIT_BYTES only the beginning was read, and `is_cut` is true.
     """
 
@@ -37,6 +38,7 @@ class Preview:
     reason: QuarantineReason | None = None
     rule: str = ""
     region: tuple[int, int] | None = None
+    place: Place | None = None
     version: int | None = None
     faults: tuple[Fault, ...] = ()
     structure: Node | None = None
@@ -61,6 +63,7 @@ def preview(body: bytes | None, schemas: Mapping[int, JsonSchema]) -> Preview:
             reason=QuarantineReason.UNPARSEABLE,
             rule=refused.rule,
             region=region_of(refused.offset, len(body)),
+            place=place_of(body, refused),
         )
     version = version_of(value, schemas) if isinstance(value, dict) else None
     schema: JsonSchema = {"properties": {"version": True}} if version is None else schemas[version]

@@ -19,6 +19,7 @@ from fencewatch.workitems import protocol, traces
 from fencewatch.workitems.errors import BadItem, FencewatchError, LivesElsewhere, UnknownTenant
 from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.jobs import tasks
+from fencewatch.workitems.jobs.json_faults import first_fault
 from fencewatch.workitems.jobs.stores import PayloadStore, PostgresPayloads, StoreUnreachable, payload_store
 from fencewatch.workitems.messages.message import Message, Unidentified, read
 from fencewatch.workitems.placement import reach
@@ -295,7 +296,8 @@ def _reject(message: Received, content: Unidentified, *, source: str, using: str
         job_type=content.job_type,
         using=using,
     )
-    log.warning("a message of %s is no work: %s", source, content.reason)
+    place = first_fault(message.body) if content.reason in ("json", "utf8") else None
+    log.warning("a message of %s is no work: %s%s", source, content.reason, f" at {place}" if place else "")
     return Result(outcome=Outcome.REJECTED, reason=content.reason)
 
 

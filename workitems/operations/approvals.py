@@ -8,6 +8,7 @@ from uuid import UUID
 from django.db import connections
 
 from fencewatch.workitems.faults import broken_rule, unreadable
+from fencewatch.workitems.jobs.json_faults import why_unparseable
 from fencewatch.workitems.jobs.payloads import Unparseable, faults, parse, version_of
 from fencewatch.workitems.operations.actions import Acted, press
 from fencewatch.workitems.verbs import ON_REQUESTS
@@ -25,7 +26,7 @@ def payload_faults(op_digest: bytes, body: bytes, *, using: str = "default") -> 
     try:
         value = parse(body)
     except Unparseable as refused:
-        return (f"{unreadable(refused.rule)} (rule {refused.rule})",)
+        return (f"{why_unparseable(body, refused)} (rule {refused.rule})",)
     schemas = _schemas(op_digest, using=using)
     if not schemas:
         return ()

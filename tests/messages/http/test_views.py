@@ -97,6 +97,7 @@ def test_a_payload_that_cannot_be_understood_is_quarantined(
     assert (answer.status, answer.body["state"]) == (202, "quarantined")
     assert (answer.body["reason"], answer.body["fault"]) == (reason, fault)
     assert "Quarantined" in answer.body["detail"]
+    assert ("at line 1, column" in answer.body["detail"]) == (not fault.startswith("/"))
     assert row(tenants[0])["state"] == "quarantined"
     again = post(client, sender, body)
     assert (again.status, again.body["outcome_code"], again.body["fault"]) == (200, reason, fault)
@@ -116,6 +117,7 @@ def test_a_payload_that_cannot_be_understood_is_quarantined(
         (b"[]", 422, "object", "one JSON object"),
         (b"[" * 100_000, 422, "depth", "64 levels"),
         (b"", 422, "json", "strict JSON"),
+        (b'{"operation_id": "a",\n "payload": }', 422, "json", "not valid JSON at line 2, column 13."),
         (b"\xff\xfe", 422, "utf8", "UTF-8"),
         (b"\xef\xbb\xbf{}", 422, "no_byte_order_mark", "strict JSON"),
         (b'{"operation_id": "a", "operation_id": "b", "payload": 1}', 422, "unique_keys", "occurs twice"),

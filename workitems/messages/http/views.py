@@ -19,6 +19,7 @@ from django.utils import timezone
 
 from fencewatch.workitems.faults import quarantined_because
 from fencewatch.workitems.identifiers import OPERATION_ID_BYTES, OPERATION_ID_CHARS, full, show
+from fencewatch.workitems.jobs.json_faults import first_fault
 from fencewatch.workitems.jobs.payloads import LIMIT_DEPTH
 from fencewatch.workitems.messages.http import homes, producers, signatures
 from fencewatch.workitems.messages.http.producers import Producer
@@ -90,7 +91,7 @@ def _take(request: HttpRequest, body: bytes) -> JsonResponse:
     )
     store = partial(store_messages, [received], source=f"http:{producer.producer_id}")
     (result,) = homes.at(home, store) if reach.are_several() else store()
-    return _answer_with(result)
+    return _answer_with(result, body)
 
 
 def _serve(request: HttpRequest, answer: Callable[[HttpRequest, bytes], JsonResponse]) -> JsonResponse:
@@ -202,11 +203,11 @@ def _producer_of(token: str) -> tuple[Producer | None, str]:
         raise Unavailable from None
 
 
-def _answer_with(result: Result) -> JsonResponse:
+def _answer_with(result: Result, body: bytes) -> JsonResponse:
     structlog.contextvars.bind_contextvars(outcome=str(result.outcome))
     if result.op_digest is None:
         status = 403 if result.reason in _NOT_ALLOWED else 422
-        detail = f"{_ADVICE.get(result.reason, _NO_JSON + '.')} {_KEPT}"
+        detail = f"{_ADVICE.get(result.reason, _NO_JSON + '.')}{_where(body)} {_KEPT}"
         return _answer(status, outcome=result.outcome, reason=result.reason, detail=detail)
     structlog.contextvars.bind_contextvars(operation=show(result.op_digest))
     facts: dict[str, Any] = {"outcome": result.outcome, "operation": full(result.op_digest), "state": result.state}
@@ -218,9 +219,14 @@ def _answer_with(result: Result) -> JsonResponse:
         stored = {"outcome_code": result.outcome_code} | ({"fault": result.fault} if result.fault else {})
         return _answer(200, None, **facts, **stored)
     if result.state == State.QUARANTINED:
-        detail = f"Quarantined: {quarantined_because(result.outcome_code, result.fault)}. {_KEPT}"
+        detail = f"Quarantined: {quarantined_because(result.outcome_code, result.fault)}.{_where(body)} {_KEPT}"
         return _answer(202, **facts, reason=result.outcome_code, fault=result.fault, detail=detail)
     return _answer(201, **facts)
+
+
+def _where(body: bytes) -> str:
+    place = first_fault(body)
+    return f" The body is not valid JSON at {place}." if place else ""
 
 
 def _answer(status: int, headers: Mapping[str, str] | None = None, **members: Any) -> JsonResponse:
