@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from fencewatch.compat.commands import condition
+from fencewatch.workitems.control_characters import one_line
 from fencewatch.workitems.operations.actions import Offer
 from fencewatch.workitems.operations.sentences import why
 from fencewatch.workitems.queries.figures import Item, Row
@@ -37,7 +38,7 @@ def row_as_json(row: Row) -> dict[str, Any]:
 def row_as_line(row: Row) -> str:
     """One item of a list on one line."""
     state = f"{row.state}{f' ({row.condition})' if row.condition else ''}"
-    return (
+    return one_line(
         f"{row.full}  {state:<18} fence {row.fence}  {spell(row.age_seconds):>10}  {row.job_type}  {row.tenant_label}"
     )
 
@@ -65,7 +66,9 @@ def request_as_json(request: Request) -> dict[str, Any]:
 def request_as_line(request: Request) -> str:
     """One request on one line."""
     note = "for you to decide" if request.is_yours_to_decide else why(request.refusal)
-    return f"{request.request_id}  {request.verb} {request.full}, fence {request.fence}: {request.why}  ({note})"
+    return one_line(
+        f"{request.request_id}  {request.verb} {request.full}, fence {request.fence}: {request.why}  ({note})"
+    )
 
 
 def item_as_json(item: Item, offers: Sequence[Offer]) -> dict[str, Any]:
@@ -141,4 +144,4 @@ def item_as_text(item: Item, offers: Sequence[Offer]) -> str:
         until = f", valid until {run.valid_until:%H:%M:%S} UTC" if run.valid_until else ""
         lines.append(f"Reconcile with fence {run.fence}: {run.verdict or run.status}{until}")
     lines += [f"  {offer.verb}: {why(offer.because) or 'available'}" for offer in offers]
-    return "\n".join(lines)
+    return "\n".join(map(one_line, lines))

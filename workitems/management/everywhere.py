@@ -5,10 +5,10 @@ import os
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from django.core.management.base import BaseCommand
 from django.db import connections
 
 from fencewatch.compat import variables
+from fencewatch.workitems.management.terminal import PlainCommand
 from fencewatch.workitems.placement import courier, reach
 
 
@@ -21,7 +21,7 @@ def decided(warn: Callable[[str], Any], *, role: str = "owner", where: str = rea
             warn(courier.not_yet(faults))
 
 
-class DecidedInMain(BaseCommand):
+class DecidedInMain(PlainCommand):
     """A command about something that is the same in all databases."""
 
     role = "owner"

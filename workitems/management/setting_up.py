@@ -10,11 +10,12 @@ from typing import Any
 import psycopg
 from django.conf import settings
 from django.contrib.auth import get_user_model
-from django.core.management.base import BaseCommand, CommandError
+from django.core.management.base import CommandError
 from django.db import DatabaseError, IntegrityError, connections
 from psycopg.conninfo import conninfo_to_dict
 
 from fencewatch.workitems import databases
+from fencewatch.workitems.management.terminal import PlainCommand
 from fencewatch.workitems.project import database_setup, environment_file
 from fencewatch.workitems.retention.rules import name_owner
 from fencewatch.workitems.tenancy import add_membership
@@ -52,7 +53,7 @@ def with_defaults(known: Mapping[str, str]) -> dict[str, str]:
     return {**known, **{name: value for name, value in new.items() if name not in known}}
 
 
-class SettingUp(BaseCommand):
+class SettingUp(PlainCommand):
     """A command that starts without settings, and writes fencewatch.env."""
 
     requires_system_checks: list[str] = []

@@ -5,12 +5,18 @@ import traceback
 from pathlib import PurePath
 from typing import Any
 
+from fencewatch.workitems.control_characters import one_line
+
 
 class WithoutMessages(logging.Formatter):
     """Names an exception by its class and the last lines of code that it passed."""
 
     def __init__(self) -> None:
         super().__init__("{asctime} {levelname} {message}", style="{")
+
+    def formatMessage(self, record: logging.LogRecord) -> str:
+        """One line without control characters: names and codes in it may come from other programs."""
+        return one_line(super().formatMessage(record))
 
     def formatException(self, ei: Any) -> str:
         """Its class and three places, the last one first."""

@@ -11,13 +11,14 @@ from typing import Any
 from urllib.parse import urlencode
 from uuid import UUID, uuid4
 
-from django.core.management.base import BaseCommand, CommandError
+from django.core.management.base import CommandError
 
 from fencewatch.dashboard.management.caller import Caller
 from fencewatch.dashboard.management.commands.work import EXIT, NO_SUCH_ITEM
 from fencewatch.dashboard.people.access import Person, TooSlow
 from fencewatch.dashboard.templatetags.batches import became, kind_word, stage_of, will_be
 from fencewatch.dashboard.templatetags.verbs import verdict_word
+from fencewatch.workitems.management.terminal import PlainCommand
 from fencewatch.workitems.models import Batch
 from fencewatch.workitems.operations import batches
 from fencewatch.workitems.operations.sentences import why
@@ -30,7 +31,7 @@ from fencewatch.workitems.verbs import FOR_MANY, ON_BATCHES, VERBS
 DECISIONS = {verb.code.partition("_")[0]: verb for verb in ON_BATCHES}
 
 
-class Command(BaseCommand):
+class Command(PlainCommand):
     help = (
         "Decide about many items at once: `new` freezes them and says what will happen, `start` does it. FENCEWATCH_TOKEN or"
         " a file contains your token (`fencewatch token add`). Run it on a host that serves the pages."

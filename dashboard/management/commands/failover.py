@@ -4,14 +4,15 @@ from argparse import ArgumentParser
 from getpass import getpass
 from typing import Any
 
-from django.core.management.base import BaseCommand, CommandError
+from django.core.management.base import CommandError
 
 from fencewatch.dashboard.people.access import operator_context
 from fencewatch.dashboard.people.sign_in import by_password
+from fencewatch.workitems.management.terminal import PlainCommand
 from fencewatch.workitems.operations import failovers
 
 
-class Command(BaseCommand):
+class Command(PlainCommand):
     help = (
         "Record that a failover lost no claim, so that older items need no reconcile. One person proposes it, and"
         " another confirms it. The command asks for your password. Run it on a host that serves the pages."

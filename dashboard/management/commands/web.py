@@ -11,10 +11,11 @@ from typing import Any
 
 from django.conf import settings
 from django.core.management import call_command
-from django.core.management.base import BaseCommand, CommandError
+from django.core.management.base import CommandError
 
 from fencewatch.compat.variables import without_old
 from fencewatch.workitems.management.side_by_side import Program, run
+from fencewatch.workitems.management.terminal import PlainCommand
 from fencewatch.workitems.project.environment_file import keeper_process, needed_by
 
 FENCEWATCH = (sys.executable, "-P", "-m", "fencewatch")
@@ -22,7 +23,7 @@ PAGES = (sys.executable, "-P", "-m", "gunicorn", "--config", "python:fencewatch.
 BEAT = (sys.executable, "-P", "-m", "celery", "--app", "fencewatch.dashboard", "beat")
 
 
-class Command(BaseCommand):
+class Command(PlainCommand):
     help = (
         "Serve the pages until Ctrl-C. The keeper runs beside them: it sweeps, seals the audit log and sends notices. So"
         " does Celery beat, if there is a broker."

@@ -90,7 +90,7 @@ class Command(SettingUp):
     def _handle(self, options: dict[str, Any]) -> None:
         workers = list(dict.fromkeys(options["worker"]))
         if options["script"]:
-            self.stdout.write(adoption.script(workers=workers))
+            self.write_script(adoption.script(workers=workers))
         elif options["report"]:
             if (found := adoption.report()) is None:
                 raise CommandError("the work table of this database was not adopted.")

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from django.conf import settings
-from django.core.management.base import BaseCommand, CommandError
+from django.core.management.base import CommandError
 
 from fencewatch.workitems.audit import publication, seals
 from fencewatch.workitems.audit.checkpoints import Published, check_signatures, numbered
@@ -16,13 +16,14 @@ from fencewatch.workitems.audit.proofs import prove
 from fencewatch.workitems.audit.signing_keys import SigningKey, make_key, read_key, read_publics, write_key
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.management.each_database import in_each, served
+from fencewatch.workitems.management.terminal import PlainCommand
 from fencewatch.workitems.placement import reach
 from fencewatch.workitems.restore import marks, status
 
 NOTHING_SEALED = "there is no seal yet. Run `fencewatch audit seal`, or wait some seconds."
 
 
-class Command(BaseCommand):
+class Command(PlainCommand):
     help = "Seal and publish the audit log (as the keeper), or check it and prove entries (as the owner role)."
 
     def add_arguments(self, parser: ArgumentParser) -> None:

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import psycopg
-from django.core.management.base import BaseCommand, CommandError
+from django.core.management.base import CommandError
 from django.db import connections
 
 from fencewatch.workitems.errors import FencewatchError
@@ -16,6 +16,7 @@ from fencewatch.workitems.guards import install
 from fencewatch.workitems.management import examination_of_backup
 from fencewatch.workitems.management.findings import PLACE, ask
 from fencewatch.workitems.management.setting_up import place_of
+from fencewatch.workitems.management.terminal import PlainCommand
 from fencewatch.workitems.project import backup, database_setup, restoring
 
 AFTER_RESTORE = """
@@ -27,7 +28,7 @@ Restored. Let the addresses in fencewatch.env and those of your programs lead to
 """
 
 
-class Command(BaseCommand):
+class Command(PlainCommand):
     help = "Let a role dump the whole database with pg_dump, or restore such a dump. Neither needs a superuser."
     requires_system_checks: list[str] = []
 
@@ -67,7 +68,7 @@ class Command(BaseCommand):
                 "name a role of up to 63 letters, digits, spaces and _.@- that is not one of PostgreSQL or Fencewatch."
             )
         if options["print"]:
-            self.stdout.write(backup.script(role))
+            self.write_script(backup.script(role))
             self.stderr.write("Let a DBA run this in the database. Then run this command again, without --print.")
             return
         if not install.is_current():

@@ -7,13 +7,14 @@ from typing import Any
 
 import psycopg
 from django.core.management import call_command
-from django.core.management.base import BaseCommand, CommandError
+from django.core.management.base import CommandError
 from django.db import connections
 from psycopg.conninfo import make_conninfo
 
 from fencewatch.workitems import databases
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.management.everywhere import chosen
+from fencewatch.workitems.management.terminal import PlainCommand
 from fencewatch.workitems.placement import courier, joining, reach, rights_limit
 from fencewatch.workitems.placement.reach import MAIN
 from fencewatch.workitems.project import database_setup, environment_file
@@ -21,7 +22,7 @@ from fencewatch.workitems.project import database_setup, environment_file
 OTHERS = "FENCEWATCH_OTHER_DATABASES"
 
 
-class Command(BaseCommand):
+class Command(PlainCommand):
     help = (
         "Add more databases, list them, and give all of them the same people, rights and job types (as the owner role)."
     )
@@ -76,7 +77,7 @@ class Command(BaseCommand):
             )
         scripts = database_setup.statements(None, database_setup.passwords(os.environ), database="")
         if options["print"]:
-            self.stdout.write("\n".join(scripts))
+            self.write_script("\n".join(scripts))
             self.stderr.write(
                 f"Let a DBA run this in the new database. Then: fencewatch database add {name} --at ADDRESS"
             )

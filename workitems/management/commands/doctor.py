@@ -4,13 +4,12 @@ import sys
 from itertools import chain
 from typing import Any
 
-from django.core.management.base import BaseCommand
-
 from fencewatch.workitems.management.examination_of_replicas import examine_replicas
 from fencewatch.workitems.management.examination_of_several import examine_all
+from fencewatch.workitems.management.terminal import PlainCommand
 
 
-class Command(BaseCommand):
+class Command(PlainCommand):
     help = (
         "Say what is wrong with this installation, and how to mend it. It changes nothing. Exits with 1 if anything is"
         " wrong."
@@ -18,12 +17,12 @@ class Command(BaseCommand):
     requires_system_checks: list[str] = []
 
     def handle(self, *args: Any, **options: Any) -> None:
-        styles = {"ok": self.style.SUCCESS, "note": self.style.WARNING, "WRONG": self.style.ERROR}
+        styles = {"ok": self.colours.SUCCESS, "note": self.colours.WARNING, "WRONG": self.colours.ERROR}
         wrong = 0
         for about, finding in chain(examine_all(), examine_replicas()):
             wrong += finding.mark == "WRONG"
-            mark = styles.get(finding.mark, str)(f"{finding.mark:5}")
-            self.stdout.write(f"{mark}  {about}: {finding.says}")
+            self.stdout.write(f"{finding.mark:5}", styles.get(finding.mark), ending="")
+            self.stdout.write(f"  {about}: {finding.says}")
             if finding.run:
                 self.stdout.write(f"         {finding.run}")
         if wrong:

@@ -3,15 +3,16 @@
 from argparse import ArgumentParser
 from typing import Any
 
-from django.core.management.base import BaseCommand, CommandError
+from django.core.management.base import CommandError
 
 from fencewatch.compat.commands import add_flags
 from fencewatch.workitems.guards import drift, install, versions
 from fencewatch.workitems.management.everywhere import usable
+from fencewatch.workitems.management.terminal import PlainCommand
 from fencewatch.workitems.placement import courier, reach
 
 
-class Command(BaseCommand):
+class Command(PlainCommand):
     help = (
         "Compare the database's roles, rights, policies, triggers, functions, columns, constraints and indexes with"
         " this version, and list the differences. Exits with 1 if there are any. Runs as the owner role and reads no"

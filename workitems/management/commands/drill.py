@@ -7,7 +7,7 @@ from argparse import SUPPRESS, ArgumentParser
 from pathlib import Path
 from typing import Any
 
-from django.core.management.base import BaseCommand, CommandError
+from django.core.management.base import CommandError
 from django.db import connections
 
 from fencewatch.workitems import options
@@ -23,6 +23,7 @@ from fencewatch.workitems.jobs import job_type_table, registry
 from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.management.everywhere import decided
 from fencewatch.workitems.management.examination_of_restore import refuse_if_suspended
+from fencewatch.workitems.management.terminal import PlainCommand
 from fencewatch.workitems.project.description import describe
 from fencewatch.workitems.project.host import job_modules
 from fencewatch.workitems.readiness.controls import FAULTS
@@ -30,7 +31,7 @@ from fencewatch.workitems.readiness.controls import FAULTS
 NEEDS = ("worker", "keeper", "owner")
 
 
-class Command(BaseCommand):
+class Command(PlainCommand):
     help = (
         "Try faults against a job type, with its own handler and its own target: in staging, since the effects are real."
         " With --record, put the result of another place on record here."

@@ -8,14 +8,15 @@ from threading import Event
 from typing import Any
 
 from django.conf import settings
-from django.core.management.base import BaseCommand, CommandError
+from django.core.management.base import CommandError
 from django.db import connections
 
+from fencewatch.workitems.management.terminal import PlainCommand
 from fencewatch.workitems.messages.configuration import BadConfiguration, Configuration, read
 from fencewatch.workitems.messages.loop import take_messages
 
 
-class Command(BaseCommand):
+class Command(PlainCommand):
     help = (
         "Turn messages of a queue into work items. The queues are in the file that FENCEWATCH_MESSAGES names. Stop it"
         " with SIGTERM or Ctrl-C."

@@ -9,7 +9,7 @@ from threading import Event, Thread
 from typing import Any
 
 from django.core.exceptions import ImproperlyConfigured
-from django.core.management.base import BaseCommand, CommandError
+from django.core.management.base import CommandError
 from django.db import connections
 
 from fencewatch.workitems import environment, options
@@ -20,12 +20,13 @@ from fencewatch.workitems.management.duties import OF_KEEPERS, Duties, equipment
 from fencewatch.workitems.management.each_database import run_in_each, served
 from fencewatch.workitems.management.everywhere import decided, give_up_owner
 from fencewatch.workitems.management.files import bad_files
+from fencewatch.workitems.management.terminal import PlainCommand
 from fencewatch.workitems.management.turns import Turn
 
 END_SECONDS = 5.0  # for look-ups that are under way; the others expire
 
 
-class Command(BaseCommand):
+class Command(PlainCommand):
     help = (
         "Sweep, seal and publish the audit log, and send notices and outcomes, until Ctrl-C. `fencewatch web` starts one"
         " by itself. Of several keepers one is at work, and another takes over when it dies. With a file of job types, it"

@@ -8,10 +8,11 @@ from django.db import connections
 
 from fencewatch.workitems.guards import install, locks, preconditions, stand_in, versions
 from fencewatch.workitems.management.everywhere import chosen, usable
+from fencewatch.workitems.management.terminal import PlainCommand
 from fencewatch.workitems.placement import courier, joining, reach
 
 
-class Command(migrate.Command):
+class Command(PlainCommand, migrate.Command):
     """Django's command, as the owner, in every database. It checks first that the migrations can finish."""
 
     def add_arguments(self, parser: CommandParser) -> None:

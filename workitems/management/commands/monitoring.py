@@ -3,13 +3,12 @@
 from argparse import ArgumentParser
 from typing import Any
 
-from django.core.management.base import BaseCommand
-
+from fencewatch.workitems.management.terminal import PlainCommand
 from fencewatch.workitems.monitoring import EXAMPLE, FILES, monitoring_file
 from fencewatch.workitems.runbooks import site
 
 
-class Command(BaseCommand):
+class Command(PlainCommand):
     help = "Print the alert rules for Prometheus, or the dashboard for Grafana. Their links lead to FENCEWATCH_URL."
     requires_system_checks = ()
 

@@ -8,9 +8,10 @@ from pathlib import Path
 from typing import Any
 
 from django.conf import settings
-from django.core.management.base import BaseCommand, CommandError
+from django.core.management.base import CommandError
 from django.db import connections
 
+from fencewatch.workitems.management.terminal import PlainCommand
 from fencewatch.workitems.notices.channels import BadNotices, Channel, Message, read, send
 from fencewatch.workitems.notices.notifier import notify
 from fencewatch.workitems.restore import marks
@@ -23,7 +24,7 @@ SELECT fencewatch.close_notice(c.channel, c.fence, true, NULL, '[]')
 """
 
 
-class Command(BaseCommand):
+class Command(PlainCommand):
     help = "List the channels of notices, test one, or send notices now (as the keeper). Addresses are not shown."
     requires_system_checks = ()  # they would report the same errors of the file, only longer
 

@@ -5,13 +5,15 @@ from argparse import ArgumentParser
 from typing import Any
 
 from django.conf import settings
-from django.core.management.base import BaseCommand, CommandError
+from django.core.management.base import CommandError
 from django.db import connections
+
+from fencewatch.workitems.management.terminal import PlainCommand
 
 _MOST = 10_000
 
 
-class Command(BaseCommand):
+class Command(PlainCommand):
     help = "Show how many outcomes wait to be sent, and how long the oldest waits (as the keeper)."
     requires_system_checks = ()
 

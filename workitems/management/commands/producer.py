@@ -4,17 +4,18 @@ import json
 from argparse import ArgumentParser
 from typing import Any
 
-from django.core.management.base import BaseCommand, CommandError
+from django.core.management.base import CommandError
 
 from fencewatch.compat.commands import with_old_keys
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.identifiers import full, show
 from fencewatch.workitems.management.everywhere import usable
+from fencewatch.workitems.management.terminal import PlainCommand
 from fencewatch.workitems.messages.http.producers import LONGEST_DAYS, Listed, add_producer, producers, revoke_producer
 from fencewatch.workitems.placement import courier, joining, reach
 
 
-class Command(BaseCommand):
+class Command(PlainCommand):
     help = "Give programs tokens to send work over HTTP (as the owner role). Each producer has one tenant and one job type."
 
     def add_arguments(self, parser: ArgumentParser) -> None:

@@ -6,19 +6,20 @@ from argparse import ArgumentParser
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-from django.core.management.base import BaseCommand, CommandError
+from django.core.management.base import CommandError
 
 from fencewatch.workitems.errors import BadJobType, JobTypesDiffer
 from fencewatch.workitems.guards import install, versions
 from fencewatch.workitems.jobs import job_type_table, registry
 from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.management.examination_of_restore import refuse_if_suspended
+from fencewatch.workitems.management.terminal import PlainCommand
 from fencewatch.workitems.project.host import NO_JOBS, job_modules
 from fencewatch.workitems.readiness.board import MEANS, MEANS_NOT, Readiness, board
 from fencewatch.workitems.readiness.checks import check
 
 
-class Command(BaseCommand):
+class Command(PlainCommand):
     help = (
         "Check the job types of this project now, and say for each one whether it is safe to run: GO or NO-GO. Exits with"
         " 1 if any is a NO-GO. Runs where a worker runs, and does no harm beside it."

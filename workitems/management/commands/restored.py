@@ -5,13 +5,14 @@ from argparse import ArgumentParser, ArgumentTypeError
 from datetime import UTC, datetime
 from typing import Any
 
-from django.core.management.base import BaseCommand, CommandError
+from django.core.management.base import CommandError
 from django.db import IntegrityError, OperationalError
 from psycopg.errors import LockNotAvailable
 
 from fencewatch.workitems.databases import NAME_PATTERN
 from fencewatch.workitems.guards import versions
 from fencewatch.workitems.management.each_database import served
+from fencewatch.workitems.management.terminal import PlainCommand
 from fencewatch.workitems.restore import epochs, marks
 from fencewatch.workitems.restore.epochs import Epoch, Kind
 
@@ -19,7 +20,7 @@ MOST_HOURS = 24 * 90
 MOST_REASON = 2000
 
 
-class Command(BaseCommand):
+class Command(PlainCommand):
     help = (
         "Start a new epoch after a restore, a copy or a move of the database (as the owner role). Unless the high-water"
         " mark proves that nothing was lost, open work is then in doubt: it is looked up at its target, or waits for a"

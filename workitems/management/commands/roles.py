@@ -4,10 +4,11 @@ from typing import Any
 
 import psycopg
 from django.conf import settings
-from django.core.management.base import BaseCommand, CommandError, CommandParser
+from django.core.management.base import CommandError, CommandParser
 
 from fencewatch.workitems.guards.people_rights import people_rights
 from fencewatch.workitems.guards.role_script import ALIASES, script
+from fencewatch.workitems.management.terminal import PlainCommand
 
 
 def _password(role: str, database: Mapping[str, Any]) -> str | None:
@@ -15,7 +16,7 @@ def _password(role: str, database: Mapping[str, Any]) -> str | None:
     return database.get("PASSWORD") if database.get("USER") == f"fencewatch_{role}" else None
 
 
-class Command(BaseCommand):
+class Command(PlainCommand):
     help = (
         "Print the SQL script that makes the database roles. A DBA runs it as superuser. The passwords come from the"
         " URLs in the environment, and are written as SCRAM hashes. A role without a URL keeps its password."
@@ -36,7 +37,7 @@ class Command(BaseCommand):
         if settings.PEOPLE_TABLE:
             text += people_rights(settings.PEOPLE_TABLE, settings.PEOPLE_COLUMNS)
         if not execute:
-            self.stdout.write(text)
+            self.write_script(text)
             return
         url = os.environ.get("FENCEWATCH_SUPERUSER_URL", "")
         if not url:

@@ -3,12 +3,13 @@
 from argparse import ArgumentParser
 from typing import Any
 
-from django.core.management.base import BaseCommand, CommandError
+from django.core.management.base import CommandError
 
+from fencewatch.workitems.management.terminal import PlainCommand
 from fencewatch.workitems.runbooks import INDEX, runbooks, title_of
 
 
-class Command(BaseCommand):
+class Command(PlainCommand):
     help = "Print the runbook of an alert, or list all. It needs no database."
     requires_system_checks = ()
 

@@ -118,7 +118,7 @@ class Command(SettingUp):
             environment_file.write(format_1.storable(variables) if is_format_1 else variables)
             rights = table_rights.script(table_rights.of_workers(project)) if project else ""
             script = "\n".join([*scripts, rights])
-            self.stdout.write(survey.unless_format_1(script) if is_format_1 is None else script)
+            self.write_script(survey.unless_format_1(script) if is_format_1 is None else script)
             self.stderr.write(backup.BEFOREHAND)
             self.stderr.write(
                 f"Let a DBA run this in the database {at['dbname']}. Then run `fencewatch setup` here, without --print."

@@ -8,15 +8,16 @@ from typing import Any
 
 from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
-from django.core.management.base import BaseCommand, CommandError
+from django.core.management.base import CommandError
 
 from fencewatch.workitems import environment
 from fencewatch.workitems.guards.safe_roles import require_safe_roles
+from fencewatch.workitems.management.terminal import PlainCommand
 
 PATIENCE_SECONDS = 15.0  # for a watcher that was killed a moment ago
 
 
-class Command(BaseCommand):
+class Command(PlainCommand):
     help = (
         "Watch an existing Celery application: which tasks run twice, overlap, end late or get lost. It needs no change of"
         " the application. The page /shadow/ shows the same. Without fencewatch.env, it starts a database and the pages"

@@ -3,13 +3,14 @@
 from argparse import ArgumentParser
 from typing import Any
 
-from django.core.management.base import BaseCommand, CommandError
+from django.core.management.base import CommandError
 from django.db import IntegrityError, connections
 
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.management import moving
 from fencewatch.workitems.management.everywhere import decided
+from fencewatch.workitems.management.terminal import PlainCommand
 from fencewatch.workitems.operations.rotation import (
     RESOLVE_DAYS,
     redigest,
@@ -21,7 +22,7 @@ from fencewatch.workitems.placement import courier, joining, reach
 from fencewatch.workitems.tenancy import label_tenant
 
 
-class Command(BaseCommand):
+class Command(PlainCommand):
     help = "Add, name, list and move tenants, and rotate their digest keys (as the owner role)."
 
     def add_arguments(self, parser: ArgumentParser) -> None:

@@ -10,7 +10,7 @@ from contextlib import suppress
 from typing import Any
 
 from django.core.exceptions import ImproperlyConfigured
-from django.core.management.base import BaseCommand, CommandError
+from django.core.management.base import CommandError
 from django.db import DatabaseError, connections
 
 from fencewatch.compat import commands
@@ -28,6 +28,7 @@ from fencewatch.workitems.management.duties import OF_WORKERS, PACKAGES, Duties
 from fencewatch.workitems.management.each_database import run_in_each, served
 from fencewatch.workitems.management.everywhere import give_up_owner
 from fencewatch.workitems.management.files import bad_files
+from fencewatch.workitems.management.terminal import PlainCommand
 from fencewatch.workitems.management.turns import Turn
 from fencewatch.workitems.placement import courier, reach
 from fencewatch.workitems.project.host import NO_JOBS, job_modules
@@ -40,7 +41,7 @@ NEEDS = {
 }
 
 
-class Command(BaseCommand):
+class Command(PlainCommand):
     help = (
         "Run the jobs of this project until SIGTERM or Ctrl-C. The database wakes this worker, so it needs no broker. It"
         " also sweeps and seals the audit log, as Celery beat would."

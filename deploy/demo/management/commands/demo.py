@@ -5,10 +5,10 @@ from pathlib import Path
 from typing import Any
 
 from django.conf import settings
-from django.core.management.base import BaseCommand
 
 from fencewatch.demo.console import Console
 from fencewatch.demo.run import CannotRun, run
+from fencewatch.workitems.management.terminal import PlainCommand
 
 
 def _home() -> Path:
@@ -17,7 +17,7 @@ def _home() -> Path:
     return settings.ROOT / ".demo" if is_checkout else Path.home() / ".cache" / "fencewatch-demo"
 
 
-class Command(BaseCommand):
+class Command(PlainCommand):
     help = "Run the demo until Ctrl-C: servers, workers, pages, and a small company with an outside world that fails."
     requires_system_checks: list[str] = []  # Django's own declaration
 

@@ -2,13 +2,14 @@ from argparse import ArgumentParser
 from pathlib import Path
 from typing import Any
 
-from django.core.management.base import BaseCommand, CommandError
+from django.core.management.base import CommandError
 
 from fencewatch.demo.looking import look
 from fencewatch.demo.servers import ServerFailed
+from fencewatch.workitems.management.terminal import PlainCommand
 
 
-class Command(BaseCommand):
+class Command(PlainCommand):
     help = (
         "Watch an existing Celery application, with a database and pages that end with this command. The application is"
         " not changed."

@@ -2,17 +2,18 @@ from argparse import ArgumentParser
 from pathlib import Path
 from typing import Any
 
-from django.core.management.base import BaseCommand, CommandError
+from django.core.management.base import CommandError
 
 from fencewatch.demo.servers import ServerFailed
 from fencewatch.demo.watching import people_of, watch
+from fencewatch.workitems.management.terminal import PlainCommand
 from fencewatch.workitems.watch.source import CannotWatch, address_of
 from fencewatch.workitems.watch.table import names_of
 
 YEAR_SECONDS = 365 * 24 * 60 * 60
 
 
-class Command(BaseCommand):
+class Command(PlainCommand):
     help = (
         "Show the stalled, unknown and quarantined work of a table that your own workers fill. It needs only SELECT,"
         " and changes nothing there. Its database and pages end with this command."
