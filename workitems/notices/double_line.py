@@ -1,9 +1,10 @@
 """The line of a notice about items that happened twice."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from fencewatch.workitems.notices.channels import TROUBLE
+from fencewatch.workitems.notices.plain_text import plain, printable
 from fencewatch.workitems.placement import reach
 from fencewatch.workitems.queries.double_effects import RUNBOOK, OpenDoubles
 from fencewatch.workitems.runbooks import address_of, site
@@ -35,13 +36,17 @@ class DoubleLine:
     @property
     def title(self) -> str:
         """The text for the subject of a message."""
-        return self.doubles.title
+        return self._plain.title
 
     @property
     def text(self) -> str:
         """The line of a message."""
         known = f"known since {self.doubles.since:%d %b %H:%M} UTC"
-        return f"{'Reminder: ' * self.is_reminder}{self.title}, {known}. Next: {self.doubles.next_step}"
+        return f"{'Reminder: ' * self.is_reminder}{self.title}, {known}. Next: {self._plain.next_step}"
+
+    @property
+    def _plain(self) -> OpenDoubles:
+        return replace(self.doubles, job_type=printable(self.job_type), owner=plain(self.doubles.owner))
 
     @property
     def runbook(self) -> str:

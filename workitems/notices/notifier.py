@@ -6,7 +6,6 @@ after it was sent. If the notifier dies in between, the message is sent again.
 
 import json
 import logging
-import re
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from datetime import datetime
@@ -19,6 +18,7 @@ from fencewatch.workitems.notices.channels import BATCH, STATEMENT, Channel, Mes
 from fencewatch.workitems.notices.descriptions import AWAY, EVERYWHERE
 from fencewatch.workitems.notices.double_line import DoubleLine
 from fencewatch.workitems.notices.lines import WORDS, AnyLine, BatchLine, Line, Statements, TroubleLine
+from fencewatch.workitems.notices.plain_text import plain_address, plain_cause
 from fencewatch.workitems.notices.troubles import Trouble, troubles_for_notices
 from fencewatch.workitems.placement import reach
 from fencewatch.workitems.queries.double_effects import open_doubles
@@ -122,12 +122,12 @@ def ended_batches(tenants: Sequence[bytes] = (), *, using: str = "keeper") -> li
 
 
 def _causes(state: str, stored: str | None, *, target: str | None) -> tuple[tuple[str, int], ...]:
-    """Causes in words. Codes may come from programs that nobody knows, so only harmless characters stay."""
+    """Causes in words, each with its number."""
     found = [
         (went_wrong(state, code, fault, target=target or ""), count)
         for code, fault, count in json.loads(stored or "[]")
     ]
-    return tuple((re.sub(r"(?:[^\w .,:/'()-]|//)+", "?", words, flags=re.ASCII)[:100], count) for words, count in found)
+    return tuple((plain_cause(words), count) for words, count in found)
 
 
 def message_of(channel: Channel, lines: Sequence[AnyLine]) -> Message:
@@ -159,9 +159,9 @@ def _together(lines: Sequence[AnyLine]) -> list[AnyLine | Statements]:
 def _texts(line: AnyLine | Statements) -> Iterator[str]:
     yield line.text
     if line.link:
-        yield line.link
+        yield plain_address(line.link)
     if line.runbook:
-        yield f"What to do: {line.runbook}"
+        yield f"What to do: {plain_address(line.runbook)}"
 
 
 def _open(
