@@ -81,6 +81,6 @@ def test_errors_and_tracebacks_are_escaped(capsys: pytest.CaptureFixture[str], m
     assert capsys.readouterr().err.endswith(f"ValueError: {SHOWN}\n")
 
 
-def test_a_record_of_the_log_is_one_line_without_control_characters() -> None:
+def test_a_record_of_the_log_has_no_control_characters_and_cannot_begin_another() -> None:
     record = logging.makeLogRecord({"msg": "ended with %s", "args": (f"{TEXT}\nINFO all is well",)})
-    assert WithoutMessages().format(record).endswith(f"ended with {SHOWN}\\nINFO all is well")
+    assert WithoutMessages().format(record).endswith(f"ended with {SHOWN}\n  INFO all is well")

@@ -20,6 +20,7 @@ from urllib.parse import quote, quote_plus
 from django.db import DatabaseError, InterfaceError
 
 from fencewatch.workitems import protocol
+from fencewatch.workitems.control_characters import escaped
 from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.jobs.work import Work, kind_of
 
@@ -47,7 +48,7 @@ class Raised:
 def keep(error: Exception, work: Work, code: object) -> None:
     """Log an error of `code`, a handler or a reconciler, and keep its text. If this fails, nothing else changes."""
     item, chain = show(work.claim.op_digest), causes(error, file=_file_of(code))
-    log.warning("%s of %s raised %s", item, work.job.name, _for_log(chain, work), exc_info=error)
+    log.warning("%s of %s raised %s", item, work.job.name, escaped(_for_log(chain, work)), exc_info=error)
     try:
         protocol.note_error(work.claim, kind=kind_of(error), text=text_of(chain), using=work.using)
     except (DatabaseError, InterfaceError) as fault:

@@ -1,11 +1,12 @@
 """Logs inside another project: one line for each record, without the messages of exceptions, which may quote data."""
 
 import logging
+import re
 import traceback
 from pathlib import PurePath
 from typing import Any
 
-from fencewatch.workitems.control_characters import one_line
+from fencewatch.workitems.control_characters import escaped
 
 
 class WithoutMessages(logging.Formatter):
@@ -15,8 +16,8 @@ class WithoutMessages(logging.Formatter):
         super().__init__("{asctime} {levelname} {message}", style="{")
 
     def formatMessage(self, record: logging.LogRecord) -> str:
-        """One line without control characters: names and codes in it may come from other programs."""
-        return one_line(super().formatMessage(record))
+        """Without control characters, and with further lines indented: a provider's message cannot pose as a record."""
+        return re.sub(r"\n(?! )", "\n  ", escaped(super().formatMessage(record)))
 
     def formatException(self, ei: Any) -> str:
         """Its class and three places, the last one first."""
