@@ -73,7 +73,7 @@ _BROKEN_WITHOUT_VALUE = {
     "false": "is not allowed",
     "checkable": "cannot be checked",
     # of messages
-    "date-time": "must be a date and time with a time zone",
+    "date-time": "must be a date and time with a time zone, such as 2026-03-01T14:30:00Z",
     "hexadecimal": "must be 64 hexadecimal digits",
     "reference": "must be a valid payload reference",
 }

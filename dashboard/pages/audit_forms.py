@@ -11,6 +11,7 @@ from django.http import QueryDict
 from fencewatch.dashboard.people.access import Tenant
 from fencewatch.workitems.audit.entries import COMMAND, OUTCOMES, EntryFilters
 from fencewatch.workitems.queries.scope import BadFilter
+from fencewatch.workitems.times import EXAMPLE, in_utc, moment_of
 from fencewatch.workitems.verbs import VERBS
 
 FIELDS = ("from", "to", "actor", "verb", "outcome", "tenant", "item", "batch")
@@ -28,6 +29,7 @@ SUGGESTED = {code: verb.button for code, verb in VERBS.items()} | dict.fromkeys(
     ("webhook", "void", *ADMINISTRATION), ""
 )
 NOBODY = -1
+WRITE_A_TIME = f"Enter a date and time such as {EXAMPLE}."
 
 
 class MomentInput(forms.DateTimeInput):
@@ -41,7 +43,7 @@ class MomentInput(forms.DateTimeInput):
     def format_value(self, value: Any) -> str | None:
         """The text for a browser; None for an invalid time."""
         try:
-            return _moment(str(value)).strftime("%Y-%m-%dT%H:%M:%S") if value else None
+            return in_utc(moment_of(str(value))).strftime("%Y-%m-%dT%H:%M:%S") if value else None
         except (ValueError, OverflowError):
             return None
 
@@ -53,11 +55,11 @@ class MomentField(forms.CharField):
 
     def clean(self, value: Any) -> datetime.datetime | None:
         """Raises: ValidationError."""
-        text = super().clean(value)
         try:
-            return _moment(text) if text else None
-        except (ValueError, OverflowError):
-            raise forms.ValidationError("not a time") from None
+            text = super().clean(value)
+            return in_utc(moment_of(text)) if text else None
+        except (ValueError, OverflowError, forms.ValidationError):
+            raise forms.ValidationError(WRITE_A_TIME) from None
 
 
 class EntryFilterForm(forms.Form):
@@ -101,7 +103,8 @@ class EntryFilterForm(forms.Form):
         """
         if not self.is_valid():
             parts = ", ".join(f"“{self.add_prefix(name)}”" for name in self.errors)
-            raise BadFilter(f"the value of the filter {parts} is not valid. Choose it again.")
+            advice = WRITE_A_TIME if self.errors.keys() & NAMES_IN_ADDRESS.keys() else "Choose it again."
+            raise BadFilter(f"the value of the filter {parts} is not valid. {advice}")
         asked = self.cleaned_data
         return EntryFilters(
             since=asked["since"],
@@ -140,8 +143,3 @@ def _person(text: str) -> int | None:
         return min(int(text), 2**63 - 1) or NOBODY
     found = get_user_model().objects.using("accounts").filter(username=text).values_list("pk", flat=True).first()
     return NOBODY if found is None else int(found)
-
-
-def _moment(text: str) -> datetime.datetime:
-    at = datetime.datetime.fromisoformat(text.strip())
-    return at.replace(tzinfo=datetime.UTC) if at.tzinfo is None else at.astimezone(datetime.UTC)

@@ -18,13 +18,16 @@ from urllib.request import HTTPCookieProcessor, build_opener
 
 import pytest
 from django.db import connections
+from django.http import QueryDict
 from django.test import Client, override_settings
 from django.test.utils import CaptureQueriesContext
 from django.urls import reverse
 
+from fencewatch.dashboard.pages.audit_forms import EntryFilterForm
 from fencewatch.dashboard.people.access import operator_context
 from fencewatch.workitems.audit import seals, tasks
 from fencewatch.workitems.audit.signing_keys import make_key, read_key, write_key
+from fencewatch.workitems.queries.scope import BadFilter
 from fencewatch.workitems.tenancy import add_membership, remove_membership, take_right
 from fencewatch.workitems.verbs import ITEM_VERBS
 from tests.factories.actions import act, seen
@@ -255,6 +258,14 @@ def test_a_filter_that_is_not_understood_is_refused_and_never_widened(
     body = answer.content.decode()
     assert "This filter does not work" in body
     assert '<tr id="a-' not in body
+
+
+def test_a_refused_time_shows_an_example_that_is_accepted() -> None:
+    form = EntryFilterForm(QueryDict("from=01/03/2026"), tenants=())
+    with pytest.raises(BadFilter, match=r"“from” is not valid\. Enter a date and time such as 2026-03-01 14:30"):
+        form.filters()
+    since = EntryFilterForm(QueryDict("from=2026-03-01 14:30"), tenants=()).filters().since
+    assert str(since) == "2026-03-01 14:30:00+00:00"
 
 
 def test_a_cursor_is_of_one_filter_only(people: People, enter: Enter) -> None:

@@ -207,7 +207,7 @@ def _faults_of_key(job: JobType) -> Iterator[tuple[str, str]]:
         )
     for field in ("verified_on", "expires_on"):
         if type(getattr(job.key, field)) is not date:
-            yield f"key.{field}", "must be a date."
+            yield f"key.{field}", "must be a date, such as date(2026, 3, 1)."
     if job.key.verified_on is None or job.key.expires_on is None:  # the loop above has refused it
         return
     if job.key.verified_on > datetime.now(UTC).date():

@@ -7,6 +7,7 @@ from django.core.management.base import CommandError
 
 from fencewatch.workitems.placement import courier, move_recovery
 from fencewatch.workitems.placement.move import PATIENCE_SECONDS, Move
+from fencewatch.workitems.times import duration_in
 
 
 def add_verbs(verbs: Any) -> None:
@@ -25,7 +26,7 @@ def add_verbs(verbs: Any) -> None:
     tables.add_argument("--without-tables", action="store_true", help="no rows of your tables have to go along")
     parser.add_argument(
         "--patience",
-        type=int,
+        type=duration_in("seconds", example=60),
         default=PATIENCE_SECONDS,
         metavar="SECONDS",
         help=f"how long to wait for running jobs and for open transactions (default: {PATIENCE_SECONDS})",

@@ -9,6 +9,7 @@ from django.core.management.base import CommandError
 from fencewatch.dashboard.people import tokens
 from fencewatch.dashboard.people.sign_in import by_password
 from fencewatch.workitems.management.everywhere import DecidedInMain
+from fencewatch.workitems.times import duration_in
 
 
 class Command(DecidedInMain):
@@ -23,7 +24,9 @@ class Command(DecidedInMain):
         add = verbs.add_parser("add", help="make a token and print it. It is not shown again")
         add.add_argument("username")
         add.add_argument("--label", default="", help="what it is for")
-        add.add_argument("--days", type=int, default=30, help="how long it is valid (default: 30)")
+        add.add_argument(
+            "--days", type=duration_in("days", example=30), default=30, help="how long it is valid (default: 30)"
+        )
         verbs.add_parser("list", help="list all tokens").add_argument("username")
         revoke = verbs.add_parser("revoke", help="end a token at once")
         revoke.add_argument("username")

@@ -18,6 +18,7 @@ from fencewatch.workitems.management.terminal import PlainCommand
 from fencewatch.workitems.placement import courier, joining, reach, rights_limit
 from fencewatch.workitems.placement.reach import MAIN
 from fencewatch.workitems.project import database_setup, environment_file
+from fencewatch.workitems.times import duration_in
 
 OTHERS = "FENCEWATCH_OTHER_DATABASES"
 
@@ -47,7 +48,11 @@ class Command(PlainCommand):
             help="show or set for how long a database honours people's rights without hearing from main",
             description="While main is away, this sets the limit in each database that answers, until main is back.",
         )
-        limit.add_argument("--minutes", type=int, help="the new limit, from 5 minutes to 30 days (at first: 60)")
+        limit.add_argument(
+            "--minutes",
+            type=duration_in("minutes", example=60),
+            help="the new limit, from 5 minutes to 30 days (at first: 60)",
+        )
         limit.add_argument("--reason", default="", help="why, for the audit log; needed with --minutes")
 
     def handle(self, *args: Any, **options: Any) -> None:

@@ -1,6 +1,6 @@
 """`fencewatch job_type`: hold a job type, state who answers for it, cut it over, or give it UUID keys."""
 
-from argparse import ArgumentParser
+from argparse import ArgumentParser, ArgumentTypeError
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
@@ -15,6 +15,7 @@ from fencewatch.workitems.operations.sentences import why
 from fencewatch.workitems.readiness.controls import STATEMENTS
 from fencewatch.workitems.readiness.statements import USUAL_TERM, Stated, confirm_by_command
 from fencewatch.workitems.states import LEGACY
+from fencewatch.workitems.times import duration_in
 from fencewatch.workitems.upgrades.uuid_keys import is_registered, use_uuid_keys
 
 NO_SUCH = "there is no such job type. `fencewatch sync_job_types --check` lists them."
@@ -34,14 +35,14 @@ class Command(DecidedInMain):
         verbs = parser.add_subparsers(dest="verb", required=True)
         subparser = verbs.add_parser("hold", help="put a job type on hold for some hours; claimed items go on")
         subparser.add_argument("name")
-        subparser.add_argument("--hours", type=float, required=True)
+        subparser.add_argument("--hours", type=duration_in("hours", example=2, whole=False), required=True)
         subparser.add_argument("--reason", required=True)
         subparser = verbs.add_parser("release", help="end the hold")
         subparser.add_argument("name")
         subparser.add_argument("--reason", required=True)
         subparser = verbs.add_parser("confirm", help="state who answers for job types, for some months")
         subparser.add_argument("names", nargs="*", metavar="name", help="job types (default: all)")
-        subparser.add_argument("--months", type=int, default=USUAL_TERM, help=f"1 to 12 (default: {USUAL_TERM})")
+        subparser.add_argument("--months", type=_months, default=USUAL_TERM, help=f"1 to 12 (default: {USUAL_TERM})")
         for kind, title in STATEMENTS.items():
             subparser.add_argument(
                 f"--{kind.replace('_', '-')}", metavar="TEXT", help=f"{title[:1].lower()}{title[1:]}"
@@ -115,3 +116,10 @@ class Command(DecidedInMain):
         if because is not None:
             raise CommandError(why(because) + ("" if because == "replaces_no_task" else " To insist, add --anyway."))
         self.stdout.write("The Celery task runs again." if is_back else "The job runs instead of the Celery task.")
+
+
+def _months(text: str) -> int:
+    try:
+        return int(text)
+    except ValueError:
+        raise ArgumentTypeError(f"must be a whole number of months, such as {USUAL_TERM}") from None

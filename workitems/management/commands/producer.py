@@ -13,6 +13,7 @@ from fencewatch.workitems.management.everywhere import usable
 from fencewatch.workitems.management.terminal import PlainCommand
 from fencewatch.workitems.messages.http.producers import LONGEST_DAYS, Listed, add_producer, producers, revoke_producer
 from fencewatch.workitems.placement import courier, joining, reach
+from fencewatch.workitems.times import duration_in
 
 
 class Command(PlainCommand):
@@ -24,7 +25,12 @@ class Command(PlainCommand):
         add.add_argument("--tenant", metavar="TENANT_ID", required=True)
         add.add_argument("--job-type", required=True)
         add.add_argument("--label", required=True, help="a name for people, such as the program's name")
-        add.add_argument("--days", type=int, required=True, help=f"how long its token is valid, 1 to {LONGEST_DAYS}")
+        add.add_argument(
+            "--days",
+            type=duration_in("days", example=90),
+            required=True,
+            help=f"how long its token is valid, 1 to {LONGEST_DAYS}",
+        )
         revoke = verbs.add_parser("revoke", help="end a producer's token at once")
         revoke.add_argument("producer_id", type=int, metavar="ID", help="its number from `list`")
         listed = verbs.add_parser("list", help="list all producers")

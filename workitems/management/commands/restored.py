@@ -2,6 +2,7 @@
 
 import re
 from argparse import ArgumentParser, ArgumentTypeError
+from contextlib import suppress
 from datetime import UTC, datetime
 from typing import Any
 
@@ -15,6 +16,7 @@ from fencewatch.workitems.management.each_database import served
 from fencewatch.workitems.management.terminal import PlainCommand
 from fencewatch.workitems.restore import epochs, marks
 from fencewatch.workitems.restore.epochs import Epoch, Kind
+from fencewatch.workitems.times import duration_in, moment_of
 
 MOST_HOURS = 24 * 90
 MOST_REASON = 2000
@@ -148,17 +150,15 @@ def _database(text: str) -> str:
 
 
 def _hours(text: str) -> float:
-    try:
-        if 0 <= (hours := float(text)) <= MOST_HOURS:
+    with suppress(ArgumentTypeError):
+        if 0 <= (hours := duration_in("hours", example=24, whole=False)(text)) <= MOST_HOURS:
             return hours
-    except ValueError:
-        pass
-    raise ArgumentTypeError(f"must be a number from 0 to {MOST_HOURS}")
+    raise ArgumentTypeError(f"must be a number from 0 to {MOST_HOURS}, such as 24 or 24h")
 
 
 def _moment(text: str) -> datetime:
     try:
-        moment = datetime.fromisoformat(text)
+        moment = moment_of(text)
     except ValueError:
         moment = None
     if moment is None or moment.tzinfo is None or not datetime(2000, 1, 1, tzinfo=UTC) < moment < datetime.now(UTC):

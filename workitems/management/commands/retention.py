@@ -1,6 +1,7 @@
 """`fencewatch retention`: how long everything is kept, and who answers for that."""
 
-from argparse import ArgumentParser
+from argparse import ArgumentParser, ArgumentTypeError
+from contextlib import suppress
 from typing import Any
 
 from django.core.management.base import CommandError
@@ -8,6 +9,7 @@ from django.core.management.base import CommandError
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.management.everywhere import DecidedInMain
 from fencewatch.workitems.retention.rules import FOREVER, KINDS, Rule, drop_rule, is_registered, rules, set_rule
+from fencewatch.workitems.times import duration_in
 
 
 class Command(DecidedInMain):
@@ -66,6 +68,7 @@ def _kept(rule: Rule) -> str:
 def _days(text: str) -> int | None:
     if text == FOREVER:
         return None
-    if not text.isascii() or not text.isdigit():
-        raise CommandError(f"--days must be a number, or `{FOREVER}`.")
-    return int(text[:9])
+    with suppress(ArgumentTypeError):
+        if (days := duration_in("days", example=90)(text)) >= 0:
+            return min(int(days), 999_999_999)
+    raise CommandError(f"--days must be a number, such as 90, or `{FOREVER}`.")

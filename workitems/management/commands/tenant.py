@@ -20,6 +20,7 @@ from fencewatch.workitems.operations.rotation import (
 )
 from fencewatch.workitems.placement import courier, joining, reach
 from fencewatch.workitems.tenancy import label_tenant
+from fencewatch.workitems.times import duration_in
 
 
 class Command(PlainCommand):
@@ -44,7 +45,10 @@ class Command(PlainCommand):
             subparser.add_argument("tenant_id")
             subparser.add_argument("--reason", required=True, help="why, for the audit log")
         redigest_.add_argument(
-            "--resolve-days", type=int, default=RESOLVE_DAYS, help=f"how long old links work (default: {RESOLVE_DAYS})"
+            "--resolve-days",
+            type=duration_in("days", example=30),
+            default=RESOLVE_DAYS,
+            help=f"how long old links work (default: {RESOLVE_DAYS})",
         )
         redigest_.add_argument("--batch", type=int, default=1_000, help="rows in one transaction (default: 1000)")
         retire.add_argument("version", type=int)

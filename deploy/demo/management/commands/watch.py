@@ -7,6 +7,7 @@ from django.core.management.base import CommandError
 from fencewatch.demo.servers import ServerFailed
 from fencewatch.demo.watching import people_of, watch
 from fencewatch.workitems.management.terminal import PlainCommand
+from fencewatch.workitems.times import duration_in
 from fencewatch.workitems.watch.source import CannotWatch, address_of
 from fencewatch.workitems.watch.table import names_of
 
@@ -32,7 +33,7 @@ class Command(PlainCommand):
         add("--person", metavar="NAME=TENANT", help="a further person, who sees only this tenant", **repeated)
         add(
             "--longest-claim",
-            type=int,
+            type=duration_in("seconds", example=300),
             default=300,
             metavar="SECONDS",
             help="a claim that is held for longer counts as stalled, in spite of heartbeats (default: %(default)s)",
