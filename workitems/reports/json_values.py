@@ -1,0 +1,182 @@
+"""JSON value by value, so that a large file is never in memory as objects."""
+
+import json
+import re
+from collections.abc import Iterator
+
+from fencewatch.workitems.reports.table import BadFile
+
+MOST_VALUE_CHARS = 1_000_000
+MOST_DEPTH = 20
+MOST_NAMES = 5_000
+MOST_NAME_CHARS = 500
+
+type Object = tuple[tuple[str, Value], ...]
+"""The members in their order. A dict would hide that a name occurs twice."""
+
+type Value = Object | list[Value] | str | bool | None
+"""A number is the text that spells it."""
+
+_DECODE = json.JSONDecoder(object_pairs_hook=tuple, parse_float=str, parse_int=str, parse_constant=str).raw_decode
+_FILLED = re.compile(r"[^ \t\n\ufeff\x1e]")  # files that were joined have marks between them
+_NO_TEXT = re.compile("[\0\ud800-\udfff]")  # JSON can spell these, but nothing can store them
+
+
+class TooLarge(BadFile):
+    """The next value cannot be read as a whole."""
+
+
+class Values:
+    """A position in a text. At least the longest value that is allowed lies ahead of it in memory."""
+
+    def __init__(self, parts: Iterator[str]) -> None:
+        self._parts = parts
+        self._text, self._at = "", 0
+        self._fill_at = 0
+        self._line, self._counted = 1, 0
+        self._column = 0  # of the beginning of `_text`
+
+    def peek(self) -> str:
+        """The next character that is no white space, or nothing at the end."""
+        while True:
+            if self._at >= self._fill_at:
+                self._fill()
+            found = _FILLED.search(self._text, self._at)
+            self._at = found.start() if found else len(self._text)
+            if self._at < self._fill_at:
+                return found[0] if found else ""
+
+    def line(self) -> int:
+        self._line += self._text.count("\n", self._counted, self._at)
+        self._counted = self._at
+        return self._line
+
+    def take(self) -> Value:
+        """The value that `peek` has found. Raises: BadFile."""
+        value, self._at = self._decode()
+        return value
+
+    def look(self) -> tuple[Value, bool]:
+        """The value that `peek` has found, which stays the next one, and whether it is the last. Raises: BadFile."""
+        value, end = self._decode()
+        return value, not _FILLED.search(self._text, end)
+
+    def each(self, closing: str) -> Iterator[str]:
+        """Enter the list or object that `peek` has found. For each part: its first character; the caller takes it."""
+        self._at += 1
+        if (first := self.peek()) != closing:
+            yield first
+            while self.peek() == ",":
+                self._at += 1
+                yield self.peek()
+            if self.peek() != closing:
+                raise self.invalid(f"expecting ',' or '{closing}'")
+        self._at += 1
+
+    def members(self) -> Iterator[str]:
+        """Enter an object. For each member: its name; the caller takes its value."""
+        for first in self.each("}"):
+            if first != '"':
+                raise self.invalid("expecting a name in double quotes")
+            name = str(self.take())
+            if self.peek() != ":":
+                raise self.invalid("expecting ':'")
+            self._at += 1
+            self.peek()
+            yield name
+
+    def invalid(self, why: str) -> BadFile:
+        start = self._text.rfind("\n", 0, self._at)
+        column = self._at - start + (self._column if start < 0 else 0)
+        why = why if self._at < len(self._text) else "the file ends too early"
+        return BadFile(
+            f"The file is not valid JSON in line {self.line():,}, column {column:,}: {why}. Download it again."
+        )
+
+    def _decode(self) -> tuple[Value, int]:
+        try:
+            value, end = _DECODE(self._text, self._at)
+        except RecursionError:
+            raise too_deep(self.line()) from None
+        except json.JSONDecodeError as error:
+            end = len(self._text) if error.msg.startswith("Unterminated") else error.pos
+            if end - self._at <= MOST_VALUE_CHARS:
+                self._at = error.pos
+                raise self.invalid(error.msg.removesuffix(" at").removesuffix(" starting").lower()) from None
+        if end - self._at > MOST_VALUE_CHARS:
+            raise TooLarge(
+                f"The object in line {self.line():,} has more than {MOST_VALUE_CHARS:,} characters. Export a list with"
+                " one object for each payment."
+            )
+        return value, end
+
+    def _fill(self) -> None:
+        self.line()
+        start = self._text.rfind("\n", 0, self._at)
+        self._column = self._at - start - 1 + (self._column if start < 0 else 0)
+        self._text, self._at, self._counted = self._text[self._at :], 0, 0
+        ahead = MOST_VALUE_CHARS + 100  # and a word or an escape that is cut
+        for part in self._parts:
+            self._text += part
+            if len(self._text) > 2 * ahead:
+                self._fill_at = len(self._text) - ahead
+                return
+        self._fill_at = len(self._text) + 1
+
+
+class Flattener:
+    """Turns objects into texts by dotted names. The values of a list share one name, with commas between them."""
+
+    def __init__(self) -> None:
+        self._below: dict[str, dict[str, str]] = {}
+        self._count = 0
+
+    def fields(self, members: Object, line: int) -> dict[str, str]:
+        """Raises: BadFile."""
+        fields: dict[str, str] = {}
+        more: list[tuple[str, str]] = []
+        self._add(members, "", fields, more, line, 1)
+        if more:
+            lists = {name: [fields[name]] for name, _ in more}
+            for name, text in more:
+                lists[name].append(text)
+            fields |= {name: ", ".join(filter(None, texts)) for name, texts in lists.items()}
+        if not "".join(fields.values()).isprintable():
+            return {name: _NO_TEXT.sub("\ufffd", text) for name, text in fields.items()}
+        return fields
+
+    def _add(
+        self, members: Object, above: str, fields: dict[str, str], more: list[tuple[str, str]], line: int, depth: int
+    ) -> None:
+        if depth > MOST_DEPTH:
+            raise too_deep(line)
+        names = self._below.get(above) or self._below.setdefault(above, {})
+        for key, value in members:
+            name = names.get(key) or self._name(above, key, line)
+            if type(value) is not str:
+                if type(value) is tuple:
+                    self._add(value, name, fields, more, line, depth + 1)
+                    continue
+                if type(value) is list:
+                    self._add(tuple([(key, each) for each in value]), above, fields, more, line, depth + 1)
+                    continue
+                value = "" if value is None else "true" if value else "false"
+            if name in fields:
+                more.append((name, value))
+            else:
+                fields[name] = value
+
+    def _name(self, above: str, key: str, line: int) -> str:
+        name = _NO_TEXT.sub("\ufffd", f"{above}.{key}" if above else key or '""')
+        self._count += 1
+        if self._count > MOST_NAMES or len(name) > MOST_NAME_CHARS:
+            raise BadFile(
+                f"Up to line {line:,}, the objects have more than {MOST_NAMES:,} different names, or one of more than"
+                f" {MOST_NAME_CHARS} characters. Export a list with one object for each payment."
+            )
+        self._below[above][key] = name
+        return name
+
+
+def too_deep(line: int) -> BadFile:
+    return BadFile(f"The JSON in line {line:,} has more than {MOST_DEPTH} levels. Export a list of plainer objects.")
