@@ -26,13 +26,23 @@ from tests.fixtures.processes import ROOT
 pytestmark = [pytest.mark.long, pytest.mark.programs]
 
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
-TOOLS = ("hypothesis", "playwright", "pytest", "pytest-timeout", "pytest-xdist", "pyyaml", "standardwebhooks")
+TOOLS = (
+    "hypothesis",
+    "openpyxl",
+    "playwright",
+    "pytest",
+    "pytest-timeout",
+    "pytest-xdist",
+    "pyyaml",
+    "standardwebhooks",
+)
 # Together these use each package of the extras.
 WITH_LOWEST_PACKAGES = (
     *("tests/audit/test_checkpoints.py", "tests/demo/test_demo.py", "tests/jobs/test_real_payloads.py"),
     *("tests/jobs/test_stores.py", "tests/jobs/test_validator.py", "tests/messages/test_sources.py"),
     *("tests/notices/test_channels.py", "tests/pages/test_pages.py", "tests/pages/test_runbooks.py"),
     *("tests/pages/test_reports.py", "tests/people/test_host_people.py", "tests/processes"),
+    *("tests/reports/test_camt_file.py", "tests/reports/test_provider_file.py", "tests/reports/test_xlsx_file.py"),
     "tests/workitems/test_trace_export.py",
 )
 ON_POSTGRESQL_16 = (

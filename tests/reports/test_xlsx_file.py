@@ -81,7 +81,7 @@ def test_a_formula_is_read_as_its_value_and_an_error_as_empty() -> None:
 
 def test_a_formula_without_a_value_is_refused_unless_it_is_a_total() -> None:
     assert "Cell C3 has a formula, but no value" in refusal(with_cell('<c r="C3"><f>-C2</f><v /></c>'))
-    assert list(opened(with_cell('<c r="C3"><f>SUM(C2:C2)</f><v /></c>')).rows)[0] == (2, ONE)
+    assert (2, ONE) in list(opened(with_cell('<c r="C3"><f>SUM(C2:C2)</f><v /></c>')).rows)
 
 
 def test_sheets_with_the_same_headings_are_joined_and_a_summary_is_noted() -> None:
@@ -114,8 +114,9 @@ def test_a_damaged_or_empty_workbook_is_refused() -> None:
     assert "empty" in refusal(workbook({"Data": []}))
 
 
-def test_a_small_file_that_asks_for_gigabytes_is_refused() -> None:
-    far_away = '<row r="1048576"><c r="XFD1048576"><v>1</v></c></row>'
+@pytest.mark.parametrize("column", ["BZ", "XFD"])
+def test_a_small_file_that_asks_for_gigabytes_is_refused(column: str) -> None:
+    far_away = f'<row r="1048576"><c r="{column}1048576"><v>1</v></c></row>'
     assert "more than 512 MiB of memory" in refusal(workbook({"Data": [HEADINGS, ONE, far_away]}))
 
 

@@ -77,7 +77,9 @@ def table_of(file: IO[bytes], encoding: str) -> Table:
     first = list(islice(rows, 1))
     if not first:
         raise BadFile("The statement has no entries. Choose a longer time at the bank.")
-    return Table(format=reader.format, headings=HEADINGS, rows=chain(first, rows), notes=reader.notes, encoding=encoding)
+    return Table(
+        format=reader.format, headings=HEADINGS, rows=chain(first, rows), notes=reader.notes, encoding=encoding
+    )
 
 
 def _tree(part: str, namespace: str) -> _Node:

@@ -16,7 +16,9 @@ MOST_PAGE_FIELDS = 200_000  # of all pages together, beside their lists
 _BESIDE = re.compile(r"links|linked|included|errors|warnings|meta|metadata")  # never the payments
 _WRAPPER = re.compile(r"embedded|data|results?|response|body|payload")
 _PAGING = re.compile(r"hasmore|hasnext\w*|next(page\w*|cursor|token|link)?|cursor|total(pages|items|count)|pagination")
-_ID = re.compile(r"(?i:(?!request|debug|trace)(.*[_ -])?(s?id|uuid|key|ref|reference))|(?!request).*[a-z](Id|Key|Reference)")
+_ID = re.compile(
+    r"(?i:(?!request|debug|trace)(.*[_ -])?(s?id|uuid|key|ref|reference))|(?!request).*[a-z](Id|Key|Reference)"
+)
 _NEXT = re.compile(
     r"(.*\.)?(hasmore|hasnext\w*|more|cursor|after|continuationtoken"
     r"|next(page\w*|cursor|token|link|url|uri)?(\.href|\.url|\.after)?)"

@@ -41,7 +41,7 @@ _TEXTS: dict[type, Callable[[Any], str]] = {
 }
 
 
-def _send(message: object) -> None:
+def _send(message: list[Any]) -> None:
     data = marshal.dumps(message)
     sys.stdout.buffer.writelines((len(data).to_bytes(4), data))
 
@@ -58,6 +58,7 @@ def main(most_bytes: int, most_columns: int) -> None:
     _limit(resource.RLIMIT_AS, most_bytes)
     _limit(resource.RLIMIT_CPU, CPU_SECONDS)
     _limit(resource.RLIMIT_CORE, 0)  # a core file would hold the payments
+    os.environ["RUST_BACKTRACE"] = "0"  # printing one needs memory
     os.dup2(os.open(os.devnull, os.O_WRONLY), 2)  # the library's last words may quote them
     try:
         workbook = CalamineWorkbook.from_filelike(BytesIO(sys.stdin.buffer.read()))
@@ -74,10 +75,8 @@ def main(most_bytes: int, most_columns: int) -> None:
             for rows in batched(filled, 200):
                 _send([(n, [v if type(v) is str else _TEXTS[type(v)](v) for v in values]) for n, values in rows])
             _send([])
-    except MemoryError:
-        sys.exit(TOO_LARGE)
-    except BaseException:  # noqa: BLE001  # a panic in Rust is no Exception
-        sys.exit(UNREADABLE)
+    except BaseException as error:  # noqa: BLE001  # a panic in Rust is no Exception
+        sys.exit(TOO_LARGE if isinstance(error, MemoryError) or "limit exceeded" in str(error) else UNREADABLE)
 
 
 if __name__ == "__main__":
