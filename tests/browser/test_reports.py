@@ -37,7 +37,7 @@ def test_a_person_clears_unknown_items_with_a_file(
     if scripted:
         assert_fits_and_is_readable(page, impacts=ANY)
     press(page, "Read the file")
-    expect(page.locator(".sample tbody tr")).to_have_count(3)
+    expect(page.locator(".sample tbody tr")).to_have_count(5)
     if scripted:
         assert_fits_and_is_readable(page, impacts=ANY)
     press(page, "Compare with the unknown items")

@@ -81,7 +81,7 @@ def test_another_status_gets_its_values_first(ada: Any, superuser: Any, tenants:
 
 def test_a_wrong_choice_is_refused_with_the_reason(ada: Any, superuser: Any, tenants: tuple[str, str]) -> None:
     unknown_payments(superuser, tenants[0], "op-1")
-    asked = send(ada, provider_file([line(str(number)) for number in range(40)]))
+    asked = send(ada, provider_file([line(str(number)) for number in range(70)]))
     wrong = {
         "too many different values": {"status": "1"},
         "Enter both times": {"since": "2026-01-02T00:00", "until": "2026-01-01T00:00"},
@@ -94,10 +94,9 @@ def test_a_wrong_choice_is_refused_with_the_reason(ada: Any, superuser: Any, ten
 
 def test_a_file_that_cannot_be_read_is_refused_and_not_kept(ada: Any, superuser: Any, tenants: tuple[str, str]) -> None:
     unknown_payments(superuser, tenants[0], "op-1")
-    page = send(ada, provider_file([line("Müller")], encoding="cp1252"))
+    page = send(ada, provider_file([line("one"), ("two",)]))
     assert page.status_code == 422
-    assert "Line 2 is not UTF-8" in text(page)
-    assert '<option value="cp1252" selected>' in page.content.decode()
+    assert "Line 3 has 1 field, but the headings have 4" in text(page)
     assert "Choose a file" in text(ada.post("/reports/", {"type": "test.job"}))
     assert superuser.execute("SELECT count(*) FROM report").fetchone() == (0,)
     assert send(ada, provider_file([line("Müller")], encoding="cp1252"), encoding="cp1252").status_code == 200

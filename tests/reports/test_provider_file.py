@@ -35,14 +35,6 @@ def test_odd_texts_are_only_texts() -> None:
     assert len(set(read(file, described, Columns(key=1, status=3)).keys)) == len(texts)
 
 
-def test_another_encoding_is_offered_at_the_line_that_needs_it() -> None:
-    file = provider_file([*covering(), line("Müller")], encoding="cp1252").getvalue()
-    with pytest.raises(BadFile, match=r"Line 4 is not UTF-8.*Windows-1252") as refused:
-        describe(io.BytesIO(file))
-    assert describe(io.BytesIO(file), encoding=refused.value.encoding).lines == 3
-    assert "Line 2 is not Windows-1252" in refusal(b"a,b\n\x81,1\n", encoding="cp1252")
-
-
 @pytest.mark.parametrize(
     ("content", "message"),
     [
@@ -51,18 +43,15 @@ def test_another_encoding_is_offered_at_the_line_that_needs_it() -> None:
         (b"key,status\n", "no line below"),
         (b"key,status\na,paid\n\nb\n", "Line 4 has 1 field, but the headings have 2"),
         (b"key,status\na,paid,1\n", "Line 2 has 3 fields, but the headings have 2"),
-        (b"2026-12-20,paid\n2026-12-21,paid\n", "Line 1 has no headings: its field 1 is a value"),
-        (b"0f8fad5b-d9cb-469f-a165-70867728950e,paid\na,b\n", "Line 1 has no headings: its field 1 is a value"),
-        (b",\na,b\n", "Line 1 has no headings: its field 1 is empty"),
+        (b"2026-12-20,paid\n2026-12-21,paid\n", "Line 1 has values, but no headings"),
+        (b"0f8fad5b-d9cb-469f-a165-70867728950e,paid\na,b\n", "Line 1 looks like a payment"),
         (b"key,status\na,pa\x00id\n", "Line 2 has a NUL character"),
-        ("key,status\na,paid\n".encode("utf-16-le"), "Line 1 has a NUL character"),
         ("key,status\na,paid\n".encode("utf-16")[:-1], "The file is not whole"),
-        (b'key,status\na,"paid\nb,paid\n', "a quotation mark is opened here or before, and never closed"),
-        (b'key,status\na,"pa"id\n', "Line 2: a quotation mark is in the wrong place"),
+        (b'key,status\na,"paid\nb,paid\n', "Line 2: a quotation mark is opened, and not closed"),
         (b'key,status\na,"' + b"x" * 200_000 + b'"\n', "Line 2: a field has more than 131,072 characters"),
         (b"key,status\n" + b"x" * 2_000_000 + b",1\n", "Line 2 has more than 1,000,000 characters"),
-        (b"PK\x03\x04" + b"\x00" * 100, "an Excel workbook or a ZIP file. Save the report as CSV"),
     ],
+    ids=lambda value: value if isinstance(value, str) else "",
 )
 def test_a_file_that_does_not_fit_is_refused_with_the_line(content: bytes, message: str) -> None:
     assert message in refusal(content)

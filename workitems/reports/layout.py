@@ -1,16 +1,225 @@
-"""Where the headings and the rows are among the lines of a sheet or a text file."""
+"""Where the headings and the rows are among the lines of a sheet or a text file.
 
-from collections.abc import Iterator
+Each line that is not empty becomes a row, is noted as skipped, or makes the file be refused.
+"""
 
-from fencewatch.workitems.reports.table import BadFile, Notes, Row, Table
+import re
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from itertools import chain, islice
+from operator import itemgetter
+
+from fencewatch.workitems.invisible import visible
+from fencewatch.workitems.reports import record_types
+from fencewatch.workitems.reports.cells import COMMENT, NOTE, is_usual_heading, kind_of
+from fencewatch.workitems.reports.headings import FIRST_LINES, is_summary, names_of, no_headings, place_in, weight
+from fencewatch.workitems.reports.other_lines import Usual
+from fencewatch.workitems.reports.parts import Parts
+from fencewatch.workitems.reports.table import (
+    MOST_COLUMNS,
+    MOST_LINES_IN_ALL,
+    BadFile,
+    Notes,
+    Row,
+    Table,
+    cut_off,
+    misfit,
+    too_many_lines,
+    too_wide,
+)
+
+_DIGIT = re.compile(r"\d")
+_DIGITS = re.compile(r"\d+")
 
 
-def table_of(rows: Iterator[Row], *, format: str, encoding: str = "", separator: str = "") -> Table:
-    """The table in these lines, which may have any number of fields. Raises: BadFile."""
-    filled = (row for row in rows if any(row[1]))
-    first = next(filled, None)
-    if first is None:
+def table_of(
+    rows: Iterator[Row],
+    *,
+    format: str,  # noqa: A002 - as in Table
+    encoding: str = "",
+    separator: str = "",
+    may_be_cut: bool = False,
+) -> Table:
+    """The table in these lines, which may have any number of fields. Raises: BadFile.
+
+    With a `separator`, they come from a text, where a line with another number of fields may have slipped.
+    `may_be_cut`: that text has no line end after its last line.
+    """
+    lines, notes = _filled(rows), Notes()
+    first = list(islice(lines, FIRST_LINES))
+    if not first:
         raise BadFile("The file is empty. Download it again from the provider.")
-    width = len(first[1])
-    padded = ((number, (fields + [""] * width)[:width]) for number, fields in filled)
-    return Table(format=format, headings=first[1], rows=padded, notes=Notes(), encoding=encoding, separator=separator)
+    if record_types.are_in(first):
+        headings = record_types.headings_in(first)
+        rows = record_types.rows_of(first, lines, notes, may_be_cut=may_be_cut)
+    else:
+        place = place_in(first)
+        layout = _Layout(first, place, notes, is_text=bool(separator))
+        headings, rows = layout.headings, layout.rows_of(chain(first[place + 1 :], lines), may_be_cut=may_be_cut)
+    headings = [" ".join(visible(heading).split()) for heading in headings]
+    return Table(format=format, headings=headings, rows=rows, notes=notes, encoding=encoding, separator=separator)
+
+
+def _filled(rows: Iterator[Row]) -> Iterator[Row]:
+    """The lines that are not empty, without spaces around their fields."""
+    for count, (number, fields) in enumerate(rows):
+        if count >= MOST_LINES_IN_ALL:
+            raise too_many_lines()
+        if len(fields) > MOST_COLUMNS:
+            if "".join(fields[MOST_COLUMNS:]).strip():
+                raise too_wide(number)
+            del fields[MOST_COLUMNS:]
+        if any(stripped := [*map(str.strip, fields)]):
+            yield number, stripped
+
+
+class _Layout:
+    """The columns of a table, as its first lines show them."""
+
+    def __init__(self, first: Sequence[Row], place: int, notes: Notes, *, is_text: bool) -> None:
+        self._notes, self._parts, self._is_text = notes, Parts(), is_text
+        names = first[place][1]
+        below = [fields for _, fields in first[place + 1 :] if fields != names]
+        whole = Usual(below, max(map(len, [names, *below])))
+        # A column without a heading counts if most rows fill it. In a text, the headings must have a field for it.
+        named = [column for column, name in enumerate(names) if visible(name)] or [0]
+        columns = named + [column for column in whole.filled if column < len(names) or not is_text]
+        if 2 * len(named) < len(whole.filled):
+            raise no_headings(next(number for number, fields in first[place:] if fields in whole.rows))
+        self._start, self._end = min(columns), max(columns) + 1
+        self.headings = self._padded(names[self._start : self._end])
+        self._names = names_of(names)
+        self._usual = Usual([fields[self._start :] or [""] for fields in below], len(self.headings))
+        lengths = Counter(len(fields) for fields in whole.rows if len(fields) >= self._end)
+        self._length = lengths.most_common(1)[0][0] if lengths else len(names)  # with trailing separators
+        self._fields_of_headings = len(names) if is_text else MOST_COLUMNS
+        self._titles: set[str] = set()
+        self._is_in_summary = False
+        for number, fields in first[:place]:
+            self._skip_title(number, fields, first[place][0])
+        self._is_in_summary = False
+
+    def rows_of(self, lines: Iterator[Row], *, may_be_cut: bool) -> Iterator[Row]:
+        """The rows among the lines below the headings. Raises: BadFile."""
+        start, end, length, usual = self._start, self._end, self._length, self._usual
+        # Most lines are plainly rows: they fill the usual columns, and have a digit where a label would be.
+        probe = start + (usual.values or [0])[0]
+        needed = itemgetter(probe, probe, *(start + column for column in usual.filled))
+        has_digit, is_text, is_trimmed = _DIGIT.search, self._is_text, start > 0 or length > end
+        count = last_row = number = before = 0
+        fields: list[str] = []
+        for line in lines:
+            before, (number, fields) = number, line
+            if not is_text and len(fields) < length:
+                fields += [""] * (length - len(fields))
+            is_plain = len(fields) == length and all(needed(fields)) and has_digit(fields[probe])
+            if is_plain and not is_trimmed and not self._is_in_summary:
+                yield line
+            elif is_plain and not self._is_in_summary and not any(fields[end:]) and not any(fields[:start]):
+                yield number, fields[start:end]
+            elif why := self._why_no_row(number, fields):
+                self._skip(number, fields, why)
+                continue
+            else:
+                yield number, self._row(number, fields)
+            count, last_row = count + 1, number
+        self._notes.partial = self._parts.sentence(count, last_row)
+        if may_be_cut and number:
+            self._check_last(number, fields, is_row=last_row == number, follows_row=last_row == before == number - 1)
+
+    def _skip_title(self, number: int, fields: list[str], headings_at: int) -> None:
+        own = fields if any(fields[: self._start]) else fields[self._start :]
+        if not self._usual.is_title(own) and not (self._is_in_summary and self._is_sum(own)):
+            raise BadFile(
+                f"Line {number:,} looks like a payment, but it is above the headings in line {headings_at:,}. Send each"
+                " table as a file of its own, or remove this line if it is no payment."
+            )
+        if weight(fields) > 1:
+            self._is_in_summary = is_summary(fields)
+        self._titles.add(_label(fields))
+        self._skip(number, fields, "a title")
+
+    def _why_no_row(self, number: int, fields: list[str]) -> str:
+        """The kind of a line that is no row. Empty: it is one. Raises: BadFile."""
+        own = fields if any(fields[: self._start]) else fields[self._start :]
+        if self._usual.has_key(own) and _label(fields) not in self._titles and not COMMENT.match(own[0]):
+            self._is_in_summary = False
+            return ""
+        if names_of(fields) == self._names:
+            self._is_in_summary = False
+            return "the headings again"
+        is_repeated = _label(fields) in self._titles and self._usual.is_title(own) and self._usual.values
+        if is_repeated and sum(map(bool, fields)) < len(self._usual.filled):
+            return "a title"
+        if self._are_other_headings(fields):
+            self._is_in_summary = is_summary(fields)
+            if self._is_in_summary:
+                return "the headings of totals"
+            raise BadFile(
+                f"Line {number:,} has other headings than those before. Send each table as a file of its own."
+            )
+        if total := self._usual.total(own):
+            return total
+        if self._is_in_summary and self._is_sum(own):
+            return "a total"
+        if self._usual.is_note(own, is_short=len(fields) < self._end):
+            return "a comment" if COMMENT.match(own[0]) else "a note"
+        self._is_in_summary = False
+        return ""
+
+    def _are_other_headings(self, fields: list[str]) -> bool:
+        if not self._usual.values:
+            return sorted(names_of(fields)) == sorted(self._names)
+        has_digits = any(map(_DIGIT.search, fields))
+        return not has_digits and sum(map(is_usual_heading, fields)) + is_summary(fields) > 1
+
+    def _is_sum(self, fields: list[str]) -> bool:
+        """Whether a line may belong to a summary that has headings of its own."""
+        return not self._usual.has_key(fields) and not self._usual.is_alike(fields)
+
+    def _row(self, number: int, fields: list[str]) -> list[str]:
+        own = fields[self._start : self._end]
+        if any(fields[: self._start]) or (any(fields[self._end :]) and len(fields) <= self._fields_of_headings):
+            raise BadFile(
+                f"Line {number:,} has a text in a column without a heading. Name the column, or correct the line."
+            )
+        may_have_slipped = self._is_text and len(fields) not in (self._length, self._end)
+        if any(fields[self._end :]) or (may_have_slipped and not self._usual.fits(own)):
+            raise misfit(number, len(fields), self._end)
+        return self._padded(own)
+
+    def _check_last(self, number: int, fields: list[str], *, is_row: bool, follows_row: bool) -> None:
+        """A last line without a line end is cut off if it lacks fields. Within its last field, that is only likely."""
+        if not is_row:
+            text = next(filter(None, fields))
+            is_plain_note = NOTE.match(text) or COMMENT.match(text) or len(text.split()) > 3 or len(fields) >= self._end
+            if follows_row and not is_plain_note and (len(fields) == 1 or not self._usual.total(fields)):
+                raise cut_off(number)
+        elif len(fields) < self._end:
+            raise cut_off(number)
+        elif len(fields) == self._end and self._is_shortened(fields):
+            self._notes.partial = f"The file seems to be cut off within its last line, line {number:,}."
+
+    def _is_shortened(self, fields: list[str]) -> bool:
+        text, own = fields[-1], fields[self._start :]
+        others = {self._padded(row)[len(own) - 1] for row in self._usual.rows if row != own}
+        if not others or text in others or "" in others or self._usual.kinds[-1] in ("amount", "number"):
+            return False
+        lengths = {len(other) for other in others}
+        is_fixed = len(others) > 2 and len(lengths) == 1 and len(text) < min(lengths) > 9
+        return is_fixed or any(
+            other.startswith(text) and kind_of(other) == "text" and other.isalpha() for other in others
+        )
+
+    def _padded(self, fields: Sequence[str]) -> list[str]:
+        return [*fields, *[""] * (self._end - self._start - len(fields))]
+
+    def _skip(self, number: int, fields: list[str], why: str) -> None:
+        self._notes.skip(number, why)
+        self._parts.note(number, fields)
+
+
+def _label(fields: Sequence[str]) -> str:
+    """By this a title is known again on the next page."""
+    first = next(filter(None, fields))
+    return _DIGITS.sub("0", first) if kind_of(first) == "text" else "\0".join(fields)

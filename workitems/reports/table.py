@@ -7,6 +7,8 @@ from fencewatch.workitems.errors import FencewatchError
 
 MOST_BYTES = 64 * 1024 * 1024
 MOST_LINES = 500_000
+MOST_LINES_IN_ALL = 1_100_000  # with empty ones; a spreadsheet may save all of its 1,048,576
+MOST_SKIPPED = 100_000
 MOST_COLUMNS = 200
 MOST_SKIPPED_SHOWN = 20
 
@@ -33,6 +35,8 @@ class Notes:
     def skip(self, number: int, why: str) -> None:
         """Note a line that is neither empty nor a row. `why` names its kind, such as "a total", and none of its text."""
         self.skipped_count += 1
+        if self.skipped_count > MOST_SKIPPED:
+            raise BadFile(f"The file has more than {MOST_SKIPPED:,} totals and notes. Export it without them.")
         if len(self.skipped) < MOST_SKIPPED_SHOWN:
             self.skipped.append((number, why))
 
@@ -47,3 +51,26 @@ class Table:
     notes: Notes
     encoding: str = ""
     separator: str = ""
+
+
+def too_wide(number: int) -> BadFile:
+    """The refusal of a line with too many columns."""
+    return BadFile(f"Line {number:,} has more than {MOST_COLUMNS} columns. Export fewer columns.")
+
+
+def misfit(number: int, fields: int, headings: int) -> BadFile:
+    """The refusal of a line that does not fit the headings."""
+    return BadFile(
+        f"Line {number:,} has {fields} field{'' if fields == 1 else 's'}, but the headings have {headings}. Correct this"
+        " line, or remove it if it is no payment. Then send the file again."
+    )
+
+
+def cut_off(number: int) -> BadFile:
+    """The refusal of a file that ends within this line."""
+    return BadFile(f"Line {number:,} is cut off, so the file is not whole. Download it again.")
+
+
+def too_many_lines() -> BadFile:
+    """The refusal of a file that has too many lines, with the empty ones."""
+    return BadFile(f"The file has more than {MOST_LINES_IN_ALL:,} lines, with empty ones. Choose a shorter time.")

@@ -1,0 +1,96 @@
+"""What the text of one cell looks like, and the words by which reports mark their headings, totals and notes.
+
+This is enough to tell the lines of a file apart. It says nothing about the value of a date or an amount.
+"""
+
+import re
+from typing import Literal
+
+type Kind = Literal["", "date", "amount", "number", "key", "text"]
+"""An amount has decimals or a currency, a number has neither. A key is one word with digits."""
+
+_WORD = r"[^\W\d_]"
+_DAY = r"[0-3]?\d(?:st|nd|rd|th|er)?"
+_CLOCK = (
+    rf"\d\d?[:.h]\d\d(?:[:.]\d\d(?:[.,]\d+)?)?(?: ?{_WORD}[\w./]{{0,30}}){{0,2}}(?: ?[-+]\d\d?:?\d{{0,2}})?(?: \w+)?"
+)
+_DATE = re.compile(
+    rf"(?:(?:{_WORD}{{2,3}}|{_WORD}{{3,7}}(?:day|tag|dag|di|woch|nche))\.?,? )?(?:"
+    r"(?:19|20)\d\d[-/.年] ?[01]?\d[-/.月] ?[0-3]?\d[日.]?|[0-3]?\d[-/.] ?[0-3]?\d[-/.] ?(?:\d\d){1,2}"
+    rf"|{_DAY}[-./ ]{{0,2}}(?:de )?{_WORD}{{3,10}}[-./, ]{{0,2}}(?:de )?(?:\d\d){{1,2}}"
+    rf"|{_WORD}{{3,10}}\.? {_DAY},? (?:{_CLOCK} )?\d{{4}}"
+    rf")(?:(?:T|,? +| at ){_CLOCK}|Z)?|20\d{{6}}T\d{{4,6}}Z?|\d\d?:\d\d(?::\d\d)?(?: ?[AaPp][Mm])?"
+)
+_MONEY = r"(?:[A-Z]{3}|[A-Z]{0,2}[$€£¥₹₽₺₩₪฿]|zł|Kč|kr\.?|Fr\.|Ft)"
+_SIGN = r"[-+(\u2212\u2013]?\s?"
+_DIGITS = r"(?:\d{1,3}(?:[,.'\u2019\s]\d{2,3}){1,4}|\d{1,12})"
+_DECIMALS = r"[.,]\d{1,8}"
+_AMOUNT = re.compile(
+    rf"{_SIGN}(?:(?:[A-Z]{{3}}\s|(?![A-Z]{{3}}){_MONEY}\s?){_SIGN}{_DIGITS}(?:{_DECIMALS})?"
+    rf"|{_DIGITS}(?:{_DECIMALS})?\s?{_MONEY}|(?:{_MONEY})?{_DIGITS}{_DECIMALS})[-+)]?(?:\s?(?:CR|DR|[CDSH]))?"
+)
+_NUMBER = re.compile(r"[-+(\u2212]?\d[\d.,:/\s-]*(?:[Ee][-+]?\d+)?[-)%]?")
+_KEY = re.compile(r"(?=\D*\d)\S{6,}|[A-Fa-f-]{32,}|[^\s@]+@\S+")
+_DIGIT, _CAMEL = re.compile(r"\d"), re.compile(r"(?<=[a-z])(?=[A-Z])")
+_LONGEST = 200  # of a cell that is no prose
+
+_BALANCE = (
+    r"(?:opening|closing|beginning|starting|ending|previous|new|final|available|current) balance"
+    r"|balance (?:brought|carried) forward|(?:anfangs|end|eröffnungs|schluss|begin|eind)saldo|(?:alter |neuer )?kontostand"
+    r"|(?:alter|neuer) saldo|(?:ancien|nouveau) solde|solde (?:initial|final|d.ouverture|de clôture)"
+    r"|saldo (?:inicial|final|anterior|iniziale|finale|początkowe|końcowe)|(?:ingående|utgående) saldo"
+)
+_TOTAL = (
+    r"(?:grand |sub|sub-|sub |sous-|net |daily |page )?tot(?:als?|ale|ali|ales|aux|aal|alt)|sum|summary|balance|saldo|solde"
+    r"|(?:gesamt|zwischen|end)?summen?|(?:ins)?gesamt(?:betrag|ergebnis)?|eindtotaal|suma|summa|soma|razem|celkem|i alt"
+    r"|yhteensä|összesen|toplam|итого|всего|合計|合计|总计|小計|小计|합계"
+)
+_OF_WHAT = (  # what may follow such a word, so that "Total Energies" is none
+    r"(?:\W+(?:(?-i:[A-Z]{3})\b|(?:for|of|on|as|at|per|vom|am|per|au|du|al|für|général|general|generale|geral|amount|net"
+    r"|gross|paid|failed|fees|credits?|debits?|payments|payouts|refunds|transactions|records|rows|count|soll|haben)\b.*"
+    r"|\d.*))?\W*"
+)
+BALANCE = re.compile(rf"\W*(?:{_BALANCE}){_OF_WHAT}", re.IGNORECASE)
+TOTAL = re.compile(rf"\W*(?:(?:(?-i:[A-Z]{{3}})|[\d./-]+) )?(?:{_BALANCE}|{_TOTAL}){_OF_WHAT}", re.IGNORECASE)
+COMMENT = re.compile(r"#(?!\w)|//|sep=|[-=_*]{3}", re.IGNORECASE)
+NOTE = re.compile(
+    r"\W*(?:end of|generated|exported|printed|downloaded|created (?:on|at|by)|report|notes?|source|disclaimer|page|showing"
+    r"|(?:row|record) count|count|rows|records|number of|copyright|erstellt|exportiert|hinweis|seite|anzahl|ende"
+    r"|généré|exporté|nombre de|fin d[ue]l?|generado|p[aá]gina|aantal|\d+ (?:rows?|records?|items|transactions|payments))"
+    r"(?:$|[\s:])",
+    re.IGNORECASE,
+)
+_HEADING = re.compile(
+    r"(?<![a-z])(?:id|sid|key|ref|date|time|type|name|fee|net|gross|state|iban|data|fecha|estado|stato|kwota)(?![a-z])"
+    r"|status|statut|amount|currency|r[eé]f[eé]ren|created|description|datum|betrag|buchung|währung|verwendungszweck"
+    r"|montant|devise|libellé|import[eo]|bedrag|valuta|omschrijving"
+)
+
+
+def kind_of(text: str) -> Kind:
+    """What a text without spaces around it looks like."""
+    if not text:
+        return ""
+    if len(text) > _LONGEST or (text.isalpha() and len(text) < 32):
+        return "text"
+    if text.isdigit():
+        return "key" if len(text) > 6 else "number"
+    if len(text) < 60 and _DATE.fullmatch(text):
+        return "date"
+    if len(text) < 32 and _AMOUNT.fullmatch(text):
+        return "amount"
+    if _NUMBER.fullmatch(text):
+        return "number"
+    return "key" if _KEY.fullmatch(text) else "text"
+
+
+def says(words: re.Pattern[str], text: str) -> bool:
+    """Whether the whole of a short text is these words."""
+    return len(text) <= 80 and words.fullmatch(text) is not None
+
+
+def is_usual_heading(text: str) -> bool:
+    """Whether reports often call a column so."""
+    if len(text) > 60 or _DIGIT.search(text):
+        return False
+    return _HEADING.search(_CAMEL.sub(" ", text).lower()) is not None
