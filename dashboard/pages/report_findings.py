@@ -45,7 +45,8 @@ FINDINGS = (
     Finding(
         code="absent",
         title="Did not happen, because they are not in the file",
-        meaning="The file covers their time. They can then run again, or be abandoned.",
+        meaning="This verdict rests on absence: the file is complete for their time, and lists no payment for them."
+        " They can then run again, or be abandoned.",
         colour="claimed",
     ),
     Finding(
@@ -54,17 +55,22 @@ FINDINGS = (
         meaning="Such as a payment and its refund. No verdict.",
         colour="unknown",
     ),
-    Finding(code="negative", title="Only refunds or reversals", meaning="No verdict.", colour="unknown"),
+    Finding(
+        code="negative",
+        title="Only refunds or reversals",
+        meaning="No verdict. If these lines are the payments, change what their sign or their type means.",
+        colour="unknown",
+    ),
     Finding(
         code="no_meaning",
         title="A status that proves nothing",
-        meaning="Such as “pending”, or a status that is new in this file. No verdict.",
+        meaning="Such as “pending”, a fee, or a status that is new in this file. No verdict.",
         colour="unknown",
     ),
     Finding(
         code="not_covered",
         title="The file proves nothing about them",
-        meaning="It does not cover the time of their last try for certain, or names no item of their tenant. No verdict.",
+        meaning="It has no line about their last try, and absence does not count for them. No verdict.",
         colour="unknown",
     ),
 )

@@ -1,5 +1,6 @@
 """The forms of "Verdicts from a file": the file, and what its columns mean."""
 
+import math
 from collections.abc import Mapping
 from typing import Any
 
@@ -7,23 +8,17 @@ from django import forms
 from django.http import QueryDict
 
 from fencewatch.dashboard.pages.audit_forms import MomentField
+from fencewatch.dashboard.pages.report_reading import KIND_WORDS, MEANING_WORDS
 from fencewatch.dashboard.people.access import Tenant
-from fencewatch.workitems.reports.columns import YEARS, Columns, Covered, hash_of_value, meaning_of
+from fencewatch.workitems.reports.columns import Columns, hash_of_value
+from fencewatch.workitems.reports.lines import Covered
+from fencewatch.workitems.reports.moments import YEARS, moment_of
 from fencewatch.workitems.reports.provider_file import ENCODINGS, Described
+from fencewatch.workitems.reports.words import kind_of, meaning_of
 
-MEANING_WORDS = {"happened": "It happened", "did_not_happen": "It did not happen", "neither": "Neither"}
-
-
-def reading_of(described: Described, columns: Columns) -> str:
-    """How a file was read, in words, so that nobody relies on a choice that somebody else made for an earlier file."""
-    says = [f"Items are found by “{described.headings[columns.key]}”."]
-    if columns.status is None:
-        return f"{says[0]} Each line means that it happened."
-    values = described.values[columns.status] or ()
-    for meaning, words in {**MEANING_WORDS, "": "No meaning yet"}.items():
-        alike = [value or "(empty)" for value in values if columns.meanings.get(hash_of_value(value), "") == meaning]
-        says += [f"{words}: {', '.join(alike)}."] if alike else []
-    return " ".join(says)
+NUMBERED = ("key", "status", "kind", "amount", "side", "time")
+NOT_CHOSEN = "-1"  # the status, until the person has chosen a column or "none"
+ORDER_NEEDED = "Day and month could be swapped in this file. Say which comes first."
 
 
 class FileForm(forms.Form):
@@ -33,8 +28,8 @@ class FileForm(forms.Form):
     tenant = forms.ChoiceField(label="Tenant", required=False)
     encoding = forms.ChoiceField(label="Characters", choices=list(ENCODINGS.items()), required=False)
     file = forms.FileField(
-        label="CSV file",
-        widget=forms.FileInput(attrs={"accept": ".csv,.tsv,.txt,text/csv"}),
+        label="File",
+        widget=forms.FileInput(attrs={"accept": ".csv,.tsv,.tab,.txt,.xlsx,.xml,.json,.jsonl,.ndjson,text/csv"}),
         error_messages={"required": "Choose a file.", "empty": "The file is empty. Download it again."},
     )
     # A browser sends it after the file. Without it, the connection has ended before the whole file was here.
@@ -52,15 +47,40 @@ class FileForm(forms.Form):
         self.many_tenants = len(tenants) > 1
 
 
+def _column(label: str) -> forms.TypedChoiceField:
+    return forms.TypedChoiceField(label=label, coerce=int, required=False, empty_value=None)
+
+
 class ColumnsForm(forms.Form):
-    """What the columns of one file mean, and each value of its status."""
+    """What the columns of one file mean, and each value of its status and of its type."""
 
     key = forms.TypedChoiceField(label="Idempotency key, or the provider’s reference", coerce=int)
-    status = forms.TypedChoiceField(label="Status", coerce=int, required=False, empty_value=None)
-    amount = forms.TypedChoiceField(label="Amount", coerce=int, required=False, empty_value=None)
-    time = forms.TypedChoiceField(label="Time of the payment", coerce=int, required=False, empty_value=None)
+    status = _column("Status")
+    kind = _column("Type of line")
+    amount = _column("Amount")
+    side = _column("Debit or credit")
+    sign = forms.ChoiceField(
+        label="A payment of this job type has",
+        required=False,
+        choices=[
+            ("", "The sign of the items that succeeded"),
+            ("plus", "No minus, or is a credit"),
+            ("minus", "A minus, or is a debit"),
+        ],
+    )
+    time = _column("Time of the payment")
+    date_order = forms.ChoiceField(
+        label="Order of day and month",
+        required=False,
+        choices=[
+            ("", "Choose …"),
+            ("day-first", "Day first: 03/04 is 3 April"),
+            ("month-first", "Month first: 03/04 is March 4"),
+        ],
+    )
     since = MomentField(label="From (UTC)", max_length=40, required=False)
     until = MomentField(label="Until (UTC)", max_length=40, required=False)
+    complete = forms.BooleanField(label="This export is complete, and includes pending payments", required=False)
 
     def __init__(
         self,
@@ -69,27 +89,25 @@ class ColumnsForm(forms.Form):
         data: QueryDict | None = None,
         *,
         typed: Mapping[str, Any] | None = None,
+        is_guess: bool = False,
     ) -> None:
+        """`typed`: what the person had entered besides the columns. `is_guess`: nobody has chosen these columns."""
         self.described, self.columns = described, columns
-        first = {name: getattr(columns, name) for name in ("key", "status", "amount", "time")}
-        times = {name: (typed or {}).get(name) for name in ("since", "until")}
-        super().__init__(data, initial=first | times)
-        numbers = [(number, text or f"Column {number + 1}") for number, text in enumerate(described.headings)]
-        none = {"status": "None: each line happened", "amount": "None", "time": "None"}
-        for name in first:
-            field: Any = self.fields[name]
-            field.choices = [*([("", none[name])] if name in none else []), *numbers]
-        for place, value in enumerate(self.values):
-            self.fields[f"value-{place}"] = forms.ChoiceField(
-                label=value or "(empty)",
-                choices=[("", "Choose …"), *MEANING_WORDS.items()],
-                initial=columns.meanings.get(hash_of_value(value)) or meaning_of(value),
-            )
-
-    @property
-    def values(self) -> tuple[str, ...]:
-        """The values of the status."""
-        return () if self.columns.status is None else tuple(self.described.values[self.columns.status] or ())
+        first = {name: getattr(columns, name) for name in (*NUMBERED, "sign", "date_order")}
+        first |= {name: (typed or {}).get(name) for name in ("since", "until", "complete")}
+        is_open = is_guess and columns.status is None
+        super().__init__(data, initial=first | ({"status": NOT_CHOSEN} if is_open else {}))
+        numbers = [(str(number), text or f"Column {number + 1}") for number, text in enumerate(described.headings)]
+        fields: dict[str, Any] = self.fields
+        for name in NUMBERED:
+            fields[name].choices = numbers if name == "key" else [("", "None"), *numbers]
+        unchosen = [(NOT_CHOSEN, "Choose …")] if is_open or self.data.get("status") == NOT_CHOSEN else []
+        fields["status"].choices = [*unchosen, ("", "None: each line happened"), *numbers]
+        for name, value in self._statuses.items():
+            first_choice = columns.meanings.get(hash_of_value(value)) or meaning_of(value, self.status_name)
+            self._ask(name, value, {"": "Choose …", **MEANING_WORDS}, first_choice)
+        for name, value in self._kinds.items():
+            self._ask(name, value, KIND_WORDS, columns.kinds.get(hash_of_value(value)) or kind_of(value))
 
     @property
     def status_name(self) -> str:
@@ -97,17 +115,42 @@ class ColumnsForm(forms.Form):
         return "" if self.columns.status is None else self.described.headings[self.columns.status]
 
     @property
+    def kind_name(self) -> str:
+        """The heading of the type."""
+        return "" if self.columns.kind is None else self.described.headings[self.columns.kind]
+
+    @property
     def meanings(self) -> list[forms.BoundField]:
         """A field for each value of the status."""
-        return [self[f"value-{place}"] for place in range(len(self.values))]
+        return [self[name] for name in self._statuses]
+
+    @property
+    def kinds(self) -> list[forms.BoundField]:
+        """A field for each value of the type."""
+        return [self[name] for name in self._kinds]
+
+    @property
+    def asks_order(self) -> bool:
+        """True if day and month of a date may be swapped."""
+        times = (moment_of(text) for _, fields in self.described.first_rows for text in fields if not text.isdigit())
+        pairs = (found[:2] for found in times)
+        return bool(self["date_order"].errors or self["date_order"].value()) or any(
+            math.isfinite(one + other) and one != other for one, other in pairs
+        )
 
     def clean(self) -> dict[str, Any]:
         """Raises: ValidationError."""
         found = super().clean() or {}
-        status, since, until = (found.get(name) for name in ("status", "since", "until"))
-        if status is not None and self.described.values[status] is None:
-            raise forms.ValidationError({"status": "This column has too many different values for a status."})
-        times = [at for at in (since, until) if at is not None]
+        if self.data.get("status", NOT_CHOSEN) == NOT_CHOSEN:
+            raise forms.ValidationError(
+                {
+                    "status": "Choose the column that says how a payment ended. Choose “None” only if no line can have failed."
+                }
+            )
+        for name, what in (("status", "a status"), ("kind", "a type")):
+            if found.get(name) is not None and self.described.values[found[name]] is None:
+                raise forms.ValidationError({name: f"This column has too many different values for {what}."})
+        times = [at for at in (found.get("since"), found.get("until")) if at is not None]
         if len(times) == 1 or times != sorted(set(times)) or any(at.year not in YEARS for at in times):
             raise forms.ValidationError({"until": "Enter both times, the earlier one first, or none."})
         return found
@@ -116,8 +159,11 @@ class ColumnsForm(forms.Form):
     def chosen(self) -> Columns:
         """The columns of a valid form."""
         found = self.cleaned_data
-        meanings = {hash_of_value(value): found[f"value-{place}"] for place, value in enumerate(self.values)}
-        return Columns(**{name: found[name] for name in ("key", "status", "amount", "time")}, meanings=meanings)
+        return Columns(
+            **{name: found[name] for name in (*NUMBERED, "sign", "date_order")},
+            meanings={hash_of_value(value): found[name] for name, value in self._statuses.items()},
+            kinds={hash_of_value(value): found[name] for name, value in self._kinds.items()},
+        )
 
     @property
     def covers(self) -> Covered | None:
@@ -125,14 +171,35 @@ class ColumnsForm(forms.Form):
         found = self.cleaned_data
         return (found["since"], found["until"]) if found["since"] else None
 
+    @property
+    def _statuses(self) -> dict[str, str]:
+        return self._values(self.columns.status, "value")
+
+    @property
+    def _kinds(self) -> dict[str, str]:
+        return self._values(self.columns.kind, f"kind-{self.columns.kind}")
+
+    def _values(self, column: int | None, prefix: str) -> dict[str, str]:
+        """The values of a column, by the names of their fields. Those that differ only in capitals are one."""
+        values = () if column is None else self.described.values[column] or ()
+        once = {hash_of_value(value): value for value in values}
+        return {f"{prefix}-{place}": value for place, value in enumerate(once.values())}
+
+    def _ask(self, name: str, value: str, words: Mapping[str, str], first: str) -> None:
+        self.fields[name] = forms.ChoiceField(label=value or "(empty)", choices=list(words.items()), initial=first)
+
 
 def sent_form(described: Described, data: QueryDict) -> ColumnsForm:
-    """The form as it was sent. It is not bound if another status was chosen, whose values need a meaning first."""
+    """The form as it was sent. It is not bound if another status or type was chosen, whose values need a meaning first."""
     first = ColumnsForm(described, Columns(key=0), data)
     first.is_valid()
-    asked = first.cleaned_data
-    columns = Columns(
-        key=asked.get("key") or 0, status=asked.get("status"), amount=asked.get("amount"), time=asked.get("time")
-    )
-    is_same = data.get("values_of", "") == data.get("status", "")
-    return ColumnsForm(described, columns, data if is_same or first.errors else None, typed=data)
+    asked = {name: first.cleaned_data.get(name) for name in (*NUMBERED, "sign", "date_order")}
+    columns = Columns(**{"key": 0, **{name: value for name, value in asked.items() if value not in (None, -1)}})
+    form = ColumnsForm(described, columns, data)
+    has_statuses = data.get("values_of", "") == data.get("status", "") or columns.status is None
+    if first.errors or (has_statuses and all(field.name in data for field in form.kinds)):
+        return form
+    again = ColumnsForm(described, columns, typed=data)
+    for field in (*(again.meanings if has_statuses else ()), *again.kinds):
+        field.field.initial = data.get(field.name) or field.field.initial
+    return again

@@ -7,7 +7,7 @@ import threading
 from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from tempfile import TemporaryFile
-from typing import IO, Any
+from typing import Any
 from uuid import UUID
 
 from django.contrib import messages
@@ -18,7 +18,8 @@ from django.views.decorators.http import require_http_methods, require_safe
 from fencewatch.dashboard.pages.actions import SeeOther
 from fencewatch.dashboard.pages.frame import missing, page
 from fencewatch.dashboard.pages.report_findings import FINDINGS, findings_of, list_of
-from fencewatch.dashboard.pages.report_forms import ColumnsForm, FileForm, reading_of, sent_form
+from fencewatch.dashboard.pages.report_forms import ORDER_NEEDED, ColumnsForm, FileForm, sent_form
+from fencewatch.dashboard.pages.report_reading import first_lines, reading_of, skipped_of, why_not_absent
 from fencewatch.dashboard.pages.verb_addresses import acts_by_post
 from fencewatch.dashboard.people.access import Person, PersonRequest, operator_context, operator_view
 from fencewatch.dashboard.people.signed_out import signed_out
@@ -29,8 +30,8 @@ from fencewatch.workitems.queries import figures
 from fencewatch.workitems.queries.figures import Filters, JobFacts
 from fencewatch.workitems.queries.reading import database_clock
 from fencewatch.workitems.reports import reports
-from fencewatch.workitems.reports.columns import Columns, Covered, guessed, read
-from fencewatch.workitems.reports.provider_file import Described, describe
+from fencewatch.workitems.reports.columns import guessed, read
+from fencewatch.workitems.reports.provider_file import describe
 from fencewatch.workitems.reports.table import BadFile
 from fencewatch.workitems.states import State
 
@@ -127,8 +128,9 @@ def _send(request: HttpRequest) -> HttpResponseBase:
             columns = reports.remembered(asked["type"], described)
         if report is None:
             return _files(request, form, NOT_PERMITTED, status=403)
-        if columns is not None:
-            _compare(request, report, sent, described, columns)
+        if columns is not None and len((lines := read(sent, described, columns)).date_orders) < 2:
+            with _context(request, writes=True):
+                reports.compare(report, lines, columns)
     return SeeOther(reverse("report", args=[report]))
 
 
@@ -147,22 +149,16 @@ def _choose(request: HttpRequest, report: UUID) -> HttpResponseBase:
             return _file(request, report, form=form, fault=BUSY, status=503)
         with _context(request):
             reports.copy_to(copy, report)
-        if not _compare(request, report, copy, described, form.chosen, form.covers):
+        try:
+            lines = read(copy, described, form.chosen)
+        except BadFile:  # its day ended while it was copied
             return _file(request, report, form=form, fault=GONE, status=409)
-    return SeeOther(reverse("report", args=[report]))
-
-
-def _compare(
-    request: HttpRequest,
-    report: UUID,
-    file: IO[bytes],
-    described: Described,
-    columns: Columns,
-    covers: Covered | None = None,
-) -> bool:
-    lines = read(file, described, columns)
-    with _context(request, writes=True):
-        return reports.compare(report, lines, columns, covers or lines.covers)
+        if len(lines.date_orders) > 1:
+            form.add_error("date_order", ORDER_NEEDED)
+            return _file(request, report, form=form, status=422)
+        with _context(request, writes=True):
+            is_kept = reports.compare(report, lines, form.chosen, form.covers, complete=form.cleaned_data["complete"])
+    return SeeOther(reverse("report", args=[report])) if is_kept else _missing(request)
 
 
 @operator_view
@@ -187,14 +183,15 @@ def _file(
     if found is None or described is None:
         return missing(request)
     context = {"report": found, "described": described, "fault": fault, "at": database_clock()}
-    if form is None and found.compared_at is not None and "columns" not in request.GET:
+    context["skipped"] = skipped_of(described)
+    if form is None and found.basis is not None and "columns" not in request.GET:
         found_so = findings_of(report)
         context |= {"findings": found_so, "proven": sum(one.proven for one in found_so)}
-        context["reading"] = reading_of(described, Columns(**(found.chosen or {})))
-        return page(request, "report", context, status=status)
+        context |= {"reading": reading_of(found, described), "first_lines": first_lines(found, described)}
+        return page(request, "report", context | {"doubts": why_not_absent(found, described)}, status=status)
     if form is None:
-        columns = reports.remembered(found.job_type, described) or guessed(described)
-        form = ColumnsForm(described, columns)
+        columns = reports.remembered(found.job_type, described)
+        form = ColumnsForm(described, columns or guessed(described), is_guess=columns is None)
     return page(request, "report_columns", context | {"form": form}, status=status)
 
 

@@ -126,7 +126,7 @@ MAY_CALL: dict[str, set[str]] = {
         *("old_snapshot", "undone_at", "rights_expired"),
         *("queue_heads", "metrics", "open_doubles"),
         *("act", "offers", "refused_everywhere", "revealed", "revealed_payload"),
-        *("open_report", "keep_report_part", "key_columns", "compare_report"),
+        *("open_report", "keep_report_part", "key_columns", "compare_report", "known_keys", "compare_lines"),
         *("open_batch", "add_to_batch", "examine_batch", "batches_to_decide"),
         *("drilled_at", "drill_results", "cut_overs", "shadow_clean_since"),
         *("bars_from_deciding", "is_as_asked", "places_of", "next_asks", "requests_to_decide", "evidence_for"),

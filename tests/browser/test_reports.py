@@ -40,6 +40,8 @@ def test_a_person_clears_unknown_items_with_a_file(
     expect(page.locator(".sample tbody tr")).to_have_count(5)
     if scripted:
         assert_fits_and_is_readable(page, impacts=ANY)
+    page.get_by_label("This export is complete").focus()
+    page.keyboard.press("Space")
     press(page, "Compare with the unknown items")
     expect(page.locator(".findings > li")).to_have_count(4)
     expect(page.locator(".findings > li").first).to_contain_text("Perhaps done twice")

@@ -43,12 +43,13 @@ def test_a_large_file_is_read_in_bounded_memory(
 ) -> None:
     keys = unknown_payments(superuser, tenants[0], "op-1", "op-2")
     others = (hashlib.sha256(str(number).encode()).hexdigest() for number in range(count - 3))
-    lines = [(*each, PADDING) for each in covering(line(keys["op-1"]), *map(line, others))]
+    lines = [(*each, PADDING) for each in covering(line(keys["op-1"]), *(line(key, "failed") for key in others))]
     file = provider_file(lines, headings=("created", "key", "amount", "status", "note"))
     before = most_memory(pages)
     sent = client.post("/reports/", data={"type": "test.job", "end": "yes", **token(client)}, files={"file": file})
     assert f"{count:,} lines" in sent.text
-    chosen = {"key": "1", "status": "3", "time": "0", "values_of": "3", "value-0": "happened"}
+    chosen = {"key": "1", "status": "3", "time": "0", "values_of": "3", "complete": "on"}
+    chosen |= {"value-0": "did_not_happen", "value-1": "happened"}
     proven = client.post(sent.url, data={**chosen, **token(client)})
     assert re.findall(r"/(\w+)\.csv", proven.text) == ["happened", "absent"]
     assert most_memory(pages) - before < 5 * len(file.getvalue()) + 40_000_000

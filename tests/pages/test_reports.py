@@ -1,49 +1,24 @@
 """A person sends a provider's file, says what its columns mean, and sees what it proves about unknown items."""
 
-import html
 import re
 from typing import Any
+from uuid import UUID
 
 import pytest
 from django.test import Client
 
+from fencewatch.workitems.reports import reports
+from tests.factories.batches import start
 from tests.factories.items import guard_off, row
 from tests.factories.page_forms import text
 from tests.factories.people import add_person, signed_in
-from tests.factories.provider_files import covering, line, provider_file, unknown_payments
+from tests.factories.provider_files import HEADINGS, covering, line, provider_file, unknown_payments
+from tests.factories.report_pages import answer, compare, findings, form_of, report_of, send
 
 
 @pytest.fixture
 def ada(tenants: tuple[str, str]) -> Any:
     return signed_in(add_person("ada", tenants[0]))
-
-
-def send(client: Any, file: Any, **more: str) -> Any:
-    """Send a file, and follow to the page about it."""
-    return client.post("/reports/", {"type": "test.job", "file": file, "end": "yes", **more}, follow=True)
-
-
-def form_of(page: Any) -> dict[str, str]:
-    """What the form of the columns sends if nothing is changed."""
-    body = page.content.decode()
-    form = body[body.index('class="report-form"') :]
-    chosen = {
-        name: (re.findall(r'<option value="([^"]*)" selected>', options) or [""])[0]
-        for name, options in re.findall(r'<select name="([\w-]+)"[^>]*>(.*?)</select>', form, re.DOTALL)
-    }
-    hidden = dict(re.findall(r'<input type="hidden" name="(values_of)" value="([^"]*)">', form))
-    return {name: html.unescape(value) for name, value in (chosen | hidden).items()}
-
-
-def compare(client: Any, page: Any, **changed: str) -> Any:
-    """Press the button below the columns."""
-    return client.post(page.redirect_chain[-1][0], {**form_of(page), **changed}, follow=True)
-
-
-def findings(page: Any) -> dict[str, int]:
-    """The groups on the page, each with its number."""
-    found = re.findall(r'group-count">([\d,]+)</strong>.*?/(\w+)\.csv"', page.content.decode(), re.DOTALL)
-    return {finding: int(count) for count, finding in found}
 
 
 def test_a_file_is_compared_after_one_press_and_the_next_one_without(
@@ -54,29 +29,140 @@ def test_a_file_is_compared_after_one_press_and_the_next_one_without(
     asked = send(ada, provider_file(lines))
     assert "What do the columns mean?" in text(asked)
     assert form_of(asked) == {
-        "key": "1", "status": "3", "amount": "2", "time": "0", "values_of": "3",
+        "key": "1", "status": "3", "kind": "", "amount": "2", "side": "", "sign": "", "time": "0", "values_of": "3",
         "value-0": "did_not_happen", "value-1": "happened",
     }  # fmt: skip
-    assert findings(compare(ada, asked)) == {"happened": 1, "did_not_happen": 1, "absent": 1}
-    again = send(ada, provider_file([*lines, line("new", "returned")]))
-    assert findings(again) == {"happened": 1, "did_not_happen": 1, "absent": 1}
+    assert findings(compare(ada, asked, complete="on")) == {"happened": 1, "did_not_happen": 1, "absent": 1}
+    again = send(ada, provider_file([*lines, line(keys["op-3"], "returned")]))
+    assert findings(again) == {"happened": 1, "did_not_happen": 1, "no_meaning": 1}
     says = "found by “Idempotency key”. It happened: paid. It did not happen: failed. No meaning yet: returned."
     assert says in text(again)
 
 
 def test_another_status_gets_its_values_first(ada: Any, superuser: Any, tenants: tuple[str, str]) -> None:
     keys = unknown_payments(superuser, tenants[0], "op-1")
-    headings = ("created", "key", "state", "result")
-    lines = [("2026-01-01", keys["op-1"], "closed", "declined"), ("2026-01-02", "b", "closed", "odd")]
+    headings = ("created", "key", "status", "result")
+    lines = [("2026-01-01", keys["op-1"], "done", "declined"), ("2026-01-02", "b", "done", "odd")]
     asked = send(ada, provider_file(lines, headings=headings))
     assert form_of(asked)["status"] == "2"
     again = compare(ada, asked, status="3")
     assert (again.status_code, form_of(again)["value-0"], form_of(again)["value-1"]) == (200, "did_not_happen", "")
-    again.redirect_chain = asked.redirect_chain
     refused = compare(ada, again)
     assert refused.status_code == 422  # nobody has said what “odd” means
-    refused.redirect_chain = asked.redirect_chain
     assert findings(compare(ada, refused, **{"value-1": "neither"})) == {"did_not_happen": 1}
+
+
+def test_that_an_export_is_complete_is_never_remembered(ada: Any, superuser: Any, tenants: tuple[str, str]) -> None:
+    keys = unknown_payments(superuser, tenants[0], "op-1", "op-2")
+    lines = covering(line(keys["op-1"]))
+    asked = send(ada, provider_file(lines))
+    assert findings(compare(ada, asked)) == {"happened": 1, "not_covered": 1}
+    assert findings(compare(ada, asked, complete="on")) == {"happened": 1, "absent": 1}
+    again = send(ada, provider_file(lines))
+    assert findings(again) == {"happened": 1, "not_covered": 1}
+    assert "Nobody has confirmed that the export is complete" in text(again)
+    for page in (asked, again):
+        assert "complete" not in form_of(ada.get(f"/reports/{report_of(page)}/?columns=change"))
+
+
+def test_without_a_recognised_status_the_form_asks(ada: Any, superuser: Any, tenants: tuple[str, str]) -> None:
+    """That a line is of the type "payment" says nothing about how it ended."""
+    keys = unknown_payments(superuser, tenants[0], "op-1")
+    lines = [("2026-01-01", keys["op-1"], "payment", "odrzucona"), ("2026-01-01", "b", "payment", "wykonana")]
+    asked = send(ada, provider_file(lines, headings=("Data", "Klucz", "Type", "Stan")))
+    refused = compare(ada, asked)
+    assert (refused.status_code, "Choose the column that says how a payment ended" in text(refused)) == (422, True)
+    assert compare(ada, refused).status_code == 422
+    assert ada.post(f"/reports/{report_of(asked)}/", {"key": "1"}).status_code == 422
+    values = compare(ada, refused, status="3")
+    assert findings(compare(ada, values, **{"value-0": "did_not_happen", "value-1": "happened"})) == {
+        "did_not_happen": 1
+    }
+    assert findings(compare(ada, asked, status="")) == {"happened": 1}  # only if the person says so
+
+
+def test_another_type_gets_its_values_first_and_the_rest_stays(ada: Any, superuser: Any, tenants: Any) -> None:
+    """What this job type does is a refund."""
+    keys = unknown_payments(superuser, tenants[0], "op-1")
+    asked = send(ada, provider_file([(keys["op-1"], "gone", "refund")], headings=("key", "status", "what")))
+    again = compare(ada, asked, kind="2", complete="on", **{"value-0": "happened"})
+    assert form_of(again).items() >= {"kind-2-0": "refund", "value-0": "happened", "complete": "on"}.items()
+    assert findings(compare(ada, again)) == {"negative": 1}
+    assert findings(compare(ada, again, **{"kind-2-0": "payment"})) == {"happened": 1}
+
+
+def test_if_day_and_month_could_be_swapped_the_form_asks(ada: Any, superuser: Any, tenants: tuple[str, str]) -> None:
+    keys = unknown_payments(superuser, tenants[0], "op-1")
+
+    def file(*days: str) -> Any:
+        return provider_file([(f"{day}/2026 00:00 UTC", keys["op-1"], "1.00", "pending") for day in days])
+
+    compare(ada, send(ada, file("01/01", "13/01")))  # remembered, and nobody was asked
+    asked = send(ada, file("01/01", "02/01"))
+    refused = compare(ada, asked)
+    assert (refused.status_code, "Day and month could be swapped" in text(refused)) == (422, True)
+    assert "1 Feb 2026, 00:00 UTC" in text(compare(ada, refused, date_order="month-first"))
+    assert "2 Jan 2026, 00:00 UTC" in text(compare(ada, refused, date_order="day-first"))
+    assert "2 Jan 2026, 00:00 UTC" in text(send(ada, file("01/02", "01/13")))  # the file itself knows better
+
+
+def test_what_an_earlier_release_remembered_or_found_is_asked_again(
+    ada: Any, superuser: Any, tenants: tuple[str, str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    keys = unknown_payments(superuser, tenants[0], "op-1", "op-2")
+    lines = covering(line(keys["op-1"]))
+    with monkeypatch.context() as earlier:  # its description of a file has fewer fields
+        fields = ("encoding", "separator", "headings", "lines", "sha256", "sample", "values", "key")
+        earlier.setattr(reports, "asdict", lambda described: {name: getattr(described, name) for name in fields})
+        address = f"/reports/{report_of(compare(ada, send(ada, provider_file(lines)), complete='on'))}/"
+    each_line_happened = '{"key": 1, "status": null, "amount": 2, "time": 0, "meanings": {}}'
+    superuser.execute("UPDATE report SET basis = NULL, chosen = %s", [each_line_happened])
+    superuser.execute("UPDATE report_columns SET chosen = %s", [each_line_happened])
+    superuser.execute(
+        "INSERT INTO report_columns SELECT job_type, sha256(%s), chosen, chosen_by FROM report_columns",
+        ["\x1f".join(HEADINGS).encode()],
+    )
+    assert "say first what the columns" in text(ada.post(address + "verdicts/", follow=True))
+    for page in (ada.get(address), send(ada, provider_file(lines))):
+        assert ("What do the columns mean?" in text(page), form_of(page)["status"]) == (True, "3")
+    assert findings(compare(ada, ada.get(address), complete="on")) == {"happened": 1, "absent": 1}
+    assert superuser.execute(
+        "SELECT count(*) FROM report_columns WHERE chosen = %s", [each_line_happened]
+    ).fetchone() == (1,)
+
+
+def test_the_first_lines_and_the_skipped_ones_are_shown_before_a_verdict(
+    ada: Any, superuser: Any, tenants: Any
+) -> None:
+    keys = unknown_payments(superuser, tenants[0], "op-1")
+    content = (
+        f"<b>Payouts</b>\n\ncreated;key;amount;status\n1767268800;{keys['op-1']};1.234,50;paid\n"
+        "1767272400;re_123456789;-25;paid\nsoon;re_987654321;25;<i>odd\n;Total;1.234,50;\n"
+    )
+    asked = send(ada, content.encode())
+    page = answer(ada, asked)
+    shown = " ".join(text(page).split())
+    assert f"4 It happened {keys['op-1'][:3]}… 1 Jan 2026, 12:00 UTC 1.234,50 paid" in shown
+    assert "5 A refund or reversal re_… 1 Jan 2026, 13:00 UTC -25 paid 6 Neither re_… not understood 25" in shown
+    for each in (asked, page):
+        assert re.search(r"Skipped: line 1 \(.*\); line 7 \(.*total.*\)\.", text(each))
+        assert not re.search(f"<i>|<b>Pay|{keys['op-1']}|re_123456789", each.content.decode())
+
+
+def test_the_second_person_reads_that_a_verdict_rests_on_absence(superuser: Any, tenants: tuple[str, str]) -> None:
+    keys = unknown_payments(superuser, tenants[0], "op-1", "op-2")
+    person, bo = add_person("ada", tenants[0]), signed_in(add_person("bo", tenants[0]))
+    ada = signed_in(person)
+    asked = send(ada, provider_file(covering(line(keys["op-1"]))))
+    superuser.execute("UPDATE job_type SET reconciles = false, no_reconciler_because = 'none'")
+    for complete in ("", "on"):
+        compare(ada, asked, complete=complete)
+        address = ada.post(f"/reports/{report_of(asked)}/verdicts/")["Location"]
+        start(person, UUID(address.split("/")[-2]))
+        shown = text(bo.get(address))
+        assert "Your decision" in shown
+        assert ("For 1 item, “did not happen” rests on absence from the file" in shown) == bool(complete)
+        assert ("absence" in shown) == bool(complete)
 
 
 def test_a_wrong_choice_is_refused_with_the_reason(ada: Any, superuser: Any, tenants: tuple[str, str]) -> None:

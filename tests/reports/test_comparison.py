@@ -10,7 +10,7 @@ from django.db import connections
 from fencewatch.dashboard.people.access import operator_context
 from fencewatch.workitems.models import Report
 from fencewatch.workitems.reports import reports
-from fencewatch.workitems.reports.columns import Columns, Covered, guessed, read
+from fencewatch.workitems.reports.columns import Columns, Covered, guessed, hash_of_key, read
 from fencewatch.workitems.reports.provider_file import describe
 from fencewatch.workitems.retention import tasks
 from fencewatch.workitems.states import State
@@ -18,7 +18,17 @@ from tests.factories.archive import archive_items
 from tests.factories.batches import decide, run, start
 from tests.factories.items import guard_off, make_item, row
 from tests.factories.people import add_person
-from tests.factories.provider_files import AT, covering, key_of, line, provider_file, unknown_payments
+from tests.factories.provider_files import (
+    AT,
+    covering,
+    key_of,
+    line,
+    note_references,
+    provider_file,
+    succeeded_payments,
+    unknown_payments,
+)
+from tests.factories.provider_files import findings_by_operation as findings
 
 HOUR = datetime.timedelta(hours=1)
 
@@ -29,7 +39,13 @@ def ada(tenants: tuple[str, str]) -> Any:
 
 
 def compare(
-    person: Any, lines: Any, *, tenant: bytes | None = None, covers: Covered | None = None, **columns: Any
+    person: Any,
+    lines: Any,
+    *,
+    tenant: bytes | None = None,
+    covers: Covered | None = None,
+    complete: bool = True,
+    **columns: Any,
 ) -> UUID:
     """Send a file as this person, and compare it."""
     file = provider_file(lines)
@@ -41,18 +57,8 @@ def compare(
         assert found is not None
         chosen = Columns(**{**guessed(found).stored, **columns})
         read_lines = read(file, described, chosen)
-        assert reports.compare(report, read_lines, chosen, covers or read_lines.covers)
+        assert reports.compare(report, read_lines, chosen, covers, complete=complete)
     return report
-
-
-def findings(superuser: Any, report: UUID) -> dict[str, str]:
-    """What the file says about each item, by its operation."""
-    return dict(
-        superuser.execute(
-            "SELECT k.operation_id, i.finding FROM report_item i JOIN item_key k USING (op_digest) WHERE report_id = %s",
-            [report],
-        ).fetchall()
-    )
 
 
 def test_each_item_gets_what_its_lines_say_together(ada: Any, superuser: Any, tenants: tuple[str, str]) -> None:
@@ -65,7 +71,7 @@ def test_each_item_gets_what_its_lines_say_together(ada: Any, superuser: Any, te
         "retried": [line("", "failed"), line("", "pending")],  # the provider tries again by itself
         "negative": [line("", "paid", amount="-12.50")],
         "pending": [line("", "pending")],
-        "odd": [line("", "paid"), line("", "chargeback?")],
+        "odd": [line("", "paid"), line("", "under review")],
         "absent": [],
     }
     keys = unknown_payments(superuser, tenants[0], *said)
@@ -126,7 +132,11 @@ def test_a_line_about_an_earlier_try_says_nothing_about_the_last_one(
     keys = unknown_payments(superuser, tenants[0], "op-1", "op-2")
     with guard_off(superuser):
         superuser.execute("UPDATE work_item SET effect_at = effect_at + interval '8 hours' WHERE operation_id = 'op-1'")
-    lines = [line("a", hours=-2), *(line(key, "failed") for key in keys.values()), line("b", hours=2)]
+    lines = [
+        line("a", "failed", hours=-2),
+        *(line(key, "failed") for key in keys.values()),
+        line("b", "failed", hours=2),
+    ]
     assert findings(superuser, compare(ada, lines)) == {"op-1": "not_covered", "op-2": "did_not_happen"}
 
 
@@ -185,7 +195,7 @@ def test_a_missing_item_is_judged_only_if_the_file_would_name_it(
     keys = unknown_payments(superuser, tenants[0], "op-1", "op-2", "named")
     with guard_off(superuser):
         superuser.execute(f"UPDATE work_item SET {changed} WHERE operation_id = 'op-1'")
-    day = [line("a", hours=-hours), line(keys["named"]), line("b", hours=hours)]
+    day = [line("a", "failed", hours=-hours), line(keys["named"]), line("b", "failed", hours=hours)]
     found = findings(superuser, compare(ada, day))
     assert found["op-1"] == "not_covered"
     assert found["op-2"] == ("absent" if hours > 1 else "not_covered")
@@ -231,6 +241,86 @@ def test_a_file_knows_nothing_from_after_it_was_sent(ada: Any, superuser: Any, t
     assert found.covers_until == found.sent_at
 
 
+def test_absence_counts_only_if_the_person_confirms_the_export(ada: Any, superuser: Any, tenants: Any) -> None:
+    keys = unknown_payments(superuser, tenants[0], "named", "lost")
+    lines = covering(line(keys["named"]))
+    assert findings(superuser, compare(ada, lines)) == {"named": "happened", "lost": "absent"}
+    assert findings(superuser, compare(ada, lines, complete=False)) == {"named": "happened", "lost": "not_covered"}
+
+
+def test_a_failed_try_of_several_rests_on_the_absence_of_the_last(ada: Any, superuser: Any, tenants: Any) -> None:
+    keys = unknown_payments(superuser, tenants[0], "named", "again")
+    with guard_off(superuser):
+        superuser.execute("UPDATE work_item SET effect_at = effect_at + interval '1 hour' WHERE operation_id = 'again'")
+    lines = covering(line(keys["named"]), line(keys["again"], "failed"))
+    assert findings(superuser, compare(ada, lines))["again"] == "absent"
+    assert findings(superuser, compare(ada, lines, complete=False))["again"] == "not_covered"
+
+
+def test_a_column_of_references_names_only_a_try_that_got_one(ada: Any, superuser: Any, tenants: Any) -> None:
+    succeeded_payments(superuser, tenants[0], done=1)
+    unknown_payments(superuser, tenants[0], "last", "earlier", "never")
+    note_references(superuser, {"done": "ch_1", "last": "ch_2", "earlier": "ch_3"})
+    superuser.execute("UPDATE provider_reference SET fence = fence - 1 WHERE reference = 'ch_3'")
+    found = findings(superuser, compare(ada, covering(line("ch_1", hours=1))))
+    assert found == {"last": "absent", "earlier": "not_covered", "never": "not_covered"}
+
+
+def test_each_item_that_succeeded_in_the_time_has_to_be_there(superuser: Any, tenants: Any) -> None:
+    """Also that of another tenant, unless the file is of one tenant's account. At the ends, clocks may differ."""
+    north = succeeded_payments(superuser, tenants[0], one=-3, two=3, before=-13, at_start=-11.9, at_end=11.9, began=0)
+    south = succeeded_payments(superuser, tenants[1], three=1)
+    succeeded_payments(superuser, tenants[0], "other.job", of_another_type=2)
+    unknown_payments(superuser, tenants[0], "lost")
+    with guard_off(superuser):
+        superuser.execute("UPDATE work_item SET first_effect_at = %s WHERE operation_id = 'began'", [AT - 20 * HOUR])
+    ada, one, two = add_person("ada", *tenants), line(north["one"], hours=-3), line(north["two"], hours=3)
+    three = line(south["three"], hours=1)
+    assert findings(superuser, compare(ada, covering(one, two, three))) == {"lost": "absent"}
+    assert findings(superuser, compare(ada, covering(one, three))) == {"lost": "not_covered"}
+    assert findings(superuser, compare(ada, covering(one, two))) == {"lost": "not_covered"}
+    account = bytes(row(tenants[0], "lost")["tenant_digest"])
+    assert findings(superuser, compare(ada, covering(one, two), tenant=account)) == {"lost": "absent"}
+
+
+def test_a_line_is_explained_by_any_item_that_the_person_may_see(ada: Any, superuser: Any, tenants: Any) -> None:
+    known = succeeded_payments(superuser, tenants[0], done=1, last_month=-700, next_week=170)
+    known |= succeeded_payments(superuser, tenants[0], "other.job", other=2)
+    known |= unknown_payments(superuser, tenants[0], "other and unknown", job_type="other.job")
+    make_item(State.FAILED_TERMINAL, tenants[0], "gave up")
+    known["gave up"] = key_of(superuser, tenants[0], "gave up")
+    with guard_off(superuser):
+        superuser.execute(
+            "UPDATE work_item SET first_effect_at = %(at)s, effect_at = %(at)s, effect_fence = fence"
+            " WHERE operation_id = 'gave up'",
+            {"at": AT},
+        )
+    foreign = succeeded_payments(superuser, tenants[1], foreign=1)
+    unknown_payments(superuser, tenants[0], "lost")
+    lines = [line(key, hours=1) for key in known.values()]
+    harmless = [line("strange", "failed"), line("", "fee"), line("strange", hours=-24 * 30)]
+    assert findings(superuser, compare(ada, covering(*lines, *harmless))) == {"lost": "absent"}
+    for more in (
+        line(foreign["foreign"]),
+        line("strange", "pending"),
+        line("strange", "refunded"),
+        line("strange", hours=24 * 30),  # it may have been booked late
+        ("soon", "strange", "1.00", "paid"),
+    ):
+        assert findings(superuser, compare(ada, covering(*lines, more))) == {"lost": "not_covered"}, more
+
+
+def test_pages_of_an_earlier_release_get_no_verdict_from_absence(ada: Any, superuser: Any, tenants: Any) -> None:
+    keys = unknown_payments(superuser, tenants[0], "named", "lost")
+    report, key = compare(ada, covering(line(keys["named"]))), hash_of_key(keys["named"])
+    with operator_context(ada.pk, writes=True), connections["default"].cursor() as cursor:
+        cursor.execute("SELECT * FROM fencewatch.key_columns('test.job', NULL, %s, %s)", [[b"x", key], [4, 7]])
+        assert cursor.fetchall() == [(7, 1)]
+        values = [report, [key], ["happened"], AT - 9 * HOUR, AT + 9 * HOUR]
+        cursor.execute("SELECT fencewatch.compare_report(%s, %s, %s, %s, %s, '{\"key\": 1}')", values)
+    assert findings(superuser, report) == {"named": "happened", "lost": "not_covered"}
+
+
 def test_others_see_neither_the_file_nor_its_items(ada: Any, superuser: Any, tenants: tuple[str, str]) -> None:
     keys = unknown_payments(superuser, tenants[0], "op-1")
     report = compare(ada, covering(line(keys["op-1"])))
@@ -268,12 +358,17 @@ def test_a_batch_of_the_verdicts_takes_two_persons_and_names_the_file(
         "succeeded",
         "in_provider_report",
     )
-    evidence = superuser.execute(
-        "SELECT DISTINCT t.evidence FROM audit_text t JOIN audit_entry e USING (entry_id) WHERE e.verb = 'verdict'"
-    ).fetchall()
-    assert len(evidence) == 1
-    assert "7 lines, which covers 2026-01-01 00:00 to 2026-01-02 00:00 UTC. It says that 2 of" in evidence[0][0]
-    assert bytes(found.sha256).hex() in evidence[0][0].replace(" ", "")
+    evidence = dict(
+        superuser.execute(
+            "SELECT k.operation_id, t.evidence FROM audit_text t JOIN audit_entry e USING (entry_id)"
+            " JOIN item_key k USING (op_digest) WHERE e.verb = 'verdict'"
+        ).fetchall()
+    )
+    assert evidence["paid"] == evidence["failed"] == evidence["absent"].removeprefix("This verdict rests on absence. ")
+    assert evidence["absent"] != evidence["failed"]
+    assert "7 lines, which covers 2026-01-01 00:00 to 2026-01-02 00:00 UTC. It says that 2 of" in evidence["paid"]
+    assert "For 1 of these the verdict rests on absence" in evidence["paid"]
+    assert bytes(found.sha256).hex() in evidence["paid"].replace(" ", "")
 
 
 def test_no_batch_is_made_of_items_that_have_all_changed(ada: Any, superuser: Any, tenants: tuple[str, str]) -> None:

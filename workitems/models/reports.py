@@ -22,6 +22,7 @@ class Report(ReadOnlyModel):
     covers_from = models.DateTimeField(null=True)
     covers_until = models.DateTimeField(null=True)
     lines_matched = models.IntegerField(null=True)
+    basis = models.JSONField(null=True)  # null: not compared yet, or by the rules of an earlier release
 
     objects = ReadOnlyQuerySet["Report"].as_manager()
 

@@ -146,7 +146,9 @@ BEGIN
     SELECT * INTO answer
       FROM fencewatch.act(of_verb => next_verb, of_item => i.op_digest, seen_state => i.state,
                           seen_fence => coalesce(i.asked_fence, i.fence), of_subject => NULL,
-                          given => b.given || i.given, body => NULL, why => b.why, proof => b.proof,
+                          given => b.given || i.given, body => NULL, why => b.why,
+                          proof => CASE WHEN i.given ? 'by_absence' THEN 'This verdict rests on absence. ' ELSE '' END
+                                   || b.proof,
                           of_token => gen_random_uuid(), of_batch => b.batch_id);
     PERFORM fencewatch.keep_result(
         i,

@@ -46,61 +46,80 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 $$;
 
 -- The hashes of the keys by which a provider may name an item: its idempotency key, and what the provider has called
--- its effects. A file's hexadecimal digits and UUIDs arrive in lower case (reports/columns.py).
-CREATE OR REPLACE FUNCTION fencewatch.keys_at_provider(of_tenant text, of_operation text, of_item bigint)
-RETURNS SETOF bytea
+-- its effects, with the fence under which that was noted. A file's hexadecimal digits and UUIDs arrive in lower case
+-- (reports/columns.py).
+CREATE OR REPLACE FUNCTION fencewatch.names_at_provider(of_tenant text, of_operation text, of_key uuid, of_item bigint)
+RETURNS TABLE (key bytea, is_reference boolean, fence bigint)
 LANGUAGE sql STABLE
 BEGIN ATOMIC
-    SELECT sha256(convert_to(fencewatch.identity_key(of_tenant, of_operation), 'UTF8'))
-    UNION   -- the provider may call it by this very key
-    SELECT sha256(convert_to(CASE WHEN p.reference ~ '^([0-9A-F]{64}|[0-9A-F]{8}(-[0-9A-F]{4}){3}-[0-9A-F]{12})$'
-                                  THEN lower(p.reference) ELSE p.reference END, 'UTF8'))
-      FROM fencewatch.provider_reference p
-     WHERE p.item_id = of_item;
+    SELECT sha256(convert_to(n.name, 'UTF8')), bool_and(n.fence IS NOT NULL), max(n.fence)
+      FROM (SELECT coalesce(of_key::text, fencewatch.hex_key(of_tenant, of_operation)), NULL
+            UNION ALL
+            SELECT CASE WHEN p.reference ~ '^([0-9A-F]{64}|[0-9A-F]{8}(-[0-9A-F]{4}){3}-[0-9A-F]{12})$'
+                        THEN lower(p.reference) ELSE p.reference END, p.fence
+              FROM fencewatch.provider_reference p
+             WHERE p.item_id = of_item) n (name, fence)
+     GROUP BY n.name;   -- the provider may call it by this very key
 END;
 
--- Keys of a job type that show whether a file is about it at all: of unknown items, and of some that succeeded in a
--- time. However large the table is, at most 200,000 rows are read for the latter, and 20,000 keys of each kind are
--- made.
-CREATE OR REPLACE FUNCTION fencewatch.known_at_provider(
-    of_type text, tenants bytea[], since timestamptz, until timestamptz)
-RETURNS TABLE (tenant_digest bytea, key bytea)
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-    WITH succeeded AS (
-        SELECT i.tenant_id, i.operation_id, i.item_id, i.tenant_digest, i.job_type
-          FROM fencewatch.items() i
-         WHERE i.state = 'succeeded' AND i.updated_at BETWEEN since AND until
-         LIMIT 200000)
-    SELECT w.tenant_digest, k.key
-      FROM ((SELECT i.tenant_id, i.operation_id, i.item_id, i.tenant_digest
-               FROM fencewatch.work_item i
-              WHERE i.state = 'unknown' AND NOT i.closed AND i.job_type = of_type AND i.tenant_digest = ANY (tenants)
-              LIMIT 20000)
+-- The keys of at most `most` items of these job types that succeeded in a time, and of as many that are unknown.
+CREATE OR REPLACE FUNCTION fencewatch.items_at_provider(
+    of_types text[], tenants bytea[], since timestamptz, until timestamptz, most int)
+RETURNS TABLE (item_id bigint, tenant_digest bytea, began_at timestamptz, succeeded_at timestamptz, key bytea,
+               is_reference boolean)
+LANGUAGE sql STABLE
+BEGIN ATOMIC
+    SELECT i.item_id, i.tenant_digest, i.first_effect_at, i.updated_at, n.key, n.is_reference
+      FROM ((SELECT w.tenant_id, w.operation_id, w.idempotency_key, w.item_id, w.tenant_digest, w.first_effect_at,
+                    w.updated_at
+               FROM fencewatch.work_item w
+              WHERE w.state = 'succeeded' AND w.updated_at BETWEEN since AND until
+                AND w.job_type = ANY (of_types) AND w.tenant_digest = ANY (tenants)
+              UNION ALL
+             SELECT a.tenant_id, a.operation_id, a.idempotency_key, a.item_id, a.tenant_digest, a.first_effect_at,
+                    a.updated_at
+               FROM fencewatch.archived_item a
+              WHERE a.state = 'succeeded' AND a.updated_at BETWEEN since AND until
+                AND a.job_type = ANY (of_types) AND a.tenant_digest = ANY (tenants)
+              LIMIT most)
             UNION ALL
-            (SELECT i.tenant_id, i.operation_id, i.item_id, i.tenant_digest
-               FROM succeeded i
-              WHERE i.job_type = of_type AND i.tenant_digest = ANY (tenants)
-              LIMIT 20000)) w
-     CROSS JOIN LATERAL fencewatch.keys_at_provider(w.tenant_id, w.operation_id, w.item_id) AS k (key)
-$$;
+            (SELECT w.tenant_id, w.operation_id, w.idempotency_key, w.item_id, w.tenant_digest, w.first_effect_at, NULL
+               FROM fencewatch.work_item w
+              WHERE w.state = 'unknown' AND NOT w.closed
+                AND w.job_type = ANY (of_types) AND w.tenant_digest = ANY (tenants)
+              LIMIT most)) i
+     CROSS JOIN LATERAL fencewatch.names_at_provider(i.tenant_id, i.operation_id, i.idempotency_key, i.item_id) n;
+END;
 
--- Which columns of a file hold keys of a job type, with the number of hits; the best one comes first. `keys` are
--- from the first lines, and `columns` says for each of them in which column it stands.
+-- Which of these keys, counted from 1, name an item of a job type that is unknown or succeeded in a time. Pages find
+-- the column of the keys by it, and the sign of a payment.
+CREATE OR REPLACE FUNCTION fencewatch.known_keys(
+    of_type text, of_tenant bytea, keys bytea[], since timestamptz, until timestamptz)
+RETURNS TABLE (place bigint, is_reference boolean, has_succeeded boolean)
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_custom_plan
+SET jit = off AS $$
+DECLARE
+    tenants bytea[] := fencewatch.tenants_of_report(of_tenant);
+BEGIN
+    RETURN QUERY
+    SELECT k.place, i.is_reference, i.succeeded_at IS NOT NULL
+      FROM fencewatch.items_at_provider(ARRAY[of_type], tenants, since, until, 50000) i
+      JOIN unnest(keys) WITH ORDINALITY AS k (key, place) ON k.key = i.key;
+END $$;
+
+-- For pages of schema 5 and before: the columns that hold keys of a job type, with the number of hits, the best first.
 CREATE OR REPLACE FUNCTION fencewatch.key_columns(of_type text, of_tenant bytea, keys bytea[], columns int[])
 RETURNS TABLE (number int, hits bigint)
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT c.number, count(*)
-      FROM unnest(keys, columns) AS c (key, number)
-     WHERE c.key IN (SELECT k.key FROM fencewatch.known_at_provider(
-                         of_type, fencewatch.tenants_of_report(of_tenant),
-                         clock_timestamp() - interval '7 days', clock_timestamp()) k)
-     GROUP BY c.number
-     ORDER BY count(*) DESC, c.number
+    SELECT columns[k.place], count(*)
+      FROM fencewatch.known_keys(of_type, of_tenant, keys, clock_timestamp() - interval '7 days', clock_timestamp()) k
+     GROUP BY 1
+     ORDER BY 2 DESC, 1
 $$;
 
 -- What the lines about one item mean together. A payment that the file lists twice may have been made twice. Lines
 -- that contradict each other, refunds, and values without a meaning lead to no verdict. A line that says no may be
--- about an earlier try, unless there was only one or the file covers the last one.
+-- about an earlier try, unless there was only one: then the verdict rests on the absence of the last one.
 CREATE OR REPLACE FUNCTION fencewatch.finding(
     happened numeric, did_not numeric, negative numeric, not_known numeric, neither numeric, is_shared boolean,
     had_one_try boolean, is_covered boolean)
@@ -112,8 +131,7 @@ RETURN CASE WHEN happened > 1 THEN 'twice'
             WHEN negative > 0 THEN 'negative'
             WHEN not_known > 0 THEN 'no_meaning'
             WHEN happened > 0 THEN 'happened'
-            WHEN did_not > 0 AND (had_one_try OR is_covered) THEN 'did_not_happen'
-            WHEN did_not > 0 THEN 'not_covered'
+            WHEN did_not > 0 AND had_one_try THEN 'did_not_happen'
             WHEN neither > 0 THEN 'no_meaning'
             WHEN is_covered THEN 'absent'
             ELSE 'not_covered' END;
@@ -135,15 +153,95 @@ RETURN NOT w.foreign_claimed
        AND greatest(w.effect_at, w.updated_at) + make_interval(secs => t.lease_seconds + t.settle_seconds)
            < until - interval '15 minutes';
 
--- Compare a file with the unknown items of its job type, and remember what its columns mean. `keys` and `says` have
--- one entry for each line. `since` and `until` are the time that the file covers; null: nobody knows. False: there
--- is no such file.
-CREATE OR REPLACE FUNCTION fencewatch.compare_report(
-    of_report uuid, keys bytea[], says text[], since timestamptz, until timestamptz, columns jsonb)
+-- Those of these keys that name no item of the person's tenants: none that has begun and did not succeed, and none that
+-- succeeded around this time, in the 90 days before it, or later.
+CREATE OR REPLACE FUNCTION fencewatch.strange_keys(keys bytea[], since timestamptz, until timestamptz) RETURNS bytea[]
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_custom_plan SET jit = off
+AS $$
+DECLARE
+    tenants bytea[] := fencewatch.tenants_of_report(NULL);
+    types text[] := ARRAY(SELECT t.name FROM fencewatch.job_type t WHERE t.target IN ('C', 'D'));
+    part record;
+BEGIN
+    keys := ARRAY(
+        SELECT unnest(keys)
+        EXCEPT
+        SELECT n.key
+          FROM (SELECT w.tenant_id, w.operation_id, w.idempotency_key, w.item_id
+                  FROM fencewatch.work_item w
+                 WHERE (w.state = 'queued' OR w.state = 'claimed' AND w.attempts > 0 OR w.closed
+                        OR w.state = 'failed_terminal' AND NOT w.closed)
+                   AND w.effect_at IS NOT NULL AND w.job_type = ANY (types) AND w.tenant_digest = ANY (tenants)
+                 LIMIT 100000) i
+         CROSS JOIN LATERAL fencewatch.names_at_provider(i.tenant_id, i.operation_id, i.idempotency_key, i.item_id) n);
+    FOR part IN VALUES (since, until, 500000), (since - interval '90 days', since, 100000), (until, 'infinity', 100000)
+    LOOP
+        EXIT WHEN keys <@ ARRAY[''::bytea];   -- a line without a key is nobody's
+        keys := ARRAY(SELECT unnest(keys)
+                      EXCEPT
+                      SELECT i.key
+                        FROM fencewatch.items_at_provider(types, tenants, part.column1, part.column2, part.column3) i);
+    END LOOP;
+    RETURN keys;
+END $$;
+
+-- What speaks against a file that somebody calls complete. `missing`: how many of the items that `succeeded` in its
+-- time it lacks. `unexplained`: the numbers of the lines that may be payments, and belong to no item. `by_reference`:
+-- the column has the provider's own ids, so it cannot name an attempt whose answer was lost. `tenants`: those of which
+-- it lists a payment; for the others it may be the file of another account.
+CREATE OR REPLACE FUNCTION fencewatch.gaps_of_report(
+    r fencewatch.report, keys bytea[], says text[], numbers int[], since timestamptz, until timestamptz,
+    OUT succeeded bigint, OUT missing bigint, OUT unexplained int[], OUT by_reference boolean, OUT tenants bytea[])
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_custom_plan SET jit = off
+AS $$
+DECLARE
+    of_tenants bytea[] := fencewatch.tenants_of_report(r.tenant_digest);
+    -- Lines without a zone reach further than the time that they cover.
+    earliest timestamptz := since - interval '2 days';
+    latest timestamptz := until + interval '2 days';
+    strange bytea[];
+BEGIN
+    WITH line AS (
+        SELECT l.key, bool_or(l.says = 'happened') AS is_payment, max(l.number) > 0 AS needs_item
+          FROM unnest(keys, says, numbers) AS l (key, says, number)
+         GROUP BY l.key),
+    pair AS MATERIALIZED (
+        SELECT i.item_id, i.tenant_digest, i.is_reference, l.key, l.is_payment, l.needs_item,
+               least(i.began_at, i.succeeded_at) > since + interval '15 minutes'
+                   AND i.succeeded_at < until - interval '15 minutes' AS is_due
+          FROM fencewatch.items_at_provider(ARRAY[r.job_type], of_tenants, earliest, latest, 1000001) i
+          FULL JOIN line l ON l.key = i.key),
+    due AS (SELECT bool_or(p.key IS NOT NULL) AS is_named FROM pair p WHERE p.is_due GROUP BY p.item_id)
+    SELECT (SELECT count(*) FROM due), (SELECT count(*) FROM due d WHERE NOT d.is_named),
+           array_agg(p.key) FILTER (WHERE p.item_id IS NULL AND p.needs_item),
+           coalesce(bool_or(p.is_reference AND p.key IS NOT NULL), false),
+           -- Beyond its limit, the list of items is not whole, and vouches for nobody.
+           CASE WHEN count(*) FILTER (WHERE NOT p.is_reference) <= 1000000
+                THEN array_agg(DISTINCT p.tenant_digest) FILTER (WHERE p.is_payment AND p.item_id IS NOT NULL) END
+      INTO succeeded, missing, strange, by_reference, tenants
+      FROM pair p;
+    IF strange IS NOT NULL THEN
+        strange := fencewatch.strange_keys(strange, earliest, latest);
+    END IF;
+    unexplained := ARRAY(SELECT l.number FROM unnest(keys, numbers) AS l (key, number)
+                          WHERE l.number > 0 AND l.key IN (SELECT unnest(strange))
+                          ORDER BY l.number);
+END $$;
+
+-- Compare a file with the unknown items of its job type, and remember what its columns mean. `keys`, `says` and
+-- `numbers` have one entry for each line; the number is 0 unless the line may be a payment of the time from `since` to
+-- `until`, which the file covers (null: nobody knows). `of_basis` is kept with the result. Absence counts only if its
+-- key `complete` is true, and nothing speaks against that. False: there is no such file.
+CREATE OR REPLACE FUNCTION fencewatch.compare_lines(
+    of_report uuid, keys bytea[], says text[], numbers int[], since timestamptz, until timestamptz, columns jsonb,
+    of_basis jsonb)
 RETURNS boolean
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     r fencewatch.report;
+    gaps record;
+    vouched bytea[];
+    by_reference boolean;
 BEGIN
     SELECT * INTO r
       FROM fencewatch.report o
@@ -155,10 +253,20 @@ BEGIN
         RETURN false;
     END IF;
     until := CASE WHEN until > r.sent_at THEN r.sent_at ELSE until END;   -- no file knows what happened later
+    IF of_basis -> 'complete' = 'true' AND since IS NOT NULL THEN
+        SELECT * INTO gaps FROM fencewatch.gaps_of_report(r, keys, says, numbers, since, until);
+        vouched := CASE WHEN gaps.missing = 0 AND gaps.unexplained = '{}' THEN gaps.tenants END;
+        by_reference := gaps.by_reference;
+        of_basis := of_basis || jsonb_build_object(
+            'succeeded', gaps.succeeded, 'missing', gaps.missing, 'unexplained', cardinality(gaps.unexplained),
+            'first_unexplained', gaps.unexplained[:10], 'by_reference', by_reference,
+            'has_payment', gaps.tenants IS NOT NULL);
+    END IF;
     DELETE FROM fencewatch.report_item i WHERE i.report_id = of_report;
-    PERFORM fencewatch.find_items(r, keys, says, since, until);
+    PERFORM fencewatch.write_findings(r, keys, says, since, until, vouched, by_reference);
     UPDATE fencewatch.report o
-       SET compared_at = clock_timestamp(), chosen = columns, covers_from = since, covers_until = until,
+       SET compared_at = clock_timestamp(), chosen = columns, basis = of_basis, covers_from = since,
+           covers_until = until,
            lines_matched = (SELECT coalesce(sum(i.lines), 0) FROM fencewatch.report_item i
                              WHERE i.report_id = of_report)
      WHERE o.report_id = of_report;
@@ -173,12 +281,21 @@ BEGIN
     RETURN true;
 END $$;
 
--- Write what the file says about each unknown item. An item that is not in the file did not happen only if the file
--- covers its time, and if it names another item of the same tenant: otherwise it may be the wrong file or column.
-CREATE OR REPLACE FUNCTION fencewatch.find_items(
-    r fencewatch.report, keys bytea[], says text[], since timestamptz, until timestamptz)
+-- For pages of schema 5 and before. They do not ask whether a file is complete, so absence proves nothing.
+CREATE OR REPLACE FUNCTION fencewatch.compare_report(
+    of_report uuid, keys bytea[], says text[], since timestamptz, until timestamptz, columns jsonb)
+RETURNS boolean
+LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT fencewatch.compare_lines(of_report, keys, says, NULL, since, until, columns, NULL)
+$$;
+
+-- Write what the file says about each unknown item. Absence counts only for the `vouched` tenants; and, in a column of
+-- the provider's ids, only for an item whose last attempt got such an id.
+CREATE OR REPLACE FUNCTION fencewatch.write_findings(
+    r fencewatch.report, keys bytea[], says text[], since timestamptz, until timestamptz, vouched bytea[],
+    by_reference boolean)
 RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_custom_plan AS $$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_custom_plan SET jit = off AS $$
 DECLARE
     tenants bytea[] := fencewatch.tenants_of_report(r.tenant_digest);
     safe_timelines bigint[] := fencewatch.safe_timelines();
@@ -189,17 +306,15 @@ BEGIN
                count(*) FILTER (WHERE l.says = 'did_not_happen') AS did_not,
                count(*) FILTER (WHERE l.says = 'negative') AS negative,
                count(*) FILTER (WHERE l.says = 'not_known') AS not_known,
-               count(*) FILTER (WHERE l.says = 'neither') AS neither
+               count(*) FILTER (WHERE l.says IN ('neither', 'fee')) AS neither
           FROM unnest(keys, says) AS l (key, says)
          GROUP BY l.key),
-    named AS MATERIALIZED (
-        SELECT array_agg(DISTINCT k.tenant_digest) AS tenants
-          FROM fencewatch.known_at_provider(r.job_type, tenants, since, until) k
-          JOIN line l ON l.key = k.key),
     item AS MATERIALIZED (
         SELECT w.op_digest, w.tenant_digest, w.updated_at, k.key, count(*) OVER (PARTITION BY k.key) > 1 AS is_shared,
                w.first_effect_at = w.effect_at AND NOT w.foreign_claimed AND late.tried IS NULL AS had_one_try,
-               fencewatch.is_covered(w, t, safe_timelines, since, until)
+               w.tenant_digest = ANY (vouched)
+                   AND (NOT by_reference OR k.fence >= w.effect_fence)
+                   AND fencewatch.is_covered(w, t, safe_timelines, since, until)
                    AND late.tried IS DISTINCT FROM 'complete' AS is_covered
           FROM fencewatch.work_item w
           JOIN fencewatch.job_type t ON t.name = w.job_type
@@ -207,23 +322,15 @@ BEGIN
          CROSS JOIN LATERAL (SELECT CASE WHEN w.fence IS DISTINCT FROM w.effect_fence
                                          THEN fencewatch.late_outcome_of(w.item_id) END
                              OFFSET 0) late (tried)
-         CROSS JOIN LATERAL fencewatch.keys_at_provider(w.tenant_id, w.operation_id, w.item_id) AS k (key)
-         WHERE w.state = 'unknown' AND NOT w.closed AND w.job_type = r.job_type AND w.tenant_digest = ANY (tenants)),
-    counted AS (
-        SELECT i.op_digest, i.tenant_digest, i.updated_at, i.had_one_try, i.is_covered,
-               coalesce(sum(l.lines), 0) AS lines, sum(l.happened) AS happened, sum(l.did_not) AS did_not,
-               sum(l.negative) AS negative, sum(l.not_known) AS not_known, sum(l.neither) AS neither,
-               bool_or(i.is_shared AND l.key IS NOT NULL) AS is_shared
-          FROM item i
-          LEFT JOIN line l ON l.key = i.key
-         GROUP BY i.op_digest, i.tenant_digest, i.updated_at, i.had_one_try, i.is_covered)
+         CROSS JOIN LATERAL fencewatch.names_at_provider(w.tenant_id, w.operation_id, w.idempotency_key, w.item_id) k
+         WHERE w.state = 'unknown' AND NOT w.closed AND w.job_type = r.job_type AND w.tenant_digest = ANY (tenants))
     INSERT INTO fencewatch.report_item (report_id, op_digest, tenant_digest, unknown_since, lines, finding)
-    SELECT r.report_id, c.op_digest, c.tenant_digest, c.updated_at, c.lines,
-           fencewatch.finding(c.happened, c.did_not, c.negative, c.not_known, c.neither, c.is_shared, c.had_one_try,
-                              c.is_covered
-                              AND (c.tenant_digest = ANY (n.tenants)
-                                   OR bool_or(c.lines > 0) OVER (PARTITION BY c.tenant_digest)))
-      FROM counted c, named n;
+    SELECT r.report_id, i.op_digest, i.tenant_digest, i.updated_at, coalesce(sum(l.lines), 0),
+           fencewatch.finding(sum(l.happened), sum(l.did_not), sum(l.negative), sum(l.not_known), sum(l.neither),
+                              bool_or(i.is_shared AND l.key IS NOT NULL), i.had_one_try, bool_or(i.is_covered))
+      FROM item i
+      LEFT JOIN line l ON l.key = i.key
+     GROUP BY i.op_digest, i.tenant_digest, i.updated_at, i.had_one_try;
 END $$;
 
 -- Remove files whose day is over, in steps: at most ten files, and at most `most` rows of their items. If the answer
@@ -269,6 +376,7 @@ CREATE POLICY web_own ON report_item FOR SELECT TO fencewatch_web
 CREATE POLICY web_read ON report_columns FOR SELECT TO fencewatch_web
     USING ((SELECT fencewatch.context_user()) IS NOT NULL);
 GRANT EXECUTE ON FUNCTION
-    fencewatch.open_report, fencewatch.keep_report_part, fencewatch.key_columns, fencewatch.compare_report
+    fencewatch.open_report, fencewatch.keep_report_part, fencewatch.known_keys, fencewatch.compare_lines,
+    fencewatch.key_columns, fencewatch.compare_report
     TO fencewatch_web;
 GRANT EXECUTE ON FUNCTION fencewatch.forget_reports TO fencewatch_keeper;

@@ -1,33 +1,48 @@
 """`fencewatch report`: compare a provider's file with unknown items. The token says which person does it."""
 
 from argparse import ArgumentParser
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 from django.conf import settings
-from django.core.management.base import BaseCommand, CommandError
+from django.core.management.base import CommandError
 
 from fencewatch.dashboard.management.caller import Caller
 from fencewatch.dashboard.pages.report_findings import findings_of
-from fencewatch.dashboard.people.access import TooSlow
+from fencewatch.dashboard.pages.report_reading import first_lines, reading_of, skipped_of, why_not_absent
+from fencewatch.dashboard.people.access import Person, TooSlow
+from fencewatch.workitems.invisible import visible
+from fencewatch.workitems.management.terminal import PlainCommand
+from fencewatch.workitems.models import Report
 from fencewatch.workitems.operations.sentences import why
 from fencewatch.workitems.queries.figures import BadFilter, Filters
 from fencewatch.workitems.reports import reports
 from fencewatch.workitems.reports.columns import read
-from fencewatch.workitems.reports.provider_file import ENCODINGS, describe
+from fencewatch.workitems.reports.moments import DATE_ORDERS
+from fencewatch.workitems.reports.provider_file import ENCODINGS, Described, describe
 from fencewatch.workitems.reports.table import BadFile
 from fencewatch.workitems.states import State
 
 
-class Command(BaseCommand):
+class Command(PlainCommand):
     help = (
-        "Compare a provider's CSV file with the unknown items of a job type, and say what it proves. FENCEWATCH_TOKEN or a"
+        "Compare a provider's report with the unknown items of a job type, and say what it proves. FENCEWATCH_TOKEN or a"
         " file contains your token (`fencewatch token add`). Run it on a host that serves the pages."
     )
 
     def add_arguments(self, parser: ArgumentParser) -> None:
-        parser.add_argument("file", type=Path)
-        parser.add_argument("--job-type", required=True)
+        parser.add_argument("file", type=Path, help="CSV, xlsx, camt.053, JSON or JSON Lines")
+        parser.add_argument("--job-type", required=True, type=visible)
+        parser.add_argument(
+            "--tenant", type=visible, help="whose account the file is of: its name or its digest (tn_…)"
+        )
+        parser.add_argument(
+            "--complete",
+            action="store_true",
+            help="confirm that the export is complete and includes pending payments; only then can absence count",
+        )
+        parser.add_argument("--date-order", choices=DATE_ORDERS, help="for dates such as 03/04/2026")
         parser.add_argument("--encoding", choices=[name for name in ENCODINGS if name], default="")
         parser.add_argument("--prepare", action="store_true", help="make a batch of the verdicts; nothing changes yet")
         parser.add_argument("--token-file", type=Path, help="file with the token, instead of FENCEWATCH_TOKEN")
@@ -45,20 +60,55 @@ class Command(BaseCommand):
         try:
             with options["file"].open("rb") as file:
                 described = describe(file, encoding=options["encoding"])
-                with caller.context(writes=True):
-                    report = reports.keep(file, described, job_type=options["job_type"], tenant=None)
+                with caller.context(writes=True) as person:
+                    tenant = _tenant(person, options["tenant"])
+                    report = reports.keep(file, described, job_type=options["job_type"], tenant=tenant)
                     columns = reports.remembered(options["job_type"], described)
                 if report is None:
                     raise CommandError(why("not_permitted"))
                 if columns is None:
                     raise CommandError(f"say what its columns mean, once: {settings.URL}/reports/{report}/")
+                columns = replace(columns, date_order=options["date_order"] or columns.date_order)
                 lines = read(file, described, columns)
+            if len(lines.date_orders) > 1:
+                raise CommandError(
+                    "day and month could be swapped in this file. Add --date-order day-first or month-first."
+                )
             with caller.context(writes=True):
-                reports.compare(report, lines, columns, lines.covers)
+                reports.compare(report, lines, columns, complete=options["complete"])
                 found, kept = findings_of(report), reports.find(report)
-                batch = reports.make_batch(kept) if kept and options["prepare"] else None
-        except (OSError, BadFile, TooSlow, reports.NoBatch) as error:
+        except (OSError, BadFile, TooSlow) as error:
             raise CommandError(str(error)) from None
+        if kept is None:
+            raise CommandError("this file is no longer kept. Run the command again.")
+        self._print_reading(kept, described)
         self.stdout.write("\n".join(f"{one.count:>8,}  {one.title}. {one.meaning}" for one in found))
-        if batch:
-            self.stdout.write(f"Nothing has changed yet. Next: fencewatch batch start {batch} --reason …")
+        if any(one.code == "not_covered" for one in found):
+            self.stdout.write(
+                "\n".join(f"{'':10}{doubt}" for doubt in why_not_absent(kept, described, flag="--complete"))
+            )
+        if options["prepare"]:
+            self._prepare(caller, kept)
+
+    def _print_reading(self, report: Report, described: Described) -> None:
+        self.stdout.write(reading_of(report, described))
+        for one in first_lines(report, described):
+            self.stdout.write(f"Line {one.number:,}: {' · '.join(filter(None, one.texts))} → {one.says}")
+        self.stdout.write(f"{skipped_of(described)}\n\n")
+
+    def _prepare(self, caller: Caller, report: Report) -> None:
+        try:
+            with caller.context(writes=True):
+                batch = reports.make_batch(report)
+        except (TooSlow, reports.NoBatch) as error:
+            raise CommandError(str(error)) from None
+        self.stdout.write(f"Nothing has changed yet. Next: fencewatch batch start {batch} --reason …")
+
+
+def _tenant(person: Person, named: str | None) -> bytes | None:
+    found = None if named is None else person.find_tenant(named)
+    if named is not None and found is None:
+        raise CommandError(
+            "no tenant that you see has this name, or several have it. `fencewatch tenant list` shows all."
+        )
+    return None if found is None else found.digest

@@ -6,8 +6,8 @@ from fencewatch.workitems.migrating import AddColumn
 
 
 class Migration(migrations.Migration):
-    """A report says whether an item's absence from it counts, and why not."""
+    """A report keeps what its comparison rested on (operations/reports.sql)."""
 
     atomic = False
     dependencies: ClassVar = [("workitems", "0008_double_effects")]
-    operations: ClassVar = [AddColumn("report", "absence", "jsonb")]
+    operations: ClassVar = [AddColumn("report", "basis", "jsonb")]

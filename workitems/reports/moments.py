@@ -1,0 +1,132 @@
+"""Dates and times as providers, banks and spreadsheets write them."""
+
+import datetime
+import math
+import re
+import unicodedata
+from functools import lru_cache
+from typing import NamedTuple
+
+YEARS = range(2000, 9000)  # other times do not pass through PostgreSQL and Python
+DATE_ORDERS = ("day-first", "month-first")
+HOUR, DAY = 3_600, 86_400
+_SPREADSHEET_EPOCH = 25_569  # the number of the day 1970-01-01
+_MONTHS = (  # how their names begin in English, German, Dutch, French, Spanish, Italian and Portuguese
+    "jan|ene|gen", "fe[bv]", "mar|mrz|maa|mrt", "a[pvb]r", "ma[yig]|mei", "jun|juin|giu",
+    "jul|juil|lug", "aug|aou|ago", "se[pt]", "o[ckut]t", "nov", "de[cz]|dic",
+)  # fmt: skip
+_CLOCK = re.compile(
+    r"(\d\d?):(\d\d)(?::(\d\d)(?:[.,]\d+)?)?\s*(?:([ap])\.?\s?m\b\.?)?\s*"
+    r"(z\b|utc|gmt)?(?:\s?([-+])(\d\d?):?(\d\d)?\b)?",
+    re.IGNORECASE,
+)
+_NUMBER = re.compile(r"(\d{5}|\d{10}|\d{13}|\d{16})(?:[.,](\d+))?")
+_COMPACT = re.compile(r"(\d{8})(\d{6})")
+
+
+class Moment(NamedTuple):
+    """A time in Unix seconds, for each order of day and month; NaN: impossible in that order.
+
+    The true time is up to `before` seconds earlier or `after` seconds later: a date lasts a day, and a time without a
+    zone may be local anywhere on earth.
+    """
+
+    day_first: float
+    month_first: float
+    before: float = 0
+    after: float = 0
+
+
+NO_MOMENT = Moment(math.nan, math.nan)
+
+
+def moment_of(text: str, *, in_utc: bool = False) -> Moment:
+    """The time that a text names, or `NO_MOMENT`. `in_utc`: that is the zone if the text has none."""
+    text = text.strip()
+    if len(text) > 80:
+        return NO_MOMENT
+    if len(text) > 14 and (text[4] == "-" or text[8] == "T"):  # the commonest spelling takes the quickest way
+        try:
+            at = datetime.datetime.fromisoformat(text)
+        except ValueError:
+            pass
+        else:
+            seconds = (at if at.tzinfo else at.replace(tzinfo=datetime.UTC)).timestamp()
+            return _moment(seconds, seconds, in_utc or bool(at.tzinfo)) if at.year in YEARS else NO_MOMENT
+    if clock := _CLOCK.search(text):
+        return _with_clock(_days_of(f"{text[: clock.start()]} {text[clock.end() :]}"), clock, in_utc)
+    if number := _NUMBER.fullmatch(text):
+        return _counted(number[1], number[2], in_utc)
+    if compact := _COMPACT.fullmatch(text):
+        return moment_of(f"{compact[1]} {compact[2][:2]}:{compact[2][2:4]}:{compact[2][4:]}", in_utc=in_utc)
+    return _moment(*_days_of(text), in_utc, lasts=DAY)
+
+
+def moments_of(text: str) -> tuple[datetime.datetime, datetime.datetime] | None:
+    """The first and the last moment that a text may mean, in either order of day and month. None: it is no time."""
+    found = moment_of(text)
+    times = [at for at in found[:2] if not math.isnan(at)]
+    return (in_time(min(times) - found.before), in_time(max(times) + found.after)) if times else None
+
+
+def in_time(seconds: float) -> datetime.datetime:
+    """Unix seconds as a time in UTC."""
+    return datetime.datetime.fromtimestamp(seconds, datetime.UTC)
+
+
+def _moment(day_first: float, month_first: float, has_zone: bool, lasts: float = 0) -> Moment:
+    if has_zone:
+        return Moment(day_first, month_first, 0, lasts)
+    return Moment(day_first, month_first, 14 * HOUR, lasts + 12 * HOUR)
+
+
+def _with_clock(days: tuple[float, float], clock: re.Match[str], in_utc: bool) -> Moment:
+    hour, minute, second, half, zone, sign, zone_hours, zone_minutes = clock.groups()
+    if int(hour) > (12 if half else 24) or int(minute) > 59:
+        return NO_MOMENT
+    hours = int(hour) % 12 + (12 if half in "pP" else 0) if half else int(hour)
+    seconds = hours * HOUR + int(minute) * 60 + int(second or 0)
+    if sign:
+        seconds -= int(f"{sign}1") * (int(zone_hours) * HOUR + int(zone_minutes or 0) * 60)
+    return _moment(days[0] + seconds, days[1] + seconds, in_utc or bool(zone or sign))
+
+
+def _counted(whole: str, fraction: str | None, in_utc: bool) -> Moment:
+    """A spreadsheet's number of a day; or Unix seconds, milliseconds or microseconds."""
+    number = float(f"{whole}.{fraction or 0}")
+    if len(whole) > 5:
+        seconds = number / 10 ** (len(whole) - 10)
+        return Moment(seconds, seconds) if in_time(seconds).year in YEARS else NO_MOMENT
+    seconds = round((number - _SPREADSHEET_EPOCH) * DAY)
+    return _moment(seconds, seconds, in_utc, 0 if fraction else DAY) if in_time(seconds).year in YEARS else NO_MOMENT
+
+
+@lru_cache(maxsize=4096)
+def _days_of(text: str) -> tuple[float, float]:
+    """When the day begins in UTC, with the day first and with the month first."""
+    plain = unicodedata.normalize("NFKD", text.partition("(")[0].lower()).encode("ascii", "replace").decode()
+    numbers = re.findall(r"\d+", plain)
+    words = re.findall("[a-z]{3,}", plain.replace("?", ""))
+    # The name of a weekday stands before that of the month, and may begin like one: mardi, martes.
+    named = [number for word in words for number, name in enumerate(_MONTHS, start=1) if re.match(name, word)][-1:]
+    if len(numbers) == 1 and len(numbers[0]) == 8 and not words:
+        numbers = [numbers[0][:4], numbers[0][4:6], numbers[0][6:]]
+    if len(numbers) == 2 and named:
+        day, year = sorted(numbers, key=len)
+        return (_day(year, str(named[0]), day),) * 2
+    if len(numbers) != 3:
+        return math.nan, math.nan
+    first, second, third = numbers
+    if len(first) == 4:
+        return (_day(first, second, third),) * 2
+    return _day(third, second, first), _day(third, first, second)
+
+
+def _day(year: str, month: str, day: str) -> float:
+    if len(year) not in (2, 4) or max(len(month), len(day)) > 2:
+        return math.nan
+    try:
+        at = datetime.datetime(int(year if len(year) == 4 else f"20{year}"), int(month), int(day), tzinfo=datetime.UTC)
+    except ValueError:
+        return math.nan
+    return at.timestamp() if at.year in YEARS else math.nan
