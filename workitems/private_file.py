@@ -1,28 +1,30 @@
 """Private files: they hold secrets, and only their owner may read them. No message repeats their content."""
 
 import re
-import tomllib
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
+from fencewatch.workitems import toml_text
 from fencewatch.workitems.errors import FencewatchError
+from fencewatch.workitems.text_file import BadText, read_path
+
+MOST_BYTES = 1 << 20
 
 
 class BadFile(FencewatchError):
     """A private file cannot be understood; the message names the entry and the fault, never an address."""
 
 
-def read_private(path: Path) -> str:
+def read_private(path: Path, *, most_bytes: int = MOST_BYTES) -> str:
     """The text of a private file. Raises: BadFile, as `read_toml`."""
     try:
-        if path.stat().st_mode & 0o077:
-            raise BadFile("holds secrets and is open to others: `chmod 600` it.")
-        return path.read_text(encoding="utf-8")
-    except OSError as error:
-        raise BadFile(f"cannot be read: {error.strerror}.") from None
-    except UnicodeDecodeError:
-        raise BadFile("is no text in UTF-8.") from None
+        text = read_path(path, most_bytes=most_bytes)
+    except BadText as error:
+        raise BadFile(str(error)) from None
+    if path.stat().st_mode & 0o077:
+        raise BadFile("holds secrets and is open to others: `chmod 600` it.")
+    return text
 
 
 def read_toml(path: Path) -> dict[str, Any]:
@@ -31,10 +33,10 @@ def read_toml(path: Path) -> dict[str, Any]:
     Raises: BadFile, whose message continues a sentence that begins with the file's name.
     """
     try:
-        return tomllib.loads(read_private(path))
-    except tomllib.TOMLDecodeError as error:
-        place = re.search(r"at line \d+, column \d+|at end of document", str(error))
-        raise BadFile(f"is no TOML {place[0] if place else 'as it stands'}.") from None
+        return toml_text.parse(read_private(path))
+    except toml_text.BadToml as error:
+        place = f"line {error.line}, column {error.column}" if error.line else "end of document"
+        raise BadFile(f"is no TOML at {place}. {error}") from None
 
 
 def named_entries[T](

@@ -1,6 +1,9 @@
 """Text as editors, shells and spreadsheets save it: UTF-8 or UTF-16, with or without a byte order mark."""
 
 import codecs
+import os
+import stat
+from pathlib import Path
 from typing import IO
 
 from fencewatch.workitems.errors import FencewatchError
@@ -37,3 +40,20 @@ def read_text(file: IO[bytes], *, most_bytes: int) -> str:
         line = data[: error.start].decode(encoding, errors="replace").count("\n") + 1
         raise BadText(f"is no text in {encoding.upper()} in line {line}. Save the file as UTF-8.") from None
     return text.lstrip("\ufeff").replace("\r\n", "\n").replace("\r", "\n")
+
+
+def read_path(path: Path, *, most_bytes: int) -> str:
+    """As `read_text`, of a file or a pipe. Raises: BadText."""
+    try:
+        # Without O_NONBLOCK, a pipe that nobody writes to would never open.
+        with open(path, "rb", opener=lambda name, flags: os.open(name, flags | os.O_NONBLOCK)) as file:
+            mode = os.fstat(file.fileno()).st_mode
+            if not (stat.S_ISREG(mode) or stat.S_ISFIFO(mode)):
+                raise BadText("is a device, not a file.")
+            os.set_blocking(file.fileno(), True)
+            text = read_text(file, most_bytes=most_bytes)
+    except OSError as error:
+        raise BadText(f"cannot be read: {error.strerror}.") from None
+    if stat.S_ISFIFO(mode) and not text:
+        raise BadText("is a pipe that nobody writes to.")
+    return text

@@ -22,7 +22,6 @@ FAULTS = [
     (TYPE + 'owner = """payments\n\nlease = "1m"\n', 3, "no TOML"),
     (TYPE + 'owner = "a"\nowner = "b"\n', 4, "no TOML"),
     (TYPE + "owner = " + "[" * 2_000, 3, "no TOML"),
-    (TYPE.encode() + 'owner = "München"'.encode("cp1252"), 3, "Save the file as UTF-8"),
     ("[job_type.refund]\n", 1, "Did you mean job_types?"),
     ('\nowner = "a"\n' + TYPE, 2, "belongs under"),
     ('[[job_types]]\nname = "refund"\n', 1, "a table for each job type"),
@@ -108,6 +107,11 @@ def test_no_part_of_a_schema_is_fetched(read, system, schema):
 @pytest.mark.parametrize("line_end", ["\r\n", "\r"])
 def test_encoding_and_line_ends_change_nothing(read, encoding, line_end):
     assert read(GOOD.replace("\n", line_end).encode(encoding)) == read(GOOD)
+
+
+def test_another_encoding_is_refused_with_its_line(read):
+    with pytest.raises(BadFile, match=r"in line 3\. Save the file as UTF-8"):
+        read(GOOD.encode("cp1252"))
 
 
 def test_an_accent_that_is_saved_apart_from_its_letter_names_the_same_team(read):

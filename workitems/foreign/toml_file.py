@@ -1,6 +1,5 @@
 """A TOML file whose faults are reported with their line. No message repeats a value, since it may be a secret."""
 
-import codecs
 import difflib
 import re
 import tomllib
@@ -9,15 +8,21 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, NoReturn, Self
 
+from fencewatch.workitems import toml_text
 from fencewatch.workitems.errors import FencewatchError
+from fencewatch.workitems.text_file import BadText, read_path
 
 LIMIT_BYTES = 256 * 1024
 _SEARCHED_CHARS = 4 * LIMIT_BYTES  # then the search for a key's line gives up
 _UNITS = {"s": 1, "m": 60, "h": 3_600, "d": 86_400}
 _DURATION = re.compile(r"([0-9]{1,9}) ?(s|sec|seconds?|m|min|minutes?|h|hours?|d|days?)")
-_PLACE = re.compile(r"(.*) \(at (?:line (\d+), column \d+|end of document)\)", re.DOTALL)
-_KINDS = {str: "a text in quotes", int: "a whole number", bool: "true or false", list: "a list", dict: "a table"}
-_MARKS = {"utf-32": (codecs.BOM_UTF32_LE, codecs.BOM_UTF32_BE), "utf-16": (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)}
+_KINDS = {
+    str: "a text in quotes",
+    int: "a whole number without quotes",
+    bool: "true or false",
+    list: "a list",
+    dict: "a table",
+}
 
 type Keys = tuple[str, ...]
 
@@ -27,23 +32,11 @@ class BadFile(FencewatchError):
 
 
 def read_text(path: Path) -> str:
-    """The text of a small file, in UTF-8 or with a byte order mark. Raises: BadFile."""
+    """The text of a small file. Raises: BadFile."""
     try:
-        with path.open("rb") as opened:
-            data = opened.read(LIMIT_BYTES + 1)
-    except OSError as error:
-        raise BadFile(f"{path} cannot be read: {error.strerror}.") from None
-    if len(data) > LIMIT_BYTES:
-        raise BadFile(f"{path} is larger than {LIMIT_BYTES // 1024} KiB.")
-    encoding = next((name for name, marks in _MARKS.items() if data.startswith(marks)), "utf-8")
-    if encoding == "utf-8" and 0 in data[:2]:  # UTF-16 without a mark
-        encoding = "utf-16-le" if data[0] else "utf-16-be"
-    try:
-        text = data.decode(encoding)
-    except UnicodeDecodeError as error:
-        line = data[: error.start].decode(encoding, errors="replace").count("\n") + 1
-        raise BadFile(f"{path}, line {line}: this is no text in {encoding.upper()}. Save the file as UTF-8.") from None
-    return text.lstrip("\ufeff").replace("\r\n", "\n").replace("\r", "\n")
+        return read_path(path, most_bytes=LIMIT_BYTES)
+    except BadText as error:
+        raise BadFile(f"{path} {error}") from None
 
 
 @dataclass(frozen=True)
@@ -60,9 +53,11 @@ class Table:
         """The top of a file."""
         text = read_text(path)
         try:
-            return cls(path, text, (), tomllib.loads(text))
-        except (ValueError, RecursionError) as error:
-            raise BadFile(f"{path}, {_syntax_fault(error, text)}") from None
+            return cls(path, text, (), toml_text.parse(text))
+        except toml_text.BadToml as error:
+            line = error.line or max((line for line, _, _ in _statements(text)), default=1)
+            column = f" at column {error.column}" if error.column else ""
+            raise BadFile(f"{path}, line {line}: this is no TOML{column}. {error}") from None
 
     def __contains__(self, key: str) -> bool:
         return key in self.values
@@ -101,6 +96,8 @@ class Table:
     def text(self, key: str, default: str = "", *, most: int = 200) -> str:
         """One line of text."""
         value = self.get(key, str, default)
+        if sign := next((sign for sign in value if not (sign.isascii() or sign.isprintable())), ""):
+            self.refuse(key, f"has an unusual space or an invisible character (U+{ord(sign):04X}). Type it again.")
         if key in self and not (value.strip() and len(value) <= most and value.isprintable()):
             self.refuse(key, f"must be one line of 1 to {most:,} characters.")
         return value
@@ -147,19 +144,6 @@ def _advice(key: str, known: Collection[str]) -> str:
     return f"Did you mean {similar[0]}?" if similar else f"The keys are {', '.join(known)}."
 
 
-def _syntax_fault(error: Exception, text: str) -> str:
-    found = _PLACE.fullmatch(str(error))
-    cause = found[1][:200] if found else "A value is too long or too deep"
-    # Without a line, the fault is a value that never ends.
-    line = int(found[2]) if found and found[2] else max((line for line, _, _ in _statements(text)), default=1)
-    content = text.split("\n")[line - 1]
-    if re.search("[“”„‘’]", content):
-        cause += '. Use straight quotes (")'
-    elif re.search("[\u00a0\u200b\u202f\u3000]", content):
-        cause += ". The line has an unusual space: type it again"
-    return f"line {line}: this is no TOML. {cause}."
-
-
 def _statements(text: str) -> Iterator[tuple[int, Keys, Mapping[str, Any]]]:
     """The first line, the table and the content of each header and assignment. The last one may be unfinished.
 
@@ -176,7 +160,7 @@ def _statements(text: str) -> Iterator[tuple[int, Keys, Mapping[str, Any]]]:
             break
         try:
             content = tomllib.loads(statement)
-        except (ValueError, RecursionError):
+        except tomllib.TOMLDecodeError:
             continue
         if statement.lstrip().startswith("["):
             table, content = _keys_of(content), {}

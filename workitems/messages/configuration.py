@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
+from fencewatch.workitems.invisible import visible
 from fencewatch.workitems.private_file import BadFile, named_entries, read_toml
 
 BROKERS = ("amqp", "amqps", "redis", "rediss")
@@ -95,7 +96,7 @@ def _source(entry: Mapping[str, Any]) -> Source:
     _only(entry, {"name", "url", "queue", "tenants", "job_types", "redeliver_seconds"})
     seconds = entry.get("redeliver_seconds", REDELIVER_SECONDS)
     if not isinstance(seconds, int) or isinstance(seconds, bool) or not 1 <= seconds <= 43_200:
-        raise BadFile("needs redeliver_seconds from 1 to 43,200.")
+        raise BadFile("needs redeliver_seconds from 1 to 43,200, without quotes.")
     return Source(
         name=entry["name"],
         url=_url(entry, SCHEMES),
@@ -141,7 +142,13 @@ def _queue(entry: Mapping[str, Any]) -> str:
 
 
 def _words(entry: Mapping[str, Any], key: str) -> tuple[str, ...]:
-    words = entry.get(key, [])
+    if key not in entry:
+        return ()
+    words = entry[key]
+    if words == []:
+        raise BadFile(f"has an empty list of {key}. Name at least one, or remove the source if it shall take nothing.")
     if not isinstance(words, list) or len(words) > MOST_WORDS or not all(isinstance(w, str) and w for w in words):
-        raise BadFile(f"needs {key} to be a list of at most {MOST_WORDS} texts.")
+        raise BadFile(f"needs {key} to be a list of 1 to {MOST_WORDS} texts.")
+    if key == "job_types" and any(word != visible(word) for word in words):
+        raise BadFile("has a job type with an invisible character, or a space around it. Type it again.")
     return tuple(words)

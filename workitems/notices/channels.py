@@ -19,6 +19,7 @@ from typing import Any
 
 import apprise
 
+from fencewatch.workitems.invisible import visible
 from fencewatch.workitems.private_file import BadFile, named_entries, read_toml
 from fencewatch.workitems.states import State
 
@@ -151,13 +152,15 @@ def _words(entry: Mapping[str, Any], key: str, *, most: int, default: tuple[str,
     given = entry.get(key)
     if not isinstance(given, list) or not 1 <= len(given) <= most or not all(isinstance(v, str) and v for v in given):
         raise BadFile(f"needs {key}: a list of 1 to {most} texts.")
+    if key == "job_types" and any(word != visible(word) for word in given):  # it would silently match nothing
+        raise BadFile("has a job type with an invisible character, or a space around it. Type it again.")
     return tuple(dict.fromkeys(given))
 
 
 def _number(entry: Mapping[str, Any], key: str, *, default: int, most: int) -> int:
     given = entry.get(key, default)
     if isinstance(given, bool) or not isinstance(given, int) or not 1 <= given <= most:
-        raise BadFile(f"needs {key}: a whole number from 1 to {most}.")
+        raise BadFile(f"needs {key}: a whole number from 1 to {most}, without quotes.")
     return given
 
 
