@@ -9,10 +9,27 @@ fail() { echo "$1" >&2; exit 1; }
 
 needs() { [ -d "/etc/$1" ] || fail "There is no /etc/$1. Install the package first: apt-get install $2"; }
 
+python() { "$(realpath /opt/fencewatch)/bin/python" -P -X utf8 -c "$@"; }
+
+# Each variable of the file in one plain line, however the file was written and saved.
+read_lines() {
+    python '
+import pathlib, sys
+from fencewatch.workitems.project.environment_lines import MOST_BYTES, spelled, variables_of
+from fencewatch.workitems.text_file import BadText, read_path
+try:
+    for name, value in variables_of(read_path(pathlib.Path(sys.argv[1]), most_bytes=MOST_BYTES)).items():
+        print(f"{name}={spelled(value)}")
+except BadText as error:
+    sys.exit(f"{sys.argv[1]} {error}")' "$all"
+}
+
+lines() { printf '%s\n' "$plain"; }
+
 # The variables without any secret but those named. The units say where they listen, and the proxy has https.
 variables() {
-    grep '^FENCEWATCH_' "$all" | grep -Ev '^[A-Z_]*(DATABASE_URL|_KEY|_TOKEN|_BIND|_INSECURE_HTTP)=' || true
-    grep -E "^FENCEWATCH_($1)=" "$all"
+    lines | grep -Ev '^[A-Z0-9_]*(DATABASE_URL|_KEY|_TOKEN|_BIND|_INSECURE_HTTP)=' || true
+    lines | grep -E "^FENCEWATCH_($1)="
 }
 
 # Only root can read these files. systemd hands the variables to the process.
@@ -20,23 +37,28 @@ keep() { install -D -m 600 /dev/stdin "/etc/fencewatch/$1.env"; }
 
 through_pgbouncer() {
     sed -E -e '/^FENCEWATCH_(POOL_SIZE|MESSAGES|NOTICES)=/d' \
-        -e '/^[A-Z_]*DATABASE_URL=/s#@.*#@127.0.0.1:6432/main#' \
-        -e '/^FENCEWATCH_OTHER_DATABASES=/s#([a-z][a-z0-9_-]*)=[^ "]+#\1=127.0.0.1:6432/\1#g'
+        -e "/^[A-Z_]*DATABASE_URL=/s#=([\"']?)([^@]*)@.*#=\\1\\2@127.0.0.1:6432/main\\1#" \
+        -e '/^FENCEWATCH_OTHER_DATABASES=/s#([a-z][a-z0-9_-]*)=[^ "'\'']+#\1=127.0.0.1:6432/\1#g'
     echo FENCEWATCH_POOL_SIZE=0
 }
 
 users_of_pgbouncer() {
-    /opt/fencewatch/bin/python -c '
-import re, sys, urllib.parse
-for pair in re.findall(r"DATABASE_URL=\w+://([^:]*):([^@]*)@", sys.stdin.read()):
-    print(*("\"%s\"" % urllib.parse.unquote(part).replace("\"", "\"\"") for part in pair))'
+    python '
+import sys, urllib.parse
+from fencewatch.workitems.project.environment_lines import variables_of
+for name, url in variables_of(sys.stdin.read()).items():
+    if name.endswith("DATABASE_URL"):
+        pair = url.partition("://")[2].partition("@")[0].split(":", 1)
+        if len(pair) == 2:
+            print(*("\"%s\"" % urllib.parse.unquote(part).replace("\"", "\"\"") for part in pair))'
 }
 
 units() {
     [ -x /opt/fencewatch/bin/fencewatch ] || fail "Install Fencewatch first, in a Python environment at /opt/fencewatch."
     [ -f "$all" ] || fail "Name the file that \`fencewatch setup\` wrote: sh $0 $kind fencewatch.env"
-    grep -q '^FENCEWATCH_URL=https://' "$all" || fail "Set FENCEWATCH_URL in $all to the https address of the proxy."
-    grep -q '^FENCEWATCH_PROXY_ADDRESSES=.' "$all" || fail "Set FENCEWATCH_PROXY_ADDRESSES in $all to the proxy's IP address."
+    plain=$(read_lines)
+    lines | grep -q '^FENCEWATCH_URL=.\?https://' || fail "Set FENCEWATCH_URL in $all to the https address of the proxy."
+    lines | grep -q '^FENCEWATCH_PROXY_ADDRESSES=.' || fail "Set FENCEWATCH_PROXY_ADDRESSES in $all to the proxy's IP address."
     cp -R "$here"/units/. /etc/systemd/system/
     variables INTAKE_DATABASE_URL | keep intake
 }

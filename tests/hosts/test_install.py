@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from fencewatch.workitems.project import environment_lines
 from fencewatch.workitems.project.environment_file import needed_by
 from tests.fixtures.cluster import ROLES
 from tests.hosts.network import SHIPPED, Host, network, until
@@ -58,6 +59,17 @@ def test_the_pages_are_led_through_a_pgbouncer_that_starts_again_by_itself(host:
     host.run("systemctl", "start", "pgbouncer")
     host.run("systemctl", "kill", "--signal=KILL", "pgbouncer")
     until(lambda: host.log("pgbouncer").count("process up") == 2, "PgBouncer runs again")
+
+
+def test_quotes_exports_and_windows_line_ends_in_the_file_change_nothing(host: Host) -> None:
+    host.install("pages", "all.env")
+    results = [host.path("/etc/fencewatch/pages.env"), host.path("/etc/pgbouncer/userlist.txt")]
+    plain = [file.read_text() for file in results]
+    lines = (f"export {name}='{value.strip('"')}' # why\r\n" for name, value in (SECRETS | OTHERS).items())
+    host.write("/all.env", "\ufeff" + "".join(lines).replace("sslmode=require", "sslmode=require&sslsni=1"))
+    host.install("pages", "all.env")
+    assert results[1].read_text() == plain[1]
+    assert environment_lines.variables_of(results[0].read_text()) == environment_lines.variables_of(plain[0])
 
 
 def test_what_is_missing_is_said_before_anything_is_written(host: Host) -> None:

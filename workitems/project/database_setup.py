@@ -4,6 +4,7 @@ import os
 import re
 import secrets
 from collections.abc import Callable, Mapping, Sequence
+from itertools import cycle
 from typing import Any
 from urllib.parse import quote, urlencode
 
@@ -72,14 +73,14 @@ def addresses(
     A known address of that database stays as it is: somebody may have written it, since the project uses a pooler.
     """
     rest = {name: value for name, value in connection.items() if name.startswith("ssl")}
-    host, port = connection.get("host", ""), connection.get("port", "")
-    if host.startswith("/"):  # a socket
-        rest["host"], host = host, ""
-    elif ":" in host:  # an IPv6 address
-        host = f"[{host}]"
-    place = f"{host}{f':{port}' if port else ''}/{quote(connection['dbname'], safe='')}"
+    hosts, ports = connection.get("host", ""), connection.get("port", "").split(",")
+    if hosts.startswith("/"):  # a socket
+        rest["host"], hosts = hosts, ""
+    servers = ",".join(map(_server, hosts.split(","), cycle(ports)))  # one port holds for all hosts
+    query = f"?{urlencode(rest, quote_via=quote)}" if rest else ""  # libpq takes no + for a space
+    place = f"{servers}/{quote(connection['dbname'], safe='')}{query}"
     new = {
-        VARIABLES[role]: f"postgresql://fencewatch_{role}:{password}@{place}{f'?{urlencode(rest)}' if rest else ''}"
+        VARIABLES[role]: f"postgresql://fencewatch_{role}:{quote(password, safe='')}@{place}"
         for role, password in of_roles.items()
     }
     return new | {
@@ -87,6 +88,11 @@ def addresses(
         for variable in new.keys() & known.keys()
         if conninfo_to_dict(known[variable]).get("dbname") == connection["dbname"]
     }
+
+
+def _server(host: str, port: str) -> str:
+    name = quote(host.strip("[]"), safe=":")  # an IPv6 address may end with a zone, such as %eth0
+    return (f"[{name}]" if ":" in name else name) + (f":{port}" if port else "")
 
 
 def statements(project: Project | None, of_roles: Mapping[str, str], *, database: str) -> list[str]:

@@ -1,17 +1,25 @@
-"""The file `fencewatch.env`: what `fencewatch setup` wrote down for the other commands, with passwords and keys.
-
-Each line is NAME=value without quotes, so that systemd, Docker and a shell can read it too. Only a list of
-databases has spaces, and stands in quotes.
-"""
+"""The file `fencewatch.env`: what `fencewatch setup` wrote down for the other commands, with passwords and keys."""
 
 import os
 import re
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from pathlib import Path
 
 from django.core.exceptions import ImproperlyConfigured
 
 from fencewatch.workitems.private_file import BadFile, read_private
+from fencewatch.workitems.project.environment_lines import (
+    HEADING,
+    MOST_BYTES,
+    PREFIX,
+    Line,
+    is_earlier_heading,
+    lines_of,
+    spelled,
+    variables_of,
+)
+from fencewatch.workitems.text_file import BadText
 
 NAME = "fencewatch.env"
 # The secrets that each of these processes gets. All other commands are for administrators, and get every one.
@@ -24,8 +32,6 @@ _SECRETS_OF = {
     "intake": ("INTAKE_DATABASE_URL",),
     "pages": ("WEB_DATABASE_URL", "ACCOUNTS_DATABASE_URL", "SECRET_KEY", "CONTEXT_KEY", "METRICS_TOKEN"),
 }
-_LINE = re.compile(r"(FENCEWATCH_[A-Z_]+)=(\S*)")
-_LIST = re.compile(r'(FENCEWATCH_(?:OTHER_DATABASES|REPLICAS))="?([^"]*)"?')
 
 
 def path() -> Path:
@@ -38,22 +44,14 @@ def read() -> dict[str, str]:
 
     Raises: ImproperlyConfigured, which names the file and the line.
     """
-    file = path()
-    if not file.exists():
-        return {}
     try:
-        lines = read_private(file).splitlines()
-    except BadFile as error:
-        raise ImproperlyConfigured(f"{file} {error}") from None
-    found: dict[str, str] = {}
-    for number, line in enumerate(lines, start=1):
-        if not line.strip() or line.startswith("#"):
-            continue
-        match = _LIST.fullmatch(line.strip()) or _LINE.fullmatch(line.strip())
-        if match is None:
-            raise ImproperlyConfigured(f"{file} is wrong in line {number}: each line is FENCEWATCH_NAME=value.")
-        found[match[1]] = match[2]
-    return found
+        return variables_of(_text())
+    except (BadFile, BadText) as error:
+        raise ImproperlyConfigured(f"{path()} {error}") from None
+
+
+def _text() -> str:
+    return read_private(path(), most_bytes=MOST_BYTES) if path().exists() else ""
 
 
 def load(*, process: str = "") -> None:
@@ -82,14 +80,49 @@ def needed_by(process: str, variables: Mapping[str, str]) -> dict[str, str]:
     return {name: value for name, value in variables.items() if name in needed or not is_secret(name)}
 
 
+def can_hold(value: str) -> bool:
+    """Whether a line of the file can hold this value."""
+    return not re.search(r"[\n\r\0\ud800-\udfff]", value)
+
+
 def write(variables: Mapping[str, str]) -> None:
-    """Write the file so that only this user can read it. The old content stays until the new one is complete."""
+    """Write the file so that only this user can read it. The old content stays until the new one is complete.
+
+    Comments and other programs' variables stay. So does a line whose value stays: the previous release may read it.
+    Raises: ImproperlyConfigured.
+    """
+    if unfit := [name for name, value in variables.items() if not can_hold(value)]:
+        raise ImproperlyConfigured(f"{path()} cannot hold {unfit[0]}, which is not one line of text.")
+    known = read()
+    lines = list(lines_of(_text() or HEADING))
+    renewed = [Line(line.number, HEADING) if is_earlier_heading(line) else line for line in lines]
+    staying = {name for name in variables if known.get(name) == variables[name]}
+    # A line that stays may need the earlier heading, or refer to a variable that changes.
+    gentle = (_changed(one, variables, staying=staying) for one in (renewed, lines))
+    text = next((one for one in gentle if _means(one, variables)), _changed(renewed, variables, staying=set()))
     file = path()
     new = file.with_name(f"{file.name}.new")
     new.unlink(missing_ok=True)
-    text = "".join(f'{name}="{value}"\n' if " " in value else f"{name}={value}\n" for name, value in variables.items())
     with os.fdopen(os.open(new, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w", encoding="utf-8") as opened:
-        opened.write(f"# Written by `fencewatch setup`. It holds passwords and keys: keep it private.\n{text}")
+        opened.write(text)
         opened.flush()
         os.fsync(opened.fileno())
     new.replace(file)
+
+
+def _changed(lines: Sequence[Line], variables: Mapping[str, str], *, staying: set[str]) -> str:
+    there = {line.name for line in lines}
+    text = []
+    for line in (*lines, *(Line(0, f"{name}=", name) for name in variables if name not in there)):
+        if line.name in variables:
+            text.append(line if line.name in staying else replace(line, value=spelled(variables[line.name])))
+        elif not line.name.startswith(PREFIX):
+            text.append(line)
+    return "".join(map(str, text))
+
+
+def _means(text: str, variables: Mapping[str, str]) -> bool:
+    try:
+        return variables_of(text) == variables
+    except BadText:
+        return False

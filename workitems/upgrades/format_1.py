@@ -76,12 +76,12 @@ def upgrade(
             (has_teams,) = cursor.fetchone()
             cursor.connection.execute(step_down.encode())
             _require_stop(cursor)  # a supervisor may have started one again
-            # Before the commit, so that no new password is lost. A line of the file cannot hold a space.
+            # Before the commit, so that no new password is lost.
             environment_file.write(storable(variables))
     except (psycopg.Error, DatabaseError) as error:
         raise CannotSetUp(_about(error)) from None
     remarks += [
-        f"{name} has a space, so it stays in the environment" for name in variables.keys() - storable(variables)
+        f"{name} has a line end, so it stays in the environment" for name in variables.keys() - storable(variables)
     ]
     remarks += ["nothing is removed or archived until you set rules with `fencewatch retention`"]
     remarks += ["approvers now decide only for their own teams; `fencewatch team add` adds one"] * has_teams
@@ -100,7 +100,7 @@ def about_script(new_passwords: Mapping[str, str]) -> str:
 
 def storable(variables: Mapping[str, str]) -> dict[str, str]:
     """Those of the variables that fencewatch.env can hold."""
-    return {name: value for name, value in variables.items() if len(value.split()) < 2}
+    return {name: value for name, value in variables.items() if environment_file.can_hold(value)}
 
 
 def forget_search_paths(variables: Mapping[str, str]) -> None:
