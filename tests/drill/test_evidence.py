@@ -10,7 +10,7 @@ import pytest
 from fencewatch.workitems.drill import evidence
 from fencewatch.workitems.drill.verdicts import Result
 from fencewatch.workitems.jobs import Target
-from fencewatch.workitems.readiness.controls import ALWAYS_DRILLED
+from fencewatch.workitems.readiness.controls import ALWAYS_DRILLED, FAULTS
 from tests.factories.jobs import define_and_sync
 
 pytestmark = pytest.mark.usefixtures("own_job_types")
@@ -77,10 +77,42 @@ def test_a_file_that_was_changed_by_accident_or_is_something_else_is_refused(
         evidence.read(file)
     for content in ("", "[]", "{}", '{"checksum": 1}', json.dumps({**whole, "more": 1}), "\xff"):
         file.write_text(content, encoding="latin-1")
-        with pytest.raises(evidence.BadEvidence, match="no evidence"):
+        with pytest.raises(evidence.BadEvidence, match=r"no evidence|no text in UTF-8"):
             evidence.read(file)
     with pytest.raises(evidence.BadEvidence, match="cannot be read"):
         evidence.read(tmp_path / "missing.json")
+
+
+SAVED = evidence.Evidence(
+    drill="6f1c0f0e-3c56-4f0b-9d55-2b1f4a0c7e11",
+    job_type="pay_back",
+    fingerprint="ab",
+    place="staging",
+    ended_at="2026-03-01T14:30:00+00:00",
+    results=[{"fault": next(iter(FAULTS)), "passed": True, "says": "One effect."}],
+)
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-16-be"])
+def test_a_file_may_be_saved_again_on_windows(encoding: str, tmp_path: Path) -> None:
+    file = tmp_path / "file.json"
+    evidence.write(SAVED, file)
+    file.write_text(file.read_text(), encoding=encoding, newline="\r\n")
+    assert evidence.read(file) == SAVED
+
+
+@pytest.mark.parametrize(
+    ("part", "times", "says"),
+    [
+        ('{\n "a": secret}', 1, r"not valid JSON at line 2, column 7\.$"),
+        ("[", 100_000, "nested deeper than 64 levels"),
+        (" ", 2**20 + 1, "larger than 1 MiB"),
+    ],
+)
+def test_a_refusal_names_the_place_or_the_limit(part: str, times: int, says: str, tmp_path: Path) -> None:
+    (tmp_path / "file.json").write_text(part * times)
+    with pytest.raises(evidence.BadEvidence, match=says):
+        evidence.read(tmp_path / "file.json")
 
 
 def test_nobody_adds_a_result_without_an_audit_entry(found: evidence.Evidence) -> None:

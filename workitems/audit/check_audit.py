@@ -12,15 +12,20 @@ Needs only the standard library, and for signatures the package cryptography.
 """
 
 import argparse
+import array
 import base64
 import binascii
+import bisect
+import codecs
 import hashlib
 import io
+import itertools
 import json
+import os
 import re
 import sys
 import zipfile
-from pathlib import Path
+import zlib
 
 NAMES = (
     "entry_id", "at", "xid", "actor", "actor_rights", "os_user", "db_role", "verb", "outcome", "outcome_reason",
@@ -36,6 +41,27 @@ LOST_PERIOD = "RESTORE: entries from {lost_since} to {lost_until} are lost; redo
 LOST_SEALS = "published and lost: seals {first_seal} to {last_seal}, sealed from {first_sealed_at} to {last_sealed_at}"
 LOSSLESS = "a move or a restore that is recorded as lossless"
 
+MIB = 1 << 20
+MOST_DOCUMENT_BYTES = 32 * MIB  # a proof or a manifest; the longest proof has about 25 MiB in UTF-16
+MOST_BYTES = MIB  # a file of keys, a rotation, a line of an export, and the ZIP's list of files
+MOST_VALUES = 1_000_000  # of one JSON text; the longest proof has half as many
+MOST_DEPTH = 64
+MOST_SEALS_BYTES = 2048 * MIB  # of seals.jsonl, which is about as much as its seals need in memory
+# An export may unpack to so many bytes, or to so many times its size. Hashes keep a real one far below that ratio.
+MOST_UNPACKED_BYTES, MOST_RATIO = 64 * MIB, 200
+DAMAGED = (
+    LookupError,
+    TypeError,
+    ValueError,
+    AttributeError,
+    OverflowError,
+    EOFError,
+    NotImplementedError,
+    zipfile.BadZipFile,
+    zlib.error,
+)
+STRING = re.compile(r'"[^"]*"')
+
 
 class Wrong(Exception):
     """The log, the proof or the export does not fit together. The message says where."""
@@ -43,6 +69,85 @@ class Wrong(Exception):
 
 class Unchecked(Exception):
     """The check could not be made. The message says why."""
+
+
+class Chain:
+    """Seals by their rising numbers, packed into 88 bytes each, because an export may have millions."""
+
+    def __init__(self):
+        self.numbers, self.counts, self.hashes = array.array("Q"), array.array("Q"), bytearray()
+
+    def add(self, seal, entries, total, root, chained):
+        if len(root) != 32:
+            raise Wrong(f"the root of seal {seal} is no hash")
+        self.numbers.append(seal)
+        self.counts.extend((entries, total))
+        self.hashes += root + chained
+
+    def get(self, seal):
+        """Its entries, total, root and chained hash; None if the chain has no such seal."""
+        at = bisect.bisect_left(self.numbers, seal)
+        if at == len(self.numbers) or self.numbers[at] != seal:
+            return None
+        both = bytes(self.hashes[64 * at : 64 * at + 64])
+        return self.counts[2 * at], self.counts[2 * at + 1], both[:32], both[32:]
+
+
+class ZipInPieces(io.BufferedReader):
+    """zipfile reads its list of files at once, however long it is. All else is read in small pieces."""
+
+    def read(self, size=-1):
+        if size is not None and size > MOST_BYTES:
+            raise Unchecked("the ZIP's list of files is larger than 1 MiB")
+        return super().read(size)
+
+
+def blocks_of(file):
+    return iter(lambda: file.read(1 << 16), b"")
+
+
+def text_of(file, name, most):
+    """A text as editors and shells save it: UTF-8 or UTF-16, with or without a byte order mark, with any line ends."""
+    data = b"".join(itertools.islice(blocks_of(file), (most >> 16) + 1))
+    if len(data) > most:
+        raise Unchecked(f"{name} is larger than {most // MIB} MiB")
+    encoding = "utf-8"
+    if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
+        encoding = "utf-16"
+    elif data[:2].count(0) == 1:
+        encoding = "utf-16-le" if data[0] else "utf-16-be"
+    return data.decode(encoding).lstrip("\ufeff").replace("\r\n", "\n").replace("\r", "\n")
+
+
+def read_file(path, most=MOST_BYTES):
+    with open(path, "rb") as file:
+        return text_of(file, path, most)
+
+
+def json_of(text, name, first_line=1):
+    """The value of a JSON text that begins in this line of a file."""
+    if len(text) > MOST_VALUES or text.count("[") + text.count("{") > MOST_DEPTH:
+        if sum(map(text.count, ",[{")) > MOST_VALUES or text.count('"') > 4 * MOST_VALUES:
+            raise Unchecked(f"{name} has more than {MOST_VALUES:,} values")
+        bare = STRING.sub("", text.replace("\\\\", "").replace('\\"', ""))
+        steps = (1 if found.group() in "[{" else -1 for found in re.finditer(r"[\[\]{}]", bare))
+        if any(depth > MOST_DEPTH for depth in itertools.accumulate(itertools.islice(steps, 2 * MOST_VALUES))):
+            raise Unchecked(f"{name} is nested deeper than {MOST_DEPTH} levels")
+    try:
+        return json.loads(text)
+    except json.JSONDecodeError as error:
+        line = first_line + error.lineno - 1
+        raise Wrong(f"{name} is not valid JSON at line {line}, column {error.colno}") from None
+
+
+def lines_of(archive, name):
+    """The values of a file of JSON Lines, one at a time."""
+    with archive.open(name) as file:
+        lines = io.BufferedReader(file, 1 << 16)
+        for number, line in enumerate(iter(lambda: lines.readline(MOST_BYTES + 1), b""), 1):
+            if len(line) > MOST_BYTES:
+                raise Unchecked(f"line {number} of {name} is longer than 1 MiB")
+            yield json_of(line.decode().rstrip("\n"), name, number)
 
 
 def sha256(data):
@@ -88,7 +193,7 @@ def chained_of(previous, seal, entries, total, root):
     return sha256(previous + numbers + root)
 
 
-def check_entry(line, roots):
+def check_entry(line, seals):
     """Compare an entry with the root of its batch, and its reason with the salted hash in the entry."""
     name = f"entry {line['entry'].get('entry_id')}"
     text = line.get("text")
@@ -96,9 +201,10 @@ def check_entry(line, roots):
         salted = bytes.fromhex(text["salt"]) + f"{text['reason']}\x01{text['evidence']}".encode()
         if sha256(salted).hex() != line["entry"].get("text_hash"):
             raise Wrong(f"{name}: the reason or the evidence is not what was written")
-    if line["seal"] not in roots:
+    seal = seals.get(line["seal"])
+    if seal is None:
         raise Wrong(f"{name}: seal {line['seal']} is not part of the chain")
-    entries, root = roots[line["seal"]]
+    entries, _, root, _ = seal
     if line["of"] != entries:
         raise Wrong(f"{name}: its batch has {entries} entries, not {line['of']}")
     if root_of(leaf_of(line["entry"]), line["place"], entries, line["path"]) != root:
@@ -106,8 +212,8 @@ def check_entry(line, roots):
 
 
 def chain_of(document, chain):
-    """A chain as number -> (entries, root), as number -> (total, chained hash), and its restores in words."""
-    roots, hashes, before, last = {}, {}, bytes.fromhex(document["previous"]), None
+    """The seals of a chain, and its restores in words."""
+    seals, before, last = Chain(), bytes.fromhex(document["previous"]), None
     restores = document.get("restores", ())
     after_gap = {line["seal"] for line in restores if facts_of(line).get("last_seal") == line["seal"] - 1}
     for seal, entries, total, root in chain:
@@ -115,23 +221,24 @@ def chain_of(document, chain):
         if not follows or (last is not None and total != last[1] + entries):
             raise Wrong(f"seal {seal} does not follow from the seal before it")
         before = chained_of(before, seal, entries, total, bytes.fromhex(root))
-        roots[seal], hashes[seal], last = (entries, bytes.fromhex(root)), (total, before), (seal, total)
-    return roots, hashes, "".join(check_restore(line, roots) for line in restores)
+        seals.add(seal, entries, total, bytes.fromhex(root), before)
+        last = seal, total
+    return seals, "".join(check_restore(line, seals) for line in restores)
 
 
 def facts_of(line):
     """The subject of an entry that records a restore."""
     if line["entry"]["verb"] not in ("restored", "seals_lost"):
         raise Wrong(f"entry {line['entry']['entry_id']} records no restore")
-    return json.loads(line["entry"]["subject"])
+    return json_of(line["entry"]["subject"], "the subject of a restore")
 
 
-def check_restore(line, roots):
+def check_restore(line, seals):
     """Check an entry that records a restore; returns it in words, after a line break."""
-    check_entry(line, roots)
+    check_entry(line, seals)
     facts = facts_of(line)
     words = LOST_SEALS if "last_seal" in facts else LOST_PERIOD if facts.get("lost_since") else LOSSLESS
-    return "\n" + re.sub(r"[^ -~]", "?", f"entry {line['entry']['entry_id']}: {words.format_map(facts)}")
+    return "\n" + printable(f"entry {line['entry']['entry_id']}: {words.format_map(facts)}")
 
 
 def read_signed(text):
@@ -192,11 +299,18 @@ def read_key(line):
     raise Unchecked("a given key is no public line name+mark+key, or is damaged")
 
 
+def trimmed(text):
+    return [line.strip() for line in text.strip().split("\n")]
+
+
 def keys_of(options):
     """The keys of the command's options."""
-    listed = (line for path in options.keys for line in Path(path).read_text().splitlines())
-    lines = [*options.key, *(line for line in listed if line.strip() and not line.startswith("#"))]
-    rotations = [Path(path).read_text("utf-8") for path in options.rotation]
+    try:
+        listed = [line for path in options.keys for line in trimmed(read_file(path))]
+        rotations = ["\n".join(trimmed(read_file(path))) for path in options.rotation]
+    except UnicodeError:
+        raise Unchecked("a file of keys or of a rotation is no text: save it as UTF-8") from None
+    lines = [*options.key, *(line for line in listed if line and not line.startswith("#"))]
     if not lines:
         raise Unchecked("no public key was given: --key LINE or --keys FILE, or --without-signature")
     try:
@@ -227,12 +341,13 @@ def with_successors(keys, rotations):
             return keys
 
 
-def require_in_chain(fields, hashes):
+def require_in_chain(fields, seals):
     """Refuse a checkpoint that is not in the chain; returns the number of its seal."""
     seal = int(fields["seal"])
-    if seal not in hashes:
+    found = seals.get(seal)
+    if found is None:
         raise Wrong(f"the chain does not lead to seal {seal}, which was published")
-    if hashes[seal] != (int(fields["entries-total"]), bytes.fromhex(fields["chained"])):
+    if (found[1], found[3]) != (int(fields["entries-total"]), bytes.fromhex(fields["chained"])):
         raise Wrong(f"seal {seal} differs from the published one")
     return seal
 
@@ -241,34 +356,35 @@ def check_proof(document, keys):
     """Check a proof document; returns the result as a sentence."""
     if document.get("format") != "fencewatch-proof 1":
         raise Wrong("this is no proof of format 1")
-    roots, hashes, told = chain_of(document, document["chain"])
-    check_entry(document, roots)
-    number = document["entry"]["entry_id"]
+    seals, told = chain_of(document, document["chain"])
+    check_entry(document, seals)
+    number = printable(document["entry"]["entry_id"])
     if document.get("note") is None:
         if keys is not None:
             raise Unchecked("the document holds no signed checkpoint yet: take it again later, or --without-signature")
         return f"entry {number} is in seal {document['seal']}; no published checkpoint confirms this chain{told}"
-    seal = require_in_chain(check_note(document["note"], keys), hashes)
+    seal = require_in_chain(check_note(document["note"], keys), seals)
     signed = "signed" if keys is not None else "whose signature was not checked"
     return f"entry {number} is in seal {document['seal']}, and so in the checkpoint of seal {seal}, {signed}{told}"
 
 
 def check_export(archive, keys):
     """Check an exported ZIP; returns the result as a sentence."""
-    manifest = json.loads(archive.read("manifest.json"))
+    if archive.getinfo("seals.jsonl").file_size > MOST_SEALS_BYTES:
+        raise Unchecked("seals.jsonl is larger than 2 GiB")
+    with archive.open("manifest.json") as file:
+        manifest = json_of(text_of(file, "manifest.json", MOST_DOCUMENT_BYTES), "manifest.json")
     for name, listed in manifest["files"].items():
         digest = hashlib.sha256()
         with archive.open(name) as file:
-            for block in iter(lambda file=file: file.read(1 << 16), b""):
+            for block in blocks_of(file):
                 digest.update(block)
         if digest.hexdigest() != listed["sha256"]:
             raise Wrong(f"{name} is not the file that was exported")
-    with archive.open("seals.jsonl") as file:
-        chain = [json.loads(line) for line in io.TextIOWrapper(file, "utf-8")]
-    roots, hashes, told = chain_of(manifest, chain)
+    seals, told = chain_of(manifest, lines_of(archive, "seals.jsonl"))
     covered = None
     if manifest["note"] is not None:
-        covered = require_in_chain(check_note(manifest["note"], keys), hashes)
+        covered = require_in_chain(check_note(manifest["note"], keys), seals)
     elif keys is not None:
         raise Unchecked(
             "the export holds no signed checkpoint, because none was published yet; --without-signature checks the rest"
@@ -276,16 +392,37 @@ def check_export(archive, keys):
     if "entries.jsonl" not in manifest["files"]:
         return f"the files are the exported ones; a CSV allows no further check, an export as JSON Lines does{told}"
     rows = later = 0
-    with archive.open("entries.jsonl") as file:
-        for line in io.TextIOWrapper(file, "utf-8", newline="\n"):
-            found = json.loads(line)
-            check_entry(found, roots)
-            rows += 1
-            later += covered is None or found["seal"] > covered
+    for found in lines_of(archive, "entries.jsonl"):
+        check_entry(found, seals)
+        rows += 1
+        later += covered is None or found["seal"] > covered
     if rows != manifest["rows"]:
         raise Wrong(f"the export has {rows} entries, its manifest says {manifest['rows']}")
     waiting = f"; {later} of them in seals later than the checkpoint, which no signature covers yet" if later else ""
     return f"{rows} entries are as they were sealed{waiting}{told}"
+
+
+def check_file(path, keys):
+    """Check a proof or an export; returns the result as a sentence."""
+    if not (os.path.isfile(path) and zipfile.is_zipfile(path)):
+        return check_proof(json_of(read_file(path, MOST_DOCUMENT_BYTES), "the proof"), keys)
+    with ZipInPieces(io.FileIO(path)) as file, zipfile.ZipFile(file) as archive:
+        members = (
+            archive.infolist()
+        )  # zipfile unpacks no more than the sizes that they state, except from bzip2 and LZMA
+        if any(
+            one.compress_type not in (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED) or one.flag_bits & 1 for one in members
+        ):
+            raise Unchecked("the ZIP is encrypted, or packed by another method than an export is")
+        if sum(one.file_size for one in members) > max(
+            MOST_UNPACKED_BYTES, MOST_RATIO * os.fstat(file.fileno()).st_size
+        ):
+            raise Unchecked(f"the ZIP unpacks to more than 64 MiB, and to more than {MOST_RATIO} times its size")
+        return check_export(archive, keys)
+
+
+def printable(text):
+    return re.sub(r"[^ -~]", "?", str(text))
 
 
 def main():
@@ -298,21 +435,20 @@ def main():
     options = parser.parse_args()
     try:
         keys = None if options.without_signature else keys_of(options)
-        if zipfile.is_zipfile(options.file):
-            with zipfile.ZipFile(options.file) as archive:
-                result = check_export(archive, keys)
-        else:
-            result = check_proof(json.loads(Path(options.file).read_text("utf-8")), keys)
+        result = check_file(options.file, keys)
     except Wrong as error:
-        print(f"DOES NOT FIT: {re.sub(r'[^ -~]', '?', str(error))}")
+        print(f"DOES NOT FIT: {printable(error)}")
         return 1
     except Unchecked as error:
-        print(f"not checked: {error}")
+        print(f"not checked: {printable(error)}")
         return 2
     except OSError as error:
         print(f"not checked: the file cannot be read: {error.strerror}")
         return 2
-    except (KeyError, TypeError, ValueError, AttributeError, OverflowError, zipfile.BadZipFile) as error:
+    except MemoryError:
+        print("not checked: there is too little memory for this file")
+        return 2
+    except DAMAGED as error:
         print(f"DOES NOT FIT: this is no proof and no export, or it is damaged ({type(error).__name__})")
         return 1
     print(result)

@@ -6,6 +6,7 @@ signed. A suspended database signs and publishes nothing.
 
 import contextlib
 import datetime
+import io
 import itertools
 import os
 import re
@@ -26,7 +27,10 @@ from fencewatch.workitems.audit.signing_keys import SigningKey
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.placement import reach
 from fencewatch.workitems.restore import marks, status
+from fencewatch.workitems.text_file import BadText, read_path, read_text
 
+MOST_NOTE_BYTES = 1 << 20
+MOST_FILE_BYTES, MOST_FILE_LINES = 64 << 20, 2_000_000  # a note has 11 lines and about 450 bytes
 _OTHERS = "in"  # below it, each database but the main one has a place for its own log
 _SEAL_NAME = re.compile(r"\d{4}-\d\d-\d\d/seal-\d{15}\.note")
 
@@ -77,7 +81,7 @@ class Folder:
             try:
                 os.link(temporary, target)
             except FileExistsError:
-                _require_same(name, existing=target.read_text(), text=text)
+                _require_same(name, existing=_read_note(target), text=text)
         except OSError as error:
             raise Unpublished(f"the folder cannot be written: {error.strerror}.") from error
         finally:
@@ -89,7 +93,7 @@ class Folder:
         self._require()
         try:
             for path in sorted(self._path.glob("*/*.note")):
-                yield path.read_text()
+                yield _read_note(path)
         except OSError as error:
             raise Unpublished(f"the folder cannot be read: {error.strerror}.") from error
 
@@ -98,7 +102,7 @@ class Folder:
         self._require()
         for day in sorted(self._path.glob("????-??-??"), reverse=True):
             for path in sorted(day.glob("seal-*.note"), reverse=True):
-                yield path.read_text()
+                yield _read_note(path)
 
     def _require(self) -> None:
         if not self._root.is_dir():
@@ -160,7 +164,12 @@ class Bucket:
         return [item["Key"] for page in pages for item in page.get("Contents", ())]
 
     def _read(self, key: str) -> str:
-        return str(self._client.get_object(Bucket=self._bucket, Key=key)["Body"].read().decode())
+        with _readable(f"the note {key}"):
+            body = self._client.get_object(Bucket=self._bucket, Key=key)["Body"]
+            with contextlib.closing(body):
+                start = body.read(MOST_NOTE_BYTES + 1)
+                start += body.read(1)  # only a read at the end checks that the body was whole
+            return read_text(io.BytesIO(start), most_bytes=MOST_NOTE_BYTES)
 
 
 class File:
@@ -175,12 +184,11 @@ class File:
 
     def texts(self) -> Iterator[str]:
         """The text of the file."""
-        try:
-            yield self._path.read_text()
-        except (OSError, UnicodeDecodeError) as error:
-            raise Unpublished(
-                f"the file of checkpoints cannot be read: {getattr(error, 'strerror', 'no text')}."
-            ) from error
+        with _readable("the file of checkpoints"):
+            text = read_path(self._path, most_bytes=MOST_FILE_BYTES)
+        if text.count("\n") > MOST_FILE_LINES:
+            raise Unpublished(f"the file of checkpoints has more than {MOST_FILE_LINES:,} lines.")
+        yield text
 
     def newest_first(self) -> Iterator[str]:
         """No text: only `publish` needs them, and nothing is published to a file."""
@@ -277,6 +285,19 @@ def _require_same(name: str, *, existing: str, text: str) -> None:
     """Accept an existing note with the same text; another key may have signed it."""
     if existing.partition("\n\n")[0] != text.partition("\n\n")[0]:
         raise Unpublished(f"{name} is published already with another text: history was rewritten.")
+
+
+def _read_note(path: Path) -> str:
+    with _readable(f"the note {path.name}"):
+        return read_path(path, most_bytes=MOST_NOTE_BYTES)
+
+
+@contextlib.contextmanager
+def _readable(name: str) -> Iterator[None]:
+    try:
+        yield
+    except BadText as error:
+        raise Unpublished(f"{name} {error}") from None
 
 
 @contextlib.contextmanager

@@ -17,9 +17,11 @@ from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey, Ed25519PublicKey
 
 from fencewatch.workitems.errors import FencewatchError
+from fencewatch.workitems.text_file import BadText, read_path
 
 ED25519 = b"\x01"
 NAME = re.compile(r"[^\s+]{1,100}")
+MOST_BYTES = 1 << 20  # of a file of keys
 _PRIVATE = "PRIVATE+KEY+"
 
 
@@ -105,8 +107,16 @@ def read_public(line: str) -> PublicKey:
 
 
 def read_publics(lines: Iterable[str]) -> tuple[PublicKey, ...]:
-    """Read a file of public lines, without empty lines and lines that begin with #. Raises: BadKey."""
-    return tuple(read_public(line) for line in lines if line.strip() and not line.startswith("#"))
+    """Read public lines, without empty lines and lines that begin with #. Raises: BadKey."""
+    return tuple(read_public(line) for line in lines if line.strip() and not line.lstrip().startswith("#"))
+
+
+def read_trusted(path: Path) -> tuple[PublicKey, ...]:
+    """Read a file of public lines. Raises: BadKey."""
+    try:
+        return read_publics(read_path(path, most_bytes=MOST_BYTES).splitlines())
+    except BadText as error:
+        raise BadKey(f"the file of keys {error}") from None
 
 
 def read_key(path: Path) -> SigningKey:
@@ -117,11 +127,11 @@ def read_key(path: Path) -> SigningKey:
     try:
         if path.stat().st_mode & 0o077:
             raise BadKey(f"the key file {path.name} is open to others: `chmod 600` it, and rotate the key.")
-        text = path.read_text().strip()
+        text = read_path(path, most_bytes=MOST_BYTES).strip()
     except OSError as error:
         raise BadKey(f"the key file {path.name} cannot be read: {error.strerror}.") from None
-    except UnicodeDecodeError:
-        raise BadKey from None
+    except BadText as error:
+        raise BadKey(f"the key file {path.name} {error}") from None
     parts = text.removeprefix(_PRIVATE).split("+", 2)
     if not text.startswith(_PRIVATE) or len(parts) != 3:
         raise BadKey

@@ -15,9 +15,12 @@ from fencewatch.workitems.audit_context import audit_context
 from fencewatch.workitems.drill.verdicts import Result
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.jobs.definition import JobType
+from fencewatch.workitems.jobs.json_faults import is_too_deep
+from fencewatch.workitems.jobs.payloads import LIMIT_DEPTH
 from fencewatch.workitems.readiness.controls import FAULTS
+from fencewatch.workitems.text_file import BadText, read_path
 
-_LARGEST_BYTES = 100_000
+_MOST_BYTES = 1 << 20
 _REFUSALS = {
     "known": "this drill is on record already.",
     "other_definition": (
@@ -77,8 +80,9 @@ def write(evidence: Evidence, file: Path) -> None:
 def read(file: Path) -> Evidence:
     """Read a file that `write` wrote. Raises: BadEvidence."""
     try:
-        with file.open("rb") as opened:
-            text = opened.read(_LARGEST_BYTES)
+        text = read_path(file, most_bytes=_MOST_BYTES)
+        if is_too_deep(text.encode()):
+            raise BadEvidence(f"{file} is no evidence of a drill: it is nested deeper than {LIMIT_DEPTH} levels.")
         found = json.loads(text)
         checksum = found.pop("checksum")
         evidence = Evidence(**found)
@@ -92,8 +96,11 @@ def read(file: Path) -> Evidence:
             and isinstance(result["says"], str)
             for result in evidence.results
         ) and all(isinstance(value, str) for name, value in found.items() if name != "results")
-    except OSError as error:
-        raise BadEvidence(f"{file} cannot be read: {error.strerror}.") from None
+    except BadText as error:
+        raise BadEvidence(f"{file} {error}") from None
+    except json.JSONDecodeError as error:
+        place = f"line {error.lineno}, column {error.colno}"
+        raise BadEvidence(f"{file} is no evidence of a drill: it is not valid JSON at {place}.") from None
     except (ValueError, TypeError, KeyError, AttributeError):
         raise BadEvidence(f"{file} is no evidence of a drill. `fencewatch drill --output` writes such files.") from None
     if checksum != evidence.checksum:

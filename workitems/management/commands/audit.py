@@ -13,7 +13,7 @@ from django.core.management.base import CommandError
 from fencewatch.workitems.audit import publication, seals
 from fencewatch.workitems.audit.checkpoints import Published, check_signatures, numbered
 from fencewatch.workitems.audit.proofs import prove
-from fencewatch.workitems.audit.signing_keys import SigningKey, make_key, read_key, read_publics, write_key
+from fencewatch.workitems.audit.signing_keys import SigningKey, make_key, read_key, read_trusted, write_key
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.management.each_database import in_each, served
 from fencewatch.workitems.management.terminal import PlainCommand
@@ -121,7 +121,7 @@ class Command(PlainCommand):
             raise CommandError("--max-lost takes a number from 0, and needs --published.")
         address = published or checkpoints
         found = Published() if address is None else publication.published(publication.place_of(address))
-        trusted = () if keys is None else read_publics(keys.read_text().splitlines())
+        trusted = () if keys is None else read_trusted(keys)
         wrong = check_signatures(found, trusted) if keys is not None else []
         seen = seals.verify(checkpoints=found.checkpoints)
         for sentence in (*wrong, *(fault.sentence for fault in seen.faults)):
