@@ -56,7 +56,7 @@ def export(folder: Path, changed: dict[str, bytes], method: int = zipfile.ZIP_DE
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be"])
 def test_files_from_windows_give_the_same_result(encoding: str, check: Check, tmp_path: Path) -> None:
     keys = saved(tmp_path / "keys", f"{TRUSTED}  # the next one\n{OLD.public.line} \n", encoding)
-    note = saved(tmp_path / "note", ROTATION, encoding)
+    note = saved(tmp_path / "note", ROTATION.replace("\n", " \n"), encoding)
     clean = check(SAMPLES / "proof.json", "--keys", SAMPLES / "trusted.txt")
     assert clean[0] == 0
     assert check(saved(tmp_path / "proof", PROOF, encoding), "--keys", keys, "--rotation", note) == clean
@@ -64,6 +64,12 @@ def test_files_from_windows_give_the_same_result(encoding: str, check: Check, tm
     assert read_key(saved(tmp_path / "key", f"{OLD.line}\n", encoding)).public == OLD.public
     (found,) = published(place_of(str(note))).rotations
     assert found.note.signed_by(NEW.public)
+
+
+def test_fields_count_by_their_names_and_not_by_their_order(check: Check, tmp_path: Path) -> None:
+    assert check(saved(tmp_path / "proof", json.dumps(json.loads(PROOF), sort_keys=True)))[0] == 0
+    swapped = PROOF.replace('"verb"', '"?"').replace('"outcome"', '"verb"').replace('"?"', '"outcome"')
+    assert check(saved(tmp_path / "proof", swapped)) == (1, "DOES NOT FIT: entry 27 is not the one that seal 1 sealed")
 
 
 @pytest.mark.parametrize(

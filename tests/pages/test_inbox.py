@@ -266,6 +266,13 @@ def test_a_replacement_that_is_no_payload_is_refused_with_its_rule(
     assert row(tenants[0]) == before
 
 
+def test_a_check_names_the_place_of_invalid_json(pia: Any, three: list[str]) -> None:
+    client = signed_in(pia)
+    press(client, three[0], "check")
+    assert answer_check(reason="unparseable", findings={"rule": "json", "line": 3, "column": 7})
+    assert "Payload is not valid JSON at line 3, column 7" in text(client.get(f"/work/{three[0]}/"))
+
+
 def test_what_people_type_is_shown_as_text_and_nothing_else(
     pia: Any, three: list[str], tenants: tuple[str, str]
 ) -> None:

@@ -156,10 +156,12 @@ def sha256(data):
 
 def leaf_of(entry):
     """The entry's leaf by RFC 6962: 0x00, a label, then each field with its length before it; null has its own mark."""
-    if not isinstance(entry, dict) or tuple(entry) not in (NAMES, FORMER_NAMES):
-        raise Wrong("an entry does not have the fields of format 1, in their order")
+    names = NAMES if "os_user" in entry else FORMER_NAMES
+    if not isinstance(entry, dict) or set(entry) != set(names):
+        raise Wrong("an entry does not have the fields of format 1")
     parts = [b"\x00fencewatch/entry/1"]
-    for name, value in entry.items():
+    for name in names:  # not in the file's order, which tools for JSON change
+        value = entry[name]
         if value is None:
             parts.append(b"\x00")
         elif isinstance(value, str):

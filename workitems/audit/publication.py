@@ -188,7 +188,7 @@ class File:
             text = read_path(self._path, most_bytes=MOST_FILE_BYTES)
         if text.count("\n") > MOST_FILE_LINES:
             raise Unpublished(f"the file of checkpoints has more than {MOST_FILE_LINES:,} lines.")
-        yield text
+        yield "\n".join(line.rstrip() for line in text.split("\n"))  # copying from a terminal adds spaces
 
     def newest_first(self) -> Iterator[str]:
         """No text: only `publish` needs them, and nothing is published to a file."""
