@@ -32,7 +32,7 @@ class PlainCommand(BaseCommand):
     def __setattr__(self, name: str, value: Any) -> None:
         """Django sets the streams and the style when it makes a command, and again when it runs one."""
         if type(value) is OutputWrapper:
-            value = _Escaping(value._out)
+            value = _Escaping(vars(value)["_out"])
         super().__setattr__("colours" if name == "style" else name, value)
 
     def run_from_argv(self, argv: list[str]) -> None:
