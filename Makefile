@@ -1,6 +1,6 @@
 .DEFAULT_GOAL := help
 .PHONY: help venv wheel demo outage quick test test-long hosts soak bench bench-pages bench-watch mutate lint types style imports bytecode templates migrations
-.PHONY: format manifest lock check sizing system-packages
+.PHONY: bench-reports format manifest lock check sizing system-packages
 
 PYTHON := .venv/bin/python
 BOOTSTRAP := @sh deploy/bootstrap.sh
@@ -56,6 +56,9 @@ bench-pages: venv ## measure only the pages: 20 minutes, 30 GB of disk; ARGS="--
 
 bench-watch: venv ## measure `fencewatch watch` on ten million rows: 7 minutes, 4 GB of disk; ARGS="--rows 200000 --rounds 2" is quicker
 	@exec $(PYTHON) -m tests.benchmarks.watch $(ARGS)
+
+bench-reports: venv ## measure the reading of providers' reports in each format: three minutes; ARGS="--lines 50000" is quicker
+	@exec $(PYTHON) -m tests.benchmarks.reports $(ARGS)
 
 sizing: venv ## measure what one item costs, for docs/sizing.md: ten minutes, 10 GB of disk; ARGS="--sizes 10000" is quicker
 	@exec $(PYTHON) -m tests.benchmarks.sizing $(ARGS)
