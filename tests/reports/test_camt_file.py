@@ -5,7 +5,7 @@ import re
 
 import pytest
 
-from fencewatch.workitems.reports import camt_file
+from fencewatch.workitems.reports import camt_file, text_parts
 from fencewatch.workitems.reports.table import BadFile, Table
 from tests.factories.report_formats import entry, statement, transaction
 
@@ -82,6 +82,16 @@ def test_each_transaction_of_a_batch_has_its_own_amount_and_never_the_sum() -> N
     assert [number for number, _ in opened(statement(batch)).rows] == [3, 4, 5]
 
 
+@pytest.mark.parametrize("size", [1, 7, 100, 100_000])
+def test_the_rows_do_not_depend_on_where_the_parts_of_the_file_end(monkeypatch: pytest.MonkeyPatch, size: int) -> None:
+    monkeypatch.setattr(text_parts, "PART_BYTES", size)
+    batch = entry("<Btch><NbOfTxs>3</NbOfTxs></Btch>", *(f"\n\n{transaction(key)}" for key in ("ä", "b", "c")))
+    summary = "<TxsSummry><TtlNtries><NbOfNtries>13</NbOfNtries></TtlNtries></TxsSummry>"
+    table = opened(statement(PAID, batch, "", entry(), summary=summary))
+    assert [(number, row[1]) for number, row in table.rows] == [(3, "PO-31"), (6, "ä"), (8, "b"), (10, "c"), (12, "")]
+    assert table.notes.partial == "The statement's summary counts 13 entries, but it has 3."
+
+
 def test_a_pending_entry_has_its_value_date() -> None:
     pending = entry(status="PDNG").replace("BookgDt", "ValDt")
     assert columns(statement(pending), "Booking date", "Status") == [("2026-05-11", "PDNG")]
@@ -132,6 +142,7 @@ def test_a_statement_that_names_what_it_lacks_is_partial() -> None:
         pytest.param(statement(PAID, "<Ntry>&</Ntry>"), "line 4, column 8", id="broken"),
         pytest.param(statement(PAID)[:-30], "broken in line 4", id="cut"),
         pytest.param(statement("<a>" * 60), "more than 50 levels", id="deep"),
+        pytest.param(b"<!--" + b" " * 600_000 + b"--><!DOCTYPE a [<!ENTITY a 'a'>]><a>&a;</a>", "DTD", id="late DTD"),
         pytest.param(statement(entry(transaction("x" * 1_400_000))), "1,000,000 characters", id="text"),
         pytest.param(statement(f'<a b="{"x" * 1_400_000}"/>'), "1,000,000 characters", id="tag"),
         pytest.param(statement("".join(f"<a{n}/>" for n in range(5_001))), "5,000 different names", id="names"),

@@ -57,6 +57,31 @@ def test_objects_in_one_line_are_counted() -> None:
     assert (table.format, [number for number, _ in table.rows]) == ("JSON", [1, 2])
 
 
+@pytest.mark.parametrize(
+    ("start", "between", "end"), [("", "\n", ""), ("[", ",\n", "]"), ("[", ",", "]"), ('{"data":[', ", ", "]}")]
+)
+def test_objects_that_are_decoded_together_give_the_same_rows_as_one_by_one(
+    monkeypatch: pytest.MonkeyPatch, start: str, between: str, end: str
+) -> None:
+    plain = ['{"id":"a","note":"b"}'] * 9
+    odd = [
+        '{"id":"a","id":"b"}',
+        r'{"id":"\u0000"}',
+        '{"id":"},{"}',
+        '{"id":null}',
+        '{"x":[{"y":1},{"y":2}]}',
+        '{"":1}',
+    ]
+    text = start + between.join(each for one in odd for each in [*plain, one, *plain]) + end
+    tables = []
+    for chars in (0, *range(60, 90), 20_000):
+        monkeypatch.setattr(json_values, "_SOME_CHARS", chars)
+        table = opened(text)
+        tables.append((table.headings, list(table.rows)))
+    assert [number for number, _ in tables[0][1]] == list(range(1, 115))
+    assert all(table == tables[0] for table in tables)
+
+
 def test_nested_and_late_names_become_headings_and_numbers_keep_their_spelling() -> None:
     table = opened(
         '{"id": 88351200000000017, "amount": {"value": 10.50}, "metadata": null, "live": true, "note": null}',
@@ -128,8 +153,8 @@ def test_of_too_many_columns_the_innermost_are_left_out() -> None:
         ('[{"id": 1}', "line 1, column 11: the file ends too early"),
         ('{"id": 1}\n{"id": "tr', "line 2, column 8: unterminated string"),
         ('{"data": [{"id": 1}]}\n{data: []}', "line 2, column 2: expecting a name"),
-        ('[["id"], ["tr_1"]]', "line 1 is no object"),
-        ('{"data": [{"id": 1}, null]}', "line 1 is no object"),
+        ('[["id"], ["tr_1"]]', "a value that is no object"),
+        ('{"data": [{"id": 1}, null]}', "a value that is no object"),
         ('{"data": [], "has_more": false}', "its list is empty"),
         ('{"payments": [{"id": 1}],\n"refunds": [{"id": 2}]}', "“payments”, and “refunds” in line 2"),
         ('{"data": [{"id": 1}]}\n{"id": 2}', "line 2 has no list"),

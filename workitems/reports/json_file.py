@@ -3,7 +3,7 @@
 import marshal
 import re
 from collections.abc import Iterator
-from itertools import batched, repeat
+from itertools import chain, compress, repeat
 from typing import IO
 
 from fencewatch.workitems.reports.json_values import MOST_DEPTH, Flattener, Object, TooLarge, Value, Values, too_deep
@@ -28,17 +28,21 @@ _PAGE = re.compile(r"(.*\.)?(page|currentpage|pagenumber)")
 _PAGES = re.compile(r"(.*\.)?(totalpages|pagecount|lastpage|numpages|pages)")
 _TOTAL = re.compile(r"(.*\.)?(total(items|count|records|results|size|elements)|count)|(meta|pagination|paging)\.total")
 
+type _Rows = tuple[int, list[dict[str, str]]]
+"""The number of a row, and the fields of it and of the rows with the next numbers."""
+
 
 def table_of(file: IO[bytes], encoding: str) -> Table:
     """The whole file is read here, because its last object may have a new name. Raises: BadFile."""
     reader = _Reader(Values(text_parts(file, encoding)))
     names: set[str] = set()
     filled: set[str] = set()
-    kept: list[bytes] = []  # a tenth of the size of the objects
-    for rows in batched(reader.rows(), 200):
-        names.update(*(fields for _, fields in rows))
-        filled.update([name for name in names - filled if any(fields.get(name) for _, fields in rows)])
-        kept.append(marshal.dumps(rows))
+    kept: list[bytes] = []  # far smaller than the objects
+    for number, rows in reader.rows():
+        names.update(*rows)
+        if len(filled) < len(names):
+            filled.update(compress(chain.from_iterable(rows), chain.from_iterable(map(dict.values, rows))))
+        kept.append(marshal.dumps((number, rows)))
     if not names:
         raise BadFile("The JSON holds no payments: its list is empty. Choose a longer time at the provider.")
     notes = Notes(partial=reader.partial())
@@ -49,7 +53,8 @@ def table_of(file: IO[bytes], encoding: str) -> Table:
 def _rows(kept: list[bytes], headings: list[str]) -> Iterator[Row]:
     kept.reverse()
     while kept:
-        for number, fields in marshal.loads(kept.pop()):  # noqa: S302  # written above
+        first, rows = marshal.loads(kept.pop())  # noqa: S302  # written above
+        for number, fields in enumerate(rows, start=first):
             yield number, list(map(fields.get, headings, repeat("")))
 
 
@@ -101,7 +106,7 @@ class _Reader:
         self._last: dict[str, str] = {}
         self._has_error = False
 
-    def rows(self) -> Iterator[tuple[int, dict[str, str]]]:
+    def rows(self) -> Iterator[_Rows]:
         values, has_pages = self._values, None
         while first := values.peek():
             in_list = first == "["
@@ -112,7 +117,7 @@ class _Reader:
                 if has_pages and each == "{":
                     yield from self._page()
                 else:
-                    yield self._row()
+                    yield self._take(in_list=in_list)
             if in_list:
                 self._count_page_field()
 
@@ -140,18 +145,22 @@ class _Reader:
         except RecursionError:
             raise too_deep(self._values.line()) from None
 
-    def _row(self) -> tuple[int, dict[str, str]]:
+    def _take(self, *, in_list: bool) -> _Rows:
         line = self._values.line()
-        value = self._values.take()
-        if not isinstance(value, tuple):
-            raise BadFile(f"The JSON in line {line:,} is no object. Export a list with one object for each payment.")
-        self._count += 1
+        objects = self._values.take_some(in_list=in_list)
+        if set(map(type, objects)) != {tuple}:
+            raise BadFile(
+                f"From line {line:,} on, the JSON has a value that is no object. Export a list with one object for each"
+                " payment."
+            )
+        self._count += len(objects)
         if self._count > MOST_LINES:
             raise BadFile(f"The file has more than {MOST_LINES:,} objects. Choose a shorter time at the provider.")
-        self._number = max(line, self._number + 1)  # in a file without line ends, this counts the objects
-        return self._number, self._of_rows.fields(value, line)
+        first = max(line, self._number + 1)  # in a file without line ends, this counts the objects
+        self._number = first + len(objects) - 1
+        return first, self._of_rows.fields_of_all(objects, line)
 
-    def _page(self) -> Iterator[tuple[int, dict[str, str]]]:
+    def _page(self) -> Iterator[_Rows]:
         line, before = self._values.line(), self._count
         beside: list[tuple[str, Value]] = []
         self._count_page_field()
@@ -164,7 +173,7 @@ class _Reader:
         self._first, self._last = self._first if self._pages else fields, fields
         self._pages += 1
 
-    def _lists(self, above: str, beside: list[tuple[str, Value]], depth: int) -> Iterator[tuple[int, dict[str, str]]]:
+    def _lists(self, above: str, beside: list[tuple[str, Value]], depth: int) -> Iterator[_Rows]:
         """The rows in the object that comes next. All else in it is added to `beside`."""
         values = self._values
         if depth > MOST_DEPTH:
@@ -178,7 +187,7 @@ class _Reader:
                 for each in values.each("]"):
                     if each == "{" or name == self._list:
                         self._choose(name)
-                        yield self._row()
+                        yield self._take(in_list=True)
                     else:
                         self._count_page_field()
                         values.take()

@@ -3,6 +3,9 @@
 import json
 import re
 from collections.abc import Iterator
+from contextlib import suppress
+from itertools import chain
+from typing import Any
 
 from fencewatch.workitems.reports.table import BadFile
 
@@ -10,6 +13,7 @@ MOST_VALUE_CHARS = 1_000_000
 MOST_DEPTH = 20
 MOST_NAMES = 5_000
 MOST_NAME_CHARS = 500
+_SOME_CHARS = 20_000
 
 type Object = tuple[tuple[str, Value], ...]
 """The members in their order. A dict would hide that a name occurs twice."""
@@ -32,7 +36,7 @@ class Values:
     def __init__(self, parts: Iterator[str]) -> None:
         self._parts = parts
         self._text, self._at = "", 0
-        self._fill_at = 0
+        self._fill_at = self._singly_until = 0
         self._line, self._counted = 1, 0
         self._column = 0  # of the beginning of `_text`
 
@@ -55,6 +59,23 @@ class Values:
         """The value that `peek` has found. Raises: BadFile."""
         value, self._at = self._decode()
         return value
+
+    def take_some(self, *, in_list: bool) -> list[Value]:
+        """As `take`, with the objects after it if they stand in the same line, or each in the next. That saves time."""
+        text, start = self._text, self._at
+        if start >= self._singly_until:
+            self._singly_until = until = start + min(_SOME_CHARS, MOST_VALUE_CHARS)
+            gaps = ("},{", "}, {", "},\n{") if in_list else ("}\n{",)
+            span = text[start : max(start, *(text.rfind(gap, start, until) + 1 for gap in gaps))]
+            listed = f"[{span}]" if in_list else "[" + span.replace("}\n{", "},{") + "]"
+            with suppress(json.JSONDecodeError, RecursionError):  # a fault, or the gap is within an object
+                values: list[Value]
+                values, end = _DECODE(listed)  # the list of a page may end earlier
+                lines = span.count("\n", 0, end - 2) + 1
+                if values and (lines in (1, len(values)) if in_list else lines == len(values) and end == len(listed)):
+                    self._at = self._singly_until = start + end - 2
+                    return values
+        return [self.take()]
 
     def look(self) -> tuple[Value, bool]:
         """The value that `peek` has found, which stays the next one, and whether it is the last. Raises: BadFile."""
@@ -115,6 +136,7 @@ class Values:
         start = self._text.rfind("\n", 0, self._at)
         self._column = self._at - start - 1 + (self._column if start < 0 else 0)
         self._text, self._at, self._counted = self._text[self._at :], 0, 0
+        self._singly_until = 0
         ahead = MOST_VALUE_CHARS + 100  # and a word or an escape that is cut
         for part in self._parts:
             self._text += part
@@ -130,6 +152,18 @@ class Flattener:
     def __init__(self) -> None:
         self._below: dict[str, dict[str, str]] = {}
         self._count = 0
+        self._outer: set[str] = set()  # names that stay as they are
+
+    def fields_of_all(self, objects: list[Any], line: int) -> list[dict[str, str]]:
+        """As `fields`. If all values are plain texts or numbers under known names, `dict` does the work."""
+        if len(objects) > 1:
+            flat = list(map(dict, objects))
+            with suppress(TypeError):
+                is_plain = "".join(chain.from_iterable(map(dict.values, flat))).isprintable()
+                is_whole = sum(map(len, flat)) == sum(map(len, objects))
+                if is_plain and is_whole and self._outer.issuperset(chain.from_iterable(flat)):
+                    return flat
+        return [self.fields(members, line) for members in objects]
 
     def fields(self, members: Object, line: int) -> dict[str, str]:
         """Raises: BadFile."""
@@ -175,6 +209,8 @@ class Flattener:
                 f" {MOST_NAME_CHARS} characters. Export a list with one object for each payment."
             )
         self._below[above][key] = name
+        if name == key:
+            self._outer.add(name)
         return name
 
 
