@@ -11,6 +11,7 @@ import pytest
 
 from fencewatch.workitems.reports import csv_file, layout, provider_file, table
 from fencewatch.workitems.reports.provider_file import BadFile, Described, describe, open_table
+from tests.factories.report_formats import entry, statement, transaction, workbook
 
 PLAIN = b"key,status\nop-1,paid\n"
 
@@ -40,6 +41,18 @@ def report(*names: str) -> str:
 )
 def test_the_encoding_is_recognised(encoding: str, names: str) -> None:
     assert payees(report(*names.split("|")).encode(encoding)) == names.split("|")
+
+
+@pytest.mark.programs
+def test_a_workbook_is_told_by_its_content() -> None:
+    assert describe(io.BytesIO(workbook({"May": [["Payouts"], ["key", "status"], ["op-1", "paid"]]}))).format == "xlsx"
+
+
+def test_other_formats_are_told_by_their_content() -> None:
+    assert describe(io.BytesIO(statement(entry(transaction("op-1"))))).format == "camt.053"
+    assert describe(io.BytesIO('\n [{"key": "op-1"}]'.encode("utf-16"))).format == "JSON"
+    for heading in (b"[key],[status]", b"<key>,<status>"):
+        assert describe(io.BytesIO(heading + b"\nop-1,paid\n")).format == "CSV"
 
 
 def test_the_chosen_encoding_wins() -> None:
@@ -83,6 +96,7 @@ def test_a_line_in_windows_1252_may_come_late(first: str) -> None:
         "a table as psql": b" key  | status\n------+-------\n op-1 | paid\n(1 row)\n",
         "columns of fixed width": b"Key     Amount\nop-1     1,00\nop-2    12,00\n",
         "no commas, semicolons, tabs or bars": b"key amount status\nop-1 1.00 paid\n",
+        "HTML": b"<html><table><tr><td>op-1</td></tr></table></html>",
         "an e-mail": b"From: a@pay.example\nTo: b@shop.example\nSubject: Payouts\n\nkey,status\n",
     }.items(),
     ids=lambda value: value if isinstance(value, str) else "",

@@ -102,8 +102,8 @@ class Usual:
 
     def _cells(self, fields: Sequence[str]) -> list[tuple[Kind, Kind, str]]:
         """For each text of a line: what its column usually has, what it is, and the text."""
-        usual: list[Kind] = [*self.kinds, *[""] * (len(fields) - len(self.kinds))]
-        return [(usual[column], kind_of(text), text) for column, text in enumerate(fields) if text]
+        usual = dict(enumerate(self.kinds))
+        return [(usual.get(column, ""), kind_of(text), text) for column, text in enumerate(fields) if text]
 
     def _has_key(self, cells: Sequence[tuple[Kind, Kind, str]]) -> bool:
         return any(kind == "key" and (usual == "key" or _LONG_KEY.search(text)) for usual, kind, text in cells)

@@ -9,7 +9,7 @@ from io import SEEK_END
 from itertools import batched, islice
 from typing import IO
 
-from fencewatch.workitems.reports import csv_file, other_files
+from fencewatch.workitems.reports import camt_file, csv_file, json_file, other_files, xlsx_file
 from fencewatch.workitems.reports.cells import kind_of
 from fencewatch.workitems.reports.charsets import encoding_in
 from fencewatch.workitems.reports.table import MOST_BYTES, MOST_COLUMNS, MOST_LINES, BadFile, Row, Table
@@ -24,7 +24,8 @@ ENCODINGS = {
 MOST_VALUES, MOST_VALUE_CHARS = 60, 60  # of a column that may hold a status
 MOST_HEADING_CHARS = 100
 SAMPLE_LINES = 5
-_JSON = re.compile(r"\{\s*+[\"}]|\[\s*+[\[{\]\"]|\[\s*+-?\d++\s*+[,\]]|[\[{]\s*+$")
+_XML = re.compile(r"<(?:[?!]|[A-Za-z][\w:.-]*+(?:[\s/]|>(?![,;|\t])))")
+_JSON = re.compile(r"\{(?!\d:)|\[\s*+[\[{\]\"]|\[\s*+-?\d++\s*+[,\]]|\[\s*+$")
 _WORD = re.compile(r"[^\W\d]{0,12}|[-+(]?\d{1,3}[-)]?")
 _FIGURE = re.compile(r"[-+(\u2212]?\d[\d.,'\s]{0,13}[-)]?")  # in a column that is called like an amount or a time
 _OF_FIGURES = re.compile(
@@ -108,15 +109,14 @@ def _table_of(file: IO[bytes], encoding: str) -> Table:
     file.seek(0)
     start = file.read(8_192)
     if start.startswith((b"PK\x03\x04", b"PK\x05\x06")):
-        raise other_files.refusal("an Excel workbook or a ZIP file")
+        return xlsx_file.table_of(file, encoding)
     other_files.check_bytes(start)
     encoding = encoding or encoding_in(file)
     text = start.decode(encoding, "replace").lstrip("\ufeff \t\r\n")
-    file.seek(0)
-    if re.match(r"<[?!A-Za-z]", text):
-        raise other_files.refusal("an XML file")
+    if _XML.match(text):
+        return camt_file.table_of(file, encoding)
     if _JSON.match(text):
-        raise other_files.refusal("a JSON file")
+        return json_file.table_of(file, encoding)
     other_files.check_text(text)
     return csv_file.table_of(file, encoding)
 

@@ -42,7 +42,7 @@ def rows_of(first: Sequence[Row], rest: Iterator[Row], notes: Notes, *, may_be_c
     usual = Usual([fields for kind, fields in (_typed(line) for _, line in first) if kind == "SB"], len(headings))
     width, count, short = len(headings), 0, 0
     opened: dict[str, int] = {}  # the headers whose count has not come yet, and the number of rows before each
-    seen = set()
+    seen: set[str] = set()
     for number, line in chain(first, rest):
         record_type, fields = _typed(line)
         short = number if record_type == "SB" and len(fields) < width else 0
