@@ -20,7 +20,7 @@ HEADING = "# Written by `fencewatch setup`, in the syntax of a shell. It holds p
 EARLIER_HEADING = "# Written by `fencewatch setup`. It holds passwords and keys: keep it private."
 _KEY = "FENCEWATCH_SECRET_KEY"
 _LISTS = ("FENCEWATCH_OTHER_DATABASES", "FENCEWATCH_REPLICAS")
-_MEANT_FOR_US = re.compile("FENCEWATCH[_.-]", re.IGNORECASE)
+_MEANT_FOR_US = re.compile(r"FENCEWATCH(?:_|\b)", re.IGNORECASE)
 
 _SPACE = r"[^\S\n]"
 _QUOTED = r""""(?:[^"\\]++|\\[\s\S])*+"|'[^']*+'"""
