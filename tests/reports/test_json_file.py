@@ -149,6 +149,7 @@ def test_of_too_many_columns_the_innermost_are_left_out() -> None:
     [
         ('[{"id": 1},\n {"id" 2}]', "line 2, column 8: expecting ':'"),
         ('[{"id": 1}\n {"id": 2}]', "line 2, column 2: expecting ',' or ']'"),
+        ('{"id": 1}\n,{"id": 2}\n{"id": 3}\n{"id": 4}', "line 2, column 1: expecting value"),
         ('[{"id": 1},]', "line 1, column 12: expecting value"),
         ('[{"id": 1}', "line 1, column 11: the file ends too early"),
         ('{"id": 1}\n{"id": "tr', "line 2, column 8: unterminated string"),

@@ -54,6 +54,20 @@ def test_a_workbook_of_another_writer_is_read_with_its_hidden_rows_and_true_row_
     assert not table.notes.partial
 
 
+def test_the_data_is_neither_a_longer_summary_nor_a_hidden_sheet() -> None:
+    import openpyxl
+
+    book, file = openpyxl.Workbook(), io.BytesIO()
+    wide = [[*HEADINGS, "Currency", "Note"], [*ONE, "EUR", "x"]]
+    for name, rows in {"Overview": [["Fees", 1, 2]] * 4, "Lists": [list(range(9))] * 9, "Data": wide}.items():
+        sheet = book.create_sheet(name)
+        for row in rows:
+            sheet.append(row)
+    book["Lists"].sheet_state = "hidden"
+    book.save(file)
+    assert list(opened(file.getvalue()).rows) == [(2, wide[1])]
+
+
 def test_numbers_are_plain_unless_the_spreadsheet_has_lost_digits() -> None:
     texts = {
         0.1 + 0.2: "0.3",

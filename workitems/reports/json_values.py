@@ -72,7 +72,8 @@ class Values:
                 values: list[Value]
                 values, end = _DECODE(listed)  # the list of a page may end earlier
                 lines = span.count("\n", 0, end - 2) + 1
-                if values and (lines in (1, len(values)) if in_list else lines == len(values) and end == len(listed)):
+                are_lines = lines == len(values) == span.count("}\n{") + 1 and end == len(listed)
+                if values and (lines in (1, len(values)) if in_list else are_lines):
                     self._at = self._singly_until = start + end - 2
                     return values
         return [self.take()]

@@ -53,7 +53,7 @@ def _limit(kind: int, most: int) -> None:
 
 def main(most_bytes: int, most_columns: int) -> None:
     """Write the name and width of each filled sheet, then the rows of each in batches, and an empty batch after each."""
-    from python_calamine import CalamineWorkbook, SheetTypeEnum
+    from python_calamine import CalamineWorkbook, SheetTypeEnum, SheetVisibleEnum
 
     _limit(resource.RLIMIT_AS, most_bytes)
     _limit(resource.RLIMIT_CPU, CPU_SECONDS)
@@ -65,8 +65,9 @@ def main(most_bytes: int, most_columns: int) -> None:
         with workbook:
             names = [sheet.name for sheet in workbook.sheets_metadata if sheet.typ == SheetTypeEnum.WorkSheet]
             sheets = [sheet for sheet in map(workbook.get_sheet_by_name, names) if sheet.end]
-        # The likeliest data comes first: a summary has a label and a value in each row.
-        sheets.sort(key=lambda sheet: (sheet.width < 3, -sheet.height * sheet.width))
+            hidden = {sheet.name for sheet in workbook.sheets_metadata if sheet.visible != SheetVisibleEnum.Visible}
+        # The likeliest data comes first. A summary may be longer, but it is narrow: a label and a few values.
+        sheets.sort(key=lambda sheet: (sheet.name in hidden, sheet.width < 3, -sheet.height * sheet.width**2))
         _send([(sheet.name, sheet.width) for sheet in sheets])
         for sheet in sheets:
             if sheet.width > most_columns:
