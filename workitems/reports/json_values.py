@@ -216,4 +216,5 @@ class Flattener:
 
 
 def too_deep(line: int) -> BadFile:
+    """The refusal of too many levels."""
     return BadFile(f"The JSON in line {line:,} has more than {MOST_DEPTH} levels. Export a list of plainer objects.")
