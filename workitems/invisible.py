@@ -1,14 +1,59 @@
-"""Characters that nobody sees, which copying from a page, a PDF or a spreadsheet brings along."""
+"""Characters that nobody sees or tells apart, which copying from a page, a PDF or a spreadsheet brings along."""
 
 import re
+import unicodedata
 
 # Unicode's default ignorable code points: soft hyphen, zero-width and direction marks, fillers, selectors, tags.
 _INVISIBLE = re.compile(
     "[\u00ad\u034f\u061c\u115f\u1160\u17b4\u17b5\u180b-\u180f\u200b-\u200f\u202a-\u202e\u2060-\u206f\u3164\ufe00-\ufe0f"
     "\ufeff\uffa0\ufff0-\ufff8\U0001bca0-\U0001bca3\U0001d173-\U0001d17a\U000e0000-\U000e0fff]"
 )
+_SPACES = "\u00a0\u1680\u2000\u2001\u2002\u2003\u2004\u2005\u2006\u2007\u2008\u2009\u200a\u202f\u205f\u2800\u3000"
+_HYPHENS = "\u2010\u2011\u2012\u2013\u2014\u2015\u2212\ufe58\ufe63\uff0d"
+_PLAIN = str.maketrans(dict.fromkeys(_SPACES, " ") | dict.fromkeys(_HYPHENS, "-"))
+# Also control characters, line separators, and what stands for a character that was lost.
+_HIDDEN = re.compile(f"{_INVISIBLE.pattern}|[{_SPACES}\x00-\x1f\x7f-\x9f\u2028\u2029\ufff9-\ufffd]")
+_QUOTES = "\"'`\u00ab\u00bb\u2018\u2019\u201a\u201c\u201d\u201e"
 
 
 def visible(text: str) -> str:
     """The text without invisible characters, and without spaces of any kind around it."""
     return (text if text.isascii() else _INVISIBLE.sub("", text)).strip()
+
+
+def plain(text: str) -> str:
+    """The visible text with ordinary spaces and hyphens, and without quotation marks around it."""
+    seen = visible(text).translate(_PLAIN)
+    return (seen[1:-1] if len(seen) > 2 and seen[0] in _QUOTES and seen[-1] in _QUOTES else seen).strip()
+
+
+def hidden_in(text: str) -> str:
+    """The first character that a person cannot see, in words that follow "has". Empty: there is none."""
+    found = _HIDDEN.search(text)
+    return f"an invisible character, {_named(found)}" if found else ""
+
+
+def with_codes(text: str) -> str:
+    """The text with `<U+200B>` for a zero-width space, and so on. It is safe for a terminal."""
+    return _HIDDEN.sub(lambda found: f"<U+{ord(found[0]):04X}>", text)
+
+
+def misleading_in(text: str) -> str:
+    """What makes a new id differ from the one that a person means, in words that follow "has". Empty: nothing.
+
+    It is not removed, because a program may have stored the id with it. Without it, that id would seem to be free.
+    """
+    if "\n" in text or "\r" in text:
+        return "a second line"
+    if hidden := hidden_in(text):
+        return hidden
+    if hyphen := re.search(f"[{_HYPHENS}]", text):
+        return f"a dash that looks like a hyphen, {_named(hyphen)}"
+    if text.startswith((*_QUOTES, '="')):
+        return "a quotation mark at its beginning"
+    return "a separator at its end" if text.endswith((",", ";")) else ""
+
+
+def _named(found: re.Match[str]) -> str:
+    name = {"\ufeff": "byte order mark", "\t": "tab"}.get(found[0], unicodedata.name(found[0], "control character"))
+    return f"U+{ord(found[0]):04X} ({name.lower()}), at position {found.start() + 1}"

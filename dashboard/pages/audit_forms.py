@@ -10,6 +10,7 @@ from django.http import QueryDict
 
 from fencewatch.dashboard.people.access import Tenant
 from fencewatch.workitems.audit.entries import COMMAND, OUTCOMES, EntryFilters
+from fencewatch.workitems.invisible import plain
 from fencewatch.workitems.queries.scope import BadFilter
 from fencewatch.workitems.times import EXAMPLE, in_utc, moment_of
 from fencewatch.workitems.verbs import VERBS
@@ -79,7 +80,10 @@ class EntryFilterForm(forms.Form):
     batch = forms.UUIDField(label="Batch", required=False)
 
     def __init__(self, data: QueryDict, *, tenants: tuple[Tenant, ...]) -> None:
-        super().__init__(data)
+        pasted = data.copy()
+        for name in data.keys() & {"verb", "item", "batch"}:
+            pasted[name] = plain(str(data[name]))
+        super().__init__(pasted)
         hints = {
             "actor": f"name, or {COMMAND}",
             "verb": "revoke",
@@ -141,5 +145,6 @@ def _person(text: str) -> int | None:
         return 0
     if text.isascii() and text.isdecimal():
         return min(int(text), 2**63 - 1) or NOBODY
-    found = get_user_model().objects.using("accounts").filter(username=text).values_list("pk", flat=True).first()
+    numbers = get_user_model().objects.using("accounts").values_list("pk", flat=True)
+    found = numbers.filter(username=text).first() or numbers.filter(username=plain(text)).first()
     return NOBODY if found is None else int(found)

@@ -11,6 +11,7 @@ from django.http import HttpRequest, QueryDict
 from django.utils.safestring import SafeString
 
 from fencewatch.dashboard.people.access import Person
+from fencewatch.workitems.invisible import hidden_in
 from fencewatch.workitems.queries.figures import UNREGISTERED, WINDOWS, BadFilter, Filters, JobFacts
 from fencewatch.workitems.queries.lists import spell_window
 from fencewatch.workitems.states import TARGET_NAME, State, Target
@@ -57,6 +58,12 @@ class SignInForm(AuthenticationForm):
         super().__init__(request, *args, **kwargs)
         self.fields["username"].label = "Name"
         self.fields["username"].widget.attrs["autocapitalize"] = "off"
+
+    def get_invalid_login_error(self) -> forms.ValidationError:
+        """The message also names an invisible character in the name, which says nothing about any account."""
+        if hidden := hidden_in(self.cleaned_data.get("username", "")):
+            return forms.ValidationError(f"Wrong name or password. The name has {hidden}.", code="invalid_login")
+        return super().get_invalid_login_error()
 
 
 class FilterForm(forms.Form):

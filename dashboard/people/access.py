@@ -28,6 +28,7 @@ from fencewatch.dashboard.people.signed_out import is_htmx, signed_out
 from fencewatch.workitems import host_people
 from fencewatch.workitems.errors import FencewatchError, RightsExpired
 from fencewatch.workitems.identifiers import full, show
+from fencewatch.workitems.invisible import plain
 from fencewatch.workitems.models import Tenant as TenantRow
 from fencewatch.workitems.queries.reading import in_parts, run
 from fencewatch.workitems.queries.scope import Scope
@@ -137,8 +138,10 @@ class Person:
         Call this and `labels` inside the person's context.
         """
         is_cut = len(self.tenants) == TENANTS_LISTED
-        seen = (_tenant(bytes(row.tenant_digest), row.label) for row in self._tenant_rows()) if is_cut else self.tenants
-        found = [tenant for tenant in seen if named in (tenant.label, tenant.short, tenant.full)]
+        seen = [_tenant(bytes(row.tenant_digest), row.label) for row in self._tenant_rows()] if is_cut else self.tenants
+        found = [tenant for tenant in seen if named in (tenant.label, tenant.short, tenant.full)] or [
+            tenant for tenant in seen if plain(named) in (plain(tenant.label), tenant.short, tenant.full)
+        ]
         return found[0] if len(found) == 1 else None
 
     def labels(self, digests: Iterable[Buffer]) -> dict[bytes, str]:

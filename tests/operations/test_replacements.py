@@ -8,9 +8,11 @@ import pytest
 from fencewatch.dashboard.people.access import operator_context
 from fencewatch.workitems import protocol
 from fencewatch.workitems.operations import approvals
+from fencewatch.workitems.operations.press import because_of
 from fencewatch.workitems.states import QuarantineReason, State
 from tests.factories.actions import act, ask_second_person, audit_entries, seen
 from tests.factories.items import HASH, JOB_TYPE, add_job_type, claim_one, enqueue, make_item, row
+from tests.factories.tombstones import age_items, hour_goes_by, retire
 
 BODY = b'{"version": 1, "amount": 3}'
 
@@ -59,6 +61,64 @@ def test_a_replacement_whose_identity_exists_changes_nothing(
     assert (answer.outcome, answer.because) == ("refused", "key_exists")
     assert row(tenants[0]) == before
     assert superuser.execute("SELECT count(*) FROM payload").fetchone() == (0,)
+
+
+def test_a_new_id_that_misleads_is_refused_by_name_and_with_an_audit_entry(
+    pia: Any, quarantined: protocol.Claim, tenants: tuple[str, str], superuser: Any
+) -> None:
+    faults = {
+        "pay\u200b-9": "an invisible character, U+200B (zero width space), at position 4",
+        "\u202apay-9\u202c": "U+202A (left-to-right embedding)",
+        "pay\u00ad-9": "U+00AD (soft hyphen)",
+        "pay\u00a09": "U+00A0 (no-break space)",
+        "pay-9\x1a": "U+001A (control character)",
+        "pay-9\npay-10": "a second line",
+        "pay\u20139": "a dash that looks like a hyphen, U+2013 (en dash)",
+        '"pay-9"': "a quotation mark",
+        "pay-9;": "a separator at its end",
+    }
+    for typed, fault in faults.items():
+        answer = act(pia, "replace", quarantined.op_digest, seen(tenants[0]), body=BODY, operation_id=typed)
+        assert fault in because_of(answer, quarantined.op_digest, {"operation": typed})
+    refused = superuser.execute("SELECT count(*) FROM audit_entry WHERE outcome_reason = 'operation_unfit'")
+    assert refused.fetchone() == (len(faults),)
+    assert superuser.execute("SELECT count(*) FROM work_item").fetchone() == (1,)
+
+
+def test_a_new_id_is_refused_if_a_program_stored_one_that_looks_the_same(
+    pia: Any, quarantined: protocol.Claim, tenants: tuple[str, str], superuser: Any
+) -> None:
+    alike = {
+        "a-1": "\ufeffa-1",
+        "b-1": "b-1\r",
+        "c-1": "c\u20111",
+        "d 1": "d\u00a01",
+        "\u00e9-1": "e\u0301-1",
+        "e\u0301-2": "\u00e9-2",
+        "\uff46-1": "f-1",
+    }
+    for typed, stored in alike.items():
+        enqueue(tenants[0], stored)
+        answer = act(pia, "replace", quarantined.op_digest, seen(tenants[0]), body=BODY, operation_id=typed)
+        assert (answer.outcome, answer.because) == ("refused", "look_alike_exists")
+    assert {name for (name,) in superuser.execute("SELECT operation_id FROM work_item")} == {"op-1", *alike.values()}
+    enqueue(tenants[1], "\ufeffg-1")
+    assert act(pia, "replace", quarantined.op_digest, seen(tenants[0]), body=BODY, operation_id="g-1").because is None
+
+
+def test_an_id_that_retention_has_removed_still_has_look_alikes(
+    pia: Any, tenants: tuple[str, str], superuser: Any
+) -> None:
+    add_job_type()
+    make_item(State.SUCCEEDED, tenants[0], "\ufeffpay-9")
+    age_items(superuser, days=400)
+    retire()
+    hour_goes_by(superuser)
+    retire()
+    assert superuser.execute("SELECT count(*) FROM item_key").fetchone() == (0,)
+    failed = make_item(State.FAILED_TERMINAL, tenants[0])
+    answer = act(pia, "replace", failed.op_digest, seen(tenants[0]), body=BODY, operation_id="pay-9")
+    assert answer.because == "look_alike_exists"
 
 
 def test_a_replacement_may_use_an_operation_id_that_another_tenant_has(

@@ -92,6 +92,15 @@ def test_every_id_that_can_be_stored_can_be_found(ada: Any, tenants: tuple[str, 
     assert search_as(ada, raw).digests == (digest,)
 
 
+def test_a_pasted_id_finds_the_clean_one_and_the_one_that_a_program_stored_so(
+    ada: Any, tenants: tuple[str, str]
+) -> None:
+    add_job_type()
+    pasted = ' \u200b"caf\u00e9\u2011e\u0301" '  # it has eight forms
+    stored = {enqueue(tenants[0], name).op_digest for name in ("caf\u00e9-\u00e9", pasted)}
+    assert set(search_as(ada, pasted).digests) == stored
+
+
 def test_a_job_is_found_by_the_key_that_it_was_enqueued_with(ada: Any, tenants: tuple[str, str]) -> None:
     add_job_type("billing.refund")
     found = [enqueue(tenant, "billing.refund/refund-7").op_digest for tenant in tenants]
@@ -138,7 +147,7 @@ def test_without_a_context_nothing_is_found(database: Any, digests: tuple[bytes,
     assert (answer.outcome, answer.because) == ("refused", "not_permitted")
 
 
-@pytest.mark.parametrize("masked", [[], [b""] * 5, None])
+@pytest.mark.parametrize("masked", [[], [b""] * 9, None])
 def test_a_search_with_invalid_arguments_is_refused(ada: Any, masked: Any) -> None:
     with operator_context(ada.pk, writes=True), connection.cursor() as cursor:
         cursor.execute("SELECT outcome, because FROM fencewatch.search(%s::bytea[], %s)", [masked, b"\x00" * 16])

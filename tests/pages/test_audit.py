@@ -223,6 +223,7 @@ def test_filters_narrow_the_list(people: People, enter: Enter, tenants: tuple[st
     assert listed(every, f"?item={item.hex()}") == [first]
     assert second in listed(every, "?actor=command")
     assert listed(every, "?actor=999") == []
+    assert listed(every, "?verb=%E2%80%8Bmember_add") == listed(every, "?verb=member_add") != []
     assert listed(every, "?actor=0") == []
     assert listed(every, "?actor=nobody-of-this-name") == []
     assert listed(every, "?actor=eva") == []

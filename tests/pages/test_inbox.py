@@ -187,6 +187,14 @@ def test_the_items_page_shows_what_the_machine_found_and_no_value(
     assert "The payload is invalid" in shown
 
 
+def test_a_pasted_id_does_not_get_past_the_one_in_use(pia: Any, three: list[str], tenants: tuple[str, str]) -> None:
+    enqueue(tenants[0], "refund-88")
+    client = signed_in(pia)
+    for typed, fault in (("\ufeffrefund-88 ", "is already in use"), ("refund\u2060-88", "U+2060 (word joiner)")):
+        refused = press(client, three[0], "replace", payload='\ufeff{"version": 1}', operation=typed)
+        assert (refused.status_code, fault in text(refused)) == (422, True)
+
+
 def test_a_replacement_by_page_is_queued_and_each_names_the_other(
     pia: Any, three: list[str], tenants: tuple[str, str]
 ) -> None:

@@ -332,6 +332,11 @@ def test_a_wrong_password_and_an_unknown_name_read_the_same(database: Database) 
     assert b"Wrong name or password" in bodies.pop()
 
 
+def test_an_invisible_character_in_a_name_is_pointed_out(database: Database) -> None:
+    refused = Client().post(reverse("sign-in"), {"username": "noor\u200b", "password": "wrong"})
+    assert b"The name has an invisible character, U+200B" in refused.content
+
+
 def test_signing_in_leads_back_but_never_to_another_host(database: Database) -> None:
     add_person("noor")
     given = {"username": "noor", "password": PASSWORD}

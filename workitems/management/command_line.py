@@ -14,6 +14,7 @@ from fencewatch import __version__
 from fencewatch.compat import variables
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.management import extras
+from fencewatch.workitems.management.arguments import hidden_characters
 from fencewatch.workitems.management.everywhere import decided
 from fencewatch.workitems.project import environment_file, host
 
@@ -51,6 +52,8 @@ def main(arguments: Sequence[str] | None = None) -> None:
     words = list(sys.argv if arguments is None else arguments)
     if words[0].endswith("__main__.py"):  # `python -m fencewatch`; help and errors name the command that people call
         words[0] = "fencewatch"
+    for sentence in hidden_characters(words[1:]):
+        sys.stderr.write(f"{sentence}\n")
     words[1:] = _without_database(words[1:])
     if words[1:] in (["version"], ["--version"]):  # Django would print its own version
         sys.stdout.write(f"Fencewatch {__version__}\n")

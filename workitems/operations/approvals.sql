@@ -138,10 +138,41 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
                 THEN 'reason_names_the_item' END
 $$;
 
+-- Whether the item's tenant has or had an operation whose id differs from this one, but looks the same: in another
+-- normal form, with other hyphens or spaces, in quotation marks, or with an invisible character at one end. Removed
+-- operations have only a digest, so each spelling is looked up. Runs with its owner's rights, which reach the keys.
+CREATE OR REPLACE FUNCTION fencewatch.look_alike_exists(of_item bytea, operation text) RETURNS boolean
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    marks text[];
+    bare text;
+    digests bytea[];
+BEGIN
+    IF coalesce(operation, '') = '' OR getdatabaseencoding() <> 'UTF8' THEN   -- normalize() needs UTF8
+        RETURN false;
+    END IF;
+    marks := ARRAY(SELECT chr(c) FROM unnest(ARRAY[0x09, 0x0A, 0x0D, 0x20, 0xA0, 0xAD, 0x200B, 0x200C, 0x200D, 0x200E,
+                                                   0x200F, 0x202A, 0x202C, 0x2060, 0xFEFF]) c) || E'\r\n'::text;
+    bare := btrim(operation, array_to_string(marks, ''));   -- an earlier release may have written the request
+    digests := ARRAY(
+        SELECT fencewatch.item_digest(k.inner_pad, k.outer_pad, k.tenant_id, s.spelling)
+          FROM (SELECT unnest(ARRAY[bare, normalize(bare, NFC), normalize(bare, NFD), normalize(bare, NFKC),
+                                    replace(bare, ' ', chr(0xA0)), '"' || bare || '"',
+                                    chr(0x202A) || bare || chr(0x202C)])
+                 UNION
+                SELECT replace(bare, '-', chr(c)) FROM unnest(ARRAY[0x2010, 0x2011, 0x2012, 0x2013, 0x2014, 0x2212]) c
+                 UNION
+                SELECT unnest(ARRAY[m || bare, bare || m, chr(0xFEFF) || bare || m]) FROM unnest(marks) m) s (spelling)
+          JOIN fencewatch.tenant_key k ON k.tenant_id = (SELECT o.tenant_id FROM fencewatch.key_of(of_item) o)
+         WHERE s.spelling <> operation);
+    RETURN EXISTS (SELECT FROM fencewatch.item_key k WHERE k.op_digest = ANY (digests))
+        OR EXISTS (SELECT FROM fencewatch.tombstone t WHERE t.op_digest = ANY (digests));
+END $$;
+
 -- Replace: end the item as superseded, and enqueue a new operation with the new payload, in one transaction. If an
 -- earlier claim may have acted, the item becomes unknown. The person names the new operation, or it gets a name. If
--- that operation exists already, nothing changes. If a second person has agreed, the payload is already stored, and the
--- form brings none.
+-- that operation exists already, or one that looks the same, nothing changes. If a second person has agreed, the
+-- payload is already stored, and the form brings none.
 CREATE OR REPLACE FUNCTION fencewatch.replace(INOUT press fencewatch.press)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -181,6 +212,8 @@ BEGIN
     RETURNING n.op_digest INTO made;
     IF made IS NULL THEN   -- in use, or it was before retention removed it
         RAISE EXCEPTION 'key_exists' USING ERRCODE = 'FW004';
+    ELSIF fencewatch.look_alike_exists(press.item, operation) THEN
+        RAISE EXCEPTION 'look_alike_exists' USING ERRCODE = 'FW004';
     END IF;
     INSERT INTO fencewatch.replacement (replaced_digest, new_digest, tenant_digest, by_person)
     VALUES (press.item, made, press.tenant, press.person);
@@ -221,5 +254,5 @@ GRANT SELECT, INSERT, DELETE ON team_member TO fencewatch_actions;
 GRANT INSERT (tenant_id, operation_id, payload_hash, payload_ref, job_type, max_attempts, traceparent)
     ON work_item TO fencewatch_actions;
 GRANT EXECUTE ON FUNCTION
-    fencewatch.replacement_fault, fencewatch.keep_payload, fencewatch.unspent
+    fencewatch.replacement_fault, fencewatch.look_alike_exists, fencewatch.keep_payload, fencewatch.unspent
     TO fencewatch_actions;

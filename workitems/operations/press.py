@@ -3,6 +3,8 @@
 from collections.abc import Mapping
 from typing import Any
 
+from fencewatch.workitems.invisible import misleading_in
+from fencewatch.workitems.jobs.payloads import LIMIT_BYTES
 from fencewatch.workitems.jobs.tasks import ask_on_commit, check_on_commit, wake_on_commit
 from fencewatch.workitems.operations.actions import Acted, Seen, press_on_item
 from fencewatch.workitems.operations.approvals import payload_faults
@@ -53,20 +55,29 @@ def wake_for(verb: str) -> None:
 
 
 def because_of(answer: Acted, op_digest: bytes, given: Given) -> str:
-    """Why nothing was done, in words. For a new payload, also what is wrong with it."""
+    """Why nothing was done, in words. For a new payload or operation id, also what is wrong with it."""
     body = given.get("payload")
-    if answer.because == "payload_unfit" and isinstance(body, bytes):
+    if answer.because == "payload_unfit" and isinstance(body, bytes) and len(body) <= LIMIT_BYTES:
         return unfit(payload_faults(op_digest, body))
+    if answer.because == "operation_unfit" and (fault := _fault_of_id(given)):
+        return f"The new operation id has {fault}, so nothing was done. Enter the id alone, or type it again."
     return why(answer.because)
+
+
+def _fault_of_id(given: Given) -> str:
+    return misleading_in(str(given.get("operation", "")))
 
 
 def _parts(op_digest: bytes, given: Given, *, using: str) -> dict[str, Any]:
     """Split the input into a payload, evidence and the rest, as `press` takes them.
 
-    A payload with faults becomes no bytes: the database then refuses it, and writes an audit entry.
+    A payload with faults becomes no bytes, and such an id a space: the database then refuses it, and writes an audit
+    entry.
     """
     rest = dict(given)
     body, evidence = rest.pop("payload", None), rest.pop("evidence", None)
     if isinstance(body, bytes) and payload_faults(op_digest, body, using=using):
         body = b""
+    if _fault_of_id(given):
+        rest["operation"] = " "
     return {"given": rest, "body": body, "evidence": evidence}

@@ -13,6 +13,7 @@ from django.db import connections
 
 from fencewatch.workitems.errors import BadIdentifier
 from fencewatch.workitems.identifiers import check_operation_id
+from fencewatch.workitems.invisible import plain, visible
 
 LABEL = b"fencewatch/search/1"
 MOST = 20
@@ -36,7 +37,7 @@ class Searched:
 
 
 def search(text: str, *, key: bytes, using: str = "default") -> Searched:
-    """Find items by the operation id that a person pasted: as it is, without spaces around it, and in two normal forms.
+    """Find items by the operation id that a person pasted, in each of its forms.
 
     `key` is the key that signs contexts. This runs inside a signed context that may write, since it leaves an audit
     entry.
@@ -63,25 +64,33 @@ def search(text: str, *, key: bytes, using: str = "default") -> Searched:
 
 def mask(text: str, *, key: bytes, nonce: bytes, place: int) -> bytes:
     """XOR with a keystream that is used once. `fencewatch.unmask` reverses it."""
-    plain = text.encode()
-    blocks = range((len(plain) + _BLOCK - 1) // _BLOCK)
+    octets = text.encode()
+    blocks = range((len(octets) + _BLOCK - 1) // _BLOCK)
     stream = b"".join(
         hmac.digest(key, LABEL + nonce + place.to_bytes(4, "big") + block.to_bytes(4, "big"), "sha256")
         for block in blocks
     )
-    return bytes(byte ^ key for byte, key in zip(plain, stream, strict=False))
+    return bytes(byte ^ key for byte, key in zip(octets, stream, strict=False))
 
 
 def forms_of(text: str) -> list[str]:
-    """The forms in which an operation may have been stored that a person typed or pasted. Raises: BadIdentifier."""
+    """The forms in which an operation may have been stored that a person typed or pasted: at most eight, and the most
+    literal one first.
+
+    Raises: BadIdentifier.
+    """
     bare = text.strip()
     check_operation_id(bare)
-    forms = [text, bare, unicodedata.normalize("NFC", bare), unicodedata.normalize("NFD", bare)]
+    forms = [text, *_normal_forms(bare), visible(bare), *_normal_forms(plain(bare))]
     found = []
     for form in dict.fromkeys(forms):
         try:
             check_operation_id(form)
         except BadIdentifier:
-            continue  # this form is too long for an id
+            continue  # this form is empty, or too long for an id
         found.append(form)
     return found
+
+
+def _normal_forms(text: str) -> tuple[str, str, str]:
+    return text, unicodedata.normalize("NFC", text), unicodedata.normalize("NFD", text)

@@ -7,19 +7,17 @@ CREATE OR REPLACE FUNCTION fencewatch.unmask(masked bytea, nonce bytea, place in
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     key fencewatch.context_key;
-    plain bytea := masked;
-    stream bytea;
+    stream bytea := '';
 BEGIN
     SELECT * INTO STRICT key FROM fencewatch.context_key k WHERE k.retired_at IS NULL;
-    FOR i IN 0 .. octet_length(masked) - 1 LOOP
-        IF i % 32 = 0 THEN
-            stream := fencewatch.keyed_digest(
-                key.inner_pad, key.outer_pad,
-                'fencewatch/search/1'::bytea || nonce || int4send(place) || int4send(i / 32));
-        END IF;
-        plain := set_byte(plain, i, get_byte(masked, i) # get_byte(stream, i % 32));
+    FOR block IN 0 .. (octet_length(masked) - 1) / 32 LOOP
+        stream := stream || fencewatch.keyed_digest(
+            key.inner_pad, key.outer_pad, 'fencewatch/search/1'::bytea || nonce || int4send(place) || int4send(block));
     END LOOP;
-    RETURN convert_from(plain, 'UTF8');
+    -- Only bit strings have an XOR. Their binary form begins with four bytes for the length.
+    RETURN convert_from(substr(varbit_send(('x' || encode(masked, 'hex'))::varbit
+                                           # ('x' || encode(substr(stream, 1, octet_length(masked)), 'hex'))::varbit),
+                               5), 'UTF8');
 EXCEPTION WHEN character_not_in_repertoire OR no_data_found THEN
     RETURN NULL;
 END $$;
@@ -34,7 +32,12 @@ RETURNS TABLE (place int, digest bytea)
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     plain text;
-    key record;
+    prefix text;
+    key fencewatch.tenant_key;
+    keys fencewatch.tenant_key[] := ARRAY(SELECT k
+                                            FROM fencewatch.tenant t
+                                            JOIN fencewatch.tenant_key k USING (tenant_id)
+                                           WHERE t.tenant_digest = ANY (tenants));
     prefixes text[] := ARRAY(SELECT j.name || '/' FROM fencewatch.job_type j);
 BEGIN
     IF NOT with_keys OR cardinality(prefixes) * cardinality(tenants) > 2000 THEN
@@ -44,13 +47,11 @@ BEGIN
         place := n;
         plain := fencewatch.unmask(masked[n], nonce, n);
         CONTINUE WHEN plain IS NULL;
-        FOR key IN SELECT k.tenant_id, k.inner_pad, k.outer_pad, p.prefix
-                     FROM fencewatch.tenant t
-                     JOIN fencewatch.tenant_key k USING (tenant_id)
-                    CROSS JOIN unnest(''::text || prefixes) AS p (prefix)
-                    WHERE t.tenant_digest = ANY (tenants) LOOP
-            digest := fencewatch.item_digest(key.inner_pad, key.outer_pad, key.tenant_id, key.prefix || plain);
-            RETURN NEXT;
+        FOREACH key IN ARRAY keys LOOP
+            FOREACH prefix IN ARRAY ''::text || prefixes LOOP
+                digest := fencewatch.item_digest(key.inner_pad, key.outer_pad, key.tenant_id, prefix || plain);
+                RETURN NEXT;
+            END LOOP;
         END LOOP;
     END LOOP;
 END $$;
@@ -80,7 +81,7 @@ DECLARE
 BEGIN
     hits := '{}';
     because := CASE WHEN cardinality(open_tenants) = 0 THEN 'not_permitted'
-                    WHEN coalesce(octet_length(nonce) <> 16 OR cardinality(masked) NOT BETWEEN 1 AND 4, true)
+                    WHEN coalesce(octet_length(nonce) <> 16 OR cardinality(masked) NOT BETWEEN 1 AND 8, true)
                     THEN 'not_understood'
                     -- without this lock, two searches at once would both count before either has its entry
                     WHEN NOT pg_try_advisory_xact_lock(hashtextextended('fencewatch.search', person))

@@ -5,6 +5,7 @@ import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from fencewatch.workitems.invisible import plain
 from fencewatch.workitems.models import FormerDigest, ItemKey
 from fencewatch.workitems.queries.reading import database_clock
 from fencewatch.workitems.queries.rows import Row, rows_of
@@ -48,8 +49,8 @@ class Found:
 
 
 def read(text: str) -> Wanted | None:
-    """Read a pasted digest. None: the text is no digest. Spaces and hyphens do not matter."""
-    bare = re.sub(r"[\s-]", "", text)
+    """Read a pasted digest. None: the text is no digest. Spaces, hyphens and what copying adds do not matter."""
+    bare = re.sub(r"[\s-]", "", plain(text))
     if _FULL.fullmatch(bare):
         return Wanted(full=bare.lower())
     short = _SHORT.fullmatch(bare.upper())

@@ -1,7 +1,7 @@
 """What people decide about an item's payload, and how they see what pages hide."""
 
 from fencewatch.workitems.states import State
-from fencewatch.workitems.verbs.row import Choice, Option, Payload, Process, Text, Verb
+from fencewatch.workitems.verbs.row import Choice, NewId, Option, Payload, Process, Verb
 
 ON_PAYLOADS = (
     Verb(
@@ -82,7 +82,7 @@ ON_PAYLOADS = (
                     " it again.",
                 },
             ),
-            Text(
+            NewId(
                 name="operation",
                 label="New operation id",
                 hint="optional; Fencewatch makes one if this is empty",
@@ -90,8 +90,10 @@ ON_PAYLOADS = (
                 max_length=1000,
                 from_file=True,
                 refusals={
-                    "operation_unfit": "An operation id has 1 to 1,000 characters.",
+                    "operation_unfit": "An operation id has 1 to 1,000 characters, and at most 2,500 bytes.",
                     "key_exists": "This operation id is already in use, so nothing was done. Choose another one.",
+                    "look_alike_exists": "An operation id that looks the same is already in use, so nothing was done."
+                    " Choose another one.",
                 },
             ),
         ),

@@ -45,6 +45,15 @@ class Text(Input):
 
 
 @dataclass(frozen=True, kw_only=True)
+class NewId(Text):
+    """The id of a new operation."""
+
+    def read(self, typed: str) -> str:
+        """The id, without the byte order mark and the spaces of the file that it was copied from."""
+        return typed.strip().removeprefix("\ufeff").strip()
+
+
+@dataclass(frozen=True, kw_only=True)
 class LongText(Input):
     """Several lines."""
 
@@ -63,8 +72,8 @@ class Payload(Input):
     kind = "payload"
 
     def read(self, typed: str) -> bytes:
-        """The typed bytes. Browsers send line ends as CR LF, which are changed back."""
-        return typed.replace("\r\n", "\n").encode()
+        """The typed bytes. Browsers send line ends as CR LF, which are changed back. A byte order mark is left out."""
+        return typed.removeprefix("\ufeff").replace("\r\n", "\n").encode()
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -18,6 +18,7 @@ from fencewatch.dashboard.management.commands.work import EXIT, NO_SUCH_ITEM
 from fencewatch.dashboard.people.access import Person, TooSlow
 from fencewatch.dashboard.templatetags.batches import became, kind_word, stage_of, will_be
 from fencewatch.dashboard.templatetags.verbs import verdict_word
+from fencewatch.workitems.management.arguments import pasted_uuid
 from fencewatch.workitems.management.terminal import PlainCommand
 from fencewatch.workitems.models import Batch
 from fencewatch.workitems.operations import batches
@@ -47,7 +48,7 @@ class Command(PlainCommand):
         new.add_argument("--limit", type=int, default=batches.MOST, help=f"at most so many (default: {batches.MOST:,})")
         for name, verb in DECISIONS.items():
             decision = actions.add_parser(name, help=verb.command)
-            decision.add_argument("batch", type=UUID)
+            decision.add_argument("batch", type=pasted_uuid)
             if verb.takes_reason:
                 decision.add_argument("--reason", required=True)
             if name == "start":
@@ -55,7 +56,7 @@ class Command(PlainCommand):
                 decision.add_argument("--speed", type=int, help="then so many a second (default: 20)")
                 decision.add_argument("--verdict", choices=["happened", "did_not_happen", "cannot_tell"])
                 decision.add_argument("--evidence", default="")
-        actions.add_parser("show", help="show what became of the items").add_argument("batch", type=UUID)
+        actions.add_parser("show", help="show what became of the items").add_argument("batch", type=pasted_uuid)
         for subparser in actions.choices.values():
             subparser.add_argument("--json", action="store_true", help="print JSON")
             subparser.add_argument("--token-file", type=Path, help="file with the token, instead of FENCEWATCH_TOKEN")

@@ -7,11 +7,12 @@ import json
 import re
 import sys
 from argparse import ArgumentParser
+from contextlib import suppress
 from pathlib import Path
-from typing import Any
-from uuid import UUID, uuid4
+from typing import IO, Any
+from uuid import uuid4
 
-from django.core.management.base import BaseCommand, CommandError, CommandParser
+from django.core.management.base import CommandError, CommandParser
 
 from fencewatch.compat import commands as old
 from fencewatch.dashboard.management.caller import Caller, has_item
@@ -24,10 +25,13 @@ from fencewatch.dashboard.management.item_output import (
     row_as_line,
 )
 from fencewatch.dashboard.people.access import Person, TooSlow
-from fencewatch.workitems.faults import unreadable
 from fencewatch.workitems.identifiers import full
-from fencewatch.workitems.jobs.payloads import Unparseable, parse
+from fencewatch.workitems.invisible import plain
+from fencewatch.workitems.jobs.json_faults import why_unparseable
+from fencewatch.workitems.jobs.payloads import LIMIT_BYTES, Unparseable, parse
 from fencewatch.workitems.jobs.tasks import ask_on_commit, wake_on_commit
+from fencewatch.workitems.management.arguments import pasted_uuid
+from fencewatch.workitems.management.terminal import PlainCommand
 from fencewatch.workitems.models import SecondPersonRequest
 from fencewatch.workitems.operations import actions, approvals
 from fencewatch.workitems.operations.actions import Acted, Seen
@@ -38,12 +42,14 @@ from fencewatch.workitems.queries import find as finding
 from fencewatch.workitems.queries.figures import BadCursor, BadFilter, Filters
 from fencewatch.workitems.queries.second_person import requests
 from fencewatch.workitems.states import State
+from fencewatch.workitems.text_file import BadText, encoding_of, read_text
 from fencewatch.workitems.verbs import ON_ITEMS
 from fencewatch.workitems.verbs.others import ON_REQUESTS
 from fencewatch.workitems.verbs.row import Choice, Input, Payload, Verb
 
 EXIT = {"applied": 0, "changed": 3, "refused": 4, "busy": 5}
 NO_SUCH_ITEM = 6
+MOST_ID_BYTES = 16 * 1024  # of a file with one id
 COMMANDS = {verb.code: verb for verb in ON_ITEMS if verb.command}
 DECISIONS = {verb.code: verb for verb in ON_REQUESTS}
 
@@ -62,7 +68,7 @@ class VerbParser(CommandParser):
         return found, unknown
 
 
-class Command(BaseCommand):
+class Command(PlainCommand):
     help = (
         "List items, show them, and act on them. FENCEWATCH_TOKEN or a file contains your token (`fencewatch token"
         " add`). Run it on a host that serves the pages. Exit codes: 3 the item changed, 4 refused, 5 busy, 6 not"
@@ -85,17 +91,20 @@ class Command(BaseCommand):
         listing.add_argument("--job-type", action="append", default=[])
         listing.add_argument("--oldest", action="store_true", help="oldest first")
         listing.add_argument("--limit", type=int, default=50, help="how many, 1 to 200 (default: 50)")
-        listing.add_argument("--cursor", help="continue after an earlier list")
+        listing.add_argument("--cursor", type=plain, help="continue after an earlier list")
         verbs.add_parser("show", help="show one item and what you may do").add_argument("digest")
         for verb in COMMANDS.values():
             _add_options(verbs.add_parser(verb.code, help=verb.command), verb)
         verbs.add_parser("requests", help="list requests that wait for a second person")
         for verb in DECISIONS.values():
             subparser = verbs.add_parser(verb.code, help=verb.command)
-            subparser.add_argument("request", type=UUID, help="its id, as `requests` prints it")
+            subparser.add_argument("request", type=pasted_uuid, help="its id, as `requests` prints it")
             subparser.add_argument("--reason", required=True)
             subparser.add_argument(
-                "--once", type=UUID, metavar="UUID", help="repeat a command with the same UUID to get its first answer"
+                "--once",
+                type=pasted_uuid,
+                metavar="UUID",
+                help="repeat a command with the same UUID to get its first answer",
             )
         for subparser in verbs.choices.values():
             subparser.add_argument("--json", action="store_true", help="print JSON")
@@ -233,7 +242,7 @@ def _add_options(parser: ArgumentParser, verb: Verb) -> None:
     )
     parser.add_argument("--reason", required=True)
     parser.add_argument(
-        "--once", type=UUID, metavar="UUID", help="repeat a command with the same UUID to get its first answer"
+        "--once", type=pasted_uuid, metavar="UUID", help="repeat a command with the same UUID to get its first answer"
     )
     if verb.for_two:
         parser.add_argument("--request", action="store_true", help="send a request to a second person")
@@ -258,18 +267,31 @@ def _read(field: Input, given: Path | str | None) -> str | int | bytes:
     if not isinstance(given, Path):
         return field.read(given or "")
     try:
-        body = given.read_bytes()
-        if not isinstance(field, Payload):
-            return field.read(body.decode())
+        with given.open("rb") as file:
+            if isinstance(field, Payload):
+                return _payload(file)
+            return field.read(read_text(file, most_bytes=MOST_ID_BYTES))
+    except OSError as error:
+        raise CommandError(f"the file of --{field.name} cannot be read: {error.strerror}.") from None
+    except BadText as error:
+        raise CommandError(f"the file of --{field.name} {error}") from None
+
+
+def _payload(file: IO[bytes]) -> bytes:
+    """The payload in UTF-8 without a byte order mark. Of a file that is too large, enough for the database to refuse it."""
+    body = file.read(4 * LIMIT_BYTES + 8)  # UTF-32 takes up to four times the bytes
+    with suppress(UnicodeDecodeError):  # `parse` names the place
+        body = body.decode(encoding_of(body)).encode()
+    if len(body) > LIMIT_BYTES:
+        return body[: LIMIT_BYTES + 1]
+    try:
         parse(body)
-    except (OSError, UnicodeDecodeError):
-        raise CommandError(f"the file of --{field.name} cannot be read.") from None
     except Unparseable as refused:
-        raise CommandError(f"{unreadable(refused.rule)}. Nothing was done.") from None
+        raise CommandError(f"{why_unparseable(body, refused)}. Nothing was done.") from None
     return body
 
 
 def _digest(text: str) -> bytes:
-    if not re.fullmatch(r"[0-9a-f]{64}", text):
+    if not re.fullmatch(r"[0-9a-fA-F]{64}", digits := plain(text)):
         raise CommandError("a full digest has 64 hexadecimal digits. `work list` prints it.")
-    return bytes.fromhex(text)
+    return bytes.fromhex(digits)

@@ -17,6 +17,7 @@ from psycopg.conninfo import conninfo_to_dict, make_conninfo
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.guards import install, stand_in
 from fencewatch.workitems.guards.people_rights import people_rights
+from fencewatch.workitems.management.arguments import new_name
 from fencewatch.workitems.management.examination_of_backup import backups
 from fencewatch.workitems.management.setting_up import ALL_ROLES, ON_THIS_MACHINE, SettingUp, place_of, with_defaults
 from fencewatch.workitems.placement import courier
@@ -50,7 +51,9 @@ class Command(SettingUp):
             help="an administrator's address, as postgresql://postgres:...@host/shop (default: the project's own role)",
         )
         parser.add_argument("--print", action="store_true", help="write the script for a DBA, and change no database")
-        parser.add_argument("--tenant", default=FIRST_TENANT, help="the first tenant (default: %(default)s)")
+        parser.add_argument(
+            "--tenant", type=new_name, default=FIRST_TENANT, help="the first tenant (default: %(default)s)"
+        )
         parser.add_argument(
             "--person", default=None, help="a person who gets all roles (default: you, if there is nobody yet)"
         )

@@ -9,6 +9,7 @@ from django.db import IntegrityError, connections
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.management import moving
+from fencewatch.workitems.management.arguments import new_name
 from fencewatch.workitems.management.everywhere import decided
 from fencewatch.workitems.management.terminal import PlainCommand
 from fencewatch.workitems.operations.rotation import (
@@ -29,7 +30,7 @@ class Command(PlainCommand):
     def add_arguments(self, parser: ArgumentParser) -> None:
         verbs = parser.add_subparsers(dest="verb", required=True)
         add = verbs.add_parser("add", help="add a tenant")
-        add.add_argument("tenant_id")
+        add.add_argument("tenant_id", type=new_name)
         add.add_argument(
             "--label", default="", help="its name on the pages, which must not contain the id (default: its digest)"
         )

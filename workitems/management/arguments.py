@@ -1,0 +1,34 @@
+"""Arguments of commands that people paste."""
+
+from argparse import ArgumentTypeError
+from collections.abc import Iterator, Sequence
+from uuid import UUID
+
+from fencewatch.workitems.invisible import hidden_in, plain
+
+
+def pasted_uuid(text: str) -> UUID:
+    """The id of a batch, a request or an erasure."""
+    try:
+        return UUID(plain(text))
+    except ValueError:
+        raise ArgumentTypeError("this is no UUID, such as 3f2a8c1e-5b7d-4e90-a6c4-1d2e3f405162") from None
+
+
+def new_name(text: str) -> str:
+    """The id of a new tenant. With an invisible character, it would look like another one."""
+    if hidden := hidden_in(text):
+        raise ArgumentTypeError(f"it has {hidden}. Type it again")
+    if text != text.strip():
+        raise ArgumentTypeError("it begins or ends with a space. Type it again")
+    return text
+
+
+def hidden_characters(arguments: Sequence[str]) -> Iterator[str]:
+    """A sentence for each argument with an invisible character.
+
+    Tenants, users and job types are looked up as they are written, because programs may have stored them so.
+    """
+    for number, argument in enumerate(arguments, start=1):
+        if hidden := hidden_in(argument.replace("\n", " ").replace("\t", " ")):
+            yield f"Argument {number} has {hidden}."
