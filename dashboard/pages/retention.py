@@ -6,9 +6,9 @@ from typing import Any
 
 from django.conf import settings
 from django.contrib import messages
-from django.http import HttpResponse
+from django.http import HttpResponse, HttpResponseRedirect
 from django.urls import reverse
-from django.views.decorators.http import require_safe
+from django.views.decorators.http import require_http_methods, require_safe
 
 from fencewatch.dashboard.pages.action_forms import texts_of
 from fencewatch.dashboard.pages.actions import SeeOther
@@ -17,9 +17,10 @@ from fencewatch.dashboard.pages.verb_addresses import acts_by_post
 from fencewatch.dashboard.people.access import PersonRequest, Tenant, operator_view
 from fencewatch.dashboard.people.names import names_of
 from fencewatch.workitems.errors import BadIdentifier
+from fencewatch.workitems.invisible import plain
 from fencewatch.workitems.models import Erasure, LegalHold
 from fencewatch.workitems.queries.reading import database_clock, stamp_of
-from fencewatch.workitems.retention import erasures, record
+from fencewatch.workitems.retention import erasures, id_list, record
 from fencewatch.workitems.retention.erasures import Answer
 from fencewatch.workitems.retention.kept import kept, may
 
@@ -41,17 +42,21 @@ def preview(request: PersonRequest) -> HttpResponse:
     """Look at what an erasure would reach. Nothing changes."""
     tenant = _tenant(request)
     try:
-        operations = None if request.POST.get("whole") else erasures.ids_in(request.POST.get("ids", ""))
+        operations = None if request.POST.get("whole") else id_list.ids_in(request.POST.get("ids", ""))
     except BadIdentifier as error:
         return _data(request, {"fault": str(error), "of": "erase"}, status=422)
-    if tenant is None or operations == {} or (operations is None and request.POST.get("ids", "").strip()):
+    if tenant is None or operations == [] or (operations is None and request.POST.get("ids", "").strip()):
         which = "Enter operation ids, or choose everything of the tenant; not both."
         fault = "Choose a tenant." if tenant is None else which
         return _data(request, {"fault": fault, "of": "erase"}, status=422)
     answer = erasures.preview(tenant.digest, operations, key=settings.CONTEXT_KEY or b"")
     if answer.erasure_id is None:
         return _data(request, {"fault": answer.sentence, "of": "erase"}, status=STATUSES[answer.outcome])
-    return SeeOther(reverse("erasure", args=[answer.erasure_id]))
+    address = reverse("erasure", args=[answer.erasure_id])
+    if operations and id_list.remarks(operations, Erasure.objects.get(pk=answer.erasure_id).unknown_lines):
+        # The browser sends the list again. So the next page can name ids, although nothing has stored them.
+        return HttpResponseRedirect(address, preserve_request=True)
+    return SeeOther(address)
 
 
 @acts_by_post
@@ -59,6 +64,7 @@ def preview(request: PersonRequest) -> HttpResponse:
 def place_hold(request: PersonRequest) -> HttpResponse:
     """Place a legal hold on a tenant, or on one of its operations."""
     tenant, digest = _tenant(request), request.POST.get("digest", "").strip()
+    digest = plain(digest).lower() or digest  # only an empty field means the whole tenant
     if tenant is None or (digest and not _is_digest(digest)):
         fault = "Choose a tenant." if tenant is None else "Enter the full digest: 64 characters from the item's page."
         return _data(request, {"fault": fault, "of": "hold"}, status=422)
@@ -75,10 +81,13 @@ def lift_hold(request: PersonRequest, hold: int) -> HttpResponse:
     return _answered(request, answer, f"lift-{hold}", "The legal hold has ended.")
 
 
-@require_safe
+@require_http_methods(["GET", "HEAD", "POST"])
 @operator_view
 def erasure(request: PersonRequest, erasure_id: uuid.UUID) -> HttpResponse:
-    """One erasure: what it reaches, how far it is, and the form for the next step."""
+    """One erasure: what it reaches, how far it is, and the form for the next step.
+
+    A POST changes nothing. It brings the list of the preview, so that the page can name the ids that were not found.
+    """
     return _erasure(request, erasure_id, {})
 
 
@@ -149,7 +158,7 @@ def _data(request: PersonRequest, context: dict[str, Any], status: int = 200) ->
         "may_hold": may("legal_hold"),
         "tenants": request.person.tenants,
         "typed": request.POST,
-        "most_ids": erasures.MOST_IDS,
+        "most_ids": id_list.MOST_IDS,
     }
     return page(request, "data", shown | context, status=status)
 
@@ -163,6 +172,7 @@ def _erasure(request: PersonRequest, erasure_id: uuid.UUID, context: dict[str, A
         "erasure": found,
         "tenant": _label(request, found.tenant_digest),
         "found": [*record.found_by(found), *record.unknown_ids(found)],
+        "remarks": _remarks(request, found),
         "erased": record.lines_of(found.erased, record.ERASED),
         "remains": record.remains(found),
         "names": names_of([found.made_by, found.agreed_by]),
@@ -175,6 +185,13 @@ def _erasure(request: PersonRequest, erasure_id: uuid.UUID, context: dict[str, A
     if found.standing not in ("running", "owed") or status != 200:
         return page(request, "erasure", shown, status=status)
     return live(request, "erasure", shown, stamp=stamp_of(at, found.erased, found.stage, found.elsewhere))
+
+
+def _remarks(request: PersonRequest, of: Erasure) -> list[id_list.Remark]:
+    try:
+        return id_list.remarks(id_list.ids_in(request.POST.get("ids", "")), of.unknown_lines)
+    except BadIdentifier:  # not the list of the preview
+        return []
 
 
 def _tenant(request: PersonRequest) -> Tenant | None:

@@ -3,6 +3,7 @@
 import io
 import re
 from pathlib import Path
+from typing import Any
 
 import pytest
 from django.core.management import call_command
@@ -11,7 +12,7 @@ from django.db import connections
 
 from fencewatch.dashboard.people import tokens
 from fencewatch.workitems.states import State
-from tests.factories.items import add_job_type, make_item
+from tests.factories.items import add_job_type, enqueue, make_item
 from tests.factories.people import add_person
 
 
@@ -85,3 +86,47 @@ def test_wrong_input_is_named(people: dict[str, str], tmp_path: Path, tenant: st
 def test_a_file_that_is_missing_is_not_called_wrong_text(people: dict[str, str], tmp_path: Path) -> None:
     with pytest.raises(CommandError, match="No such file"):
         run(people["udo"], "preview", "North", "--ids", str(tmp_path / "none.txt"))
+
+
+@pytest.mark.parametrize(
+    "content",
+    ["loan-31\r\nloan-32\r\nloan-33\r\n".encode("utf-16"), b'"loan-31"\r\n"loan-32"\r\n"loan-33"\r\n'],
+    ids=["UTF-16", "quoted"],
+)
+def test_a_list_from_a_shell_or_a_spreadsheet_is_read_from_a_file_and_from_standard_input(
+    people: dict[str, str], tenants: tuple[str, str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch, content: bytes
+) -> None:
+    for number in (31, 32, 33):
+        enqueue(tenants[0], f"loan-{number}")
+    (tmp_path / "ids").write_bytes(content)
+    monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(content)))
+    for source in (str(tmp_path / "ids"), "-"):
+        shown = run(people["udo"], "preview", "\u200eNorth\u00a0", "--ids", source)
+        assert "Found\n           3  operations\n" in shown
+        assert "not found" not in shown
+
+
+def test_only_the_preview_names_the_ids_that_were_not_found(
+    people: dict[str, str], tenants: tuple[str, str], tmp_path: Path, superuser: Any
+) -> None:
+    enqueue(tenants[0], "loan-31")
+    (tmp_path / "ids").write_text("operation_id;\nloan-31;\nnobody\x1b[2J\n")
+    shown = run(people["udo"], "preview", "North", "--ids", str(tmp_path / "ids"))
+    assert "the operations with 2 given ids" in shown
+    assert "  Line 1: operation_id; is taken for a heading" in shown
+    assert "  Line 3: nobody<U+001B>[2J was not found.\n" in shown
+    (erasure,) = re.findall(r"erase start (\S+)", shown)
+    assert "nobody" not in run(people["udo"], "start", f"\u200b{erasure}", "--reason", "request 17")
+    kept = superuser.execute("SELECT e::text FROM erasure e UNION ALL SELECT a::text FROM audit_entry a").fetchall()
+    assert "nobody" not in str(kept)
+
+
+def test_a_list_that_was_not_understood_is_not_called_empty(people: dict[str, str], tmp_path: Path) -> None:
+    (tmp_path / "ids").write_text("loan-31,Grace\n")
+    with pytest.raises(CommandError, match=r"no operation was found\. Line 1: It has several fields"):
+        run(people["udo"], "preview", "North", "--ids", str(tmp_path / "ids"))
+
+
+def test_a_file_without_an_end_is_refused(people: dict[str, str]) -> None:
+    with pytest.raises(CommandError, match="the file of ids is larger than 5 MiB"):
+        run(people["udo"], "preview", "North", "--ids", "/dev/zero")

@@ -79,6 +79,29 @@ def test_operations_are_erased_after_a_look_at_what_it_reaches(
     assert "1  id that no operation of this tenant has: line 3" in record
 
 
+def test_ids_that_were_not_found_are_named_once_to_the_person_who_gave_them(
+    udo: Any, tenants: tuple[str, str], superuser: Any
+) -> None:
+    enqueue(tenants[0], "grace-1")
+    given = {"tenant": tenant(superuser, tenants[0]), "ids": '"grace-1",\r\n<b>nobody\u200b'}
+    asked = udo.post("/data/erase/", given, follow=True)
+    assert "<code>&lt;b&gt;nobody&lt;U+200B&gt;</code> was not found." in asked.content.decode()
+    assert "grace-1" not in asked.content.decode()
+    (address, _), *_ = asked.redirect_chain
+    assert "&gt;nobody" not in udo.get(address).content.decode()
+    assert udo.post("/data/erase/", given | {"ids": "grace-1"}).status_code == 303
+
+
+def test_a_pasted_digest_is_held_and_an_invisible_one_does_not_mean_the_whole_tenant(
+    udo: Any, tenants: tuple[str, str], superuser: Any
+) -> None:
+    enqueue(tenants[0])
+    given = {"tenant": tenant(superuser, tenants[0]), "reason": "court order"}
+    assert udo.post("/data/hold/", given | {"digest": "\u200b"}).status_code == 422
+    udo.post("/data/hold/", given | {"digest": f"\u202a{digest_of(tenants[0]).upper()}\u202c"})
+    assert superuser.execute("SELECT encode(op_digest, 'hex') FROM legal_hold").fetchall() == [(digest_of(tenants[0]),)]
+
+
 def test_ids_that_nobody_has_cannot_be_erased(udo: Any, tenants: tuple[str, str], superuser: Any) -> None:
     asked = udo.post("/data/erase/", {"tenant": tenant(superuser, tenants[0]), "ids": "nobody"}, follow=True)
     assert "No operation of North has these ids. Enter others" in text(asked)

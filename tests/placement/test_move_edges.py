@@ -6,6 +6,7 @@ from django.conf import settings
 from fencewatch.dashboard.people.access import operator_context
 from fencewatch.workitems.placement.move_session import NotMoved
 from fencewatch.workitems.retention import erasures, tasks
+from fencewatch.workitems.retention.id_list import ids_in
 from tests.factories.actions import reconcile_with
 from tests.factories.items import add_job_type, row
 from tests.factories.people import add_person
@@ -22,7 +23,7 @@ def test_a_preview_from_before_a_move_erases_nothing_that_is_on_hold(three: Thre
     north = row(NORTH)["tenant_digest"]
     with operator_context(olga.pk, writes=True):
         erasures.place_hold(north, claim.op_digest, reason="a court")
-        erasure = erasures.preview(north, {"op-1": 1}, key=settings.CONTEXT_KEY).erasure_id
+        erasure = erasures.preview(north, ids_in("op-1"), key=settings.CONTEXT_KEY).erasure_id
     held = contents(main)
     move()
     move("main")

@@ -11,6 +11,7 @@ from fencewatch.workitems.models import Erasure
 from fencewatch.workitems.placement import move_traces, reach
 from fencewatch.workitems.placement.tasks import carry
 from fencewatch.workitems.retention import erasures, record, tasks
+from fencewatch.workitems.retention.id_list import ids_in
 from tests.factories import batches
 from tests.factories.actions import reconcile_with
 from tests.factories.items import add_job_type, row
@@ -55,7 +56,7 @@ def test_an_erasure_reaches_the_reasons_that_stayed_behind_and_no_others(three: 
     move()
     with operator_context(olga.pk, writes=True):
         assert erasures.preview(north, None, key=settings.CONTEXT_KEY).because == "lives_elsewhere"
-    for ids, left in (({"grace-1": 1}, claims[1:]), (None, claims[2:])):
+    for ids, left in ((ids_in("grace-1"), claims[1:]), (None, claims[2:])):
         with reach.inside("east"):
             rotate(NORTH)
             with operator_context(olga.pk, writes=True):
@@ -147,7 +148,7 @@ def test_a_large_erasure_goes_in_several_parcels_and_waits_for_a_hold_also_after
         reconcile_with(ada, claim, "happened")
     move(to="main")
     with operator_context(olga.pk, writes=True):
-        erasure = erasures.preview(north, {"op-1": 1}, key=settings.CONTEXT_KEY).erasure_id
+        erasure = erasures.preview(north, ids_in("op-1"), key=settings.CONTEXT_KEY).erasure_id
         erasures.start(erasure, reason="request 17")
     tasks.erase()
     main.execute("SELECT owe_erasure(%s, ARRAY(SELECT int4send(generate_series(1, 1500))))", [erasure])

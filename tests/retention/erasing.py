@@ -9,7 +9,7 @@ from fencewatch.dashboard.people.access import operator_context
 from fencewatch.workitems import protocol
 from fencewatch.workitems.jobs.stores import PostgresPayloads
 from fencewatch.workitems.models import Erasure
-from fencewatch.workitems.retention import erasures, tasks
+from fencewatch.workitems.retention import erasures, id_list, tasks
 from tests.factories.actions import reconcile_with
 from tests.factories.items import claim_one, enqueue
 from tests.factories.tombstones import store_long_ago
@@ -23,7 +23,7 @@ def digest(superuser: Any, tenant_id: str) -> bytes:
 
 def preview(person: Any, tenant: bytes, operations: list[str] | None) -> uuid.UUID:
     with operator_context(person.pk, writes=True):
-        ids = None if operations is None else erasures.ids_in("\n".join(operations))
+        ids = None if operations is None else id_list.ids_in("\n".join(operations))
         made = erasures.preview(tenant, ids, key=settings.CONTEXT_KEY).erasure_id
     assert made
     return made

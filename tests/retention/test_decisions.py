@@ -13,6 +13,7 @@ from fencewatch.workitems import protocol
 from fencewatch.workitems.operations.search import mask
 from fencewatch.workitems.protocol import Answer
 from fencewatch.workitems.retention import erasures
+from fencewatch.workitems.retention.id_list import ids_in
 from fencewatch.workitems.states import QuarantineReason, State
 from fencewatch.workitems.tenancy import add_membership, remove_membership
 from tests.factories.actions import act, seen
@@ -139,7 +140,7 @@ def test_a_page_reaches_only_the_tenants_for_which_it_was_opened(
     with operator_context(eve.pk, writes=True):
         add_membership(user_id=eve.pk, tenant_id=tenants[0], role="auditor")
         answers = [
-            erasures.preview(north, ["a"], key=settings.CONTEXT_KEY),
+            erasures.preview(north, ids_in("a"), key=settings.CONTEXT_KEY),
             erasures.agree(asked, reason="checked"),
             erasures.cancel(asked),
             erasures.place_hold(north, reason="court order"),

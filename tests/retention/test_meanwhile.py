@@ -9,6 +9,7 @@ from fencewatch.dashboard.people.access import operator_context
 from fencewatch.workitems import protocol
 from fencewatch.workitems.operations.rotation import redigest, rotate_tenant_key
 from fencewatch.workitems.retention import erasures, tasks
+from fencewatch.workitems.retention.id_list import ids_in
 from fencewatch.workitems.states import QuarantineReason, State
 from tests.factories.actions import act, seen
 from tests.factories.items import add_job_type, claim_one, enqueue, make_item, quarantine
@@ -122,7 +123,7 @@ def test_an_erasure_ends_though_a_key_was_rotated_during_its_preview(
     make_item(State.SUCCEEDED, tenants[0])
     rotate_tenant_key(tenant_id=tenants[0])
     with operator_context(olga.pk, writes=True):
-        erasure = erasures.preview(digest(superuser, tenants[0]), {"op-1": 1}, key=settings.CONTEXT_KEY).erasure_id
+        erasure = erasures.preview(digest(superuser, tenants[0]), ids_in("op-1"), key=settings.CONTEXT_KEY).erasure_id
         assert [step.changed for step in redigest(tenant_id=tenants[0])] == [1]
     assert erasure
     assert decide(olga, erasures.start, erasure) == DONE

@@ -238,6 +238,17 @@ def test_an_id_that_ends_with_spaces_is_found(olga: Any, tenants: tuple[str, str
     assert (found.found, found.ids, found.unknown_lines) == ({"operations": 2}, 2, [])
 
 
+def test_a_line_reaches_one_operation_among_those_that_look_the_same(
+    olga: Any, tenants: tuple[str, str], superuser: Any
+) -> None:
+    for name in ("a", "a ", "b", "\ufeffb", "c", '"c"', "id"):
+        enqueue(tenants[0], name)
+    found = read(olga, preview(olga, digest(superuser, tenants[0]), ["id", "a ", "\ufeffb", '"c"', "---"]))
+    assert (found.ids, found.unknown_lines) == (4, [])
+    reached = superuser.execute("SELECT operation_id FROM erasure_item JOIN item_key USING (op_digest)").fetchall()
+    assert {name for (name,) in reached} == {"id", "a ", "\ufeffb", '"c"'}
+
+
 def test_a_payload_stays_for_waiting_work_that_has_its_name(
     olga: Any, tenants: tuple[str, str], superuser: Any
 ) -> None:

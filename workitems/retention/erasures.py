@@ -2,19 +2,18 @@
 
 import secrets
 import uuid
-from collections.abc import Mapping
+from collections.abc import Sequence
 from dataclasses import dataclass
 from itertools import batched
 from typing import Any
 
 from django.db import connections
 
-from fencewatch.workitems.errors import BadIdentifier
-from fencewatch.workitems.identifiers import check_operation_id
-from fencewatch.workitems.operations.search import forms_of, mask
+from fencewatch.workitems.operations.search import mask
+from fencewatch.workitems.retention.id_list import Listed
 
-MOST_IDS = 10_000
 _AT_ONCE = 500  # ids in one statement
+_FORMS_AT_ONCE = 4_000  # the most that the database takes
 
 _SENTENCES = {
     "not_permitted": "Your roles in this tenant do not allow this. Ask an administrator.",
@@ -52,42 +51,20 @@ class Preview(Answer):
     erasure_id: uuid.UUID | None = None
 
 
-def ids_in(text: str) -> dict[str, int]:
-    """The operation ids in a text, one a line, each with the number of the first line that has it.
-
-    Spaces stay, because an id may end with some. The search for an id also tries it without them.
-
-    Raises: BadIdentifier, which names the line; never the id.
-    """
-    found: dict[str, int] = {}
-    lines = text.split("\n")  # splitlines() also splits where an id may have a separator
-    for number, line in enumerate(lines, start=1):
-        operation_id = line.removesuffix("\r")
-        if bare := operation_id.strip(" \t\r"):
-            try:
-                check_operation_id(bare)
-            except BadIdentifier as error:
-                raise BadIdentifier(f"Line {number}: {error}") from None
-            found.setdefault(operation_id, number)
-    if len(found) > MOST_IDS:
-        raise BadIdentifier(f"There are {len(found):,} ids. Erase at most {MOST_IDS:,} at once.")
-    return found
-
-
-def preview(tenant: bytes, operations: Mapping[str, int] | None, *, key: bytes, using: str = "default") -> Preview:
+def preview(tenant: bytes, operations: Sequence[Listed] | None, *, key: bytes, using: str = "default") -> Preview:
     """Find out what an erasure would reach: some operations of a tenant, or the whole tenant. Nothing changes.
 
-    `operations` are ids with the numbers of their lines. `key` is the key that signs contexts, since the ids are masked
-    on their way to the database.
+    `key` is the key that signs contexts, since the ids are masked on their way to the database.
     """
+    at_once = min(_AT_ONCE, _FORMS_AT_ONCE // max((len(one.forms) for one in operations or ()), default=1))
     with connections[using].cursor() as cursor:
         cursor.execute(
             "SELECT outcome, because, erasure FROM fencewatch.preview_erasure(%s, %s)", [tenant, operations is None]
         )
         outcome, because, made = cursor.fetchone()
-        for part in batched((operations or {}).items(), _AT_ONCE) if made else ():
+        for part in batched(operations or (), at_once) if made else ():
             nonce = secrets.token_bytes(16)
-            forms = [(line, form) for operation, line in part for form in forms_of(operation)]
+            forms = [(-one.line if one.is_layout else one.line, form) for one in part for form in one.forms]
             masked = [mask(form, key=key, nonce=nonce, place=place) for place, (_, form) in enumerate(forms, start=1)]
             lines = [line for line, _ in forms]
             cursor.execute("SELECT fencewatch.add_to_erasure(%s, %s, %s, %s)", [made, lines, masked, nonce])

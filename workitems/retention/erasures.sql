@@ -25,8 +25,9 @@ BEGIN
 END $$;
 
 -- Add operations to an erasure that has not started, and count what it would reach. Their ids are masked as in a
--- search, each in several forms, and `lines` says on which line of the person's list each form stands. Ids that the
--- tenant does not have are left out.
+-- search, each in several forms, and `lines` says on which line of the person's list each form stands. Only the first
+-- form of a line that the tenant has is added. A line without any is noted as unknown, unless its number is negative:
+-- that line may be a heading.
 CREATE OR REPLACE FUNCTION fencewatch.add_to_erasure(of_erasure uuid, lines int[], masked bytea[], nonce bytea)
 RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -43,19 +44,21 @@ BEGIN
     IF NOT FOUND OR cardinality(masked) > 4000 OR mine.whole_tenant THEN
         RAISE EXCEPTION 'nothing can be added to this erasure' USING ERRCODE = 'FW002';
     END IF;
-    SELECT coalesce(array_agg(d.digest), '{}'), array_agg(lines[d.place])
+    SELECT coalesce(array_agg(f.digest), '{}'), array_agg(f.line)
       INTO digests, known
-      FROM fencewatch.digests_of(masked, nonce, ARRAY[mine.tenant_digest], with_keys => false) d
-     WHERE EXISTS (SELECT FROM fencewatch.item_key k WHERE k.op_digest = d.digest)
-        OR EXISTS (SELECT FROM fencewatch.tombstone t WHERE t.op_digest = d.digest);
-    unknown := ARRAY(SELECT unnest(lines) EXCEPT SELECT unnest(known) ORDER BY 1);
+      FROM (SELECT d.digest, lines[d.place] AS line, rank() OVER (PARTITION BY lines[d.place] ORDER BY d.place)
+              FROM fencewatch.digests_of(masked, nonce, ARRAY[mine.tenant_digest], with_keys => false) d
+             WHERE EXISTS (SELECT FROM fencewatch.item_key k WHERE k.op_digest = d.digest)
+                OR EXISTS (SELECT FROM fencewatch.tombstone t WHERE t.op_digest = d.digest)) f
+     WHERE f.rank = 1;
+    unknown := ARRAY(SELECT l FROM unnest(lines) l WHERE l > 0 EXCEPT SELECT unnest(known) ORDER BY 1);
     -- An operation that replaced another one has the same data, or better ones.
     INSERT INTO fencewatch.erasure_item (erasure_id, item_id, op_digest)
     SELECT of_erasure, i.item_id, i.op_digest
       FROM fencewatch.items_with(digests || fencewatch.replacements_of(digests)) i
     ON CONFLICT DO NOTHING;
     UPDATE fencewatch.erasure e
-       SET ids = e.ids + (SELECT count(DISTINCT l) FROM unnest(lines) l),
+       SET ids = e.ids + (SELECT count(DISTINCT l) FROM unnest(known || unknown) l),
            unknown_lines = e.unknown_lines || to_jsonb(unknown),
            found = fencewatch.count_for_erasure(e)
      WHERE e.erasure_id = of_erasure;

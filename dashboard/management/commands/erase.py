@@ -1,24 +1,30 @@
 """`fencewatch erase`: erase operations, such as those of one customer, or a whole tenant. The token says who does it."""
 
+import io
 import sys
 from argparse import ArgumentParser
+from collections.abc import Sequence
+from contextlib import nullcontext
 from pathlib import Path
-from typing import Any
+from typing import IO, Any
 from uuid import UUID
 
 from django.conf import settings
-from django.core.management.base import BaseCommand, CommandError
+from django.core.management.base import CommandError
 
 from fencewatch.dashboard.management.caller import Caller, has_tenant
 from fencewatch.dashboard.people.access import Person, Tenant, TooSlow
 from fencewatch.dashboard.people.names import names_of
 from fencewatch.workitems.errors import FencewatchError
+from fencewatch.workitems.management.arguments import pasted_uuid
+from fencewatch.workitems.management.terminal import PlainCommand
 from fencewatch.workitems.models import Erasure
-from fencewatch.workitems.retention import erasures
+from fencewatch.workitems.retention import erasures, id_list
 from fencewatch.workitems.retention.record import text_of
+from fencewatch.workitems.text_file import BadText
 
 
-class Command(BaseCommand):
+class Command(PlainCommand):
     help = (
         "Erase operations or a whole tenant: `preview` counts what it reaches, `start` does it. FENCEWATCH_TOKEN or a file"
         " contains your token (`fencewatch token add`). Run it on a host that serves the pages."
@@ -29,17 +35,17 @@ class Command(BaseCommand):
         preview = actions.add_parser("preview", help="count what it would reach; nothing changes")
         preview.add_argument("tenant", help="its name on the pages, or its digest (tn_…)")
         chosen = preview.add_mutually_exclusive_group(required=True)
-        chosen.add_argument("--ids", type=Path, help="file with one operation id a line; - is standard input")
+        chosen.add_argument("--ids", type=Path, help="file with one operation id a line, or CSV; - is standard input")
         chosen.add_argument("--everything", action="store_true", help="the whole tenant; takes a second person")
         for name, text in (
             ("start", "erase it, or request a second person"),
             ("agree", "agree to another person's erasure of a tenant"),
         ):
             decision = actions.add_parser(name, help=text)
-            decision.add_argument("erasure", type=UUID)
+            decision.add_argument("erasure", type=pasted_uuid)
             decision.add_argument("--reason", required=True, help="for the audit log; no names")
         for name, text in (("cancel", "take it back before it begins"), ("record", "print the record to hand in")):
-            actions.add_parser(name, help=text).add_argument("erasure", type=UUID)
+            actions.add_parser(name, help=text).add_argument("erasure", type=pasted_uuid)
         for subparser in actions.choices.values():
             subparser.add_argument("--token-file", type=Path, help="file with the token, instead of FENCEWATCH_TOKEN")
 
@@ -52,20 +58,25 @@ class Command(BaseCommand):
                     tenant = _tenant(person, options["tenant"])
                     made = erasures.preview(tenant.digest, operations, key=settings.CONTEXT_KEY or b"")
                     _require(made)
-                    self._print(person, made.erasure_id)
+                    self._print(person, made.erasure_id, operations or ())
                 else:
                     _require(_decide(options["erasure"], options))
                     self._print(person, options["erasure"])
         except (TooSlow, FencewatchError) as error:
             raise CommandError(str(error)) from None
 
-    def _print(self, person: Person, erasure_id: UUID | None) -> None:
+    def _print(self, person: Person, erasure_id: UUID | None, listed: Sequence[id_list.Listed] = ()) -> None:
         found = Erasure.objects.filter(erasure_id=erasure_id).first() if erasure_id else None
         if found is None:
             raise CommandError("there is no such erasure, or you may not see it.")
         tenant = person.labels([found.tenant_digest]).get(bytes(found.tenant_digest), "")
         self.stdout.write(text_of(found, names_of([found.made_by, found.agreed_by]), tenant=tenant))
+        if remarks := id_list.remarks(listed, found.unknown_lines):
+            lines = [f"  Line {remark.line}: {remark.shown} {remark.says}" for remark in remarks]
+            self.stdout.write("\n".join(["", "Lines of your list (no part of the record)", *lines, "", ""]))
         if found.stage == "preview" and not (found.whole_tenant or found.found.get("operations")):
+            if unread := next((one for one in listed if one.doubt), None):
+                raise CommandError(f"no operation was found. Line {unread.line}: {unread.doubt}")
             self.stdout.write("No operation of this tenant has these ids, so there is nothing to erase.")
         elif found.stage == "preview":
             self.stdout.write(f"Nothing has changed yet. Next: fencewatch erase start {erasure_id} --reason …")
@@ -102,16 +113,21 @@ def _tenant(person: Person, named: str) -> Tenant:
     return found
 
 
-def _read(file: Path) -> dict[str, int]:
+def _read(file: Path) -> list[id_list.Listed]:
     try:
-        text = sys.stdin.read() if str(file) == "-" else file.read_text("utf-8")
-        operations = erasures.ids_in(text.removeprefix("\ufeff"))  # some editors begin each file with this mark
+        with nullcontext(_standard_input()) if str(file) == "-" else file.open("rb") as opened:
+            operations = id_list.read(opened)
     except OSError as error:
         raise CommandError(f"the file of ids cannot be read: {error.strerror}.") from None
-    except UnicodeDecodeError:
-        raise CommandError("the file of ids is not text in UTF-8.") from None
+    except BadText as error:
+        raise CommandError(f"the file of ids {error}") from None
     except FencewatchError as error:
         raise CommandError(str(error)) from None
     if not operations:
         raise CommandError("the file has no id.")
     return operations
+
+
+def _standard_input() -> IO[bytes]:
+    """A program that calls this command may have put a stream of text there."""
+    return getattr(sys.stdin, "buffer", None) or io.BytesIO(sys.stdin.read(id_list.MOST_BYTES + 1).encode())

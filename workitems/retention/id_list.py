@@ -1,0 +1,249 @@
+"""A list of operation ids, as people paste it and as shells and spreadsheets save it.
+
+An id may hold any character, so the text alone cannot say whether a quotation mark or a comma belongs to it. Each line
+therefore gets several forms, and the database takes the first one that exists. The line as it is written comes first.
+"""
+
+import csv
+import io
+import json
+import re
+from collections import Counter
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from itertools import chain
+from typing import IO
+
+from fencewatch.workitems.errors import BadIdentifier
+from fencewatch.workitems.identifiers import check_operation_id
+from fencewatch.workitems.invisible import plain, visible, with_codes
+from fencewatch.workitems.operations.search import forms_of
+from fencewatch.workitems.text_file import BadText, encoding_of, read_text
+
+MOST_BYTES = 5 * 1024 * 1024
+MOST_LINES = 100_000
+MOST_IDS = 10_000
+_TOP = 20  # lines among which the headings of a table are looked for
+_MOST_LAYOUT = 100  # different lines that are no ids, since each is looked up too
+_SEPARATORS = ",;\t|"
+
+_OTHER_FILES = {
+    b"PK\x03\x04": "an Excel workbook (xlsx) or another ZIP file",
+    b"\xd0\xcf\x11\xe0": "an Excel workbook (xls) or a Word document",
+    b"%PDF-": "a PDF",
+    b"{\\rtf": "a document in RTF",
+    b"\x1f\x8b": "a gzip file",
+}
+_MARKUP = re.compile(r"\s*+<(\?xml|!doctype|html)", re.IGNORECASE)
+# Of several columns only this one is read. One named `id` may hold numbers that are the ids of other operations.
+_COLUMN = re.compile(r"operation[ _-]?ids?", re.IGNORECASE)
+_HEADING = re.compile(r"(?i:([a-z _-]{1,30}[ _-])?(id|key|reference|operation)s?|operationids?)|[A-Za-z]{1,30}I[dD]s?")
+# Empty rows, the brackets of a JSON list, and what Excel, psql and PowerShell write around a column.
+_LAYOUT = re.compile(r'[-+|,;"\[\]\s\x1a]*+|"?sep=."?[,;\t]*+|\(\d++ rows?\)|#TYPE [\w.]++')
+_AS_TEXT = re.compile(r'="(.+)"|\'([-+=@\d].*)')  # keeps a spreadsheet from reading a number or a formula
+_OPENS_FIELD = re.compile(r'[,;\t]"[^"]*+$')
+
+_ONE_A_LINE = "Write one id a line."
+_NAME_THE_COLUMN = "Write one id a line, or give the column of ids the heading operation_id."
+_DOUBTS = {
+    r"\d([.,]\d++)?E\+\d++": "A spreadsheet has rounded it. Export the list again, with the column as text.",
+    r"[\[{].*|\"[^\"]*+\"\s*+:.*": f"It looks like JSON. {_ONE_A_LINE}",
+    r"op_[A-Z2-7-]{19}|[0-9a-f]{64}": "It looks like a digest. Reveal shows the operation id on the item's page.",
+}
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Listed:
+    """One line of a list, and the ids that it may mean."""
+
+    line: int
+    forms: tuple[str, ...]  # the most literal one first
+    written: str
+    doubt: str = ""  # the likely cause, if no operation has any of them
+    is_layout: bool = False  # such as a heading: it counts only if an operation has this id
+
+
+@dataclass(frozen=True, slots=True)
+class Remark:
+    """What became of a line. It has a raw id, so it is only for the person who gave the list."""
+
+    line: int
+    shown: str  # without control characters and invisible ones
+    says: str
+
+
+@dataclass(frozen=True, slots=True)
+class _Row:
+    line: int
+    whole: str
+    cell: str = ""  # the part that is the id; empty if that is not certain
+    doubt: str = ""
+    is_layout: bool = False
+    is_field: bool = False  # one of several
+
+
+def read(file: IO[bytes]) -> list[Listed]:
+    """The ids in a file. Raises: BadText, BadIdentifier."""
+    data = file.read(MOST_BYTES + 1)
+    if kind := next((kind for start, kind in _OTHER_FILES.items() if data.startswith(start)), ""):
+        raise BadText(f"is {kind}. Save the ids as CSV or as text.")
+    try:
+        return ids_in(read_text(io.BytesIO(data), most_bytes=MOST_BYTES))
+    except BadText:
+        if len(data) > MOST_BYTES or encoding_of(data) in ("utf-8-sig", "utf-16", "utf-32"):  # it has a mark
+            raise
+    # Excel's plain CSV. In another code page, ids with other letters than ASCII are named as not found.
+    return ids_in(data.decode("cp1252", errors="replace"))
+
+
+def ids_in(text: str) -> list[Listed]:
+    """The ids in a text, each with the first line that has it. Raises: BadIdentifier, which never repeats an id."""
+    lines = text.replace("\r\n", "\n").replace("\r", "\n").removesuffix("\n").split("\n", MOST_LINES)
+    if len(lines) > MOST_LINES:
+        raise BadIdentifier(f"The list has more than {MOST_LINES:,} lines. Erase at most {MOST_IDS:,} ids at once.")
+    if _MARKUP.match(text):
+        raise BadIdentifier(f"The list is XML or HTML. {_ONE_A_LINE}")
+    if len(lines) > 1 and _is_nested_json(text):
+        raise BadIdentifier(f"The list is JSON with objects or inner lists. {_ONE_A_LINE}")
+    distinct: dict[tuple[str, str], _Row] = {}
+    for row in _rows(lines):
+        distinct.setdefault((row.whole, row.cell), row)
+    if (count := sum(not row.is_layout for row in distinct.values())) > MOST_IDS:
+        raise BadIdentifier(f"There are {count:,} ids. Erase at most {MOST_IDS:,} at once.")
+    if len(distinct) - count > _MOST_LAYOUT:
+        raise BadIdentifier(f"The list has more than {_MOST_LAYOUT} kinds of headings and rules. {_ONE_A_LINE}")
+    return [listed for row in distinct.values() if (listed := _listed(row)).forms]
+
+
+def remarks(listed: Sequence[Listed], unknown_lines: Collection[int]) -> list[Remark]:
+    """The lines whose id no operation has, and the headings."""
+    unknown, found = set(unknown_lines), []
+    for one in listed:
+        shown = with_codes(one.written.strip(" "))
+        if one.line in unknown:
+            found.append(Remark(one.line, shown, f"was not found. {one.doubt}".strip()))
+        elif one.is_layout and not _is_layout(one.written):
+            found.append(Remark(one.line, shown, "is taken for a heading, unless an operation has this id."))
+    return found
+
+
+def _is_nested_json(text: str) -> bool:
+    """A flat JSON list with one id a line is read like any other list. Deeper in JSON, a line may hold anything."""
+    try:
+        value = json.loads(text)
+    except ValueError:
+        return False
+    except RecursionError:
+        return True
+    return isinstance(value, dict) or (isinstance(value, list) and any(isinstance(one, list | dict) for one in value))
+
+
+def _rows(lines: list[str]) -> Iterator[_Row]:
+    for top, line in enumerate(lines[:_TOP]):
+        for separator in _SEPARATORS:
+            headings = _cells(line, separator)
+            named = [place for place, heading in enumerate(headings) if _COLUMN.fullmatch(plain(heading))]
+            if len(named) > 1:
+                raise BadIdentifier(f"Line {top + 1}: several columns have this heading. Keep one of them.")
+            if named and _has_fields(line, separator):
+                return chain(_single(lines[:top]), _table(lines, top, separator, named[0]))
+    return _single(lines)
+
+
+def _single(lines: list[str]) -> Iterator[_Row]:
+    """Lines with one id each. If a separator stands between fields anywhere, a lone field may be of another column."""
+    open_quotes = [index for index, line in enumerate(lines) if line.count('"') % 2]
+    if (opens := next((index for index in open_quotes[:-1] if _OPENS_FIELD.search(lines[index])), None)) is not None:
+        raise BadIdentifier(f"Line {opens + 1}: a field goes on in the next line. {_NAME_THE_COLUMN}")
+    between = [one for one in _SEPARATORS if any(_has_fields(line, one) for line in lines)]
+    is_first = True
+    for number, line in enumerate(lines, start=1):
+        if _is_layout(line):
+            yield _Row(number, line, is_layout=True)
+            continue
+        bare = line.strip(" ")
+        around = next((one for one in (bare[-1], bare[0]) if one in _SEPARATORS), "")
+        cell = "" if around in between else bare.strip(around) if around else line
+        doubt = f"It has several fields. {_NAME_THE_COLUMN}" if any(_cells(line, one)[1:] for one in between) else ""
+        yield _Row(number, line, cell, doubt, is_layout=is_first and bool(_HEADING.fullmatch(plain(cell))))
+        is_first = False
+
+
+def _table(lines: list[str], top: int, separator: str, column: int) -> Iterator[_Row]:
+    """The headings and the rows below them. A field in quotation marks may have several lines."""
+    is_padded = f"{separator} " in lines[top]
+    reader = csv.reader(
+        (f"{one}\n" for one in lines[top:]), delimiter=separator, skipinitialspace=is_padded, strict=True
+    )
+    rows, begins = [], top
+    try:
+        for cells in reader:
+            rows.append((begins, len(cells), "".join(cells[column : column + 1])))
+            begins = top + reader.line_num
+    except csv.Error:
+        raise BadIdentifier(
+            f"Line {begins + 1}: a field is too long, or its quotation marks do not enclose it."
+        ) from None
+    widths = Counter(width for index, width, _ in rows[1:] if not _is_layout(lines[index]))
+    usual = max([rows[0][1], *(width for width, times in widths.most_common(1) if times > 1)])
+    for index, width, cell in rows:
+        if lines[index] == lines[top] or _is_layout(lines[index]):
+            yield _Row(index + 1, lines[index], is_layout=True)
+        elif width > usual:  # a separator in a field may have moved the columns
+            yield _Row(index + 1, lines[index], doubt="It has more fields than the others.")
+        elif not cell.strip():
+            yield _Row(index + 1, lines[index], doubt="Its column of ids is empty.")
+        else:
+            yield _Row(index + 1, lines[index], cell, is_field=True)
+
+
+def _listed(row: _Row) -> Listed:
+    written = row.cell if row.is_field else row.whole
+    seen = plain(row.cell or row.whole)
+    doubt = next((text for form, text in _DOUBTS.items() if re.fullmatch(form, seen)), row.doubt)
+    if not row.is_layout:
+        try:
+            check_operation_id(row.cell.strip() or row.whole.strip())
+        except BadIdentifier as error:
+            raise BadIdentifier(f"Line {row.line}: {error} {doubt}".rstrip()) from None
+    literal = [row.whole, row.whole.strip(" "), row.cell, row.cell.strip(), *_unquoted(visible(row.cell))]
+    forms = [text for text in literal if _may_be_id(text)]
+    forms += [form for text in dict.fromkeys(literal[2:]) if _may_be_id(text) for form in forms_of(text)]
+    return Listed(
+        line=row.line, forms=tuple(dict.fromkeys(forms)), written=written, doubt=doubt, is_layout=row.is_layout
+    )
+
+
+def _may_be_id(text: str) -> bool:
+    try:
+        check_operation_id(text)
+    except BadIdentifier:
+        return False
+    return bool(text.strip())
+
+
+def _unquoted(cell: str) -> Iterator[str]:
+    """The text that CSV or JSON means by quotation marks, and that a spreadsheet shows."""
+    if len(cell) > 2 and cell[0] == cell[-1] == '"':
+        yield (inner := cell[1:-1].replace('""', '"'))
+        with suppress(ValueError):
+            yield json.loads(cell)
+        cell = inner
+    if as_text := _AS_TEXT.fullmatch(cell):
+        yield as_text[1] or as_text[2]
+
+
+def _cells(line: str, separator: str) -> list[str]:
+    try:
+        return next(csv.reader([line], delimiter=separator, skipinitialspace=True)) if separator in line else [line]
+    except csv.Error:  # a field of more than 128 KiB
+        return [line]
+
+
+def _has_fields(line: str, separator: str) -> bool:
+    return separator in line and not _is_layout(line) and sum(map(bool, map(visible, _cells(line, separator)))) > 1
+
+
+def _is_layout(line: str) -> bool:
+    return bool(_LAYOUT.fullmatch(visible(line)))
