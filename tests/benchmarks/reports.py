@@ -97,7 +97,7 @@ def beyond_limits() -> dict[str, Writer]:
         "camt.053, entities": text('<!DOCTYPE Document [<!ENTITY a "a">]><Document>', repeat("&a;" * 1_000)),
         "JSON, lines": text("[", repeat('{"id":1}', many), "]", between=","),
         "JSON, nesting": text("", repeat("[" * 1_000)),
-        "JSON, one object": text('[{"id":[', repeat("{}," * 1_000), "{}]}]"),
+        "JSON, one object": text('[{"id":1},{"id":[', repeat("{}," * 1_000), "{}]}]"),
         "JSON, names": text("", (f'{{"id":1,"a{n}":1}}' for n in range(MOST_LINES))),
         "JSON, empty pages": text("", repeat('{"data":[]}' * 100)),
     }
@@ -117,7 +117,7 @@ def read(path: str) -> None:
             assert len(columns.read(file, described, columns.guessed(described)).keys) == described.lines
     except BadFile as refused:
         result = {"refused": str(refused)}
-    print(json.dumps(result | {"seconds": time.monotonic() - start}))
+    print(json.dumps(result | {"seconds": time.monotonic() - start, "processor": sum(os.times()[:4])}))
 
 
 def megabytes(process: int) -> float:
@@ -154,13 +154,15 @@ def main() -> None:
         return read(options.read)
     missed = []
     print(f"{os.cpu_count()} cores, load {os.getloadavg()[0]:.1f}, Python {sys.version.split()[0]}.\n")
-    print("| format | lines | file, MB | describe, s | read, s | both, s | memory, MB |\n|---|--:|--:|--:|--:|--:|--:|")
+    print("| format | lines | file, MB | describe, s | read, s | both, s | processor, s | memory, MB |")
+    print("|---|--:|--:|--:|--:|--:|--:|--:|")
     for name in (name for name in reports(0) if name.startswith(options.only)):
         for count in options.lines:
             cost = measure(reports(count)[name])
             if "refused" in cost:
                 sys.exit(f"{name} was refused: {cost['refused']}")
             times = f"{cost['describe']:.1f} | {cost['seconds'] - cost['describe']:.1f} | {cost['seconds']:.1f}"
+            times += f" | {cost['processor']:.1f}"
             print(f"| {name} | {cost['lines']:,} | {cost['size']:.0f} | {times} | {cost['memory']:.0f} |", flush=True)
             if cost["seconds"] > SECONDS or cost["memory"] > MEGABYTES:
                 missed.append(f"{name} needs more than {SECONDS} s or {MEGABYTES} MB for {cost['lines']:,} lines.")

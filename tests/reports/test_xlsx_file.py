@@ -134,7 +134,9 @@ def test_a_small_file_that_asks_for_gigabytes_is_refused(column: str) -> None:
     assert "more than 512 MiB of memory" in refusal(workbook({"Data": [HEADINGS, ONE, far_away]}))
 
 
-def test_too_many_columns_or_members_are_refused() -> None:
+def test_too_many_lines_columns_or_members_are_refused() -> None:
+    last = '<row r="501000"><c r="A501000"><v>1</v></c></row>'
+    assert "more than 500,000 lines" in refusal(workbook({"Data": [HEADINGS, ONE, last]}))
     assert "201 columns" in refusal(workbook({"Data": [[f"Column {n}" for n in range(201)], ONE]}))
     assert "more than 1,000 parts" in refusal(zipped({str(n): "" for n in range(1_001)}))
 

@@ -51,8 +51,8 @@ def _limit(kind: int, most: int) -> None:
         resource.setrlimit(kind, (most, most))
 
 
-def main(most_bytes: int, most_columns: int) -> None:
-    """Write the name and width of each filled sheet, then the rows of each in batches, and an empty batch after each."""
+def main(most_bytes: int) -> None:
+    """Write the name and size of each filled sheet, then the rows of each in batches, and an empty batch after each."""
     from python_calamine import CalamineWorkbook, SheetTypeEnum, SheetVisibleEnum
 
     _limit(resource.RLIMIT_AS, most_bytes)
@@ -68,10 +68,8 @@ def main(most_bytes: int, most_columns: int) -> None:
             hidden = {sheet.name for sheet in workbook.sheets_metadata if sheet.visible != SheetVisibleEnum.Visible}
         # The likeliest data comes first. A summary may be longer, but it is narrow: a label and a few values.
         sheets.sort(key=lambda sheet: (sheet.name in hidden, sheet.width < 3, -sheet.height * sheet.width**2))
-        _send([(sheet.name, sheet.width) for sheet in sheets])
+        _send([(sheet.name, sheet.width, sheet.height) for sheet in sheets])
         for sheet in sheets:
-            if sheet.width > most_columns:
-                return
             filled = (row for row in enumerate(sheet.iter_rows(), start=1) if row[1].count("") < len(row[1]))
             for rows in batched(filled, 200):
                 _send([(n, [v if type(v) is str else _TEXTS[type(v)](v) for v in values]) for n, values in rows])
@@ -81,4 +79,4 @@ def main(most_bytes: int, most_columns: int) -> None:
 
 
 if __name__ == "__main__":
-    main(*map(int, sys.argv[1:]))
+    main(int(sys.argv[1]))

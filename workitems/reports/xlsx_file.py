@@ -7,6 +7,7 @@ import subprocess
 import sys
 import zipfile
 import zlib
+from collections import deque
 from collections.abc import Generator, Iterator
 from contextlib import closing, suppress
 from dataclasses import replace
@@ -15,12 +16,13 @@ from itertools import chain
 from typing import IO, Any
 
 from fencewatch.workitems.reports import layout, xlsx_cells
-from fencewatch.workitems.reports.table import MOST_COLUMNS, BadFile, Row, Table
+from fencewatch.workitems.reports.table import MOST_COLUMNS, MOST_LINES, BadFile, Row, Table
 
 MOST_MEMBERS = 1_000
 MOST_UNPACKED_BYTES = 256 << 20
 MOST_MEMORY_BYTES = 512 << 20  # the address space of the program that reads the cells
 
+_MOST_OTHER_LINES = 500  # titles and totals of a sheet that has the most lines
 _PART_BYTES = 1 << 20
 _SAVE_AS_CSV = "Save the sheet with the payments as CSV, then send that file."
 _DAMAGED = "The workbook (xlsx) is damaged or not whole. Download it again."
@@ -41,8 +43,13 @@ def table_of(file: IO[bytes], encoding: str) -> Table:
     """A workbook names its own encoding, so `encoding` is not used. Raises: BadFile, also for any other ZIP file."""
     messages = _messages(file)
     try:
-        sheets: list[tuple[str, int]] = next(messages)
-        for name, width in sheets:
+        sheets: list[tuple[str, int, int]] = next(messages)
+        for name, width, height in sheets:
+            if height > MOST_LINES + _MOST_OTHER_LINES:
+                raise BadFile(
+                    f"The sheet {_quoted(name)} has more than {MOST_LINES:,} lines. Choose a shorter time at the provider,"
+                    " or remove cells far below the table."
+                )
             if width > MOST_COLUMNS:
                 raise BadFile(
                     f"The sheet {_quoted(name)} has {width:,} columns. Fencewatch reads up to {MOST_COLUMNS}: remove"
@@ -66,14 +73,14 @@ def _batch(messages: Iterator[Any]) -> list[Row]:
     return rows
 
 
-def _joined(table: Table, others: list[tuple[str, int]], messages: Generator[Any]) -> Iterator[Row]:
+def _joined(table: Table, others: list[tuple[str, int, int]], messages: Generator[Any]) -> Iterator[Row]:
     """The rows of a further sheet are numbered as if it stood below the one before."""
     with closing(messages):
         last = 0
         for row in table.rows:
             last = row[0]
             yield row
-        for name, width in others:
+        for name, width, _ in others:
             rows, before = _sheet(messages), last
             other = None
             with suppress(BadFile):  # it holds no table
@@ -90,8 +97,7 @@ def _joined(table: Table, others: list[tuple[str, int]], messages: Generator[Any
             table.notes.skip(before + 1, f"the sheet {_quoted(name)}, which has other headings")
             if width > 2 or len(table.headings) <= 2 or (other and set(other.headings) & set(table.headings)):
                 table.notes.partial = f"The sheet {_quoted(name)} has other headings, and was not read."
-            for _ in rows:
-                pass
+            deque(rows, maxlen=0)  # up to the next sheet
         next(messages, None)
 
 
@@ -101,7 +107,7 @@ def _quoted(name: str) -> str:
 
 def _messages(file: IO[bytes]) -> Generator[Any]:
     """What `xlsx_cells.py` writes. The program ends when this generator is closed."""
-    command = [sys.executable, "-P", xlsx_cells.__file__, str(MOST_MEMORY_BYTES), str(MOST_COLUMNS)]
+    command = [sys.executable, "-P", xlsx_cells.__file__, str(MOST_MEMORY_BYTES)]
     with _archive(file) as archive, subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as program:
         assert program.stdin
         assert program.stdout
