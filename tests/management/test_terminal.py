@@ -10,8 +10,11 @@ from typing import Any
 import pytest
 from django.core.management import CommandError, call_command, load_command_class
 
+from fencewatch.dashboard.people import tokens
 from fencewatch.workitems.management.terminal import PlainCommand
 from fencewatch.workitems.project.logs import WithoutMessages
+from tests.factories.items import enqueue
+from tests.factories.people import add_person
 from tests.fixtures.processes import ROOT
 
 TEXT = "Zoë\x1b[2J\x1b]0;title\x07\rpaid\x08\x7f\x9b31m\u202egnp\u2066\\\x85"
@@ -54,7 +57,7 @@ def test_every_command_is_a_plain_command() -> None:
         return isinstance(load_command_class(f"fencewatch.{app}", path.stem), PlainCommand)
 
     assert len(COMMANDS) > 30
-    assert {path.stem for app, path in COMMANDS if not is_plain(app, path)} <= {"work", "erase", "report"}
+    assert {path.stem for app, path in COMMANDS if not is_plain(app, path)} == set()
 
 
 @pytest.mark.parametrize("stream", [Terminal, io.StringIO])
@@ -84,3 +87,17 @@ def test_errors_and_tracebacks_are_escaped(capsys: pytest.CaptureFixture[str], m
 def test_a_record_of_the_log_has_no_control_characters_and_cannot_begin_another() -> None:
     record = logging.makeLogRecord({"msg": "ended with %s", "args": (f"{TEXT}\nINFO all is well",)})
     assert WithoutMessages().format(record).endswith(f"ended with {SHOWN}\n  INFO all is well")
+
+
+def test_a_producer_cannot_forge_a_line_of_the_list(tenants: tuple[str, str], monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("FENCEWATCH_TOKEN", tokens.make(user=add_person("ada", tenants[0]), label="test", days=1))
+    enqueue(tenants[0], job_type=f"{TEXT}\nsucceeded")
+
+    def work(*words: str) -> str:
+        call_command("work", *words, stdout=(out := io.StringIO()))
+        return out.getvalue()
+
+    (item,) = json.loads(work("list", "--json"))["items"]
+    assert item["job_type"] == f"{TEXT}\nsucceeded"
+    for shown in (work("list"), work("show", item["digest"])):
+        assert f"{SHOWN}\\nsucceeded" in shown.splitlines()[0]
