@@ -136,7 +136,7 @@ def test_the_first_lines_and_the_skipped_ones_are_shown_before_a_verdict(
 ) -> None:
     keys = unknown_payments(superuser, tenants[0], "op-1")
     content = (
-        f"<b>Payouts</b>\n\ncreated;key;amount;status\n1767268800;{keys['op-1']};1.234,50;paid\n"
+        f"Payouts <b>Pay\n\ncreated;key;amount;status\n1767268800;{keys['op-1']};1.234,50;paid\n"
         "1767272400;re_123456789;-25;paid\nsoon;re_987654321;25;<i>odd\n;Total;1.234,50;\n"
     )
     asked = send(ada, content.encode())

@@ -73,7 +73,7 @@ def test_the_order_of_day_and_month_comes_from_the_whole_file():
     assert orders("13/04", "03/13", date_order="day-first") == ()
     assert len(orders("03/03", "04/04")) == 1
     assert lines_in([(f"{day}/2026", "key", "1", "paid") for day in ("03/04", "09/04")]).covers is None
-    assert math.isnan(moment_of("13/04/2026").month_first)
+    assert math.isnan(moment_of("13/04/2026")[1])
 
 
 def test_a_heading_can_name_the_zone():

@@ -52,14 +52,17 @@ CREATE OR REPLACE FUNCTION fencewatch.names_at_provider(of_tenant text, of_opera
 RETURNS TABLE (key bytea, is_reference boolean, fence bigint)
 LANGUAGE sql STABLE
 BEGIN ATOMIC
-    SELECT sha256(convert_to(n.name, 'UTF8')), bool_and(n.fence IS NOT NULL), max(n.fence)
-      FROM (SELECT coalesce(of_key::text, fencewatch.hex_key(of_tenant, of_operation)), NULL
-            UNION ALL
-            SELECT CASE WHEN p.reference ~ '^([0-9A-F]{64}|[0-9A-F]{8}(-[0-9A-F]{4}){3}-[0-9A-F]{12})$'
-                        THEN lower(p.reference) ELSE p.reference END, p.fence
-              FROM fencewatch.provider_reference p
-             WHERE p.item_id = of_item) n (name, fence)
-     GROUP BY n.name;   -- the provider may call it by this very key
+    SELECT sha256(convert_to(coalesce(of_key::text, fencewatch.hex_key(of_tenant, of_operation)), 'UTF8')), false,
+           NULL::bigint
+    UNION ALL
+    SELECT sha256(convert_to(r.name, 'UTF8')), true, p.fence
+      FROM fencewatch.provider_reference p
+     CROSS JOIN LATERAL (SELECT CASE WHEN octet_length(p.reference) IN (36, 64)
+                                          AND p.reference ~ '^([0-9A-F]{64}|[0-9A-F]{8}(-[0-9A-F]{4}){3}-[0-9A-F]{12})$'
+                                     THEN lower(p.reference) ELSE p.reference END) r (name)
+     WHERE p.item_id = of_item
+       -- the provider may call it by this very key
+       AND r.name <> coalesce(of_key::text, fencewatch.hex_key(of_tenant, of_operation));
 END;
 
 -- The keys of at most `most` items of these job types that succeeded in a time, and of as many that are unknown.
@@ -155,7 +158,9 @@ RETURN NOT w.foreign_claimed
 
 -- Those of these keys that name no item of the person's tenants: none that has begun and did not succeed, and none that
 -- succeeded around this time, in the 90 days before it, or later.
-CREATE OR REPLACE FUNCTION fencewatch.strange_keys(keys bytea[], since timestamptz, until timestamptz) RETURNS bytea[]
+CREATE OR REPLACE FUNCTION fencewatch.strange_keys(
+    r fencewatch.report, keys bytea[], since timestamptz, until timestamptz)
+RETURNS bytea[]
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_custom_plan SET jit = off
 AS $$
 DECLARE
@@ -174,13 +179,17 @@ BEGIN
                    AND w.effect_at IS NOT NULL AND w.job_type = ANY (types) AND w.tenant_digest = ANY (tenants)
                  LIMIT 100000) i
          CROSS JOIN LATERAL fencewatch.names_at_provider(i.tenant_id, i.operation_id, i.idempotency_key, i.item_id) n);
-    FOR part IN VALUES (since, until, 500000), (since - interval '90 days', since, 100000), (until, 'infinity', 100000)
+    FOR part IN SELECT v.* FROM (VALUES
+        -- The caller has looked at the report's own items of this time.
+        (CASE WHEN r.tenant_digest IS NULL THEN array_remove(types, r.job_type) ELSE types END, since, until, 500000),
+        (types, since - interval '90 days', since, 100000),
+        (types, until, 'infinity', 100000)) v (types, since, until, most)
     LOOP
         EXIT WHEN keys <@ ARRAY[''::bytea];   -- a line without a key is nobody's
         keys := ARRAY(SELECT unnest(keys)
                       EXCEPT
                       SELECT i.key
-                        FROM fencewatch.items_at_provider(types, tenants, part.column1, part.column2, part.column3) i);
+                        FROM fencewatch.items_at_provider(part.types, tenants, part.since, part.until, part.most) i);
     END LOOP;
     RETURN keys;
 END $$;
@@ -201,30 +210,26 @@ DECLARE
     latest timestamptz := until + interval '2 days';
     strange bytea[];
 BEGIN
-    WITH line AS (
-        SELECT l.key, bool_or(l.says = 'happened') AS is_payment, max(l.number) > 0 AS needs_item
-          FROM unnest(keys, says, numbers) AS l (key, says, number)
-         GROUP BY l.key),
-    pair AS MATERIALIZED (
-        SELECT i.item_id, i.tenant_digest, i.is_reference, l.key, l.is_payment, l.needs_item,
+    WITH pair AS MATERIALIZED (
+        SELECT i.item_id, i.tenant_digest, i.is_reference, l.says = 'happened' AS is_payment,
+               l.key IS NOT NULL AS is_named, CASE WHEN i.item_id IS NULL AND l.number > 0 THEN l.key END AS strange_key,
                least(i.began_at, i.succeeded_at) > since + interval '15 minutes'
                    AND i.succeeded_at < until - interval '15 minutes' AS is_due
           FROM fencewatch.items_at_provider(ARRAY[r.job_type], of_tenants, earliest, latest, 1000001) i
-          FULL JOIN line l ON l.key = i.key),
-    due AS (SELECT bool_or(p.key IS NOT NULL) AS is_named FROM pair p WHERE p.is_due GROUP BY p.item_id)
+          FULL JOIN unnest(keys, says, numbers) AS l (key, says, number) ON l.key = i.key),
+    due AS (SELECT bool_or(p.is_named) AS is_named FROM pair p WHERE p.is_due GROUP BY p.item_id)
     SELECT (SELECT count(*) FROM due), (SELECT count(*) FROM due d WHERE NOT d.is_named),
-           array_agg(p.key) FILTER (WHERE p.item_id IS NULL AND p.needs_item),
-           coalesce(bool_or(p.is_reference AND p.key IS NOT NULL), false),
+           array_agg(p.strange_key) FILTER (WHERE p.strange_key IS NOT NULL),
+           coalesce(bool_or(p.is_reference AND p.is_named), false),
            -- Beyond its limit, the list of items is not whole, and vouches for nobody.
            CASE WHEN count(*) FILTER (WHERE NOT p.is_reference) <= 1000000
-                THEN array_agg(DISTINCT p.tenant_digest) FILTER (WHERE p.is_payment AND p.item_id IS NOT NULL) END
+                THEN nullif(ARRAY(SELECT DISTINCT o.tenant_digest FROM pair o
+                                   WHERE o.is_payment AND o.item_id IS NOT NULL), '{}') END
       INTO succeeded, missing, strange, by_reference, tenants
       FROM pair p;
-    IF strange IS NOT NULL THEN
-        strange := fencewatch.strange_keys(strange, earliest, latest);
-    END IF;
+    strange := CASE WHEN strange IS NOT NULL THEN fencewatch.strange_keys(r, strange, earliest, latest) END;
     unexplained := ARRAY(SELECT l.number FROM unnest(keys, numbers) AS l (key, number)
-                          WHERE l.number > 0 AND l.key IN (SELECT unnest(strange))
+                          WHERE cardinality(strange) > 0 AND l.number > 0 AND l.key IN (SELECT unnest(strange))
                           ORDER BY l.number);
 END $$;
 
@@ -236,7 +241,7 @@ CREATE OR REPLACE FUNCTION fencewatch.compare_lines(
     of_report uuid, keys bytea[], says text[], numbers int[], since timestamptz, until timestamptz, columns jsonb,
     of_basis jsonb)
 RETURNS boolean
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET work_mem = '64MB' AS $$
 DECLARE
     r fencewatch.report;
     gaps record;
@@ -264,6 +269,9 @@ BEGIN
     END IF;
     DELETE FROM fencewatch.report_item i WHERE i.report_id = of_report;
     PERFORM fencewatch.write_findings(r, keys, says, since, until, vouched, by_reference);
+    IF fencewatch.context_user() IS NULL THEN   -- it has expired meanwhile, and the steps since then saw no tenant
+        RAISE query_canceled USING MESSAGE = 'the comparison outlasted the signed context';
+    END IF;
     UPDATE fencewatch.report o
        SET compared_at = clock_timestamp(), chosen = columns, basis = of_basis, covers_from = since,
            covers_until = until,
@@ -300,16 +308,7 @@ DECLARE
     tenants bytea[] := fencewatch.tenants_of_report(r.tenant_digest);
     safe_timelines bigint[] := fencewatch.safe_timelines();
 BEGIN
-    WITH line AS MATERIALIZED (
-        SELECT l.key, count(*) AS lines,
-               count(*) FILTER (WHERE l.says = 'happened') AS happened,
-               count(*) FILTER (WHERE l.says = 'did_not_happen') AS did_not,
-               count(*) FILTER (WHERE l.says = 'negative') AS negative,
-               count(*) FILTER (WHERE l.says = 'not_known') AS not_known,
-               count(*) FILTER (WHERE l.says IN ('neither', 'fee')) AS neither
-          FROM unnest(keys, says) AS l (key, says)
-         GROUP BY l.key),
-    item AS MATERIALIZED (
+    WITH item AS MATERIALIZED (
         SELECT w.op_digest, w.tenant_digest, w.updated_at, k.key, count(*) OVER (PARTITION BY k.key) > 1 AS is_shared,
                w.first_effect_at = w.effect_at AND NOT w.foreign_claimed AND late.tried IS NULL AS had_one_try,
                w.tenant_digest = ANY (vouched)
@@ -325,11 +324,15 @@ BEGIN
          CROSS JOIN LATERAL fencewatch.names_at_provider(w.tenant_id, w.operation_id, w.idempotency_key, w.item_id) k
          WHERE w.state = 'unknown' AND NOT w.closed AND w.job_type = r.job_type AND w.tenant_digest = ANY (tenants))
     INSERT INTO fencewatch.report_item (report_id, op_digest, tenant_digest, unknown_since, lines, finding)
-    SELECT r.report_id, i.op_digest, i.tenant_digest, i.updated_at, coalesce(sum(l.lines), 0),
-           fencewatch.finding(sum(l.happened), sum(l.did_not), sum(l.negative), sum(l.not_known), sum(l.neither),
+    SELECT r.report_id, i.op_digest, i.tenant_digest, i.updated_at, count(l.key),
+           fencewatch.finding(count(*) FILTER (WHERE l.says = 'happened'),
+                              count(*) FILTER (WHERE l.says = 'did_not_happen'),
+                              count(*) FILTER (WHERE l.says = 'negative'),
+                              count(*) FILTER (WHERE l.says = 'not_known'),
+                              count(*) FILTER (WHERE l.says IN ('neither', 'fee')),
                               bool_or(i.is_shared AND l.key IS NOT NULL), i.had_one_try, bool_or(i.is_covered))
       FROM item i
-      LEFT JOIN line l ON l.key = i.key
+      LEFT JOIN unnest(keys, says) AS l (key, says) ON l.key = i.key
      GROUP BY i.op_digest, i.tenant_digest, i.updated_at, i.had_one_try;
 END $$;
 

@@ -93,7 +93,9 @@ def lines_of(rows: Iterable[Row], described: Described, columns: Columns) -> Lin
 def hash_of_key(text: str) -> bytes:
     """The hash by which the database finds an item; empty for no key. Some programs write a key in capitals."""
     text = visible(text)
-    return hashlib.sha256((text.lower() if _KEY.fullmatch(text) else text).encode()).digest() if text else b""
+    if len(text) in (36, 64) and _KEY.fullmatch(text):
+        text = text.lower()
+    return hashlib.sha256(text.encode()).digest() if text else b""
 
 
 def hash_of_value(text: str) -> str:

@@ -5,11 +5,11 @@ import math
 import re
 import unicodedata
 from functools import lru_cache
-from typing import NamedTuple
 
 YEARS = range(2000, 9000)  # other times do not pass through PostgreSQL and Python
 DATE_ORDERS = ("day-first", "month-first")
 HOUR, DAY = 3_600, 86_400
+_EPOCH = (datetime.datetime(1970, 1, 1), datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC))  # noqa: DTZ001
 _SPREADSHEET_EPOCH = 25_569  # the number of the day 1970-01-01
 _MONTHS = (  # how their names begin in English, German, Dutch, French, Spanish, Italian and Portuguese
     "jan|ene|gen", "fe[bv]", "mar|mrz|maa|mrt", "a[pvb]r", "ma[yig]|mei", "jun|juin|giu",
@@ -24,20 +24,10 @@ _NUMBER = re.compile(r"(\d{5}|\d{10}|\d{13}|\d{16})(?:[.,](\d+))?")
 _COMPACT = re.compile(r"(\d{8})(\d{6})")
 
 
-class Moment(NamedTuple):
-    """A time in Unix seconds, for each order of day and month; NaN: impossible in that order.
-
-    The true time is up to `before` seconds earlier or `after` seconds later: a date lasts a day, and a time without a
-    zone may be local anywhere on earth.
-    """
-
-    day_first: float
-    month_first: float
-    before: float = 0
-    after: float = 0
-
-
-NO_MOMENT = Moment(math.nan, math.nan)
+type Moment = tuple[float, float, float, float]
+"""Unix seconds if the day comes first, and if the month does (NaN: impossible); then how many seconds earlier and later
+the true time may be. A date lasts a day, and a time without a zone may be local anywhere on earth."""
+NO_MOMENT: Moment = (math.nan, math.nan, 0, 0)
 
 
 def moment_of(text: str, *, in_utc: bool = False) -> Moment:
@@ -51,8 +41,9 @@ def moment_of(text: str, *, in_utc: bool = False) -> Moment:
         except ValueError:
             pass
         else:
-            seconds = (at if at.tzinfo else at.replace(tzinfo=datetime.UTC)).timestamp()
-            return _moment(seconds, seconds, in_utc or bool(at.tzinfo)) if at.year in YEARS else NO_MOMENT
+            has_zone = at.tzinfo is not None
+            seconds = (at - _EPOCH[has_zone]).total_seconds()
+            return _moment(seconds, seconds, in_utc or has_zone) if at.year in YEARS else NO_MOMENT
     if clock := _CLOCK.search(text):
         return _with_clock(_days_of(f"{text[: clock.start()]} {text[clock.end() :]}"), clock, in_utc)
     if number := _NUMBER.fullmatch(text):
@@ -64,9 +55,9 @@ def moment_of(text: str, *, in_utc: bool = False) -> Moment:
 
 def moments_of(text: str) -> tuple[datetime.datetime, datetime.datetime] | None:
     """The first and the last moment that a text may mean, in either order of day and month. None: it is no time."""
-    found = moment_of(text)
-    times = [at for at in found[:2] if not math.isnan(at)]
-    return (in_time(min(times) - found.before), in_time(max(times) + found.after)) if times else None
+    *both, before, after = moment_of(text)
+    times = [at for at in both if not math.isnan(at)]
+    return (in_time(min(times) - before), in_time(max(times) + after)) if times else None
 
 
 def in_time(seconds: float) -> datetime.datetime:
@@ -76,8 +67,8 @@ def in_time(seconds: float) -> datetime.datetime:
 
 def _moment(day_first: float, month_first: float, has_zone: bool, lasts: float = 0) -> Moment:
     if has_zone:
-        return Moment(day_first, month_first, 0, lasts)
-    return Moment(day_first, month_first, 14 * HOUR, lasts + 12 * HOUR)
+        return day_first, month_first, 0, lasts
+    return day_first, month_first, 14 * HOUR, lasts + 12 * HOUR
 
 
 def _with_clock(days: tuple[float, float], clock: re.Match[str], in_utc: bool) -> Moment:
@@ -96,7 +87,7 @@ def _counted(whole: str, fraction: str | None, in_utc: bool) -> Moment:
     number = float(f"{whole}.{fraction or 0}")
     if len(whole) > 5:
         seconds = number / 10 ** (len(whole) - 10)
-        return Moment(seconds, seconds) if in_time(seconds).year in YEARS else NO_MOMENT
+        return (seconds, seconds, 0, 0) if in_time(seconds).year in YEARS else NO_MOMENT
     seconds = round((number - _SPREADSHEET_EPOCH) * DAY)
     return _moment(seconds, seconds, in_utc, 0 if fraction else DAY) if in_time(seconds).year in YEARS else NO_MOMENT
 

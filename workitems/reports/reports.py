@@ -35,7 +35,7 @@ from fencewatch.workitems.states import State
 
 KEY_LINES = 500  # in which known keys are looked for
 SIGN_LINES = 20_000  # from which the sign of a payment is taken
-COMPARE_MILLISECONDS = 40_000  # docs/reports.md says what a large file takes
+COMPARE_MILLISECONDS = 25_000  # less than the life of a signed context
 VERDICTS: Mapping[str, Mapping[str, str]] = {
     "happened": {"verdict": "happened", "outcome_code": "in_provider_report"},
     "did_not_happen": {"verdict": "did_not_happen"},
@@ -119,10 +119,11 @@ def compare(
         "date_order": lines.date_orders[0] if len(lines.date_orders) == 1 else "",
     }
     numbers = lines.to_explain(since) if since and complete else []
-    values = [report, lines.keys, lines.says, numbers, since, until, json.dumps(columns.stored), json.dumps(basis)]
+    joined = [",".join(lines.says), ",".join(map(str, numbers))]  # the driver is slow with long lists
+    values = [report, lines.keys, *joined, since, until, json.dumps(columns.stored), json.dumps(basis)]
     sql = (
-        "SELECT fencewatch.compare_lines(%s, %b::bytea[], %b::text[], %b::int[], %s::timestamptz, %s::timestamptz,"
-        " %s::jsonb, %s::jsonb)"
+        "SELECT fencewatch.compare_lines(%s, %b::bytea[], string_to_array(%s, ','), string_to_array(%s, ',')::int[],"
+        " %s::timestamptz, %s::timestamptz, %s::jsonb, %s::jsonb)"
     )
     return bool(_call(sql, values))
 
@@ -231,9 +232,11 @@ def _known(
     keys: list[bytes], lines: Lines, places: Sequence[int], *, job_type: str, tenant: bytes | None
 ) -> list[tuple[int, bool, bool]]:
     """The keys that name an item from the time of these lines: place, whether by reference, whether it has succeeded."""
-    times = [at for place in places for at in lines.moments[4 * place : 4 * place + 2] if not math.isnan(at)]
     if len(lines.date_orders) == 1:
-        times = [lines.times[place] for place in places if not math.isnan(lines.times[place])]
+        times = [lines.times[place] for place in places]
+    else:
+        times = [at for place in places for at in lines.moments[4 * place : 4 * place + 2]]
+    times = [at for at in times if not math.isnan(at)]
     now = datetime.datetime.now(datetime.UTC).timestamp()
     since, until = (min(times) - 2 * DAY, max(times) + 2 * DAY) if times else (now - 7 * DAY, now)
     sql = "SELECT place - 1, is_reference, has_succeeded FROM fencewatch.known_keys(%s, %s, %b::bytea[], %s, %s)"
