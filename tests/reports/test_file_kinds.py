@@ -112,7 +112,7 @@ def test_another_format_is_refused_by_its_name(name: str, content: bytes) -> Non
         (provider_file, "MOST_BYTES", PLAIN, "The file is larger than"),
         (provider_file, "MOST_LINES", PLAIN + b"op-2,paid\n" * 10, "more than 10 lines"),
         (csv_file, "MOST_LINES_IN_ALL", PLAIN + b"\n" * 9, "lines, with empty ones"),
-        (layout, "MOST_LINES_IN_ALL", PLAIN + b",\n" * 9, "lines, with empty ones"),
+        (layout, "MOST_DOUBTFUL_CELLS", PLAIN + b"# note\n" * 3, "Up to line 5, too many lines are totals"),
         (table, "MOST_SKIPPED", PLAIN + b"# note\n" * 11, "more than 10 totals and notes"),
     ],
     ids=range(5),

@@ -83,6 +83,9 @@ SAVED = {
     "each line in one cell": each('"{}"'),
     "invisible characters": CLEAN.replace("reference", "\u200breference\u00a0"),
     "joined files": f"\ufeffPayouts\n{HEAD}\n{A}\n\ufeffPayouts\n{HEAD}\n{B}\n\ufeff{HEAD}\n{C}\n",
+    "units": f"{HEAD}\n(UTC),,,EUR,,\n{BODY}\n",
+    "a fence of Markdown": f"```csv\n{CLEAN}```\n",
+    "spaces within quotation marks": CLEAN.replace("failed", '" failed"').replace("7.99", "7.99\u00a0"),
     "subtotals": f"{HEAD}\n{A}\nSubtotal,,,40.10,,\n{B}\n{C}\nSubtotal 2026-05-05,,,1257.99,,\n",
 }
 for name, title in TITLES.items():
@@ -118,6 +121,8 @@ def test_rows_and_skipped_lines_have_the_numbers_of_an_editor() -> None:
         "2026-05-06T10:00:00Z,po_9Zz55AbC,Closing balance,60.00,,",
         ",po_9Zz55AbC,,,,",
         ",short,,,,",
+        "pending,,Ole Brandt,,,open",
+        "pending,short,,,,",
         "pending,po_9Zz55AbC,,,,",
         "#########,po_9Zz55AbC,,60.00,EUR,paid",
         "2026-05-06T10:00:00Z,,,60.00,,",
@@ -155,6 +160,77 @@ def test_small_and_unusual_tables_keep_each_row(text: str, headings: list[str], 
     assert (found, [fields[0] for _, fields in rows]) == (headings, keys)
 
 
+def test_a_payment_below_a_summary_is_a_row() -> None:
+    _, rows, notes = read(
+        f"{CLEAN}Currency,Count,Total\nEUR,3,1298.09\n2026-05-06T10:00:00Z,,Ole Brandt,6.00,EUR,paid\n"
+    )
+    assert ([number for number, _ in rows], [number for number, _ in notes.skipped]) == ([2, 3, 4, 7], [5, 6])
+
+
+@pytest.mark.parametrize(
+    ("text", "first", "numbers"),
+    [
+        (
+            (
+                ';\n"Umsätze Konto";"Zeitraum: 10 Tage";\n"Neuer Kontostand";"80,00 EUR";\n\n'
+                '"Buchungstag";"Valuta";"Vorgang";"Umsatz in EUR";\n"offen";"--";"Lastschrift";"-5,00";\n'
+                '"04.05.2026";"04.05.2026";"Überweisung";"-20,00";\n\n"Alter Kontostand";"100,00 EUR";\n'
+            ),
+            "Buchungstag",
+            [6, 7],
+        ),
+        (
+            (
+                "Landbank eG\n\nBLZ:;12030000;;Datum:;06.05.2026\nKonto:;47110815;;Uhrzeit:;10:00:00\n\n"
+                'Buchungstag;Empfänger;Verwendungszweck;Währung;Umsatz; \n04.05.2026;Ole Brandt;"Überweisung\nMiete; Mai";EUR;12;S\n'
+                ";;;;;\n01.05.2026;;Anfangssaldo;EUR;1.000,00;H\n06.05.2026;;Endsaldo;EUR;988,00;H\n"
+            ),
+            "Buchungstag",
+            [7],
+        ),
+        (
+            (
+                "Umsätze;Erstellt am: 06.05.2026 10:00\n;Stand: aktuell\n\nIBAN;DE02 1203 0000 0000 2020 51\nSaldo;80,00;EUR\n\n"
+                "Vorgemerkte Umsätze fehlen, auch wenn Sie sie sehen.\n\nBuchung;Empfänger;Saldo;Währung;Betrag;Währung\n"
+                "04.05.2026;Total;80,00;EUR;-20,00;EUR\n"
+            ),
+            "Buchung",
+            [10],
+        ),
+        (
+            (
+                'Description,,Summary Amt.\nBeginning balance as of 05/01/2026,,"1,000.00"\nTotal debits,,"-20.00"\n\n'
+                'Date,Description,Amount,Running Bal.\n05/01/2026,Beginning balance as of 05/01/2026,,"1,000.00"\n'
+                '05/04/2026,Transfer to Ole,-20.00,"980.00"\n'
+            ),
+            "Date",
+            [7],
+        ),
+        (
+            (
+                "#Klient;\nOLE BRANDT;\n\n#Saldo początkowe;100,00 PLN;\n\n#Data operacji;#Opis;#Kwota;#Saldo;\n"
+                "2026-05-04;PRZELEW;-20,00;80,00;\n\n;;#Saldo końcowe;80,00 PLN;\n"
+            ),
+            "#Data operacji",
+            [7],
+        ),
+        (
+            (
+                "Account,Psp Reference,Creation Date,Type,Net Debit,Net Credit,Reserved4\n"
+                "Shop,8815000000000001,2026-05-04 08:00:00,Settled,,4.00,\nShop,,2026-05-05 04:00:00,Fee,1.00,,\n"
+                "Shop,,2026-05-05 04:00:00,Balancetransfer,3.00,,\n"
+            ),
+            "Account",
+            [2, 3, 4],
+        ),
+    ],
+    ids=["pending lines", "balances below", "a running balance", "balances above", "headings with #", "fees"],
+)
+def test_statements_of_banks_are_read(text: str, first: str, numbers: list[int]) -> None:
+    headings, rows, _ = read(text)
+    assert (headings[0], [number for number, _ in rows]) == (first, numbers)
+
+
 def test_rows_may_lack_their_empty_last_fields() -> None:
     _, rows, _ = read(f"{HEAD},reason\n{A}\n{B},closed\n{C}\n")
     assert [fields[-2:] for _, fields in rows] == [["paid", ""], ["failed", "closed"], ["paid", ""]]
@@ -172,6 +248,8 @@ def test_rows_may_lack_their_empty_last_fields() -> None:
         ("po_1Kq83ZtB\npo_7Hc20LmX\n", "Line 1 has values, but no headings"),
         (f"{A}\n{CLEAN}", "Line 1 looks like a payment, but it is above the headings in line 2"),
         (f"Day,Text,Sum\n2026-05-03,Rent,5.00\n\n{CLEAN}", "Line 2 looks like a payment"),
+        (f"Day,Text,Sum\n2026-05-03,Rent,5\n\n{CLEAN}", "Line 2 looks like a payment"),
+        (f"Name,Key,Status\nOle,po_9Zz55AbC,paid\n\n{CLEAN}", "Line 2 looks like a payment"),
         (f"Day,Text,Amount,Balance\n2026-05-03,Rent,5.00,9.00\n\n{CLEAN}", "Line 2 looks like a payment"),
         (f"{CLEAN}\nDate,Reference,Amount\n2026-05-03,po_9Zz55AbC,5.00\n", "Line 6 has other headings"),
         (f"{CLEAN}reference,created,payee,amount,currency,status\n", "Line 5 has other headings"),
@@ -269,11 +347,12 @@ TYPED = BEGIN + SECTION.format(ONE + TWO, n=2) + END
     [
         TYPED,
         TYPED.replace(",", "\t"),
+        f"sep=,\nAccount,Main\n{TYPED}Total,,,900\n",
         padded(TYPED.replace('"', "").replace("FH,01", "FH,1"), 8),
         BEGIN + SECTION.format(ONE, n=1) + SECTION.format(TWO, n=1) + END,
         TYPED.replace(TWO, f'"FF",1\n"FH",02\n{TWO}').replace('"FF",2', '"FF",1'),
     ],
-    ids=["plain", "tabs", "saved again", "two sections", "two files joined"],
+    ids=["plain", "tabs", "with a title", "saved again", "two sections", "two files joined"],
 )
 def test_record_types_tell_headings_and_rows(text: str) -> None:
     headings, rows, notes = read(text)

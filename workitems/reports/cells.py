@@ -52,7 +52,10 @@ _OF_WHAT = (  # what may follow such a word, so that "Total Energies" is none
 )
 BALANCE = re.compile(rf"\W*(?:{_BALANCE}){_OF_WHAT}", re.IGNORECASE)
 TOTAL = re.compile(rf"\W*(?:(?:(?-i:[A-Z]{{3}})|[\d./-]+) )?(?:{_BALANCE}|{_TOTAL}){_OF_WHAT}", re.IGNORECASE)
-COMMENT = re.compile(r"#(?!\w)|//|sep=|[-=_*]{3}", re.IGNORECASE)
+_OF_TOTALS = re.compile(  # each of those words has one of these
+    "tot|sum|sald|sold|balance|kontostand|gesamt|soma|razem|celkem|i alt|yhteens|összes|toplam|итог|всег|計|计|합계"
+)
+COMMENT = re.compile(r"#(?!\w)|//|sep=|[-=_*`]{3}", re.IGNORECASE)
 NOTE = re.compile(
     r"\W*(?:end of|generated|exported|printed|downloaded|created (?:on|at|by)|report|notes?|source|disclaimer|page|showing"
     r"|(?:row|record) count|count|rows|records|number of|copyright|erstellt|exportiert|hinweis|seite|anzahl|ende"
@@ -75,6 +78,10 @@ def kind_of(text: str) -> Kind:
         return "text"
     if text.isdigit():
         return "key" if len(text) > 6 else "number"
+    if not _DIGIT.search(text):
+        return "key" if _KEY.fullmatch(text) else "text"
+    if len(text) > 20 and text.isalnum():
+        return "key"
     if len(text) < 60 and _DATE.fullmatch(text):
         return "date"
     if len(text) < 32 and _AMOUNT.fullmatch(text):
@@ -87,6 +94,11 @@ def kind_of(text: str) -> Kind:
 def says(words: re.Pattern[str], text: str) -> bool:
     """Whether the whole of a short text is these words."""
     return len(text) <= 80 and words.fullmatch(text) is not None
+
+
+def may_name_a_total(fields: list[str]) -> bool:
+    """A quick look at a whole line. False: none of its cells says TOTAL."""
+    return _OF_TOTALS.search("\n".join(fields).lower()) is not None
 
 
 def is_usual_heading(text: str) -> bool:

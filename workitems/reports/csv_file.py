@@ -35,17 +35,21 @@ def table_of(file: IO[bytes], encoding: str) -> Table:
 def _rows(file: IO[bytes], encoding: str, separator: str, width: int) -> Iterator[Row]:
     """The fields of each line that has any, with the number of the line where they begin."""
     done = 0
-    has_ended = has_marks = False
+    has_ended = has_marks = has_spaces = False
+    outer_space = re.compile(rf' (?:(?<=" )|[{re.escape(separator)}"\r\n]|$)')
+    other_spaces = {"\t", "\u00a0", "\u3000"} - {separator}
 
     def parts() -> Iterator[list[str]]:
-        nonlocal has_ended, has_marks
+        nonlocal has_ended, has_marks, has_spaces
         waiting = seen = 0
         for part in _parts(file, encoding):
             if waiting > MOST_LINE_CHARS and done == seen:
                 raise _too_long(done + 1)
             text = "".join(part)
             waiting, seen = len(text) + (waiting if done == seen else 0), done
-            has_marks = has_marks or "'" in text or '="' in text
+            is_within = done < reader.line_num  # a line that began in the part before
+            has_marks = (has_marks and is_within) or "'" in text or ("=" in text and '="' in text)
+            has_spaces = is_within or bool(outer_space.search(text)) or any(space in text for space in other_spaces)
             yield part
         has_ended = True
 
@@ -59,10 +63,14 @@ def _rows(file: IO[bytes], encoding: str, separator: str, width: int) -> Iterato
                     f"Line {number:,}: a quotation mark is opened, and not closed in its field. Download the file"
                     " again, or correct this line."
                 )
-            if len(fields) == 1 and len(inner := _unwrapped(fields, separator)) >= width:
-                yield number, list(map(_unmarked, inner))
-            elif fields:
-                yield number, list(map(_unmarked, fields)) if has_marks else fields
+            line = fields
+            if len(line) == 1 and len(inner := _unwrapped(line, separator)) >= width:
+                line = list(map(_unmarked, layout.tidied(number, inner)))
+            elif has_marks or has_spaces or len(line) > MOST_COLUMNS:
+                line = layout.tidied(number, line)
+                line = [_unmarked(text) if text[:1] in "'=" else text for text in line] if has_marks else line
+            if any(line):
+                yield number, line
     except csv.Error:
         raise BadFile(
             f"Line {done + 1:,}: a field has more than {csv.field_size_limit():,} characters; perhaps a quotation mark"
@@ -133,8 +141,6 @@ def _unwrapped(fields: list[str], separator: str) -> list[str]:
 
 def _unmarked(text: str) -> str:
     """`="0012"` and `'0012` keep a spreadsheet from making a number of a text."""
-    if text[:1] not in "'=":
-        return text
     if text.startswith("'"):
         return text[1:].removesuffix("'")
     return text[2:-1] if text.startswith('="') and text.endswith('"') else text

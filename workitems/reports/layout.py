@@ -8,6 +8,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from itertools import chain, islice
 from operator import itemgetter
+from unicodedata import normalize
 
 from fencewatch.workitems.invisible import visible
 from fencewatch.workitems.reports import record_types
@@ -28,6 +29,8 @@ from fencewatch.workitems.reports.table import (
     too_wide,
 )
 
+MOST_DOUBTFUL_CELLS = 300_000  # in the lines that need a close look, which is slow
+_SIGNS = frozenset("#/=*`")  # with which a comment begins
 _DIGIT = re.compile(r"\d")
 _DIGITS = re.compile(r"\d+")
 
@@ -42,10 +45,11 @@ def table_of(
 ) -> Table:
     """The table in these lines, which may have any number of fields. Raises: BadFile.
 
-    With a `separator`, they come from a text, where a line with another number of fields may have slipped.
+    With a `separator`, they come from a text, where a line with another number of fields may have slipped. Its
+    reader has `tidied` them and left out the empty ones, which it can do faster.
     `may_be_cut`: that text has no line end after its last line.
     """
-    lines, notes = _filled(rows), Notes()
+    lines, notes = rows if separator else _filled(rows), Notes()
     first = list(islice(lines, FIRST_LINES))
     if not first:
         raise BadFile("The file is empty. Download it again from the provider.")
@@ -56,21 +60,23 @@ def table_of(
         place = place_in(first)
         layout = _Layout(first, place, notes, is_text=bool(separator))
         headings, rows = layout.headings, layout.rows_of(chain(first[place + 1 :], lines), may_be_cut=may_be_cut)
-    headings = [" ".join(visible(heading).split()) for heading in headings]
+    headings = [" ".join(normalize("NFC", visible(heading)).split()) for heading in headings]
     return Table(format=format, headings=headings, rows=rows, notes=notes, encoding=encoding, separator=separator)
 
 
+def tidied(number: int, fields: list[str]) -> list[str]:
+    """The fields of a line without spaces around them, and without empty ones beyond the limit. Raises: BadFile."""
+    if len(fields) > MOST_COLUMNS and "".join(fields[MOST_COLUMNS:]).strip():
+        raise too_wide(number)
+    return [*map(str.strip, fields[:MOST_COLUMNS])]
+
+
 def _filled(rows: Iterator[Row]) -> Iterator[Row]:
-    """The lines that are not empty, without spaces around their fields."""
-    for count, (number, fields) in enumerate(rows):
-        if count >= MOST_LINES_IN_ALL:
-            raise too_many_lines()
-        if len(fields) > MOST_COLUMNS:
-            if "".join(fields[MOST_COLUMNS:]).strip():
-                raise too_wide(number)
-            del fields[MOST_COLUMNS:]
-        if any(stripped := [*map(str.strip, fields)]):
-            yield number, stripped
+    for number, fields in islice(rows, MOST_LINES_IN_ALL):
+        if any(tidy := tidied(number, fields)):
+            yield number, tidy
+    if next(rows, None):
+        raise too_many_lines()
 
 
 class _Layout:
@@ -78,7 +84,7 @@ class _Layout:
 
     def __init__(self, first: Sequence[Row], place: int, notes: Notes, *, is_text: bool) -> None:
         self._notes, self._parts, self._is_text = notes, Parts(), is_text
-        names = first[place][1]
+        self._headings_at, names = first[place]
         below = [fields for _, fields in first[place + 1 :] if fields != names]
         whole = Usual(below, max(map(len, [names, *below])))
         # A column without a heading counts if most rows fill it. In a text, the headings must have a field for it.
@@ -94,54 +100,80 @@ class _Layout:
         self._length = lengths.most_common(1)[0][0] if lengths else len(names)  # with trailing separators
         self._fields_of_headings = len(names) if is_text else MOST_COLUMNS
         self._titles: set[str] = set()
-        self._is_in_summary = False
+        self._beginnings = set() if self._usual.values else {name[:4] for name in self._names}  # of lines that repeat
+        self._doubtful_cells = 0
+        self._is_in_summary = self._is_in_table = False  # below other headings
         for number, fields in first[:place]:
-            self._skip_title(number, fields, first[place][0])
+            self._skip_title(number, fields)
         self._is_in_summary = False
 
     def rows_of(self, lines: Iterator[Row], *, may_be_cut: bool) -> Iterator[Row]:
         """The rows among the lines below the headings. Raises: BadFile."""
         start, end, length, usual = self._start, self._end, self._length, self._usual
-        # Most lines are plainly rows: they fill the usual columns, and have a digit where a label would be.
-        probe = start + (usual.values or [0])[0]
+        # Most lines fill the usual columns, and have a digit where a label would be. They are passed on at once.
+        probe = start + usual.probe
         needed = itemgetter(probe, probe, *(start + column for column in usual.filled))
-        has_digit, is_text, is_trimmed = _DIGIT.search, self._is_text, start > 0 or length > end
-        count = last_row = number = before = 0
+        has_digit, is_trimmed = _DIGIT.search, start > 0 or length > end
+        count = last_row = number = 0
+        follows_row = False
         fields: list[str] = []
         for line in lines:
-            before, (number, fields) = number, line
-            if not is_text and len(fields) < length:
-                fields += [""] * (length - len(fields))
+            number, fields = line
             is_plain = len(fields) == length and all(needed(fields)) and has_digit(fields[probe])
             if is_plain and not is_trimmed and not self._is_in_summary:
                 yield line
-            elif is_plain and not self._is_in_summary and not any(fields[end:]) and not any(fields[:start]):
-                yield number, fields[start:end]
+            elif row := self._plain_row(fields, is_plain=bool(is_plain)):
+                yield number, row
             elif why := self._why_no_row(number, fields):
                 self._skip(number, fields, why)
+                follows_row = last_row == number - 1
                 continue
             else:
                 yield number, self._row(number, fields)
-            count, last_row = count + 1, number
+            count += 1
+            last_row = number
         self._notes.partial = self._parts.sentence(count, last_row)
         if may_be_cut and number:
-            self._check_last(number, fields, is_row=last_row == number, follows_row=last_row == before == number - 1)
+            self._check_last(number, fields, is_row=last_row == number, follows_row=follows_row)
 
-    def _skip_title(self, number: int, fields: list[str], headings_at: int) -> None:
+    def _plain_row(self, fields: list[str], *, is_plain: bool) -> list[str] | None:
+        """The row, if a quick look shows that a line is one."""
+        start, end, length, usual = self._start, self._end, len(fields), self._usual
+        if self._is_in_summary or (length > end and any(fields[end:])) or (start and any(fields[:start])):
+            return None
+        row = (fields if length >= end else fields + [""] * (end - length))[start:end]
+        if is_plain:
+            return row
+        if self._is_text and length not in (self._length, end) and not usual.ends_in_place(row):
+            return None
+        first = row[0].casefold()
+        is_known = first[:1] in _SIGNS or first[:4] in self._beginnings
+        return row if not is_known and usual.is_plain(row) else None
+
+    def _skip_title(self, number: int, fields: list[str]) -> None:
         own = fields if any(fields[: self._start]) else fields[self._start :]
-        if not self._usual.is_title(own) and not (self._is_in_summary and self._is_sum(own)):
+        is_title = self._usual.is_title(own, is_in_table=self._is_in_table)
+        if not is_title and not (self._is_in_summary and self._usual.may_be_a_sum(own)):
             raise BadFile(
-                f"Line {number:,} looks like a payment, but it is above the headings in line {headings_at:,}. Send each"
-                " table as a file of its own, or remove this line if it is no payment."
+                f"Line {number:,} looks like a payment, but it is above the headings in line {self._headings_at:,}."
+                " Send each table as a file of its own, or remove this line if it is no payment."
             )
         if weight(fields) > 1:
             self._is_in_summary = is_summary(fields)
+            self._is_in_table = self._is_in_table or weight(fields) > 3
         self._titles.add(_label(fields))
+        if kind_of(own[0]) == "text":
+            self._beginnings.add(own[0].casefold()[:4])
         self._skip(number, fields, "a title")
 
     def _why_no_row(self, number: int, fields: list[str]) -> str:
         """The kind of a line that is no row. Empty: it is one. Raises: BadFile."""
+        self._doubtful_cells += max(4, len(fields) - fields.count(""), len(fields) // 4)
+        if self._doubtful_cells > MOST_DOUBTFUL_CELLS:
+            raise BadFile(f"Up to line {number:,}, too many lines are totals, notes or unlike the first rows.")
         own = fields if any(fields[: self._start]) else fields[self._start :]
+        if not self._is_text:
+            own = self._padded(own)
         if self._usual.has_key(own) and _label(fields) not in self._titles and not COMMENT.match(own[0]):
             self._is_in_summary = False
             return ""
@@ -158,24 +190,22 @@ class _Layout:
             raise BadFile(
                 f"Line {number:,} has other headings than those before. Send each table as a file of its own."
             )
+        if number == self._headings_at + 1 and self._usual.has_units(own):
+            return "units"
         if total := self._usual.total(own):
             return total
-        if self._is_in_summary and self._is_sum(own):
+        if self._is_in_summary and self._usual.may_be_a_sum(own):
             return "a total"
-        if self._usual.is_note(own, is_short=len(fields) < self._end):
+        if self._usual.is_note(own, is_short=self._is_text and len(fields) < self._end):
             return "a comment" if COMMENT.match(own[0]) else "a note"
         self._is_in_summary = False
         return ""
 
     def _are_other_headings(self, fields: list[str]) -> bool:
-        if not self._usual.values:
-            return sorted(names_of(fields)) == sorted(self._names)
-        has_digits = any(map(_DIGIT.search, fields))
-        return not has_digits and sum(map(is_usual_heading, fields)) + is_summary(fields) > 1
-
-    def _is_sum(self, fields: list[str]) -> bool:
-        """Whether a line may belong to a summary that has headings of its own."""
-        return not self._usual.has_key(fields) and not self._usual.is_alike(fields)
+        if sorted(names_of(fields)) == sorted(self._names):
+            return True
+        lacks_values = bool(self._usual.values) and not any(map(_DIGIT.search, fields))
+        return lacks_values and sum(map(is_usual_heading, fields)) + is_summary(fields) > 1
 
     def _row(self, number: int, fields: list[str]) -> list[str]:
         own = fields[self._start : self._end]
@@ -222,4 +252,4 @@ class _Layout:
 def _label(fields: Sequence[str]) -> str:
     """By this a title is known again on the next page."""
     first = next(filter(None, fields))
-    return _DIGITS.sub("0", first) if kind_of(first) == "text" else "\0".join(fields)
+    return f"{sum(map(bool, fields))} {_DIGITS.sub('0', first)}" if kind_of(first) == "text" else "\0".join(fields)

@@ -7,10 +7,12 @@ import re
 from collections import Counter
 from collections.abc import Sequence
 
-from fencewatch.workitems.reports.cells import BALANCE, COMMENT, NOTE, TOTAL, Kind, kind_of, says
+from fencewatch.workitems.reports.cells import BALANCE, COMMENT, NOTE, TOTAL, Kind, kind_of, may_name_a_total, says
 
+_DIGIT = re.compile(r"\d")
 _IBAN = re.compile(r"[A-Z]{2}\d\d[A-Z\d]{11,30}")
 _LONG_KEY = re.compile(r"[0-9A-Fa-f-]{32}")
+_UNIT = re.compile(r"\D{1,3}|[(\[]\D{1,20}[)\]]|[YMDhmsHS./: -]{6,24}")
 _MARK = re.compile(r".{0,3}|\d+ \w+")  # a currency, a sign for debit, "5 payments"
 _INSTEAD = {  # what a column may have beside its usual kind
     "date": ("date",),
@@ -35,7 +37,9 @@ class Usual:
             self.kinds.append(found.most_common(1)[0][0] if found.total() >= max(empty, 1) else "")
         self.filled = [column for column, kind in enumerate(self.kinds) if kind]
         self.values = [column for column in self.filled if self.kinds[column] != "text"]
-        self._keys = [column for column in self.filled if self.kinds[column] == "key"]
+        self.probe = ([each for each in self.values if self.kinds[each] in ("date", "key")] or self.values or [0])[0]
+        self._last = max((each for each in self.values if self.kinds[each] != "key"), default=None)
+        self._keys = [column for column in self.filled if self.kinds[column] == "key"][:3]
 
     def fits(self, fields: Sequence[str]) -> bool:
         """Whether a line with more or fewer fields than usual has its dates and amounts in their columns."""
@@ -44,11 +48,11 @@ class Usual:
             kind in _INSTEAD.get(usual, (kind,)) for usual, kind in pairs
         )
 
-    def is_title(self, fields: Sequence[str]) -> bool:
-        """Whether a line above the headings is no payment, neither of this table nor of another."""
+    def is_title(self, fields: Sequence[str], *, is_in_table: bool = False) -> bool:
+        """Whether a line is no payment, of this table or of another. `is_in_table`: other headings are above it."""
         texts = list(filter(None, fields))
         kinds = list(map(kind_of, texts))
-        if self.is_alike(fields) and not (texts[0].endswith(":") or self.total(fields)):
+        if self._is_alike(fields) and not (texts[0].endswith(":") or self.total(fields)):
             return False
         if COMMENT.match(texts[0]) or NOTE.match(texts[0]) or any(text.endswith(":") for text in texts):
             return True
@@ -56,7 +60,13 @@ class Usual:
             return len(texts) == 1 and self.kinds[0] != "key" and not _LONG_KEY.search(texts[0])
         if "key" not in kinds and any(says(TOTAL, text) for text in texts):
             return True
-        return len({"date", "amount", "key"} & {*kinds}) < 2 or (len(texts) < 4 and bool(_IBAN.search(" ".join(texts))))
+        if len(texts) < 4 and _IBAN.search(" ".join(texts)):
+            return True
+        if len(texts) > 2 and (
+            kinds[0] == "date" or ("key" in kinds and is_in_table) or any(map(_LONG_KEY.search, texts))
+        ):
+            return False
+        return len({"date", "amount", "key"} & {*kinds}) < 2
 
     def total(self, fields: Sequence[str]) -> str:
         """The kind of total that a line is. Empty: it is none."""
@@ -81,7 +91,7 @@ class Usual:
         """Whether a line below the headings is a comment, a footer or another remark. `is_short`: it lacks fields."""
         cells = self._cells(fields)
         usual, kind, first = cells[0]
-        if self.is_alike(fields) or self._has_key(cells[1:]):
+        if self._is_alike(fields) or self._has_key(cells[1:]):
             return False
         if COMMENT.match(first) or (first.startswith("#") and kind == "text"):
             return is_short or len(cells) < len(self.filled) or len(self.kinds) == 1
@@ -93,12 +103,40 @@ class Usual:
         has_only_words = all(kind == "text" for _, kind, _ in cells)
         if is_short and has_only_words and len(first.split()) > 3:
             return True
-        is_sparse = 2 * len(cells) <= len(self.filled) and bool(fields[0]) and (len(fields) > 1 or " " in first)
-        return is_sparse and (is_misplaced or (has_only_words and " " in first and bool(self.values)))
+        if not (fields[0] and self.values and len(cells) < len(self.filled)):
+            return False
+        if len(cells) == 1:  # prose, or the name of a group
+            return " " in first or (is_misplaced and len(fields) > 1)
+        return len(cells) == 2 and usual == "date" and bool(fields[1]) and cells[1][0] != "key" and len(self.filled) > 3
+
+    def may_be_a_sum(self, fields: Sequence[str]) -> bool:
+        """Whether a line may belong to a summary that has headings of its own."""
+        in_place = {kind for usual, kind, _ in self._cells(fields) if kind == usual != "text"}
+        return not self._is_alike(fields) and "key" not in in_place and not ("date" in in_place and len(in_place) > 1)
+
+    def has_units(self, fields: Sequence[str]) -> bool:
+        """Whether a line has only units such as `EUR` or `(UTC)`, one of them where rows have a value."""
+        cells = self._cells(fields)
+        return all(_UNIT.fullmatch(text) for _, _, text in cells) and any(
+            usual in ("date", "amount", "number") for usual, _, _ in cells
+        )
 
     def has_key(self, fields: Sequence[str]) -> bool:
         """Whether a line has a key in a column of keys."""
-        return any(column < len(fields) and kind_of(fields[column]) == "key" for column in self._keys)
+        return "key" in [kind_of(fields[column]) for column in self._keys if column < len(fields)]
+
+    def is_plain(self, fields: list[str]) -> bool:
+        """A quick look at a line with a field for each column. True: no rule here would take it for anything else."""
+        if self.has_key(fields):
+            return True
+        is_filled = len(fields) - fields.count("") >= min(3, len(self.filled))
+        return (
+            is_filled and (not self.values or bool(_DIGIT.search(fields[self.probe]))) and not may_name_a_total(fields)
+        )
+
+    def ends_in_place(self, fields: Sequence[str]) -> bool:
+        """A quick look at a line of another length: a field more or less would have moved its last date or amount."""
+        return self._last is not None and kind_of(fields[self._last]) == self.kinds[self._last]
 
     def _cells(self, fields: Sequence[str]) -> list[tuple[Kind, Kind, str]]:
         """For each text of a line: what its column usually has, what it is, and the text."""
@@ -108,7 +146,7 @@ class Usual:
     def _has_key(self, cells: Sequence[tuple[Kind, Kind, str]]) -> bool:
         return any(kind == "key" and (usual == "key" or _LONG_KEY.search(text)) for usual, kind, text in cells)
 
-    def is_alike(self, fields: Sequence[str]) -> bool:
+    def _is_alike(self, fields: Sequence[str]) -> bool:
         """Whether a line has a value of the usual kind wherever rows have one."""
         return bool(self.values) and all(
             column < len(fields) and kind_of(fields[column]) == self.kinds[column] for column in self.values

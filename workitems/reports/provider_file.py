@@ -6,7 +6,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from io import SEEK_END
-from itertools import batched, islice
+from itertools import batched, chain, islice
+from operator import itemgetter
 from typing import IO
 
 from fencewatch.workitems.reports import camt_file, csv_file, json_file, other_files, xlsx_file
@@ -72,11 +73,11 @@ def describe(file: IO[bytes], *, encoding: str = "") -> Described:
 
     sample: list[Row] = []
     count = 0
-    for some in batched(table.rows, 2_000):
+    for some in batched(table.rows, 200):
         sample += some[: SAMPLE_LINES - len(sample)]
         count += len(some)
-        for column, values in enumerate(zip(*(fields for _, fields in some), strict=True)):
-            few[column] = _with(few[column], values)
+        lines = [fields for _, fields in some]
+        few = [None if old is None else _with(old, map(itemgetter(column), lines)) for column, old in enumerate(few)]
     if not count:
         raise BadFile("The file has headings, but no line below them. Choose a longer time at the provider.")
     return Described(
@@ -122,9 +123,12 @@ def _table_of(file: IO[bytes], encoding: str) -> Table:
 
 
 def _limited(rows: Iterator[Row]) -> Iterator[Row]:
-    yield from islice(rows, MOST_LINES)
-    if next(rows, None):
-        raise BadFile(f"The file has more than {MOST_LINES:,} lines. Choose a shorter time at the provider.")
+    def no_more() -> Iterator[Row]:
+        if next(rows, None):
+            raise BadFile(f"The file has more than {MOST_LINES:,} lines. Choose a shorter time at the provider.")
+        yield from ()
+
+    return chain(islice(rows, MOST_LINES), no_more())
 
 
 def _shortened(text: str, heading: str, repeats: bool) -> str:
@@ -139,10 +143,8 @@ def _shortened(text: str, heading: str, repeats: bool) -> str:
     return text if is_plain or is_repeated or kind == "date" or _WORD.fullmatch(text) else f"{text[:3]}…"
 
 
-def _with(values: set[str] | None, more: tuple[str, ...]) -> set[str] | None:
-    if values is None:
-        return None
-    found = values | {text.strip() for text in set(more)}
+def _with(values: set[str], more: Iterator[str]) -> set[str] | None:
+    found = values | {text.strip() for text in set(more) - values}
     is_few = len(found) <= MOST_VALUES and all(len(text) <= MOST_VALUE_CHARS for text in found)
     return found if is_few else None
 

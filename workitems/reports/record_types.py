@@ -18,7 +18,7 @@ _COUNTS = {"SC": "SH", "RC": "RH", "FF": "FH"}  # each counts the rows since tha
 
 def are_in(first: Sequence[Row]) -> bool:
     """Whether the first lines of a file have record types."""
-    types = [_typed(fields)[0] for _, fields in first[:12]]
+    types = [_typed(fields)[0] for _, fields in first[:30]]
     return len({*_HEADERS, "CH", "SB"} & {*types}) > 2 or types[:2] in (["CH", "SB"], ["FH", "SB"])
 
 
@@ -66,10 +66,10 @@ def rows_of(first: Sequence[Row], rest: Iterator[Row], notes: Notes, *, may_be_c
                 notes.partial = f"The count in line {number:,} differs from the {has:,} lines that the file has for it."
         elif record_type in _FOOTERS:
             notes.skip(number, _FOOTERS[record_type])
-        elif record_type.lower().startswith("sep=") or (not seen and not any(fields)):
-            notes.skip(number, "a title")
+        elif len(record_type) != 2 and not usual.has_key(fields) and usual.is_title(line, is_in_table=True):
+            notes.skip(number, "a note" if seen else "a title")
             continue
-        elif record_type:
+        else:
             raise BadFile(f"Line {number:,} has no known record type. Download the file again, or correct this line.")
         seen.add(record_type)
     if short and may_be_cut:
@@ -82,4 +82,4 @@ def rows_of(first: Sequence[Row], rest: Iterator[Row], notes: Notes, *, may_be_c
 
 def _typed(fields: list[str]) -> tuple[str, list[str]]:
     place = 0 if fields and fields[0] else next((place for place, text in enumerate(fields) if text), len(fields))
-    return "".join(fields[place : place + 1]), fields[place + 1 :]
+    return "".join(fields[place : place + 1]).upper(), fields[place + 1 :]

@@ -8,7 +8,7 @@ from fencewatch.workitems.errors import FencewatchError
 MOST_BYTES = 64 * 1024 * 1024
 MOST_LINES = 500_000
 MOST_LINES_IN_ALL = 1_100_000  # with empty ones; a spreadsheet may save all of its 1,048,576
-MOST_SKIPPED = 100_000
+MOST_SKIPPED = 50_000
 MOST_COLUMNS = 200
 MOST_SKIPPED_SHOWN = 20
 
