@@ -122,7 +122,7 @@ def _send(request: HttpRequest) -> HttpResponseBase:
         try:
             described = describe(sent, encoding=asked["encoding"])
         except BadFile as refused:
-            return _files(request, form, str(refused), encoding=refused.encoding, status=422)
+            return _files(request, form, str(refused), status=422)
         with _context(request, writes=True):
             report = reports.keep(sent, described, job_type=asked["type"], tenant=tenant)
             columns = reports.remembered(asked["type"], described)
@@ -162,13 +162,9 @@ def _choose(request: HttpRequest, report: UUID) -> HttpResponseBase:
 
 
 @operator_view
-def _files(
-    request: PersonRequest, form: FileForm | None = None, fault: str = "", encoding: str = "", status: int = 200
-) -> HttpResponse:
+def _files(request: PersonRequest, form: FileForm | None = None, fault: str = "", status: int = 200) -> HttpResponse:
     if form is None:
         form = _file_form(request.person, None, None, initial=request.GET.dict())
-    elif encoding:
-        form = _file_form(request.person, None, None, initial={**request.POST.dict(), "encoding": encoding})
     kept = Report.objects.order_by("-sent_at")
     context = {"form": form, "fault": fault, "kept": kept, "at": database_clock()}
     return page(request, "reports", context, status=status)

@@ -55,7 +55,7 @@ def test_a_file_is_compared_once_its_columns_are_known(
     assert "because they are not in the file" in out.getvalue()
     with file.open("wb") as large:
         large.truncate(65 * 1024 * 1024)
-    with pytest.raises(CommandError, match="larger than 64 MiB"):
+    with pytest.raises(CommandError, match="larger than 64 MB"):
         call_command(*command)
     file.write_bytes(b"key,status\na\n")
     with pytest.raises(CommandError, match="Line 2 has 1 field"):

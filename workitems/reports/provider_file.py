@@ -99,7 +99,7 @@ def describe(file: IO[bytes], *, encoding: str = "") -> Described:
 def open_table(file: IO[bytes], *, encoding: str = "") -> Table:
     """The file as a table. Its content tells its format. `encoding`: as in `describe`. Raises: BadFile."""
     if file.seek(0, SEEK_END) > MOST_BYTES:
-        raise BadFile(f"The file is larger than {MOST_BYTES >> 20} MiB. Choose a shorter time at the provider.")
+        raise BadFile(f"The file is larger than {MOST_BYTES >> 20} MB. Choose a shorter time at the provider.")
     table = _table_of(file, encoding)
     if len(table.headings) > MOST_COLUMNS:
         raise BadFile(f"The file has more than {MOST_COLUMNS} columns. Export fewer columns.")

@@ -19,10 +19,6 @@ type Row = tuple[int, list[str]]
 class BadFile(FencewatchError):
     """This file cannot be read. The message names the line and the next step."""
 
-    def __init__(self, message: str, *, encoding: str = "") -> None:
-        super().__init__(message)
-        self.encoding = encoding  # with which the person could try again
-
 
 @dataclass(kw_only=True)
 class Notes:
