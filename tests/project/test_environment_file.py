@@ -11,6 +11,7 @@ from dotenv import dotenv_values
 from psycopg.conninfo import conninfo_to_dict
 
 from fencewatch.workitems.project import database_setup, environment_file
+from fencewatch.workitems.project.environment_lines import HEADING
 
 EARLIER = "# Written by `fencewatch setup`. It holds passwords and keys: keep it private.\n"
 PLAIN = "FENCEWATCH_URL=https://jobs.example\nFENCEWATCH_METRICS_TOKEN=canary-7\n"
@@ -133,8 +134,8 @@ def test_a_value_is_read_as_it_is_meant(file, spelled, value):
     ],
 )
 def test_a_doubtful_line_is_refused_with_its_cause_and_without_its_value(file, line, cause):
-    file.write_text(f'UNCLEAR="$a\n"\n{line}\n')
-    with pytest.raises(ImproperlyConfigured, match=rf"fencewatch\.env is wrong in line 3: .*{re.escape(cause)}") as no:
+    file.write_text(f'{HEADING}\nUNCLEAR="$a\n"\n{line}\n')
+    with pytest.raises(ImproperlyConfigured, match=rf"fencewatch\.env is wrong in line 4: .*{re.escape(cause)}") as no:
         environment_file.read()
     assert "canary" not in str(no.value)
 
@@ -192,6 +193,23 @@ def test_a_file_of_an_earlier_set_up_keeps_its_meaning_for_both_releases(file):
     variables["FENCEWATCH_SECRET_KEY"] = "needs$quotes"
     environment_file.write(variables)
     assert environment_file.read() == variables
+
+
+@pytest.mark.parametrize("value", ["k3y$a9(!@#%^&*", "a`b", r"a\b", "it's", 'a"b"', "~a", "a;", "$"])
+def test_a_value_without_quotes_in_a_file_without_a_heading_stays_what_earlier_releases_read(file, value):
+    file.write_text(f"{PLAIN}FENCEWATCH_SECRET_KEY={value}\n")
+    variables = VALUES | {"FENCEWATCH_SECRET_KEY": value}
+    assert environment_file.read() == read_earlier(file.read_text()) == dotenv_values(file) == variables
+
+    environment_file.write(variables | {"FENCEWATCH_BIND": "[::1]:80"})
+    assert environment_file.read() == read_earlier(file.read_text()) == variables | {"FENCEWATCH_BIND": "[::1]:80"}
+
+
+@pytest.mark.parametrize("value", ['"canary', "'canary'x", "${canary}", "a canary"])
+def test_a_mistake_is_refused_also_without_a_heading(file, value):
+    file.write_text(f"FENCEWATCH_A={value}\n")
+    with pytest.raises(ImproperlyConfigured, match="is wrong in line 1"):
+        environment_file.read()
 
 
 def test_whoever_puts_all_values_of_an_earlier_file_in_quotes_keeps_the_key(file):

@@ -1,7 +1,7 @@
 """The lines of an environment file, as a shell, python-dotenv and systemd read them. No message repeats a value.
 
-A value to which a shell and python-dotenv give different meanings is refused. Earlier releases took each value as it
-stood, so that is how a file with their heading is still read.
+A value to which a shell and python-dotenv give different meanings is refused. But earlier releases took each value as
+it stood. So that is how a file with their heading is read, and a value without quotes in a file without any heading.
 """
 
 import os
@@ -34,6 +34,7 @@ _NO_ASSIGNMENT = re.compile(r"(?:set [-+](?:a|o allexport)|export(?: +\w+)+)?\s*
 _REFERENCE = re.compile(r"\$\{([A-Za-z_]\w*+)(?::-([\w./:@,+=-]*+))?\}", re.ASCII)
 _EXPANDED = re.compile(r"`|\$[\w{(\[@*#?$!-]")  # by a shell, also in double quotes
 _SPECIAL = re.compile(r"""[ "'\\$`&;|<>()]|^[#~=]|:~""")  # to a shell, outside quotes
+_SYNTAX = re.compile(r"""^["']|\$\{""")  # to both a shell and python-dotenv
 _TYPOGRAPHIC = re.compile("^[“”„‘’‚«»]|[“”„‘’‚«»]$")
 _DIFFER = "which a shell and python-dotenv read differently"
 
@@ -71,8 +72,9 @@ def variables_of(text: str) -> dict[str, str]:
     """The variables of Fencewatch in a text. If a name is there twice, the last one counts. Raises: BadText."""
     lines = list(lines_of(text))
     is_earlier = any(map(is_earlier_heading, lines))
+    is_by_hand = HEADING not in text
     # Quotes were part of the key, and it has sealed data. But with quotes elsewhere, no earlier release could start.
-    quotes_count = not any(
+    quotes_count = is_earlier and not any(
         re.match("[\"']", line.value)
         for line in lines
         if line.name.startswith(PREFIX) and line.name not in (_KEY, *_LISTS)
@@ -81,8 +83,9 @@ def variables_of(text: str) -> dict[str, str]:
     known: Mapping[str, str | None] = ChainMap(found, dict(os.environ))
     room = MOST_BYTES
     for line in (line for line in lines if line.name):
+        may_stand = is_earlier or (is_by_hand and not _SYNTAX.search(line.value))
         try:
-            value = _as_earlier(line, as_it_stands=quotes_count and line.name == _KEY) if is_earlier else None
+            value = _as_earlier(line, as_it_stands=quotes_count and line.name == _KEY) if may_stand else None
             value = _meaning(line, known, room=room) if value is None else value
             found[line.name], room = value, room - len(value)
         except BadText as error:
