@@ -78,6 +78,7 @@ FAULTS = [
     (STORE + 'schema = { type = "thing" }\n', 5, "no JSON schema"),
     (STORE + 'schema = { pattern = "(" }\n', 5, "no JSON schema"),
     (STORE + "schema = { const = 2026-01-01 }\n", 5, "such as a date"),
+    (STORE + "schema = '" + '{"not":' * 500 + "{}" + "}" * 500 + "'\n", 5, "is too deep"),
     (STORE + "schema = 5\n", 5, "a JSON object"),
     (STORE + "schema = '''{\n\"type\": }'''\n", 5, "at line 2, column 9 of the schema"),
     (STORE + 'schema = "absent.json"\n', 5, "absent.json cannot be read"),
@@ -107,6 +108,15 @@ def test_no_part_of_a_schema_is_fetched(read, system, schema):
 @pytest.mark.parametrize("line_end", ["\r\n", "\r"])
 def test_encoding_and_line_ends_change_nothing(read, encoding, line_end):
     assert read(GOOD.replace("\n", line_end).encode(encoding)) == read(GOOD)
+
+
+def test_an_empty_prefix_is_no_prefix(read):
+    assert read(TYPE + 'operation_prefix = ""\n') == read(TYPE)
+
+
+def test_a_schema_may_describe_the_deepest_payload(read):
+    schema = '{"properties": {"a": ' * 64 + "{}" + "}}" * 64
+    assert read(f"{STORE}schema = '{schema}'\n")
 
 
 def test_another_encoding_is_refused_with_its_line(read):

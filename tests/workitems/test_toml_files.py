@@ -91,14 +91,9 @@ def test_a_pipe_is_read_like_a_file():
 
 
 @pytest.mark.parametrize("empty", ["[]", '[""]', '""'])
-@pytest.mark.parametrize(
-    ("read", "key"),
-    [
-        *((read, key) for read in (channels.read, configuration.read) for key in ("tenants", "job_types")),
-        *((job_types.read, key) for key in ("operation_prefix", "payload_ref_prefix")),
-    ],
-)
-def test_an_empty_value_never_means_all(read, file, key, empty):
+@pytest.mark.parametrize("key", ["tenants", "job_types"])
+@pytest.mark.parametrize("read", [channels.read, configuration.read])
+def test_an_empty_list_never_means_all(read, file, key, empty):
     file.write_text(f"{FILES[read]}{key} = {empty}\n")
     with pytest.raises(FencewatchError, match=key):
         read(file)

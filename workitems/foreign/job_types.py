@@ -151,9 +151,7 @@ def _columns(table: Table) -> dict[str, Any]:
 
 
 def _prefix(table: Table, key: str) -> str:
-    if table.values.get(key) == "":
-        table.refuse(key, "is empty. Leave it out if the job type shall take all rows.")
-    prefix = table.text(key)
+    prefix = table.get(key, str, "") and table.text(key)
     if prefix.endswith(("*", "%")):
         table.refuse(key, f"is plain text and no pattern. Leave out the {prefix[-1]}.")
     return prefix

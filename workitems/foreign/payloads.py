@@ -17,8 +17,8 @@ from fencewatch.workitems.foreign.templates import NotSent
 from fencewatch.workitems.foreign.toml_file import BadFile, Table, read_text
 from fencewatch.workitems.jobs.checker import Checked, TakenCheck
 from fencewatch.workitems.jobs.definition import JsonSchema
-from fencewatch.workitems.jobs.json_faults import is_too_deep, place_of
-from fencewatch.workitems.jobs.payloads import LIMIT_BYTES, LIMIT_DEPTH, Unparseable, faults, parse
+from fencewatch.workitems.jobs.json_faults import place_of
+from fencewatch.workitems.jobs.payloads import LIMIT_BYTES, Unparseable, faults, parse
 from fencewatch.workitems.jobs.schemas import faults_of_schema, keywords
 from fencewatch.workitems.jobs.structure import encoding_of, region_of, structure
 from fencewatch.workitems.states import QuarantineReason
@@ -123,8 +123,6 @@ def _schema(table: Table) -> JsonSchema:
             if "://" in given:
                 table.refuse("schema", "is a URL, and nothing is fetched. Save the schema as a file.")
             given = _text_of_file(table)
-        if is_too_deep(given.encode()):
-            table.refuse("schema", f"is too deep: it has more than {LIMIT_DEPTH} levels.")
         schema = json.loads(given)
         json.dumps(schema, allow_nan=False, ensure_ascii=False).encode()
         if not isinstance(schema, dict):

@@ -25,7 +25,7 @@ class Command(DecidedInMain):
         drop = verbs.add_parser("drop", help="remove the rule of a job type or a state, so that the general one holds")
         drop.add_argument("kind", choices=KINDS, metavar="kind", help=", ".join(KINDS))
         for subparser in (change, drop):
-            subparser.add_argument("--job-type", help="only for this job type")
+            subparser.add_argument("--job-type", default="", help="only for this job type")
             subparser.add_argument("--state", default="", choices=("succeeded", "failed_terminal"))
             subparser.add_argument("--reason", required=True, help="why, for the audit log")
 
@@ -35,9 +35,7 @@ class Command(DecidedInMain):
             return
         if not options["reason"].strip():
             raise CommandError("enter a reason.")
-        if options["job_type"] is not None and not options["job_type"].strip():  # as from a variable that is not set
-            raise CommandError("--job-type is empty. Name a job type, or leave the flag out for a rule about all.")
-        about = {"kind": options["kind"], "job_type": options["job_type"] or "", "state": options["state"]}
+        about = {"kind": options["kind"], "job_type": options["job_type"], "state": options["state"]}
         try:
             if options["verb"] == "drop":
                 if not drop_rule(**about, reason=options["reason"]):
