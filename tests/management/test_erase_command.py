@@ -127,6 +127,13 @@ def test_a_list_that_was_not_understood_is_not_called_empty(people: dict[str, st
         run(people["udo"], "preview", "North", "--ids", str(tmp_path / "ids"))
 
 
+def test_an_id_that_is_a_hash_and_is_not_found_is_no_error(people: dict[str, str], tmp_path: Path) -> None:
+    (tmp_path / "ids").write_text("5e" * 32)
+    shown = run(people["udo"], "preview", "North", "--ids", str(tmp_path / "ids"))
+    assert "It looks like a digest" in shown
+    assert "there is nothing to erase" in shown
+
+
 def test_a_file_without_an_end_is_refused(people: dict[str, str]) -> None:
     with pytest.raises(CommandError, match="the file of ids is larger than 5 MiB"):
         run(people["udo"], "preview", "North", "--ids", "/dev/zero")

@@ -37,6 +37,7 @@ def reached(content: str | bytes, *stored: str) -> tuple[list[str], list[str]]:
         " n | operation_id \n---+---------\n 1 | loan-31  \n 2 | loan-32\n(2 rows)\n",
         '#TYPE Selected.Row\n"id","operation_id"\n"7","loan-31"\n"8","loan-32"',
         'note,operation_id\n"two\n7\nlines, too",loan-31,\n,loan-32,\nnote,operation_id\n',
+        ",operation_id\n7,loan-31\n8,loan-32",
         "operation id\tsum\nloan-31\t7\nloan-32",
     ],
 )

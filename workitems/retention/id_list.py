@@ -12,7 +12,7 @@ from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from itertools import chain
+from itertools import chain, islice
 from typing import IO
 
 from fencewatch.workitems.errors import BadIdentifier
@@ -49,8 +49,9 @@ _NAME_THE_COLUMN = "Write one id a line, or give the column of ids the heading o
 _DOUBTS = {
     r"\d([.,]\d++)?E\+\d++": "A spreadsheet has rounded it. Export the list again, with the column as text.",
     r"[\[{].*|\"[^\"]*+\"\s*+:.*": f"It looks like JSON. {_ONE_A_LINE}",
-    r"op_[A-Z2-7-]{19}|[0-9a-f]{64}": "It looks like a digest. Reveal shows the operation id on the item's page.",
 }
+_DIGEST = re.compile(r"op_[A-Z2-7-]{19}|[0-9a-f]{64}")  # only a hint, since many ids are hashes
+_REVEAL = "It looks like a digest. Reveal shows the operation id on the item's page."
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -60,7 +61,7 @@ class Listed:
     line: int
     forms: tuple[str, ...]  # the most literal one first
     written: str
-    doubt: str = ""  # the likely cause, if no operation has any of them
+    doubt: str = ""  # why the line may have been misread
     is_layout: bool = False  # such as a heading: it counts only if an operation has this id
 
 
@@ -122,7 +123,8 @@ def remarks(listed: Sequence[Listed], unknown_lines: Collection[int]) -> list[Re
     for one in listed:
         shown = with_codes(one.written.strip(" "))
         if one.line in unknown:
-            found.append(Remark(one.line, shown, f"was not found. {one.doubt}".strip()))
+            cause = _REVEAL if _DIGEST.fullmatch(plain(one.written)) else one.doubt
+            found.append(Remark(one.line, shown, f"was not found. {cause}".strip()))
         elif one.is_layout and not _is_layout(one.written):
             found.append(Remark(one.line, shown, "is taken for a heading, unless an operation has this id."))
     return found
@@ -141,12 +143,13 @@ def _is_nested_json(text: str) -> bool:
 
 def _rows(lines: list[str]) -> Iterator[_Row]:
     for top, line in enumerate(lines[:_TOP]):
-        for separator in _SEPARATORS:
+        for separator in _SEPARATORS if _COLUMN.search(plain(line)) else ():
             headings = _cells(line, separator)
             named = [place for place, heading in enumerate(headings) if _COLUMN.fullmatch(plain(heading))]
             if len(named) > 1:
                 raise BadIdentifier(f"Line {top + 1}: several columns have this heading. Keep one of them.")
-            if named and _has_fields(line, separator):
+            # The other columns may have no heading, such as one that numbers the rows.
+            if named and headings[1:] and any(_has_fields(one, separator) for one in lines[top : top + 3]):
                 return chain(_single(lines[:top]), _table(lines, top, separator, named[0]))
     return _single(lines)
 
@@ -242,7 +245,10 @@ def _cells(line: str, separator: str) -> list[str]:
 
 
 def _has_fields(line: str, separator: str) -> bool:
-    return separator in line and not _is_layout(line) and sum(map(bool, map(visible, _cells(line, separator)))) > 1
+    if separator not in line or _is_layout(line):
+        return False
+    filled = filter(visible, filter(None, _cells(line, separator)))
+    return any(islice(filled, 1, None))
 
 
 def _is_layout(line: str) -> bool:
