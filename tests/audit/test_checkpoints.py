@@ -58,10 +58,9 @@ def test_a_note_has_the_format_of_signed_notes() -> None:
         "If you think cryptography is the answer to your problem,\nthen you don't know what your problem is.\n\n"
         "\N{EM DASH} PeterNeumann x08go/ZJkuBS9UG/SffcvIAQxVBtiFupLLr8pAcElZInNIuGUgYN1FFYC2pZSNXgKvqfqdngotpRZb6KE6RyyBwJnAM=\n"
     )
-    (note,), rest = read_notes(text)
-    assert rest == []
+    (note,) = read_notes(text)
     assert note.signed_by(public)
-    assert not read_notes(text.replace("answer", "question"))[0][0].signed_by(public)
+    assert not next(read_notes(text.replace("answer", "question"))).signed_by(public)
 
 
 def test_one_file_may_hold_notes_and_plain_lines_in_any_order(published_log: None, key_file: Path) -> None:
@@ -335,8 +334,8 @@ def test_the_command_makes_a_key_once_and_prints_a_signed_checkpoint(
         assert run_command("key").strip() == public.line
         add_entries(2)
         run_command("seal")
-        (note,), rest = read_notes(run_command("checkpoint"))
-        assert (note.signed_by(public), rest, note.lines[0]) == (True, [], "acme/audit")
+        (note,) = read_notes(run_command("checkpoint"))
+        assert (note.signed_by(public), note.lines[0]) == (True, "acme/audit")
         assert run_command("publish") == "seal 1 published\n"
         assert run_command("publish") == "nothing new to publish\n"
         assert superuser.execute("SELECT count(*) FROM audit_publication").fetchone() == (1,)

@@ -86,6 +86,11 @@ def test_a_proof_is_refused_with_the_place_or_the_limit(
     assert check(saved(tmp_path / "proof", part * times)) == (code, says)
 
 
+def test_checkpoints_are_refused_at_their_first_fault(tmp_path: Path) -> None:
+    with pytest.raises(ValueError, match="line 1 is no checkpoint"):
+        published(place_of(str(saved(tmp_path / "notes", "junk\n\nof another log\n\n\u2014 a b\n"))))
+
+
 def test_files_beyond_their_size_are_refused(check: Check, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     large = tmp_path / "2026-03-01/seal-1.note"
     large.parent.mkdir()

@@ -409,16 +409,11 @@ def check_file(path, keys):
     if not (os.path.isfile(path) and zipfile.is_zipfile(path)):
         return check_proof(json_of(read_file(path, MOST_DOCUMENT_BYTES), "the proof"), keys)
     with ZipInPieces(io.FileIO(path)) as file, zipfile.ZipFile(file) as archive:
-        members = (
-            archive.infolist()
-        )  # zipfile unpacks no more than the sizes that they state, except from bzip2 and LZMA
-        if any(
-            one.compress_type not in (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED) or one.flag_bits & 1 for one in members
-        ):
+        members = archive.infolist()
+        methods = (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED)  # only with these, zipfile keeps to the stated sizes
+        if any(one.compress_type not in methods or one.flag_bits & 1 for one in members):
             raise Unchecked("the ZIP is encrypted, or packed by another method than an export is")
-        if sum(one.file_size for one in members) > max(
-            MOST_UNPACKED_BYTES, MOST_RATIO * os.fstat(file.fileno()).st_size
-        ):
+        if sum(one.file_size for one in members) > max(MOST_UNPACKED_BYTES, MOST_RATIO * os.path.getsize(path)):
             raise Unchecked(f"the ZIP unpacks to more than 64 MiB, and to more than {MOST_RATIO} times its size")
         return check_export(archive, keys)
 

@@ -157,17 +157,15 @@ def read_published(texts: Iterable[str]) -> Published:
     Raises: ValueError that quotes the text which is neither.
     """
     seals, rotations, plain = [], [], []
-    for text in texts:
-        notes, rest = read_notes(text)
-        for note in notes:
-            match note.lines[1:2]:
-                case [title] if title == SEAL:
-                    seals.append((read_seal(note), note))
-                case [title] if title == ROTATION:
-                    rotations.append(_read_rotation(note))
-                case _:
-                    raise ValueError(f"the note that begins with “{note.lines[0][:60]}” is not from this log.")
-        plain += [_read_plain(number, line) for number, line in rest]
+    for part in (part for text in texts for part in read_notes(text)):
+        if not isinstance(part, Note):
+            plain.append(_read_plain(*part))
+        elif part.lines[1:2] == [SEAL]:
+            seals.append((read_seal(part), part))
+        elif part.lines[1:2] == [ROTATION]:
+            rotations.append(_read_rotation(part))
+        else:
+            raise ValueError(f"the note that begins with “{part.lines[0][:60]}” is not from this log.")
     return Published(seals=tuple(seals), rotations=tuple(rotations), plain=tuple(plain))
 
 

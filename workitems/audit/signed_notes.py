@@ -3,7 +3,7 @@
 import base64
 import binascii
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
 from fencewatch.workitems.audit.signing_keys import PublicKey, SigningKey
@@ -57,22 +57,21 @@ def signed(body: str, *keys: SigningKey) -> str:
     return body + "\n" + "".join(lines)
 
 
-def read_notes(text: str) -> tuple[list[Note], list[tuple[int, str]]]:
-    """Every signed note in a text, and the other lines with their line numbers."""
-    notes, rest, end, number = [], [], 0, 1
+def read_notes(text: str) -> Iterator[Note | tuple[int, str]]:
+    """The signed notes in a text, and the other lines with their numbers. One at a time, so a reader can stop early."""
+    end, number = 0, 1
     for found in _NOTE.finditer(text):
-        if not found["signed"]:
-            continue
-        rest += _lines(text[end : found.start()], number)
-        signatures = tuple(filter(None, map(_signature, found["signed"].splitlines())))
-        notes.append(Note(body=found["body"], signatures=signatures))
-        number += text.count("\n", end, found.end())
-        end = found.end()
-    return notes, rest + _lines(text[end:], number)
+        if found["signed"]:
+            yield from _lines(text[end : found.start()], number)
+            signatures = tuple(filter(None, map(_signature, found["signed"].splitlines())))
+            yield Note(body=found["body"], signatures=signatures)
+            number += text.count("\n", end, found.end())
+            end = found.end()
+    yield from _lines(text[end:], number)
 
 
-def _lines(text: str, number: int) -> list[tuple[int, str]]:
-    return [(number + offset, line.strip()) for offset, line in enumerate(text.split("\n")) if line.strip()]
+def _lines(text: str, first: int) -> Iterator[tuple[int, str]]:
+    return ((number, line.strip()) for number, line in enumerate(text.split("\n"), first) if line.strip())
 
 
 def _signature(line: str) -> Signature | None:
