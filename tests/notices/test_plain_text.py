@@ -1,5 +1,7 @@
 """Names, codes and owners stay text in what apprise sends to each service, and links stay links."""
 
+import email
+import email.policy
 import html
 import json
 import re
@@ -15,8 +17,9 @@ from fencewatch.workitems.notices import channels
 from fencewatch.workitems.notices.double_line import DoubleLine
 from fencewatch.workitems.notices.lines import AnyLine, Line
 from fencewatch.workitems.notices.notifier import message_of
-from fencewatch.workitems.notices.plain_text import plain, plain_address, plain_cause, printable
+from fencewatch.workitems.notices.plain_text import plain_address, plain_cause, plain_words, printable
 from fencewatch.workitems.queries.double_effects import OpenDoubles
+from tests.factories.notice_receivers import mail_server
 
 AT = datetime(2026, 3, 1, tzinfo=UTC)
 TEXT = (
@@ -68,10 +71,19 @@ def test_no_service_gets_markup(url: str, monkeypatch: pytest.MonkeyPatch) -> No
     assert parse_qs(urlsplit(link).query) == {"state": ["unknown"], "type": [TEXT[:30]], "order": ["oldest"]}
 
 
+def test_a_mail_gets_no_markup_and_no_further_header() -> None:
+    with mail_server() as box:
+        (sent,) = channels.send([message_of(channels.Channel(name="oncall", urls=(box.url,), states=()), lines()[:1])])
+    mail = email.message_from_string(box.got[0], policy=email.policy.default)
+    assert (sent.failure, mail.get_content_type(), mail["Bcc"]) == (None, "text/plain", None)
+    assert "(at)ada" in mail.get_content()
+    assert MARKUP.findall(f"{mail['Subject']}\n{mail.get_content()}") == []
+
+
 def test_usual_names_and_addresses_stay_as_they_are() -> None:
     for owner in ("R&D (Zoë's team)", "on_call@shop.example", "#payments"):
-        assert plain(owner) == owner
-    assert plain("Ada <ada@shop.example>, @payments") == "Ada (ada@shop.example), (at)payments"
+        assert plain_words(owner) == owner
+    assert plain_words("Ada <ada@shop.example>, @payments") == "Ada (ada@shop.example), (at)payments"
     assert printable("billing.pay_back") == "billing.pay_back"
     for address in ("https://ops.example/work/?type=pay_back&order=oldest#top", "http://[::1]:8000/a%20b/"):
         assert plain_address(address) == address

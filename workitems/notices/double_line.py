@@ -4,7 +4,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from fencewatch.workitems.notices.channels import TROUBLE
-from fencewatch.workitems.notices.plain_text import plain, printable
+from fencewatch.workitems.notices.plain_text import plain_words, printable
 from fencewatch.workitems.placement import reach
 from fencewatch.workitems.queries.double_effects import RUNBOOK, OpenDoubles
 from fencewatch.workitems.runbooks import address_of, site
@@ -46,7 +46,7 @@ class DoubleLine:
 
     @property
     def _plain(self) -> OpenDoubles:
-        return replace(self.doubles, job_type=printable(self.job_type), owner=plain(self.doubles.owner))
+        return replace(self.doubles, job_type=printable(self.job_type), owner=plain_words(self.doubles.owner))
 
     @property
     def runbook(self) -> str:

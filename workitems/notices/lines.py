@@ -10,7 +10,7 @@ from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.notices.channels import BATCH, STATEMENT, TROUBLE
 from fencewatch.workitems.notices.descriptions import AWAY
 from fencewatch.workitems.notices.double_line import DoubleLine
-from fencewatch.workitems.notices.plain_text import plain, printable
+from fencewatch.workitems.notices.plain_text import plain_words, printable
 from fencewatch.workitems.notices.troubles import Trouble, title_of
 from fencewatch.workitems.placement import reach
 from fencewatch.workitems.queries.rows import spell
@@ -85,14 +85,14 @@ class Line:
         digests = ", ".join(show(digest) for digest in self.oldest)
         reminder = "Reminder: " if self.is_reminder else ""
         what = f"{reminder}{WORDS[self.state]}, {printable(self.job_type)}: {self.count} {when}"
-        return f"{what}{f': {causes}' if causes else ''}. Oldest: {digests}. Next: {plain(self.owner)}."
+        return f"{what}{f': {causes}' if causes else ''}. Oldest: {digests}. Next: {plain_words(self.owner)}."
 
     @property
     def _of_key_record(self) -> str:
         tense = "expired on {}, so" if self.oldest_at <= self.checked_at else "expires on {}. After that,"
         when = tense.format(f"{self.oldest_at:%Y-%m-%d}")
         what = f"key record, {printable(self.job_type)}: {when} no worker claims its items"
-        return f"{what}. Next: {plain(self.owner)} must check the provider's promise and renew the record."
+        return f"{what}. Next: {plain_words(self.owner)} must check the provider's promise and renew the record."
 
     @property
     def link(self) -> str:
@@ -122,7 +122,7 @@ class Statements:
         more = f" and {len(names) - NAMED} more job types" if len(names) > NAMED else ""
         first = min(self.lines, key=lambda line: line.oldest_at)
         ends = "ended" if first.oldest_at <= first.checked_at else "ends"
-        owners = ", ".join(dict.fromkeys(plain(line.owner) for line in self.lines))
+        owners = ", ".join(dict.fromkeys(plain_words(line.owner) for line in self.lines))
         number = sum(line.waiting for line in self.lines)
         return (
             f"statements, {', '.join(names[:NAMED])}{more}: {number:,} to confirm again, the first {ends} on"

@@ -16,7 +16,7 @@ _MARKUP = re.compile(r"(?:[*`~|\\\x00-\x1f\x7f-\x9f]|(?<![^\W_])_|_(?![^\W_])|&(
 _MENTION = re.compile(r"(?<![A-Za-z0-9])@|@(?=everyone|here|channel|all\b|room\b)", re.IGNORECASE)
 
 
-def plain(text: str) -> str:
+def plain_words(text: str) -> str:
     """Free text, such as the name of an owner, on one line and without markup or mentions."""
     line = " ".join(visible(text).split()).translate(_BRACKETS)
     return _MENTION.sub("(at)", _MARKUP.sub("?", line))
@@ -24,12 +24,12 @@ def plain(text: str) -> str:
 
 def printable(job_type: str) -> str:
     """A job type's name without special characters. Any producer can name one that no code has registered."""
-    return plain(re.sub(r"[^\w.:-]+", "?", job_type, flags=re.ASCII)[:100])
+    return plain_words(re.sub(r"[^\w.:-]+", "?", job_type, flags=re.ASCII)[:100])
 
 
 def plain_cause(words: str) -> str:
     """A cause in words. Codes may come from programs that nobody knows, so only harmless characters stay."""
-    return plain(re.sub(r"(?:[^\w .,:/'()-]|//)+", "?", words, flags=re.ASCII)[:100])
+    return plain_words(re.sub(r"(?:[^\w .,:/'()-]|//)+", "?", words, flags=re.ASCII)[:100])
 
 
 def plain_address(address: str) -> str:
