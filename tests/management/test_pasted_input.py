@@ -59,6 +59,13 @@ def test_an_id_and_a_payload_are_stored_in_plain_utf_8(replace: Replace, superus
     assert stored == [("refund-89", PAYLOAD.encode())]
 
 
+def test_a_file_with_only_invisible_characters_gives_no_id(replace: Replace, superuser: Any) -> None:
+    assert "U+200B (zero width space), at position 1" in replace(operation="\u200b\r\n".encode("utf-16"))
+    assert "Applied" in replace(operation="\r\n".encode("utf-16")), "an empty file"
+    (made,) = superuser.execute("SELECT operation_id FROM work_item WHERE state = 'queued'").fetchone()
+    assert made.startswith("replacement/")
+
+
 def test_files_without_an_end_are_refused(replace: Replace) -> None:
     assert "A payload is JSON of 1 to 1,048,576 bytes" in replace(payload="/dev/zero")
     with pytest.raises(CommandError, match="the file of --operation is larger than 16 KiB"):

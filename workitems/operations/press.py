@@ -60,7 +60,7 @@ def because_of(answer: Acted, op_digest: bytes, given: Given) -> str:
     if answer.because == "payload_unfit" and isinstance(body, bytes) and len(body) <= LIMIT_BYTES:
         return unfit(payload_faults(op_digest, body))
     if answer.because == "operation_unfit" and (fault := _fault_of_id(given)):
-        return f"The new operation id has {fault}, so nothing was done. Enter the id alone, or type it again."
+        return f"The new operation id has {fault}. Enter the id alone, or type it again."
     return why(answer.because)
 
 
