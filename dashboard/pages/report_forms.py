@@ -10,11 +10,11 @@ from django.http import QueryDict
 from fencewatch.dashboard.pages.audit_forms import MomentField
 from fencewatch.dashboard.pages.report_reading import KIND_WORDS, MEANING_WORDS
 from fencewatch.dashboard.people.access import Tenant
-from fencewatch.workitems.reports.columns import Columns, hash_of_value
+from fencewatch.workitems.reports.columns import Columns, guessed, guessed_kinds, hash_of_value
 from fencewatch.workitems.reports.lines import Covered
 from fencewatch.workitems.reports.moments import YEARS, moment_of
 from fencewatch.workitems.reports.provider_file import ENCODINGS, Described
-from fencewatch.workitems.reports.words import kind_of, meaning_of
+from fencewatch.workitems.reports.words import meaning_of
 
 NUMBERED = ("key", "status", "kind", "amount", "side", "time")
 NOT_CHOSEN = "-1"  # the status, until the person has chosen a column or "none"
@@ -58,7 +58,7 @@ class ColumnsForm(forms.Form):
     status = _column("Status")
     kind = _column("Type of line")
     amount = _column("Amount")
-    side = _column("Debit or credit")
+    side = _column("Debit or credit, or the debits alone")
     sign = forms.ChoiceField(
         label="A payment of this job type has",
         required=False,
@@ -106,8 +106,9 @@ class ColumnsForm(forms.Form):
         for name, value in self._statuses.items():
             first_choice = columns.meanings.get(hash_of_value(value)) or meaning_of(value, self.status_name)
             self._ask(name, value, {"": "Choose …", **MEANING_WORDS}, first_choice)
+        kinds = {} if columns.kind is None else {**guessed_kinds(described, columns.kind), **columns.kinds}
         for name, value in self._kinds.items():
-            self._ask(name, value, KIND_WORDS, columns.kinds.get(hash_of_value(value)) or kind_of(value))
+            self._ask(name, value, KIND_WORDS, kinds[hash_of_value(value)])
 
     @property
     def status_name(self) -> str:
@@ -158,11 +159,12 @@ class ColumnsForm(forms.Form):
     @property
     def chosen(self) -> Columns:
         """The columns of a valid form."""
-        found = self.cleaned_data
+        found, guess = self.cleaned_data, guessed(self.described)
         return Columns(
             **{name: found[name] for name in (*NUMBERED, "sign", "date_order")},
             meanings={hash_of_value(value): found[name] for name, value in self._statuses.items()},
             kinds={hash_of_value(value): found[name] for name, value in self._kinds.items()},
+            proposed=[guess.status, guess.kind],
         )
 
     @property

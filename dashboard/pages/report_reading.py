@@ -4,7 +4,7 @@ import math
 from dataclasses import dataclass, replace
 
 from fencewatch.workitems.models import Report
-from fencewatch.workitems.reports.amounts import MINUS
+from fencewatch.workitems.reports.amounts import MINUS, ZERO
 from fencewatch.workitems.reports.columns import Columns, hash_of_value, lines_of
 from fencewatch.workitems.reports.moments import DAY, in_time
 from fencewatch.workitems.reports.provider_file import Described
@@ -16,8 +16,17 @@ MEANING_WORDS = {
     "refund": "A refund or reversal",
     "fee": "A fee or other booking",
 }
-KIND_WORDS = {"payment": "What this job type does", "refund": MEANING_WORDS["refund"], "fee": MEANING_WORDS["fee"]}
+KIND_WORDS = {
+    "payment": "What this job type does",
+    "refund": MEANING_WORDS["refund"],
+    "fee": MEANING_WORDS["fee"],
+    "not_known": "Not known",
+}
 _SAYS = {**MEANING_WORDS, "negative": MEANING_WORDS["refund"], "not_known": "Not understood"}
+_SIGN_WORDS = {
+    MINUS: "A payment has a minus, or is a debit.",
+    ZERO: "It is not certain whether a payment has a minus here: choose the sign of a payment, or correct it.",
+}
 _NOT_COVERED = (
     "Their last try is not well inside the time that the file covers, the file lists no payment of their tenant, or the"
     " try may be missing from a complete file too, for example because it is pending."
@@ -47,8 +56,7 @@ def reading_of(report: Report, described: Described) -> str:
         for meaning, word in {**words, "": "No meaning yet"}.items():
             alike = [value or "(empty)" for value in values if chosen.get(hash_of_value(value), "") == meaning]
             says += [f"{word}: {', '.join(alike)}."] if alike else []
-    if (report.basis or {}).get("sign") == MINUS:
-        says.append("A payment has a minus, or is a debit.")
+    says += [words for sign, words in _SIGN_WORDS.items() if (report.basis or {}).get("sign") == sign]
     return " ".join(says)
 
 
@@ -109,15 +117,17 @@ def why_not_absent(report: Report, described: Described, *, flag: str = "") -> l
         doubts.append("The lines cover no time for certain. Enter the time that the file was exported for.")
     if basis.get("missing"):
         doubts.append(
-            f"The file lacks {basis['missing']:,} of the {basis['succeeded']:,} items that succeeded in its time. It may be"
-            " filtered, one page of several, or the account of one tenant only; or the wrong column was chosen."
+            f"The file lacks {basis['missing']:,} of the {basis['succeeded']:,} items that succeeded or were pending"
+            " in its time. It may be filtered, one page of several, or the account of one tenant only; or the wrong"
+            " column was chosen."
         )
     if basis.get("unexplained"):
         first = [f"{number:,}" for number in basis["first_unexplained"]]
         more = basis["unexplained"] - len(first)
         doubts.append(
             f"No item was found for {_lines(first)}{f' and {more:,} more' if more else ''}. A key may be empty, cut off or"
-            " changed by a spreadsheet, or be the provider’s id of a payment whose answer was lost."
+            " changed by a spreadsheet, or be the provider’s id of a payment whose answer was lost. If such lines"
+            " are no payments, say so by their type."
         )
     if not doubts and not basis["has_payment"]:
         doubts.append("The file lists no payment of a known item. It may be filtered, or the file of another account.")

@@ -30,8 +30,8 @@ from fencewatch.workitems.queries import figures
 from fencewatch.workitems.queries.figures import Filters, JobFacts
 from fencewatch.workitems.queries.reading import database_clock
 from fencewatch.workitems.reports import reports
-from fencewatch.workitems.reports.columns import guessed, read
-from fencewatch.workitems.reports.provider_file import describe
+from fencewatch.workitems.reports.columns import guessed, lines_of, read
+from fencewatch.workitems.reports.provider_file import describe, spooled
 from fencewatch.workitems.reports.table import BadFile
 from fencewatch.workitems.states import State
 
@@ -116,19 +116,19 @@ def _send(request: HttpRequest) -> HttpResponseBase:
         return _files(request, form, status=422)
     asked, sent = form.cleaned_data, form.cleaned_data["file"].file
     tenant = bytes.fromhex(asked["tenant"]) if asked["tenant"] else None
-    with _one_at_a_time() as has_turn:
+    with _one_at_a_time() as has_turn, TemporaryFile() as spool:
         if not has_turn:
             return _files(request, form, BUSY, status=503)
         try:
-            described = describe(sent, encoding=asked["encoding"])
+            described = describe(sent, encoding=asked["encoding"], spool=spool)
         except BadFile as refused:
             return _files(request, form, str(refused), status=422)
         with _context(request, writes=True):
-            report = reports.keep(sent, described, job_type=asked["type"], tenant=tenant)
+            report = reports.keep(sent, described, job_type=asked["type"], tenant=tenant, rows=spooled(spool))
             columns = reports.remembered(asked["type"], described)
         if report is None:
             return _files(request, form, NOT_PERMITTED, status=403)
-        if columns is not None and len((lines := read(sent, described, columns)).date_orders) < 2:
+        if columns is not None and len((lines := lines_of(spooled(spool), described, columns)).date_orders) < 2:
             with _context(request, writes=True):
                 reports.compare(report, lines, columns)
     return SeeOther(reverse("report", args=[report]))

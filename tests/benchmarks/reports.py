@@ -107,14 +107,16 @@ def read(path: str) -> None:
     """Runs in a process of its own, and prints what the file cost."""
     resource.setrlimit(resource.RLIMIT_AS, (ADDRESS_SPACE, ADDRESS_SPACE))
     from fencewatch.workitems.reports import columns
-    from fencewatch.workitems.reports.provider_file import describe
+    from fencewatch.workitems.reports.provider_file import describe, spooled
 
     start, result = time.monotonic(), {}
     try:
-        with open(path, "rb") as file:
-            described = describe(file)
+        with open(path, "rb") as file, tempfile.TemporaryFile() as spool:  # as `fencewatch report` does
+            described = describe(file, spool=spool)
             result = {"lines": described.lines, "describe": time.monotonic() - start}
-            assert len(columns.read(file, described, columns.guessed(described)).keys) == described.lines
+            lines = columns.lines_of(spooled(spool), described, columns.guessed(described))
+            assert len(lines.says) == described.lines
+            result["covers"] = str(lines.covers)
     except BadFile as refused:
         result = {"refused": str(refused)}
     print(json.dumps(result | {"seconds": time.monotonic() - start, "processor": sum(os.times()[:4])}))

@@ -46,7 +46,8 @@ def test_a_file_is_compared_once_its_columns_are_known(
     assert "Add --complete if it is." in out.getvalue()
     with pytest.raises(CommandError, match="no tenant that you see has this name"):
         call_command(*command, "--tenant", "South")
-    days = [("01/01/2026 00:00Z", "a", "1", "failed"), ("02/01/2026 00:00Z", keys["op-1"], "1", "paid")]
+    days = [("01/01/2026 00:00Z", "a", "1", "failed"), ("02/01/2026 00:00Z", "b", "1", "failed")]
+    days.append(("01/01/2026 12:00Z", keys["op-1"], "1", "paid"))
     file.write_bytes(provider_file(days).getvalue())
     with pytest.raises(CommandError, match="Add --date-order"):
         call_command(*command)

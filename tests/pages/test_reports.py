@@ -42,9 +42,9 @@ def test_a_file_is_compared_after_one_press_and_the_next_one_without(
 def test_another_status_gets_its_values_first(ada: Any, superuser: Any, tenants: tuple[str, str]) -> None:
     keys = unknown_payments(superuser, tenants[0], "op-1")
     headings = ("created", "key", "status", "result")
-    lines = [("2026-01-01", keys["op-1"], "done", "declined"), ("2026-01-02", "b", "done", "odd")]
+    lines = [("2026-01-01", keys["op-1"], "closed", "declined"), ("2026-01-02", "b", "closed", "odd")]
     asked = send(ada, provider_file(lines, headings=headings))
-    assert form_of(asked)["status"] == "2"
+    assert form_of(asked)["status"] == "-1"
     again = compare(ada, asked, status="3")
     assert (again.status_code, form_of(again)["value-0"], form_of(again)["value-1"]) == (200, "did_not_happen", "")
     refused = compare(ada, again)
@@ -84,7 +84,9 @@ def test_without_a_recognised_status_the_form_asks(ada: Any, superuser: Any, ten
 def test_another_type_gets_its_values_first_and_the_rest_stays(ada: Any, superuser: Any, tenants: Any) -> None:
     """What this job type does is a refund."""
     keys = unknown_payments(superuser, tenants[0], "op-1")
-    asked = send(ada, provider_file([(keys["op-1"], "gone", "refund")], headings=("key", "status", "what")))
+    asked = send(
+        ada, provider_file([(keys["op-1"], "gone", "refund", "fee")], headings=("key", "status", "what", "type"))
+    )
     again = compare(ada, asked, kind="2", complete="on", **{"value-0": "happened"})
     assert form_of(again).items() >= {"kind-2-0": "refund", "value-0": "happened", "complete": "on"}.items()
     assert findings(compare(ada, again)) == {"negative": 1}

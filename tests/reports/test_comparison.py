@@ -7,7 +7,7 @@ from uuid import UUID
 import pytest
 from django.db import connections
 
-from fencewatch.dashboard.people.access import operator_context
+from fencewatch.dashboard.people.access import TooSlow, operator_context
 from fencewatch.workitems.models import Report
 from fencewatch.workitems.reports import reports
 from fencewatch.workitems.reports.columns import Columns, Covered, guessed, hash_of_key, read
@@ -283,6 +283,47 @@ def test_each_item_that_succeeded_in_the_time_has_to_be_there(superuser: Any, te
     assert findings(superuser, compare(ada, covering(one, two), tenant=account)) == {"lost": "absent"}
 
 
+@pytest.mark.parametrize(
+    "changed",
+    ["updated_at = updated_at + interval '5 days'", "state = 'queued', pending_since = effect_at, max_attempts = 9"],
+)
+def test_an_item_that_was_pending_in_the_time_has_to_be_there(
+    changed: str, ada: Any, superuser: Any, tenants: Any
+) -> None:
+    keys = succeeded_payments(superuser, tenants[0], done=1, slow=2)
+    unknown_payments(superuser, tenants[0], "lost")
+    with guard_off(superuser):
+        superuser.execute(f"UPDATE work_item SET {changed} WHERE operation_id = 'slow'")
+    for status, right in (("pending", "absent"), ("fee", "not_covered")):
+        lines = covering(line(keys["done"]), line(keys["slow"], status))
+        assert findings(superuser, compare(ada, lines)) == {"lost": right}
+
+
+def test_a_reference_that_another_item_has_too_proves_nothing(ada: Any, superuser: Any, tenants: Any) -> None:
+    succeeded_payments(superuser, tenants[0], done=1)
+    unknown_payments(superuser, tenants[0], "lost")
+    note_references(superuser, {"done": "batch-7", "lost": "batch-7"})
+    assert findings(superuser, compare(ada, covering(line("batch-7")))) == {"lost": "contradictory"}
+
+
+def test_a_comparison_that_outlasts_its_context_is_cancelled(ada: Any, superuser: Any, tenants: Any) -> None:
+    """Otherwise it would see no tenant, and say that no item is unknown."""
+    unknown_payments(superuser, tenants[0], "lost")
+    report = compare(ada, covering())
+    superuser.execute(
+        "CREATE FUNCTION public.expire() RETURNS trigger LANGUAGE plpgsql AS"
+        " $$ BEGIN PERFORM set_config('fencewatch.context', '', true); RETURN NULL; END $$;"
+        " CREATE TRIGGER expire AFTER DELETE ON report_item EXECUTE FUNCTION public.expire()"
+    )
+    file = provider_file(covering())
+    try:
+        with pytest.raises(TooSlow), operator_context(ada.pk, writes=True):
+            reports.compare(report, read(file, describe(file), Columns(key=1)), Columns(key=1))
+    finally:
+        superuser.execute("DROP FUNCTION public.expire() CASCADE")
+    assert findings(superuser, report) == {"lost": "not_covered"}
+
+
 def test_a_line_is_explained_by_any_item_that_the_person_may_see(ada: Any, superuser: Any, tenants: Any) -> None:
     known = succeeded_payments(superuser, tenants[0], done=1, last_month=-700, next_week=170)
     known |= succeeded_payments(superuser, tenants[0], "other.job", other=2)
@@ -298,7 +339,10 @@ def test_a_line_is_explained_by_any_item_that_the_person_may_see(ada: Any, super
     foreign = succeeded_payments(superuser, tenants[1], foreign=1)
     unknown_payments(superuser, tenants[0], "lost")
     lines = [line(key, hours=1) for key in known.values()]
-    harmless = [line("strange", "failed"), line("", "fee"), line("strange", hours=-24 * 30)]
+    harmless = [line("strange", "failed"), line("", "fee")]
+    old = covering(line(known["done"]), line("strange", hours=-24 * 30))
+    assert findings(superuser, compare(ada, old)) == {"lost": "not_covered"}  # the column may have another time
+    assert findings(superuser, compare(ada, old, covers=(AT - 9 * HOUR, AT + 9 * HOUR))) == {"lost": "absent"}
     assert findings(superuser, compare(ada, covering(*lines, *harmless))) == {"lost": "absent"}
     for more in (
         line(foreign["foreign"]),

@@ -112,7 +112,7 @@ def test_a_line_whose_key_is_empty_or_cut_off_proves_no_absence(world):
 def test_a_filtered_export_or_one_page_of_several_proves_no_absence(world):
     failed = [line("elsewhere", "failed", hours=-20), line("another", "failed", hours=20)]
     assert world.finding(csv_of(failed)) == "not_covered"
-    assert "The file lacks 2 of the 2 items that succeeded in its time" in text(world.page)
+    assert "The file lacks 2 of the 2 items that succeeded or were pending in its time" in text(world.page)
     assert world.finding(csv_of([*failed, line(world.keys["lost"], "failed")])) == "did_not_happen"
     assert world.finding(csv_of(world.rows(lost=[], third=[])[::-1])) == "not_covered"
 
@@ -181,6 +181,87 @@ def test_payouts_with_a_minus_are_told_from_their_returns_and_fees(world):
     assert "A payment has a minus" in text(world.page)
     assert [finding(fee), finding(back), finding({"gross": "31.00"})] == ["no_meaning", "negative", "negative"]
     assert [finding({}, back), finding({"status": "Denied"})] == ["contradictory", "did_not_happen"]
+
+
+def test_the_form_asks_if_two_columns_say_how_it_ended(world):
+    def status_of(*headings_and_values):
+        headings, values = zip(*headings_and_values, strict=True)
+        file = csv_of([(world.keys["lost"], *values)], ("Key", *headings))
+        return form_of(send(world.client, file))["status"]
+
+    assert status_of(("Order Status", "Cancelled"), ("Payment Status", "Paid")) == "-1"
+    assert status_of(("Status", "Completed"), ("Result", "Declined")) == "-1"
+    assert status_of(("Success", "false"), ("Check", "ok")) == "-1"
+    assert status_of(("Refund Status", "Failed"), ("State", "Paid")) == "2"
+
+
+def test_a_strange_type_is_no_payment_and_a_new_one_is_asked_about(world):
+    def finding(heading, *kinds):
+        rows = world.rows(lost=[])
+        rows = [*((*row, "Payment") for row in rows), *((*line(world.keys["lost"]), kind) for kind in kinds)]
+        world.superuser.execute("DELETE FROM report_columns")
+        return world.finding(csv_of(rows, (*HEADINGS, heading)))
+
+    assert [finding("Type", "General Authorization"), finding("Type", "Rimessa")] == ["no_meaning"] * 2
+    assert finding("Type", "Payment", "payout_failure") == "contradictory"
+    assert finding("Description", "Order 7") == "happened"
+    with_fee = csv_of([(*line(world.keys["lost"]), "Failure fee")], (*HEADINGS, "Description"))
+    asked = send(world.client, with_fee)
+    assert form_of(asked)["kind-4-0"] == "fee"
+    answer(world.client, asked)
+    for description, right in (("Order 8", "happened"), ("Refund of order 8", "negative")):
+        page = send(world.client, csv_of([(*line(world.keys["lost"]), description)], (*HEADINGS, "Description")))
+        assert findings_by_operation(world.superuser, report_of(page)) == {"lost": right}
+    answer(world.client, asked, kind="")
+    assert "What the file proves" in text(send(world.client, with_fee))  # who has declined it is not asked again
+
+
+def test_without_any_success_a_return_among_payouts_is_no_payment(world):
+    file = csv_of([line("a", amount="-5"), line("b", amount="-7"), line(world.keys["lost"], amount="9")])
+    assert world.finding(file) == "no_meaning"
+    assert "choose the sign of a payment" in text(world.page)
+    assert [world.finding(file, sign=sign) for sign in ("minus", "plus")] == ["negative", "happened"]
+
+
+def test_a_sign_or_a_lacking_status_is_remembered_only_while_the_file_agrees(world):
+    assert world.finding(csv_of(world.rows()), sign="plus") == "happened"
+    payouts = world.rows(lambda key, at, name: (at.isoformat(), key, "12.50" if name == "lost" else "-12.50", "paid"))
+    assert "choose the sign of a payment, or correct it" in text(send(world.client, csv_of(payouts)))
+    headings = ("Created", "Key", "Amount", "Type")
+    assert world.finding(csv_of([line(world.keys["lost"], "payment")], headings), status="") == "happened"
+    assert "What the file proves" in text(send(world.client, csv_of([line("a", "payment")], headings)))
+    assert form_of(send(world.client, csv_of([line("a", "declined")], headings)))["status"] == "3"
+
+
+@pytest.mark.parametrize(("hours", "listed"), [(20, ("first", "second")), (-20, ("third", "fourth"))])
+def test_a_column_with_a_later_or_earlier_time_stretches_no_time(world, hours, listed):
+    """Such as the day on which a payout arrives. By it, the file seems to cover an item that it cannot list."""
+    assert (
+        world.finding(csv_of([line(world.keys[name], hours=HOURS[name] + hours) for name in listed])) == "not_covered"
+    )
+    assert "lacks" not in text(world.page)
+
+
+def test_debits_and_credits_may_have_a_column_each(world):
+    def finding(debit, credit):
+        rows = world.rows(
+            lambda key, at, name: (
+                at.isoformat(),
+                key,
+                *((debit, credit) if name == "lost" else ("4.00", "")),
+                "Booked",
+            )
+        )
+        return world.finding(csv_of(rows, ("Date", "Reference", "Debit", "Credit", "Status")))
+
+    assert [finding("4.00", ""), finding("", "4.00"), finding("4.00", "4.00")] == ["happened", "negative", "no_meaning"]
+
+
+def test_refunds_fees_and_money_that_leaves_need_no_item(world):
+    others = [("", "-3.00", "Refund"), ("re_1", "3.00", "Refund"), ("", "0.40", "Fee"), ("po_1", "-90.00", "Payout")]
+    rows = [(*row, "Charge") for row in world.rows(lost=[])]
+    rows += [(*line(key, amount=amount), kind) for key, amount, kind in others]
+    assert world.finding(csv_of(rows, (*HEADINGS, "Type"))) == "absent"
 
 
 def test_a_settlement_report_is_read_by_its_record_types(world):

@@ -102,7 +102,7 @@ def test_among_many_lines_one_alone_stretches_no_time_and_a_weekend_is_no_end():
 
 def test_the_sign_of_an_amount():
     right = {
-        PLUS: "25 | +25 | 7.5 | 1.234,50 | 1,234.50 | 1 234,50 € | 1'234.50 | CHF 12.- | 25,– € | $.50 | 2.5E-3 | 25.00 CR | 25 H",
+        PLUS: "25 | +25 | 7.5 | 1.234,50 | 1,234.50 | 1 234,50 € | 1'234.50 | CHF 12.- | 25,– € | $.50 | 2.5E-3 | 25.00 CR | 25 H | ２５．５０",
         MINUS: "-25 | −1.234,50 | 25.00- | (25.00) | EUR -25 | -$25 | ($1,234.50) | 25.00 DR | 25,00 S | \u200e-25 | -1.2E+3",
         ZERO: "0 | 0,00 | -0.00 | 0.00 EUR",
         NO_AMOUNT: " | n/a | - | #VALUE! | 2026-03-14 | 1-2",

@@ -49,13 +49,13 @@ $$;
 -- its effects, with the fence under which that was noted. A file's hexadecimal digits and UUIDs arrive in lower case
 -- (reports/columns.py).
 CREATE OR REPLACE FUNCTION fencewatch.names_at_provider(of_tenant text, of_operation text, of_key uuid, of_item bigint)
-RETURNS TABLE (key bytea, is_reference boolean, fence bigint)
+RETURNS TABLE (key bytea, reference text, fence bigint)
 LANGUAGE sql STABLE
 BEGIN ATOMIC
-    SELECT sha256(convert_to(coalesce(of_key::text, fencewatch.hex_key(of_tenant, of_operation)), 'UTF8')), false,
-           NULL::bigint
+    SELECT sha256(convert_to(coalesce(of_key::text, fencewatch.hex_key(of_tenant, of_operation)), 'UTF8')),
+           NULL::text, NULL::bigint
     UNION ALL
-    SELECT sha256(convert_to(r.name, 'UTF8')), true, p.fence
+    SELECT sha256(convert_to(r.name, 'UTF8')), p.reference, p.fence
       FROM fencewatch.provider_reference p
      CROSS JOIN LATERAL (SELECT CASE WHEN octet_length(p.reference) IN (36, 64)
                                           AND p.reference ~ '^([0-9A-F]{64}|[0-9A-F]{8}(-[0-9A-F]{4}){3}-[0-9A-F]{12})$'
@@ -65,47 +65,52 @@ BEGIN ATOMIC
        AND r.name <> coalesce(of_key::text, fencewatch.hex_key(of_tenant, of_operation));
 END;
 
--- The keys of at most `most` items of these job types that succeeded in a time, and of as many that are unknown.
+-- The keys of items of these job types, at most `most` of each kind: that succeeded in a time, or acted in it and
+-- succeeded within a week after it; and that are unknown or pending.
 CREATE OR REPLACE FUNCTION fencewatch.items_at_provider(
     of_types text[], tenants bytea[], since timestamptz, until timestamptz, most int)
-RETURNS TABLE (item_id bigint, tenant_digest bytea, began_at timestamptz, succeeded_at timestamptz, key bytea,
+RETURNS TABLE (item_id bigint, tenant_digest bytea, state text, first_at timestamptz, last_at timestamptz, key bytea,
                is_reference boolean)
 LANGUAGE sql STABLE
 BEGIN ATOMIC
-    SELECT i.item_id, i.tenant_digest, i.first_effect_at, i.updated_at, n.key, n.is_reference
-      FROM ((SELECT w.tenant_id, w.operation_id, w.idempotency_key, w.item_id, w.tenant_digest, w.first_effect_at,
-                    w.updated_at
+    SELECT i.item_id, i.tenant_digest, i.state, least(i.first_effect_at, i.updated_at),
+           least(i.effect_at, i.updated_at), n.key, n.reference IS NOT NULL
+      FROM ((SELECT w.tenant_id, w.operation_id, w.idempotency_key, w.item_id, w.tenant_digest, w.state,
+                    w.first_effect_at, w.effect_at, w.updated_at
                FROM fencewatch.work_item w
-              WHERE w.state = 'succeeded' AND w.updated_at BETWEEN since AND until
+              WHERE w.state = 'succeeded' AND w.updated_at BETWEEN since AND until + interval '7 days'
+                AND least(w.effect_at, w.updated_at) <= until
                 AND w.job_type = ANY (of_types) AND w.tenant_digest = ANY (tenants)
               UNION ALL
-             SELECT a.tenant_id, a.operation_id, a.idempotency_key, a.item_id, a.tenant_digest, a.first_effect_at,
-                    a.updated_at
+             SELECT a.tenant_id, a.operation_id, a.idempotency_key, a.item_id, a.tenant_digest, a.state,
+                    a.first_effect_at, a.effect_at, a.updated_at
                FROM fencewatch.archived_item a
-              WHERE a.state = 'succeeded' AND a.updated_at BETWEEN since AND until
+              WHERE a.state = 'succeeded' AND a.updated_at BETWEEN since AND until + interval '7 days'
+                AND least(a.effect_at, a.updated_at) <= until
                 AND a.job_type = ANY (of_types) AND a.tenant_digest = ANY (tenants)
               LIMIT most)
             UNION ALL
-            (SELECT w.tenant_id, w.operation_id, w.idempotency_key, w.item_id, w.tenant_digest, w.first_effect_at, NULL
+            (SELECT w.tenant_id, w.operation_id, w.idempotency_key, w.item_id, w.tenant_digest, w.state,
+                    w.first_effect_at, w.effect_at, w.updated_at
                FROM fencewatch.work_item w
-              WHERE w.state = 'unknown' AND NOT w.closed
+              WHERE (w.state = 'unknown' AND NOT w.closed OR w.state = 'queued' AND w.pending_since IS NOT NULL)
                 AND w.job_type = ANY (of_types) AND w.tenant_digest = ANY (tenants)
               LIMIT most)) i
      CROSS JOIN LATERAL fencewatch.names_at_provider(i.tenant_id, i.operation_id, i.idempotency_key, i.item_id) n;
 END;
 
 -- Which of these keys, counted from 1, name an item of a job type that is unknown or succeeded in a time. Pages find
--- the column of the keys by it, and the sign of a payment.
+-- the column of the keys by it, the sign of a payment, and how much later than its attempt a line is dated.
 CREATE OR REPLACE FUNCTION fencewatch.known_keys(
     of_type text, of_tenant bytea, keys bytea[], since timestamptz, until timestamptz)
-RETURNS TABLE (place bigint, is_reference boolean, has_succeeded boolean)
+RETURNS TABLE (place bigint, is_reference boolean, has_succeeded boolean, first_at timestamptz, last_at timestamptz)
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_custom_plan
 SET jit = off AS $$
 DECLARE
     tenants bytea[] := fencewatch.tenants_of_report(of_tenant);
 BEGIN
     RETURN QUERY
-    SELECT k.place, i.is_reference, i.succeeded_at IS NOT NULL
+    SELECT k.place, i.is_reference, i.state = 'succeeded', i.first_at, i.last_at
       FROM fencewatch.items_at_provider(ARRAY[of_type], tenants, since, until, 50000) i
       JOIN unnest(keys) WITH ORDINALITY AS k (key, place) ON k.key = i.key;
 END $$;
@@ -194,10 +199,10 @@ BEGIN
     RETURN keys;
 END $$;
 
--- What speaks against a file that somebody calls complete. `missing`: how many of the items that `succeeded` in its
--- time it lacks. `unexplained`: the numbers of the lines that may be payments, and belong to no item. `by_reference`:
--- the column has the provider's own ids, so it cannot name an attempt whose answer was lost. `tenants`: those of which
--- it lists a payment; for the others it may be the file of another account.
+-- What speaks against a file that somebody calls complete. `missing`: how many of the items that `succeeded` or were
+-- pending in its time it lacks. `unexplained`: the numbers of the lines that may be payments, and belong to no item.
+-- `by_reference`: the column has the provider's own ids, so it cannot name an attempt whose answer was lost.
+-- `tenants`: those of which it lists a payment; for the others it may be the file of another account.
 CREATE OR REPLACE FUNCTION fencewatch.gaps_of_report(
     r fencewatch.report, keys bytea[], says text[], numbers int[], since timestamptz, until timestamptz,
     OUT succeeded bigint, OUT missing bigint, OUT unexplained int[], OUT by_reference boolean, OUT tenants bytea[])
@@ -212,9 +217,10 @@ DECLARE
 BEGIN
     WITH pair AS MATERIALIZED (
         SELECT i.item_id, i.tenant_digest, i.is_reference, l.says = 'happened' AS is_payment,
-               l.key IS NOT NULL AS is_named, CASE WHEN i.item_id IS NULL AND l.number > 0 THEN l.key END AS strange_key,
-               least(i.began_at, i.succeeded_at) > since + interval '15 minutes'
-                   AND i.succeeded_at < until - interval '15 minutes' AS is_due
+               coalesce(l.says <> 'fee', false) AS is_named,
+               CASE WHEN i.item_id IS NULL AND l.number > 0 THEN l.key END AS strange_key,
+               i.state <> 'unknown' AND i.first_at > since + interval '15 minutes'
+                   AND i.last_at < until - interval '15 minutes' AS is_due
           FROM fencewatch.items_at_provider(ARRAY[r.job_type], of_tenants, earliest, latest, 1000001) i
           FULL JOIN unnest(keys, says, numbers) AS l (key, says, number) ON l.key = i.key),
     due AS (SELECT bool_or(p.is_named) AS is_named FROM pair p WHERE p.is_due GROUP BY p.item_id)
@@ -309,7 +315,10 @@ DECLARE
     safe_timelines bigint[] := fencewatch.safe_timelines();
 BEGIN
     WITH item AS MATERIALIZED (
-        SELECT w.op_digest, w.tenant_digest, w.updated_at, k.key, count(*) OVER (PARTITION BY k.key) > 1 AS is_shared,
+        SELECT w.op_digest, w.tenant_digest, w.updated_at, k.key,
+               count(*) OVER (PARTITION BY k.key) > 1
+                   OR (SELECT true FROM fencewatch.provider_reference o
+                        WHERE o.reference = k.reference AND o.item_id <> w.item_id LIMIT 1) AS is_shared,
                w.first_effect_at = w.effect_at AND NOT w.foreign_claimed AND late.tried IS NULL AS had_one_try,
                w.tenant_digest = ANY (vouched)
                    AND (NOT by_reference OR k.fence >= w.effect_fence)

@@ -4,28 +4,29 @@ Only the sign counts, so it does not matter whether `1.234` is more than a thous
 """
 
 import re
+import unicodedata
 from functools import lru_cache
 
 from fencewatch.workitems.invisible import visible
 
 PLUS, MINUS, ZERO, NO_AMOUNT = 1, -1, 0, 2
 _AMOUNT = re.compile(r"(\D{0,10}?)([.,]?\d(?:[\d.,'’\s]*\d)?)(?:[eE][-+]?\d{1,3}|[.,][-–—]{1,2})?(\D{0,12})")
-_ALIKE = str.maketrans("23456789", "1" * 8)  # a file has many amounts, but few shapes of them
+_ALIKE = bytes.maketrans(b"23456789", b"1" * 8)  # a file has many amounts, but few shapes of them
 _MINUS = re.compile(r"[-−–—‐‑－(△▲]")  # -1.00, 1.00-, (1.00), EUR -1.00
 _SIDES = {
-    MINUS: re.compile(r"d|dr|db|dbit|d[eé]bito?|s|soll|af|out", re.IGNORECASE),
-    PLUS: re.compile(r"c|cr|crdt|cr[eé]dito?|h|haben|bij|in", re.IGNORECASE),
+    MINUS: re.compile(r"d|dr|db|dbit|d[eé]bito?|s|soll|af|out|ausgang", re.IGNORECASE),
+    PLUS: re.compile(r"c|cr|crdt|cr[eé]dito?|h|haben|bij|in|eingang", re.IGNORECASE),
 }
 
 
 def sign_of(text: str) -> int:
     """The sign of an amount such as `25`, `1.234,50 €`, `(12.50)` or `12.50 DR`; `NO_AMOUNT` for any other text."""
-    return _sign_of_shape(text.translate(_ALIKE)) if len(text) <= 60 else NO_AMOUNT
+    return _sign_of_shape(text.encode(errors="replace").translate(_ALIKE)) if len(text) <= 60 else NO_AMOUNT
 
 
 @lru_cache(maxsize=4096)
-def _sign_of_shape(text: str) -> int:
-    found = _AMOUNT.fullmatch(visible(text))
+def _sign_of_shape(shape: bytes) -> int:
+    found = _AMOUNT.fullmatch(visible(unicodedata.normalize("NFKC", shape.decode())))
     if found is None:
         return NO_AMOUNT
     before, digits, after = found.groups()

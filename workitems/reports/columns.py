@@ -5,18 +5,30 @@ import re
 from array import array
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass, field
-from functools import cache, partial
+from functools import lru_cache, partial
+from itertools import batched, chain, repeat
+from operator import itemgetter
 from typing import IO, Any
 
 from fencewatch.workitems.invisible import visible
 from fencewatch.workitems.reports.amounts import MINUS, NO_AMOUNT, PLUS, ZERO, side_of, sign_of
 from fencewatch.workitems.reports.lines import Covered, Lines
-from fencewatch.workitems.reports.moments import NO_MOMENT, moment_of, moments_of
+from fencewatch.workitems.reports.moments import moment_of, moments_of
 from fencewatch.workitems.reports.provider_file import Described, open_table
 from fencewatch.workitems.reports.table import Row
 from fencewatch.workitems.reports.words import kind_of, meaning_of, plain
 
-__all__ = ["SIGNS", "Columns", "Covered", "guessed", "hash_of_key", "hash_of_value", "lines_of", "read"]
+__all__ = [
+    "SIGNS",
+    "Columns",
+    "Covered",
+    "guessed",
+    "guessed_kinds",
+    "hash_of_key",
+    "hash_of_value",
+    "lines_of",
+    "read",
+]
 
 SIGNS = {"plus": PLUS, "minus": MINUS}
 _HEADINGS = {  # the best first, in the spelling of `plain`
@@ -24,16 +36,24 @@ _HEADINGS = {  # the best first, in the spelling of `plain`
         *("idempotency", "end ?to ?end", "merchant ?ref", "client ?ref", "external ?id", "referen[cz]", "payment ?id"),
         *("transaction", "id", "key"),
     ),
-    "status": ("^(status|statut|estado|stato)$", "status|statut|estado|stato", "state$", "result|ergebnis", "outcome"),
-    "kind": ("^(transaction |record )?(type|typ|tipo)$", "event code|umsatzart|buchungstext|category", "type$|typ$"),
+    "status": ("status|statut|estado|stato", "state$", "result|ergebnis", "outcome", "^info$"),
+    "kind": (
+        "^(transaction |record |event |entry |line )?(type|typ|tipo)$",
+        "event code|umsatzart|buchungstext|reporting category|^(operation|vorgang|art)$",
+    ),
     "amount": (
         "^(amount|gross)$",
-        "^(?!.*(fee|refund|balance|tax)).*(amount|gross|betrag|umsatz|montant|import[eo]|bedrag|value|total|sum|net)",
+        "amount|gross|betrag|umsatz|montant|import[eo]|bedrag|value|total|sum|net",
     ),
-    "side": ("debit.*credit|credit.*debit|soll.*haben|af bij|^(dr cr|cr dr|d c|c d|s h|direction)$",),
+    "side": ("debit.*credit|credit.*debit|soll.*haben|af bij|umsatztyp|^(dr cr|cr dr|d c|c d|s h|direction)$",),
+    "credit": ("^(?!.*(debit|card|soll)).*(credit|haben|(paid|money) in|deposit)",),
+    "debit": ("^(?!.*(credit|card|haben)).*(debit|soll|(paid|money) out|withdraw)",),
     "time": ("creat|initiat", "booking|buchung", "time", "dat[eaou]|fecha", " (at|on)$", "day|tag$"),
 }
-_DECIMALS = re.compile(r"\D{0,5}\d[\d.,' ]*[.,]\d\d\D{0,5}")
+_OF_OTHER_THINGS = re.compile("customer|account|address|card|cv[cv]|avs|3d|refund|dispute|ship")  # no status, no time
+_OTHER_AMOUNTS = re.compile("(?<!after )fee|refund|balance|saldo|solde|tax|rate")
+_DECIMALS = re.compile(r"\D{0,5}(0|[1-9][\d.,' ]{0,11})[.,]\d\d\D{0,5}")
+_FEW_WORDS = re.compile(r"[a-z]+( [a-z]+){0,2}|t\d{4}")
 _KEY = re.compile(r"[0-9A-F]{64}|[0-9A-F]{8}(-[0-9A-F]{4}){3}-[0-9A-F]{12}")
 
 
@@ -48,12 +68,13 @@ class Columns:
     status: int | None = None
     kind: int | None = None  # tells payments from refunds and fees
     amount: int | None = None
-    side: int | None = None  # debit or credit
+    side: int | None = None  # says debit or credit; or has the debits, and `amount` has the credits
     time: int | None = None
     meanings: Mapping[str, str] = field(default_factory=dict)
     kinds: Mapping[str, str] = field(default_factory=dict)
     sign: str = ""  # of a payment, one of `SIGNS`; empty: as that of the items that succeeded
     date_order: str = ""
+    proposed: Sequence[int | None] = (None, None)  # for the status and the type, when the person chose
 
     @property
     def stored(self) -> dict[str, Any]:
@@ -69,16 +90,19 @@ def read(file: IO[bytes], described: Described, columns: Columns) -> Lines:
 def lines_of(rows: Iterable[Row], described: Described, columns: Columns) -> Lines:
     """Read these rows as these columns say."""
     numbers, signs, moments = array("i"), array("b"), array("d")
-    keys, meanings = [], []
-    meaning = cache(partial(_meaning, columns))
-    key, status, kind, time = columns.key, columns.status, columns.kind, columns.time
-    in_utc = time is not None and "utc" in plain(described.headings[time]).split()
-    for number, fields in rows:
-        numbers.append(number)
-        keys.append(hash_of_key(fields[key]))
-        meanings.append(meaning("" if status is None else fields[status], "" if kind is None else fields[kind]))
-        signs.append(_sign(fields, columns))
-        moments.extend(NO_MOMENT if time is None else moment_of(fields[time], in_utc=in_utc))
+    keys: list[bytes] = []
+    meanings: list[str] = []
+    is_prose = columns.kind is not None and _headed(described, "kind", [columns.kind]) is None
+    meaning = lru_cache(maxsize=4096)(partial(_meaning, columns, is_prose))
+    in_utc = columns.time is not None and "utc" in plain(described.headings[columns.time]).split()
+    for some in batched(rows, 2_000):  # column by column, which takes half the time
+        some_numbers, lines = zip(*some, strict=True)
+        numbers.extend(some_numbers)
+        keys += map(hash_of_key, _cells(lines, columns.key))
+        meanings += map(meaning, _cells(lines, columns.status), _cells(lines, columns.kind))
+        amounts = map(sign_of, _cells(lines, columns.amount, otherwise="1"))
+        signs.extend(amounts if columns.side is None else map(_sided, amounts, _cells(lines, columns.side)))
+        moments.fromlist(list(chain.from_iterable(map(moment_of, _cells(lines, columns.time), repeat(in_utc)))))
     return Lines(
         numbers=numbers,
         keys=keys,
@@ -92,7 +116,7 @@ def lines_of(rows: Iterable[Row], described: Described, columns: Columns) -> Lin
 
 def hash_of_key(text: str) -> bytes:
     """The hash by which the database finds an item; empty for no key. Some programs write a key in capitals."""
-    text = visible(text)
+    text = text.strip() if text.isascii() else visible(text)
     if len(text) in (36, 64) and _KEY.fullmatch(text):
         text = text.lower()
     return hashlib.sha256(text.encode()).digest() if text else b""
@@ -114,58 +138,89 @@ def guessed(described: Described) -> Columns:
         return sorted(found, key=lambda number: -len(texts[number]))
 
     key = _headed(described, "key", every) or 0 if described.key is None else described.key
+    own = [number for number in every if not _OF_OTHER_THINGS.search(plain(described.headings[number]))]
     dates = having(lambda text: moments_of(text) and not re.fullmatch(r"\d*[.,]?\d*", text.strip()))
-    time = _first(_headed(described, "time", having(moments_of)), *dates)
-    amounts = having(lambda text: sign_of(text) != NO_AMOUNT, set(every) - {key, time, *dates})
-    few = {number: values for number, values in enumerate(described.values) if values is not None and number != key}
+    time = _first(_headed(described, "time", having(moments_of, own)), *(number for number in dates if number in own))
+    others = [number for number in every if number not in (key, time, *dates)]
+    few = {number: values for number in others if (values := described.values[number]) is not None}
+    others = [number for number in others if not _OTHER_AMOUNTS.search(plain(described.headings[number]))]
+    amounts = having(lambda text: sign_of(text) != NO_AMOUNT, others)
+    amount = _first(_headed(described, "amount", amounts), *having(_DECIMALS.fullmatch, amounts))
     side = _headed(described, "side", having(lambda text: side_of(text) != NO_AMOUNT, few))
-    status = _status(described, few)
-    typed = [number for number in few if number not in (status, side)]
-    telling = [number for number in typed if any(kind_of(value) != "payment" for value in few[number])]
-    kind = _first(_headed(described, "kind", telling), _headed(described, "kind", typed, patterns=2))
+    figures = [number for number in others if number in amounts or not texts[number]]
+    credit, debit = _headed(described, "credit", figures), _headed(described, "debit", figures)
+    if credit is not None and debit is not None:
+        amount, side = credit, debit
+    status = _status(described, {number: values for number, values in few.items() if number in own})
+    kind = _kind(described, {number: values for number, values in few.items() if number not in (status, side, amount)})
     heading = "" if status is None else described.headings[status]
     meanings = {value: meaning_of(value, heading) for value in (() if status is None else few[status])}
     return Columns(
         key=key,
         status=status,
         kind=kind,
-        amount=_first(_headed(described, "amount", amounts), *having(_DECIMALS.fullmatch, amounts)),
+        amount=amount,
         side=side,
         time=time,
         meanings={hash_of_value(value): meaning for value, meaning in meanings.items() if meaning},
-        kinds={hash_of_value(value): kind_of(value) for value in (() if kind is None else few[kind])},
+        kinds={} if kind is None else guessed_kinds(described, kind),
     )
 
 
+def guessed_kinds(described: Described, column: int) -> dict[str, str]:
+    """What the values of a column probably are as types. Among several types, a strange one is not taken for a payment."""
+    values = described.values[column] or ()
+    is_strict = len(values) > 1 and _headed(described, "kind", [column]) is not None
+    return {hash_of_value(value): kind_of(value, "not_known" if is_strict else "payment") for value in values}
+
+
 def _status(described: Described, few: Mapping[int, Sequence[str]]) -> int | None:
-    """The column that says how a payment ended: by its heading and its values, or else by one of the two."""
+    """The column that says how a payment ended. None also if there are several, since they may disagree."""
     ends = ("happened", "did_not_happen")
     telling = [
         number
         for number, values in few.items()
         if any(meaning_of(one, described.headings[number]) in ends for one in values)
     ]
-    return _first(
-        _headed(described, "status", telling),
-        _headed(described, "status", list(few), patterns=2),
-        _headed(described, "kind", telling),
-        *(number for number in telling if all(meaning_of(value) for value in few[number])),
-        _headed(described, "status", list(few)),
-    )
+    plainest = _headed(described, "status", list(few), 1)
+    if len(telling) > 1 or (telling and plainest is not None and _headed(described, "status", telling, 1) is None):
+        return None
+    if telling:
+        return _first(_headed(described, "status", telling), _headed(described, "kind", telling))
+    return _headed(described, "status", list(few))
 
 
-def _meaning(columns: Columns, status: str, kind: str) -> str:
-    of_kind = "payment" if columns.kind is None else columns.kinds.get(hash_of_value(kind), "not_known")
+def _kind(described: Described, few: Mapping[int, Sequence[str]]) -> int | None:
+    """The column that tells payments from refunds and fees, by its heading or by its values."""
+    telling = [
+        number
+        for number, values in few.items()
+        if any(_FEW_WORDS.fullmatch(plain(value)) and kind_of(value) in ("refund", "fee") for value in values)
+        and _headed(described, "status", [number]) is None
+    ]
+    return _first(_headed(described, "kind", telling), *telling, _headed(described, "kind", list(few)))
+
+
+def _meaning(columns: Columns, is_prose: bool, status: str, kind: str) -> str:
+    """`is_prose`: the types come from a column such as a description, which has new values in each file."""
+    new_kind = kind_of(kind) if is_prose else "not_known"
+    of_kind = "payment" if columns.kind is None else columns.kinds.get(hash_of_value(kind), new_kind)
     if of_kind != "payment":
-        return of_kind
+        return "reversal" if of_kind == "refund" else of_kind
     return "happened" if columns.status is None else columns.meanings.get(hash_of_value(status), "not_known")
 
 
-def _sign(fields: Sequence[str], columns: Columns) -> int:
-    sign = PLUS if columns.amount is None else sign_of(fields[columns.amount])
-    if columns.side is None or sign in (MINUS, ZERO, NO_AMOUNT):
-        return sign
-    return side_of(fields[columns.side])
+def _cells(lines: Sequence[Sequence[str]], column: int | None, otherwise: str = "") -> Iterable[str]:
+    return [otherwise] * len(lines) if column is None else map(itemgetter(column), lines)
+
+
+def _sided(sign: int, side: str) -> int:
+    """The sign of an amount beside a word such as `DR`, or of a credit beside a debit."""
+    if (named := side_of(side)) != NO_AMOUNT:
+        return named if sign == PLUS else sign
+    if side and sign_of(side) != ZERO:
+        return MINUS if sign in (ZERO, NO_AMOUNT) and sign_of(side) != NO_AMOUNT else NO_AMOUNT
+    return sign
 
 
 def _headed(described: Described, name: str, numbers: Sequence[int], patterns: int | None = None) -> int | None:

@@ -7,12 +7,13 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cached_property
 
-from fencewatch.workitems.reports.amounts import NO_AMOUNT, PLUS, ZERO
+from fencewatch.workitems.reports.amounts import MINUS, NO_AMOUNT, PLUS, ZERO
 from fencewatch.workitems.reports.moments import DATE_ORDERS, DAY, in_time
 
 type Covered = tuple[datetime.datetime, datetime.datetime]
 """From when until when a file names everything that happened."""
 MANY_LINES = 20
+_NO_PAYMENT = ("did_not_happen", "fee", "reversal")  # the status "refunded" stands on the payment's own line
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -21,10 +22,10 @@ class Lines:
 
     numbers: Sequence[int]
     keys: list[bytes]  # hashes; empty: the line has no key
-    meanings: list[str]  # of the status and the type
+    meanings: list[str]  # of the status; or of the type: reversal, fee, not_known
     signs: Sequence[int]
     moments: "array[float]"
-    sign: int = PLUS  # of a payment
+    sign: int = PLUS  # of a payment; ZERO: not known
     chosen_order: str = ""
 
     @cached_property
@@ -72,20 +73,24 @@ class Lines:
         is_past = until < datetime.datetime.now(datetime.UTC).timestamp()
         return (in_time(since), in_time(until)) if since < until and is_past else None
 
-    def to_explain(self, since: datetime.datetime) -> list[int]:
-        """The number of each line that may be a payment from this time on, and 0 for each other line."""
-        start = since.timestamp()
+    def to_explain(self, since: datetime.datetime | None) -> list[int]:
+        """The number of each line that may be a payment, and 0 for each other line. `since`: earlier ones are none."""
+        start = since.timestamp() if since else -math.inf
+        lines = zip(self.numbers, self.meanings, self.signs, self.times, self.moments[3::4], strict=True)
         return [
-            0 if says in ("did_not_happen", "fee") or at + after < start else number
-            for number, says, at, after in zip(self.numbers, self.says, self.times, self.moments[3::4], strict=True)
+            0 if meaning in _NO_PAYMENT or sign * self.sign == MINUS or at + after < start else number
+            for number, meaning, sign, at, after in lines
         ]
 
 
 def _says(meaning: str, sign: int, *, of_payments: int) -> str:
     if meaning == "fee":
         return meaning
-    if meaning == "refund" or sign == -of_payments:  # whatever its status: a refund that failed is no failed payment
+    # Whatever its status: a refund that failed is no failed payment.
+    if meaning in ("refund", "reversal") or sign == -(of_payments or PLUS):
         return "negative"
+    if of_payments == ZERO:
+        return "not_known"
     return {ZERO: "neither", NO_AMOUNT: "not_known"}.get(sign, meaning) if meaning == "happened" else meaning
 
 

@@ -30,10 +30,10 @@ the true time may be. A date lasts a day, and a time without a zone may be local
 NO_MOMENT: Moment = (math.nan, math.nan, 0, 0)
 
 
-def moment_of(text: str, *, in_utc: bool = False) -> Moment:
+def moment_of(text: str, in_utc: bool = False) -> Moment:
     """The time that a text names, or `NO_MOMENT`. `in_utc`: that is the zone if the text has none."""
     text = text.strip()
-    if len(text) > 80:
+    if not 4 < len(text) < 80:
         return NO_MOMENT
     if len(text) > 14 and (text[4] == "-" or text[8] == "T"):  # the commonest spelling takes the quickest way
         try:
@@ -44,7 +44,7 @@ def moment_of(text: str, *, in_utc: bool = False) -> Moment:
             has_zone = at.tzinfo is not None
             seconds = (at - _EPOCH[has_zone]).total_seconds()
             return _moment(seconds, seconds, in_utc or has_zone) if at.year in YEARS else NO_MOMENT
-    if clock := _CLOCK.search(text):
+    if ":" in text and (clock := _CLOCK.search(text)):
         return _with_clock(_days_of(f"{text[: clock.start()]} {text[clock.end() :]}"), clock, in_utc)
     if number := _NUMBER.fullmatch(text):
         return _counted(number[1], number[2], in_utc)

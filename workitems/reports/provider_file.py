@@ -1,6 +1,7 @@
 """A provider's file of any format: which reader it needs, the limits for all of them, and what is in it."""
 
 import hashlib
+import marshal
 import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
@@ -62,8 +63,11 @@ class Described:
         return hashlib.sha256("\x1f".join(self.headings).encode()).digest()
 
 
-def describe(file: IO[bytes], *, encoding: str = "") -> Described:
-    """Read the whole file once. `encoding`: as the person said; empty: recognise it. Raises: BadFile."""
+def describe(file: IO[bytes], *, encoding: str = "", spool: IO[bytes] | None = None) -> Described:
+    """Read the whole file once. Raises: BadFile.
+
+    `encoding`: as the person said; empty: recognise it. `spool`: an empty file that gets the rows, for `spooled`.
+    """
     table = open_table(file, encoding=encoding)
     headings = table.headings
     few: list[set[str] | None] = [set() for _ in headings]
@@ -76,6 +80,9 @@ def describe(file: IO[bytes], *, encoding: str = "") -> Described:
     for some in batched(table.rows, 200):
         sample += some[: SAMPLE_LINES - len(sample)]
         count += len(some)
+        if spool is not None:
+            data = marshal.dumps(some)
+            spool.writelines((len(data).to_bytes(4), data))
         lines = [fields for _, fields in some]
         few = [None if old is None else _with(old, map(itemgetter(column), lines)) for column, old in enumerate(few)]
     if not count:
@@ -94,6 +101,13 @@ def describe(file: IO[bytes], *, encoding: str = "") -> Described:
         skipped_count=table.notes.skipped_count,
         partial=table.notes.partial,
     )
+
+
+def spooled(spool: IO[bytes]) -> Iterator[Row]:
+    """The rows that `describe` has read. This is much quicker than to parse the file again."""
+    spool.seek(0)
+    while size := int.from_bytes(spool.read(4)):
+        yield from marshal.loads(spool.read(size))  # noqa: S302  # written by `describe`
 
 
 def open_table(file: IO[bytes], *, encoding: str = "") -> Table:

@@ -3,38 +3,32 @@
 Each function needs a signed context. The database checks what the person may do.
 """
 
-import datetime
 import hashlib
 import json
-import math
-from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict, replace
 from itertools import count, islice
 from tempfile import TemporaryFile
 from textwrap import wrap
-from typing import IO, Any
+from typing import IO
 from uuid import UUID
 
-import psycopg
 from cryptography.exceptions import InvalidTag
-from django.db import connections
 from django.db.models import Count
 
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.models import Report, ReportColumns, ReportItem, ReportPart, WorkItem
 from fencewatch.workitems.operations import batches
-from fencewatch.workitems.reports.amounts import MINUS, PLUS
-from fencewatch.workitems.reports.columns import Columns, guessed, hash_of_key, lines_of
+from fencewatch.workitems.reports.calls import call
+from fencewatch.workitems.reports.columns import Columns, guessed
+from fencewatch.workitems.reports.known_items import by_our_clock, hits_among_payments, key_column, sign_of_payments
 from fencewatch.workitems.reports.lines import Covered, Lines
-from fencewatch.workitems.reports.moments import DAY, in_time
 from fencewatch.workitems.reports.provider_file import Described, describe, open_table
 from fencewatch.workitems.reports.sealed_file import parts_of, seal, unseal
-from fencewatch.workitems.reports.table import BadFile
+from fencewatch.workitems.reports.table import BadFile, Row
 from fencewatch.workitems.states import State
 
 KEY_LINES = 500  # in which known keys are looked for
-SIGN_LINES = 20_000  # from which the sign of a payment is taken
 COMPARE_MILLISECONDS = 25_000  # less than the life of a signed context
 VERDICTS: Mapping[str, Mapping[str, str]] = {
     "happened": {"verdict": "happened", "outcome_code": "in_provider_report"},
@@ -48,18 +42,21 @@ class NoBatch(FencewatchError):
     """No batch can be made of this file. The message says why."""
 
 
-def keep(file: IO[bytes], described: Described, *, job_type: str, tenant: bytes | None) -> UUID | None:
-    """Keep a file for a day. None: the person may record no verdicts there."""
+def keep(
+    file: IO[bytes], described: Described, *, job_type: str, tenant: bytes | None, rows: Iterable[Row] | None = None
+) -> UUID | None:
+    """Keep a file for a day. `rows`: its rows, if they are at hand. None: the person may record no verdicts there."""
     sha256 = bytes.fromhex(described.sha256)
     values = [job_type, tenant, sha256, described.lines, _kind_of_file(described)]
-    report = _call("SELECT fencewatch.open_report(%s, %s, %s, %s, %s)", values)
+    report = call("SELECT fencewatch.open_report(%s, %s, %s, %s, %s)", values)
     if report is None:
         return None
-    key = _key_column(file, described, job_type=job_type, tenant=tenant)
+    first = list(islice(rows or open_table(file, encoding=described.encoding).rows, KEY_LINES))
+    key = key_column(first, described, job_type=job_type, tenant=tenant)
     description = json.dumps(asdict(replace(described, key=key))).encode()
     for number, part in enumerate((description, *parts_of(file))):
         sealed = seal(part, report=report, number=number)
-        _call("SELECT fencewatch.keep_report_part(%s, %s, %b)", [report, number, sealed])
+        call("SELECT fencewatch.keep_report_part(%s, %s, %b)", [report, number, sealed])
     return UUID(str(report))
 
 
@@ -92,9 +89,17 @@ def copy_to(file: IO[bytes], report: UUID) -> None:
 
 
 def remembered(job_type: str, described: Described) -> Columns | None:
-    """What somebody chose for the last file with the same headings. Choices under earlier rules do not count."""
+    """What somebody chose for the last file with the same headings.
+
+    None also if that was under earlier rules, or if only this file shows a column for the status or the type.
+    """
     found = ReportColumns.objects.filter(job_type=job_type, headings=_kind_of_file(described)).first()
-    return Columns(**found.chosen) if found and "kinds" in found.chosen else None
+    if found is None or "kinds" not in found.chosen:
+        return None
+    columns, guess = Columns(**found.chosen), guessed(described)
+    each = zip((columns.status, columns.kind), (guess.status, guess.kind), columns.proposed, strict=True)
+    has_more = any(chosen is None and now not in (None, then, columns.status) for chosen, now, then in each)
+    return None if has_more else columns
 
 
 def compare(
@@ -108,24 +113,25 @@ def compare(
     found, described = find(report), description_of(report)
     if found is None or described is None:
         return False
-    _call("SELECT set_config('statement_timeout', %s, true)", [str(COMPARE_MILLISECONDS)])
-    if not columns.sign and (sign := _sign_of_payments(found, described, lines)) != lines.sign:
+    call("SELECT set_config('statement_timeout', %s, true)", [str(COMPARE_MILLISECONDS)])
+    hits = hits_among_payments(found, lines)
+    if (sign := sign_of_payments(lines, hits, columns, is_camt=described.format.startswith("camt"))) != lines.sign:
         lines = replace(lines, sign=sign)
-    since, until = covers or lines.covers or (None, None)
+    since, until = by_our_clock(covers or lines.covers, lines, hits) or (None, None)
     basis = {
         "confirmed": complete,
         "complete": complete and not described.partial,
         "sign": lines.sign,
         "date_order": lines.date_orders[0] if len(lines.date_orders) == 1 else "",
     }
-    numbers = lines.to_explain(since) if since and complete else []
+    numbers = lines.to_explain(covers[0] if covers else None) if since and complete else []
     joined = [",".join(lines.says), ",".join(map(str, numbers))]  # the driver is slow with long lists
     values = [report, lines.keys, *joined, since, until, json.dumps(columns.stored), json.dumps(basis)]
     sql = (
         "SELECT fencewatch.compare_lines(%s, %b::bytea[], string_to_array(%s, ','), string_to_array(%s, ',')::int[],"
         " %s::timestamptz, %s::timestamptz, %s::jsonb, %s::jsonb)"
     )
-    return bool(_call(sql, values))
+    return bool(call(sql, values))
 
 
 def findings(report: UUID) -> dict[str, int]:
@@ -200,65 +206,9 @@ def _kind_of_file(described: Described) -> bytes:
     return hashlib.sha256(b"2" + described.headings_hash).digest()
 
 
-def _key_column(file: IO[bytes], described: Described, *, job_type: str, tenant: bytes | None) -> int | None:
-    """The column in which the first lines name items. Our keys name each attempt, so they go before references."""
-    rows = list(islice(open_table(file, encoding=described.encoding).rows, KEY_LINES))
-    cells = [(hash_of_key(text), column) for _, fields in rows for column, text in enumerate(fields) if text]
-    lines = lines_of(rows, described, guessed(described))
-    known = _known([key for key, _ in cells], lines, range(len(rows)), job_type=job_type, tenant=tenant)
-    hits = Counter(cells[place][1] for place, _, _ in known)
-    own = Counter(cells[place][1] for place, is_reference, _ in known if not is_reference)
-    return max(hits, key=lambda column: (2 * own[column] + hits[column], -column), default=None)
-
-
-def _sign_of_payments(report: Report, described: Described, lines: Lines) -> int:
-    """The sign that most items have that succeeded in the time of the file. Items with both signs say nothing."""
-    paid = [place for place, meaning in enumerate(lines.meanings) if meaning == "happened"]
-    minus = {lines.keys[place] for place in paid if lines.signs[place] == MINUS}
-    both = {lines.keys[place] for place in paid if lines.signs[place] == PLUS and lines.keys[place] in minus}
-    if minus == both:
-        return PLUS
-    places = list(islice((place for place in paid if lines.keys[place] not in both), SIGN_LINES))
-    tenant = None if report.tenant_digest is None else bytes(report.tenant_digest)
-    known = _known([lines.keys[place] for place in places], lines, places, job_type=report.job_type, tenant=tenant)
-    voters = [place for place, _, has_succeeded in known if has_succeeded]
-    if not voters and described.format.startswith("camt"):  # it marks what went back, so the other lines are payments
-        voters = [place for place, _, _ in known]
-    votes = Counter(lines.signs[places[place]] for place in voters)
-    return MINUS if votes[MINUS] > votes[PLUS] else PLUS
-
-
-def _known(
-    keys: list[bytes], lines: Lines, places: Sequence[int], *, job_type: str, tenant: bytes | None
-) -> list[tuple[int, bool, bool]]:
-    """The keys that name an item from the time of these lines: place, whether by reference, whether it has succeeded."""
-    if len(lines.date_orders) == 1:
-        times = [lines.times[place] for place in places]
-    else:
-        times = [at for place in places for at in lines.moments[4 * place : 4 * place + 2]]
-    times = [at for at in times if not math.isnan(at)]
-    now = datetime.datetime.now(datetime.UTC).timestamp()
-    since, until = (min(times) - 2 * DAY, max(times) + 2 * DAY) if times else (now - 7 * DAY, now)
-    sql = "SELECT place - 1, is_reference, has_succeeded FROM fencewatch.known_keys(%s, %s, %b::bytea[], %s, %s)"
-    return _rows(sql, [job_type, tenant, keys, in_time(since), in_time(until)])
-
-
 def _part(report: UUID, number: int) -> bytes | None:
     found = ReportPart.objects.filter(report_id=report, number=number).first()
     try:
         return None if found is None else unseal(bytes(found.sealed), report=report, number=number)
     except InvalidTag:  # the pages have another secret key now
         return None
-
-
-def _call(sql: str, values: Sequence[Any]) -> Any:
-    """The first value of the answer."""
-    return _rows(sql, values)[0][0]
-
-
-def _rows(sql: str, values: Sequence[Any]) -> list[Any]:
-    """The values go apart from the statement, so that no log shows them with it."""
-    database = connections["default"]
-    database.ensure_connection()
-    with database.wrap_database_errors, psycopg.Cursor(database.connection) as cursor:
-        return cursor.execute(sql, values).fetchall()

@@ -4,17 +4,25 @@ import re
 import unicodedata
 
 _REFUND = (
-    "refund|revers|chargeback|charge back|return|dispute|erstatt|ruckbuch|rucklastschrift|ruckuberweis|ruckzahl|retour"
+    "refund|rever[st]|chargeback|charge back|return|dispute|erstatt|ruckbuch|rucklastschrift|ruckuberweis|ruckzahl|retour"
     "|storn|rembours|reembols|devoluc|rimbors|terugbeta"
 )
-_FEE = r"fees?\b|commission|\btax\b|\binterest\b|gebuhr|entgelt|\bfrais\b|comision|kosten\b"
+_FEE = r"fees?\b|gebuhr|entgelt|\bfrais\b|kosten\b"
+# For a type of line, the first that fits. T0000 to T1299 are PayPal's event codes.
+_KINDS = {
+    "fee": f"{_FEE}|conversion|umrechnung|^t0[12]\\d\\d$",
+    "refund": f"{_REFUND}|fail|void|cancel|reject|declin|ruckgabe|^t1[12]\\d\\d$",
+    "not_known": r"authori|\bhold\b|release|reserve|request|pending|adjust",
+    "payment": "pay|charge|sale|purchase|capture|settled|transfer|disburs|debit|credit|zahlung|uberweisung|lastschrift"
+    "|gutschrift|virement|paiement|pago|betaling|message|sms|mail|^t00\\d\\d$",
+}
 _STATUS = {
     "happened": "paid( out)?|settled|succeeded|success|successful|completed?|delivered|captured|executed|book(ed)?|done|ok"
-    "|bezahlt|gebucht|erfolgreich|abgeschlossen|ausgefuhrt|payee?|reussie?|pagad[oa]|pagat[oa]|betaald",
+    "|posted|bezahlt|(umsatz )?gebucht|erfolgreich|abgeschlossen|ausgefuhrt|payee?|reussie?|pagad[oa]|pagat[oa]|betaald",
     "did_not_happen": "failed|failure|rejected|refused|declined|denied|cancell?ed|error|undelivered|bounced|expired"
     "|fehlgeschlagen|abgelehnt|echouee?|refusee?|fallid[oa]|rechazad[oa]|fallit[oa]|mislukt",
     "neither": "pending|pdng|processing|created|queued|open|scheduled|in transit|submitted|accepted|authori[sz]ed|received"
-    "|sentforsettle|vorgemerkt|ausstehend|en attente|pendiente",
+    "|sentforsettle|(umsatz )?vorgemerkt|ausstehend|en attente|pendiente",
     "refund": f"(partially )?({_REFUND})[a-z]*",
     "fee": f"[a-z ]*({_FEE})",
 }
@@ -33,10 +41,6 @@ def meaning_of(value: str, heading: str = "") -> str:
     return next((meaning for meaning, words in _STATUS.items() if re.fullmatch(words, plain(value))), "")
 
 
-def kind_of(value: str) -> str:
-    """What a type of line probably is: a payment, a refund or a fee."""
-    words = plain(value)
-    # T01xx, T11xx and T12xx are PayPal's event codes for fees, reversals and adjustments.
-    if re.search(f"{_FEE}|^t01\\d\\d$", words):
-        return "fee"
-    return "refund" if re.search(f"{_REFUND}|^t1[12]\\d\\d$", words) else "payment"
+def kind_of(value: str, otherwise: str = "payment") -> str:
+    """What a type of line probably is: payment, refund, fee or not_known."""
+    return next((kind for kind, words in _KINDS.items() if re.search(words, plain(value))), otherwise)

@@ -3,6 +3,7 @@
 from argparse import ArgumentParser
 from dataclasses import replace
 from pathlib import Path
+from tempfile import TemporaryFile
 from typing import Any
 
 from django.conf import settings
@@ -18,9 +19,9 @@ from fencewatch.workitems.models import Report
 from fencewatch.workitems.operations.sentences import why
 from fencewatch.workitems.queries.figures import BadFilter, Filters
 from fencewatch.workitems.reports import reports
-from fencewatch.workitems.reports.columns import read
+from fencewatch.workitems.reports.columns import lines_of
 from fencewatch.workitems.reports.moments import DATE_ORDERS
-from fencewatch.workitems.reports.provider_file import ENCODINGS, Described, describe
+from fencewatch.workitems.reports.provider_file import ENCODINGS, Described, describe, spooled
 from fencewatch.workitems.reports.table import BadFile
 from fencewatch.workitems.states import State
 
@@ -58,18 +59,20 @@ class Command(PlainCommand):
 
     def _compare(self, caller: Caller, options: dict[str, Any]) -> None:
         try:
-            with options["file"].open("rb") as file:
-                described = describe(file, encoding=options["encoding"])
+            with options["file"].open("rb") as file, TemporaryFile() as spool:
+                described = describe(file, encoding=options["encoding"], spool=spool)
                 with caller.context(writes=True) as person:
                     tenant = _tenant(person, options["tenant"])
-                    report = reports.keep(file, described, job_type=options["job_type"], tenant=tenant)
+                    report = reports.keep(
+                        file, described, job_type=options["job_type"], tenant=tenant, rows=spooled(spool)
+                    )
                     columns = reports.remembered(options["job_type"], described)
                 if report is None:
                     raise CommandError(why("not_permitted"))
                 if columns is None:
                     raise CommandError(f"say what its columns mean, once: {settings.URL}/reports/{report}/")
                 columns = replace(columns, date_order=options["date_order"] or columns.date_order)
-                lines = read(file, described, columns)
+                lines = lines_of(spooled(spool), described, columns)
             if len(lines.date_orders) > 1:
                 raise CommandError(
                     "day and month could be swapped in this file. Add --date-order day-first or month-first."
