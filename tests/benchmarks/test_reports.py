@@ -13,5 +13,5 @@ from tests.benchmarks.cells import ROOT
 def test_a_small_file_of_each_format_is_measured() -> None:
     command = [sys.executable, "-m", "tests.benchmarks.reports", "--lines", "100", "--no-refusals"]
     printed = subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, text=True, check=True).stdout
-    for name in ("CSV", "xlsx", "camt.053", "JSON", "JSON Lines"):
+    for name in ("CSV", "xlsx", "camt.053, dense", "JSON", "JSON Lines"):
         assert f"| {name} | 100 |" in printed

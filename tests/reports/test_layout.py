@@ -310,7 +310,7 @@ def test_the_rows_of_a_sheet_may_have_any_length() -> None:
         ["", "op-2", "2.50", "late"],
         ["", "Total", "2.50"],
     ]
-    table = layout.table_of(enumerate(cells, start=1), format="xlsx")
+    table = layout.table_of((row for row in enumerate(cells, start=1) if row[1]), format="xlsx")
     assert list(table.rows) == [(4, ["op-1", "", ""]), (5, ["op-2", "2.50", "late"])]
 
 

@@ -58,6 +58,8 @@ _OF_TRANSACTION = _OF_BOTH | {
     "RmtInf/Strd/CdtrRefInf/Ref": "creditor",
 }
 _AMOUNTS = ("amount", "booked amount", "instructed amount")
+_CURRENCIES = {field: f"currency of {field}" for field in _AMOUNTS}
+_AT_START = {"<entry>", "<transaction>", *_AMOUNTS}
 _TYPES = {  # by the sub-family of the bank transaction code
     **dict.fromkeys(("RRTN", "UPDD", "UPCQ", "UPCT", "ARET"), "return"),
     **dict.fromkeys(("RPCR", "PRDD", "RCDD", "CQRV", "AREV"), "reversal"),
@@ -179,15 +181,19 @@ class _Reader:
             if len(opened) > MOST_DEPTH:
                 raise self._beyond(f"more than {MOST_DEPTH} levels")
             node = self._envelope(name) if opened[-1] is self._outside else _IGNORED
-        elif attributes and node[1] in _AMOUNTS:
-            self._record[f"currency of {node[1]}"] = attributes.get("Ccy", "")
-        elif node[1] == "<entry>":
+        elif node[1] in _AT_START:
+            self._begin(node[1], attributes)
+        opened.append(node)
+
+    def _begin(self, field: str, attributes: dict[str, str]) -> None:
+        if field == "<entry>":
             self._record = self._entry = {}
             self._entry_line = self._line()
-        elif node[1] == "<transaction>":
+        elif field == "<transaction>":
             self._record = {}
             self._transactions.append((self._line(), self._record))
-        opened.append(node)
+        else:
+            self._record[_CURRENCIES[field]] = attributes.get("Ccy", "")
 
     def _envelope(self, name: str) -> _Node:
         """An element above the message: its Document, or what a bank has wrapped around that."""
@@ -263,7 +269,7 @@ def _fields(entry: dict[str, str], transaction: dict[str, str], *, is_alone: boo
     amount = currency = ""
     for field in _AMOUNTS:
         if field in transaction:
-            amount, currency = transaction[field], transaction.get(f"currency of {field}", "")
+            amount, currency = transaction[field], transaction.get(_CURRENCIES[field], "")
             break
     if is_alone and not amount:
         amount, currency = entry.get("amount", ""), entry.get("currency of amount", "")
@@ -271,7 +277,7 @@ def _fields(entry: dict[str, str], transaction: dict[str, str], *, is_alone: boo
     ids = get("end to end", ""), get("instruction", ""), get("transaction", ""), get("bank", ""), get("creditor", "")
     return [
         get("date") or get("value date", ""),
-        *["" if text.upper() in ("NOTPROVIDED", "NONREF") else text for text in ids],
+        *["" if not text or text.upper() in ("NOTPROVIDED", "NONREF") else text for text in ids],
         get("remittance", ""),
         amount,
         currency,

@@ -6,16 +6,15 @@ from array import array
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from functools import lru_cache, partial
-from itertools import batched, chain, repeat
-from operator import itemgetter
+from itertools import batched
 from typing import IO, Any
 
 from fencewatch.workitems.invisible import visible
 from fencewatch.workitems.reports.amounts import MINUS, NO_AMOUNT, PLUS, ZERO, side_of, sign_of
 from fencewatch.workitems.reports.lines import Covered, Lines
-from fencewatch.workitems.reports.moments import moment_of, moments_of
+from fencewatch.workitems.reports.moments import moments_in, moments_of
 from fencewatch.workitems.reports.provider_file import Described, open_table
-from fencewatch.workitems.reports.table import Row
+from fencewatch.workitems.reports.table import BATCH_ROWS, Row
 from fencewatch.workitems.reports.words import kind_of, meaning_of, plain
 
 __all__ = [
@@ -95,14 +94,14 @@ def lines_of(rows: Iterable[Row], described: Described, columns: Columns) -> Lin
     is_prose = columns.kind is not None and _headed(described, "kind", [columns.kind]) is None
     meaning = lru_cache(maxsize=4096)(partial(_meaning, columns, is_prose))
     in_utc = columns.time is not None and "utc" in plain(described.headings[columns.time]).split()
-    for some in batched(rows, 2_000):  # column by column, which takes half the time
+    for some in batched(rows, BATCH_ROWS):  # column by column, which takes half the time
         some_numbers, lines = zip(*some, strict=True)
         numbers.extend(some_numbers)
         keys += map(hash_of_key, _cells(lines, columns.key))
         meanings += map(meaning, _cells(lines, columns.status), _cells(lines, columns.kind))
         amounts = map(sign_of, _cells(lines, columns.amount, otherwise="1"))
         signs.extend(amounts if columns.side is None else map(_sided, amounts, _cells(lines, columns.side)))
-        moments.fromlist(list(chain.from_iterable(map(moment_of, _cells(lines, columns.time), repeat(in_utc)))))
+        moments.fromlist(moments_in(_cells(lines, columns.time), in_utc))
     return Lines(
         numbers=numbers,
         keys=keys,
@@ -210,8 +209,8 @@ def _meaning(columns: Columns, is_prose: bool, status: str, kind: str) -> str:
     return "happened" if columns.status is None else columns.meanings.get(hash_of_value(status), "not_known")
 
 
-def _cells(lines: Sequence[Sequence[str]], column: int | None, otherwise: str = "") -> Iterable[str]:
-    return [otherwise] * len(lines) if column is None else map(itemgetter(column), lines)
+def _cells(lines: Sequence[Sequence[str]], column: int | None, otherwise: str = "") -> list[str]:
+    return [otherwise] * len(lines) if column is None else [fields[column] for fields in lines]
 
 
 def _sided(sign: int, side: str) -> int:

@@ -18,14 +18,12 @@ from fencewatch.workitems.reports.other_lines import Usual
 from fencewatch.workitems.reports.parts import Parts
 from fencewatch.workitems.reports.table import (
     MOST_COLUMNS,
-    MOST_LINES_IN_ALL,
     BadFile,
     Notes,
     Row,
     Table,
     cut_off,
     misfit,
-    too_many_lines,
     too_wide,
 )
 
@@ -45,11 +43,11 @@ def table_of(
 ) -> Table:
     """The table in these lines, which may have any number of fields. Raises: BadFile.
 
-    With a `separator`, they come from a text, where a line with another number of fields may have slipped. Its
-    reader has `tidied` them and left out the empty ones, which it can do faster.
+    Their reader has removed the spaces around fields, and left out the empty lines.
+    With a `separator`, they come from a text, where a line with another number of fields may have slipped.
     `may_be_cut`: that text has no line end after its last line.
     """
-    lines, notes = rows if separator else _filled(rows), Notes()
+    lines, notes = rows, Notes()
     first = list(islice(lines, FIRST_LINES))
     if not first:
         raise BadFile("The file is empty. Download it again from the provider.")
@@ -69,14 +67,6 @@ def tidied(number: int, fields: list[str]) -> list[str]:
     if len(fields) > MOST_COLUMNS and "".join(fields[MOST_COLUMNS:]).strip():
         raise too_wide(number)
     return [*map(str.strip, fields[:MOST_COLUMNS])]
-
-
-def _filled(rows: Iterator[Row]) -> Iterator[Row]:
-    for number, fields in islice(rows, MOST_LINES_IN_ALL):
-        if any(tidy := tidied(number, fields)):
-            yield number, tidy
-    if next(rows, None):
-        raise too_many_lines()
 
 
 class _Layout:

@@ -2,10 +2,13 @@
 
 import datetime
 import math
+import operator
 from array import array
+from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cached_property
+from itertools import compress
 
 from fencewatch.workitems.reports.amounts import MINUS, NO_AMOUNT, PLUS, ZERO
 from fencewatch.workitems.reports.moments import DATE_ORDERS, DAY, in_time
@@ -58,17 +61,12 @@ class Lines:
     @cached_property
     def covers(self) -> Covered | None:
         """The time that the lines cover for certain. Refunds, fees, lines without a key and stray lines stretch nothing."""
-        times, says, keys = self.times, self.says, self.keys
-        places = [
-            place
-            for place, at in enumerate(times)
-            if says[place] not in ("negative", "fee") and keys[place] and not math.isnan(at)
-        ]
-        if not places:
+        counts = (key and says not in ("negative", "fee") for key, says in zip(self.keys, self.says, strict=True))
+        if not (known := sorted(filter(math.isfinite, compress(self.times, counts)))):
             return None
-        first, last = _without_strays(sorted(times[place] for place in places))
-        since = min(times[place] + self.moments[4 * place + 3] for place in places if times[place] >= first)
-        until = max(times[place] - self.moments[4 * place + 2] for place in places if times[place] <= last)
+        first, last = _without_strays(known)
+        since = first + self.moments[4 * self.times.index(first) + 3]
+        until = last - self.moments[4 * self.times.index(last) + 2]
         # A time in the future is a date of another kind, such as when a payment is due. It says nothing about the file.
         is_past = until < datetime.datetime.now(datetime.UTC).timestamp()
         return (in_time(since), in_time(until)) if since < until and is_past else None
@@ -102,13 +100,14 @@ def _without_strays(times: Sequence[float]) -> tuple[float, float]:
     """
     times = times[1:-1] if len(times) >= MANY_LINES else times
     half = len(times) // 2
-    first = min(range(len(times) - half), key=lambda place: times[place + half] - times[place])
+    spans = list(map(operator.sub, times[half:], times))
+    first = spans.index(min(spans))
     last = first + half
     while True:
         reach, before = max(DAY, times[last] - times[first]), (first, last)
-        while first > 0 and times[first] - times[first - 1] <= reach:
-            first -= 1
-        while last < len(times) - 1 and times[last + 1] - times[last] <= reach:
-            last += 1
+        while (further := bisect_left(times, times[first] - reach)) < first:
+            first = further
+        while (further := bisect_right(times, times[last] + reach) - 1) > last:
+            last = further
         if (first, last) == before:
             return times[first], times[last]

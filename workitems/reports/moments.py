@@ -2,14 +2,18 @@
 
 import datetime
 import math
+import operator
 import re
 import unicodedata
+from collections.abc import Sequence
 from functools import lru_cache
+from itertools import chain, repeat
 
 YEARS = range(2000, 9000)  # other times do not pass through PostgreSQL and Python
 DATE_ORDERS = ("day-first", "month-first")
 HOUR, DAY = 3_600, 86_400
 _EPOCH = (datetime.datetime(1970, 1, 1), datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC))  # noqa: DTZ001
+_FIRST, _LAST = (datetime.datetime(year, 1, 1, tzinfo=datetime.UTC).timestamp() for year in (YEARS.start, YEARS.stop))
 _SPREADSHEET_EPOCH = 25_569  # the number of the day 1970-01-01
 _MONTHS = (  # how their names begin in English, German, Dutch, French, Spanish, Italian and Portuguese
     "jan|ene|gen", "fe[bv]", "mar|mrz|maa|mrt", "a[pvb]r", "ma[yig]|mei", "jun|juin|giu",
@@ -35,15 +39,8 @@ def moment_of(text: str, in_utc: bool = False) -> Moment:
     text = text.strip()
     if not 4 < len(text) < 80:
         return NO_MOMENT
-    if len(text) > 14 and (text[4] == "-" or text[8] == "T"):  # the commonest spelling takes the quickest way
-        try:
-            at = datetime.datetime.fromisoformat(text)
-        except ValueError:
-            pass
-        else:
-            has_zone = at.tzinfo is not None
-            seconds = (at - _EPOCH[has_zone]).total_seconds()
-            return _moment(seconds, seconds, in_utc or has_zone) if at.year in YEARS else NO_MOMENT
+    if len(text) > 14 and (text[4] == "-" or text[8] == "T") and (iso := _all_iso([text], in_utc)):
+        return iso[0], iso[1], iso[2], iso[3]
     if ":" in text and (clock := _CLOCK.search(text)):
         return _with_clock(_days_of(f"{text[: clock.start()]} {text[clock.end() :]}"), clock, in_utc)
     if number := _NUMBER.fullmatch(text):
@@ -51,6 +48,16 @@ def moment_of(text: str, in_utc: bool = False) -> Moment:
     if compact := _COMPACT.fullmatch(text):
         return moment_of(f"{compact[1]} {compact[2][:2]}:{compact[2][2:4]}:{compact[2][4:]}", in_utc=in_utc)
     return _moment(*_days_of(text), in_utc, lasts=DAY)
+
+
+def moments_in(texts: Sequence[str], in_utc: bool) -> list[float]:
+    """The numbers of the `Moment` of each text, one after the other."""
+    is_iso = all(len(text) > 14 and text[4] == "-" for text in texts)
+    found = _all_iso(texts, in_utc) if is_iso else None
+    if found is None:
+        once = {text: moment_of(text, in_utc) for text in set(texts)}
+        found = [*chain.from_iterable(map(once.__getitem__, texts))]
+    return found
 
 
 def moments_of(text: str) -> tuple[datetime.datetime, datetime.datetime] | None:
@@ -63,6 +70,19 @@ def moments_of(text: str) -> tuple[datetime.datetime, datetime.datetime] | None:
 def in_time(seconds: float) -> datetime.datetime:
     """Unix seconds as a time in UTC."""
     return datetime.datetime.fromtimestamp(seconds, datetime.UTC)
+
+
+def _all_iso(texts: Sequence[str], in_utc: bool) -> list[float] | None:
+    """The quick way for the commonest spelling. None: not all are ISO 8601, or only some have a zone."""
+    try:
+        times = list(map(datetime.datetime.fromisoformat, texts))
+        has_zone = times[0].tzinfo is not None
+        seconds = list(map(datetime.timedelta.total_seconds, map(operator.sub, times, repeat(_EPOCH[has_zone]))))
+    except (ValueError, TypeError):
+        return None
+    found = [*_moment(0, 0, in_utc or has_zone)] * len(seconds)
+    found[0::4] = found[1::4] = seconds
+    return found if min(seconds) >= _FIRST and max(seconds) < _LAST else None
 
 
 def _moment(day_first: float, month_first: float, has_zone: bool, lasts: float = 0) -> Moment:
@@ -87,9 +107,9 @@ def _counted(whole: str, fraction: str | None, in_utc: bool) -> Moment:
     number = float(f"{whole}.{fraction or 0}")
     if len(whole) > 5:
         seconds = number / 10 ** (len(whole) - 10)
-        return (seconds, seconds, 0, 0) if in_time(seconds).year in YEARS else NO_MOMENT
+        return (seconds, seconds, 0, 0) if _FIRST <= seconds < _LAST else NO_MOMENT
     seconds = round((number - _SPREADSHEET_EPOCH) * DAY)
-    return _moment(seconds, seconds, in_utc, 0 if fraction else DAY) if in_time(seconds).year in YEARS else NO_MOMENT
+    return _moment(seconds, seconds, in_utc, 0 if fraction else DAY) if _FIRST <= seconds < _LAST else NO_MOMENT
 
 
 @lru_cache(maxsize=4096)

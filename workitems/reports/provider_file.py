@@ -14,7 +14,7 @@ from typing import IO
 from fencewatch.workitems.reports import camt_file, csv_file, json_file, other_files, xlsx_file
 from fencewatch.workitems.reports.cells import kind_of
 from fencewatch.workitems.reports.charsets import encoding_in
-from fencewatch.workitems.reports.table import MOST_BYTES, MOST_COLUMNS, MOST_LINES, BadFile, Row, Table
+from fencewatch.workitems.reports.table import BATCH_ROWS, MOST_BYTES, MOST_COLUMNS, MOST_LINES, BadFile, Row, Table
 
 ENCODINGS = {
     "": "Recognise it",
@@ -77,7 +77,7 @@ def describe(file: IO[bytes], *, encoding: str = "", spool: IO[bytes] | None = N
 
     sample: list[Row] = []
     count = 0
-    for some in batched(table.rows, 200):
+    for some in batched(table.rows, BATCH_ROWS):
         sample += some[: SAMPLE_LINES - len(sample)]
         count += len(some)
         if spool is not None:

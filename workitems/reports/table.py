@@ -11,6 +11,7 @@ MOST_LINES_IN_ALL = 1_100_000  # with empty ones; a spreadsheet may save all of 
 MOST_SKIPPED = 50_000
 MOST_COLUMNS = 200
 MOST_SKIPPED_SHOWN = 20
+BATCH_ROWS = 200  # more at a time would wake the garbage collector
 
 type Row = tuple[int, list[str]]
 """The number by which a person finds a line in the file, and its fields."""

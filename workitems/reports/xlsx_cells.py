@@ -70,9 +70,9 @@ def main(most_bytes: int) -> None:
         sheets.sort(key=lambda sheet: (sheet.name in hidden, sheet.width < 3, -sheet.height * sheet.width**2))
         _send([(sheet.name, sheet.width, sheet.height) for sheet in sheets])
         for sheet in sheets:
-            filled = (row for row in enumerate(sheet.iter_rows(), start=1) if row[1].count("") < len(row[1]))
-            for rows in batched(filled, 200):
-                _send([(n, [v if type(v) is str else _TEXTS[type(v)](v) for v in values]) for n, values in rows])
+            texts = ([v.strip() if type(v) is str else _TEXTS[type(v)](v) for v in row] for row in sheet.iter_rows())
+            for rows in batched((row for row in enumerate(texts, start=1) if any(row[1])), 200):
+                _send([*rows])
             _send([])
     except BaseException as error:  # noqa: BLE001  # a panic in Rust is no Exception
         sys.exit(TOO_LARGE if isinstance(error, MemoryError) or "limit exceeded" in str(error) else UNREADABLE)
