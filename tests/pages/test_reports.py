@@ -119,10 +119,10 @@ def test_what_an_earlier_release_remembered_or_found_is_asked_again(
         address = f"/reports/{report_of(compare(ada, send(ada, provider_file(lines)), complete='on'))}/"
     each_line_happened = '{"key": 1, "status": null, "amount": 2, "time": 0, "meanings": {}}'
     superuser.execute("UPDATE report SET basis = NULL, chosen = %s", [each_line_happened])
-    superuser.execute("UPDATE report_columns SET chosen = %s", [each_line_happened])
+    superuser.execute("UPDATE report_columns SET chosen = %s", [each_line_happened.replace("null", "3")])
     superuser.execute(
-        "INSERT INTO report_columns SELECT job_type, sha256(%s), chosen, chosen_by FROM report_columns",
-        ["\x1f".join(HEADINGS).encode()],
+        "INSERT INTO report_columns SELECT job_type, sha256(%s), %s, chosen_by FROM report_columns",
+        ["\x1f".join(HEADINGS).encode(), each_line_happened],
     )
     assert "say first what the columns" in text(ada.post(address + "verdicts/", follow=True))
     for page in (ada.get(address), send(ada, provider_file(lines))):
