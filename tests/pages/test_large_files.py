@@ -43,7 +43,12 @@ def test_a_large_file_is_read_in_bounded_memory(
 ) -> None:
     keys = unknown_payments(superuser, tenants[0], "op-1", "op-2")
     others = (hashlib.sha256(str(number).encode()).hexdigest() for number in range(count - 3))
-    lines = [(*each, PADDING) for each in covering(line(keys["op-1"]), *(line(key, "failed") for key in others))]
+    lines = [
+        (*each, PADDING)
+        for each in covering(
+            line(keys["op-1"]), *(line(key, "failed", hours=n % 23 - 11) for n, key in enumerate(others))
+        )
+    ]
     file = provider_file(lines, headings=("created", "key", "amount", "status", "note"))
     before = most_memory(pages)
     sent = client.post("/reports/", data={"type": "test.job", "end": "yes", **token(client)}, files={"file": file})
