@@ -135,7 +135,8 @@ def test_passwords_keys_and_settings_stay_and_a_second_call_changes_nothing(upgr
     assert "FENCEWATCH_BIND" not in written
     before = shop.everything()
     assert "Ready." in shop.new("setup")
-    before[0]["server_run"][-1]["seen_at"] = ANY  # set-up checks in, as each process does
+    # Set-up checks in, as each process does. After some seconds, that makes a new high-water mark.
+    before[0]["server_run"][-1] |= dict.fromkeys(("seen_at", "serial", "changes"), ANY)
     assert shop.everything() == before
 
 
