@@ -126,8 +126,8 @@ def why_not_absent(report: Report, described: Described, *, flag: str = "") -> l
         more = basis["unexplained"] - len(first)
         doubts.append(
             f"No item was found for {_lines(first)}{f' and {more:,} more' if more else ''}. A key may be empty, cut off or"
-            " changed by a spreadsheet, or be the provider’s id of a payment whose answer was lost. If such lines"
-            " are no payments, say so by their type."
+            " changed by a spreadsheet, or be the provider’s id of a payment whose answer was lost. The lines may"
+            " also be of a tenant that you do not see. If they are no payments, say so by their type."
         )
     if not doubts and not basis["has_payment"]:
         doubts.append("The file lists no payment of a known item. It may be filtered, or the file of another account.")
