@@ -39,7 +39,7 @@ def with_codes(text: str) -> str:
 
 
 def misleading_in(text: str) -> str:
-    """What makes a new id differ from the one that a person means, in words that follow "has". Empty: nothing.
+    """The first invisible or misleading character of a new id, in words that follow "has". Empty: nothing.
 
     It is not removed, because a program may have stored the id with it. Without it, that id would seem to be free.
     """

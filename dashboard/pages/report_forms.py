@@ -52,7 +52,7 @@ def _column(label: str) -> forms.TypedChoiceField:
 
 
 class ColumnsForm(forms.Form):
-    """What the columns of one file mean, and each value of its status and of its type."""
+    """The form that maps a report's columns, and each value of its status and type columns, to a meaning."""
 
     key = forms.TypedChoiceField(label="Idempotency key, or the provider’s reference", coerce=int)
     status = _column("Status")

@@ -145,7 +145,7 @@ def measure(write: Writer) -> dict[str, Any]:
         with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
             while process.poll() is None:
                 peak = max(peak, megabytes(process.pid))
-                time.sleep(0.01)
+                time.sleep(0.01)  # the interval at which memory is sampled
             if process.returncode:
                 sys.exit(f"The reader ended with the code {process.returncode}.")
             return json.load(process.stdout) | {"memory": peak, "size": os.path.getsize(file.name) / 1e6}

@@ -80,7 +80,7 @@ def note_references(superuser: Any, references: Mapping[str, str]) -> None:
 
 
 def findings_by_operation(superuser: Any, report: object) -> dict[str, str]:
-    """What a file says about each item."""
+    """The finding of a report for each item, by its operation id."""
     return dict(
         superuser.execute(
             "SELECT k.operation_id, i.finding FROM report_item i JOIN item_key k USING (op_digest) WHERE report_id = %s",

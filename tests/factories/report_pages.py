@@ -20,7 +20,7 @@ def report_of(page: Any) -> str:
 
 
 def form_of(page: Any) -> dict[str, str]:
-    """What the form of the columns sends if nothing is changed."""
+    """The POST data of the column form with its preselected values."""
     body = page.content.decode()
     form = body[body.index('class="report-form"') :]
     chosen = {

@@ -82,7 +82,7 @@ def test_without_a_recognised_status_the_form_asks(ada: Any, superuser: Any, ten
 
 
 def test_another_type_gets_its_values_first_and_the_rest_stays(ada: Any, superuser: Any, tenants: Any) -> None:
-    """What this job type does is a refund."""
+    """For a job type that sends refunds, the person maps the type "refund" to the job's own effect."""
     keys = unknown_payments(superuser, tenants[0], "op-1")
     asked = send(
         ada, provider_file([(keys["op-1"], "gone", "refund", "fee")], headings=("key", "status", "what", "type"))

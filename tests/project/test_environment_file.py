@@ -37,13 +37,13 @@ def by_shell(shell: str, file: Path) -> dict[str, str]:
 
 
 def written_earlier(variables: dict[str, str]) -> str:
-    """What set-up wrote up to the release fab2b3e8."""
+    """The file's text as set-up wrote it up to the release fab2b3e8."""
     lines = (f'{name}="{value}"\n' if " " in value else f"{name}={value}\n" for name, value in variables.items())
     return EARLIER + "".join(lines)
 
 
 def read_earlier(text: str) -> dict[str, str]:
-    """What that release reads. It fails for any other line."""
+    """The variables as that release parses them. It fails for any other line."""
     of_list, of_word = r'(FENCEWATCH_(?:OTHER_DATABASES|REPLICAS))="?([^"]*)"?', r"(FENCEWATCH_[A-Z_]+)=(\S*)"
     lines = (line.strip() for line in text.splitlines() if line.strip() and not line.startswith("#"))
     return dict((re.fullmatch(of_list, line) or re.fullmatch(of_word, line)).groups() for line in lines)

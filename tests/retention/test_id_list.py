@@ -12,7 +12,7 @@ IDS = ["loan-31", "loan-32"]
 
 
 def reached(content: str | bytes, *stored: str) -> tuple[list[str], list[str]]:
-    """What the database takes of a list if it has these ids, and what is said about the other lines."""
+    """The ids that a list matches if these are stored, and the remarks on its other lines."""
     listed = id_list.read(io.BytesIO(content.encode() if isinstance(content, str) else content))
     taken = {one.line: next((form for form in one.forms if form in stored), None) for one in listed}
     unknown = [one.line for one in listed if taken[one.line] is None and not one.is_layout]

@@ -48,7 +48,7 @@ def first_fault(body: bytes) -> Place | None:
 
 
 def is_too_deep(body: bytes) -> bool:
-    """Whether objects and arrays are nested deeper than LIMIT_DEPTH."""
+    """True if objects and arrays are nested deeper than LIMIT_DEPTH."""
     return _offset_of(body, "depth") is not None
 
 

@@ -81,7 +81,7 @@ def needed_by(process: str, variables: Mapping[str, str]) -> dict[str, str]:
 
 
 def can_hold(value: str) -> bool:
-    """Whether a line of the file can hold this value."""
+    """True if a line of the file can hold this value."""
     return not re.search(r"[\n\r\0\ud800-\udfff]", value)
 
 

@@ -96,7 +96,7 @@ def variables_of(text: str) -> dict[str, str]:
 
 
 def is_earlier_heading(line: Line) -> bool:
-    """Whether this line says that an earlier release wrote the file."""
+    """True if this line says that an earlier release wrote the file."""
     return " ".join(visible(line.before).split()) == EARLIER_HEADING
 
 

@@ -85,7 +85,7 @@ def table_of(file: IO[bytes], encoding: str) -> Table:
 
 
 def _tree(part: str, namespace: str) -> _Node:
-    """What is read below the element of the message."""
+    """The tree of the XML elements that are read, below the message's element."""
     entry, transaction = f"{part}/Ntry", f"{part}/Ntry/NtryDtls/TxDtls"
     fields = {
         part: "<statement>",

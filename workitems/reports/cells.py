@@ -1,4 +1,4 @@
-"""What the text of one cell looks like, and the words by which reports mark their headings, totals and notes.
+"""The classification of a cell's text, and the words by which reports mark their headings, totals and notes.
 
 This is enough to tell the lines of a file apart. It says nothing about the value of a date or an amount.
 """
@@ -71,7 +71,7 @@ _HEADING = re.compile(
 
 
 def kind_of(text: str) -> Kind:
-    """What a text without spaces around it looks like."""
+    """Classify a stripped text as a date, an amount, a number, a key or other text."""
     if not text:
         return ""
     if len(text) > _LONGEST or (text.isalpha() and len(text) < 32):
@@ -92,7 +92,7 @@ def kind_of(text: str) -> Kind:
 
 
 def says(words: re.Pattern[str], text: str) -> bool:
-    """Whether the whole of a short text is these words."""
+    """True if the pattern matches the whole of a short text."""
     return len(text) <= 80 and words.fullmatch(text) is not None
 
 
@@ -102,7 +102,7 @@ def may_name_a_total(fields: list[str]) -> bool:
 
 
 def is_usual_heading(text: str) -> bool:
-    """Whether reports often call a column so."""
+    """True if the text is a common column heading."""
     if len(text) > 60 or _DIGIT.search(text):
         return False
     return _HEADING.search(_CAMEL.sub(" ", text).lower()) is not None

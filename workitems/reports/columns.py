@@ -1,4 +1,4 @@
-"""What the columns of a provider's file mean: the key, the status and the type with their values, the amount, the time."""
+"""The column mapping of a report (key, status, type, amount, time): how it is guessed, and applied to rows."""
 
 import hashlib
 import re
@@ -167,7 +167,7 @@ def guessed(described: Described) -> Columns:
 
 
 def guessed_kinds(described: Described, column: int) -> dict[str, str]:
-    """What the values of a column probably are as types. Among several types, a strange one is not taken for a payment."""
+    """Guess the type of each value of a column. Among several types, an unknown one is not taken for a payment."""
     values = described.values[column] or ()
     is_strict = len(values) > 1 and _headed(described, "kind", [column]) is not None
     return {hash_of_value(value): kind_of(value, "not_known" if is_strict else "payment") for value in values}

@@ -1,4 +1,4 @@
-"""Which of the first lines of a file has the headings."""
+"""Detection of the header row among the first lines of a file."""
 
 import re
 from collections.abc import Sequence
@@ -30,7 +30,7 @@ def weight(fields: Sequence[str]) -> int:
 
 
 def is_summary(fields: Sequence[str]) -> bool:
-    """Whether these are the headings of a small table of totals or balances, which no column of references has."""
+    """True if these are the headings of a small table of totals or balances, which no column of references has."""
     names = "|".join(fields).lower()
     return not _REFERENCES.search(names) and bool(
         _SUMMARY.search(names) or (_TOTAL.search(names) and not _TIME.search(names))
@@ -79,7 +79,7 @@ def _is_like_those_below(fields: Sequence[str], below: Sequence[Row]) -> bool:
 
 
 def _form(text: str) -> str:
-    """What keys of one provider share: the prefix, or else the length."""
+    """The shape that keys of one provider share: the prefix, or else the length."""
     prefix = re.match(r"[A-Za-z]{1,8}[-_]|[A-Za-z]{1,8}(?=\d+$)", text)
     if " " in text or not (re.search(r"\d", text) or re.search(r"_.*[a-z][A-Z]", text[:40])):
         return ""

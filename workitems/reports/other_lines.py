@@ -24,7 +24,7 @@ _INSTEAD = {  # what a column may have beside its usual kind
 
 
 class Usual:
-    """What most rows of a table have in each column. A kind is empty if most of them have nothing there."""
+    """The usual kind of cell in each column of a table. A kind is empty if most of them have nothing there."""
 
     def __init__(self, rows: Sequence[Sequence[str]], width: int) -> None:
         most = sorted(sum(map(bool, fields)) for fields in rows)[-1:]
@@ -42,14 +42,14 @@ class Usual:
         self._keys = [column for column in self.filled if self.kinds[column] == "key"][:3]
 
     def fits(self, fields: Sequence[str]) -> bool:
-        """Whether a line with more or fewer fields than usual has its dates and amounts in their columns."""
+        """True if a line with more or fewer fields than usual has its dates and amounts in their columns."""
         pairs = [(usual, kind_of(text)) for usual, text in zip(self.kinds, fields, strict=False) if text]
         return 2 * len(pairs) > max(len(self.filled), 2) and all(
             kind in _INSTEAD.get(usual, (kind,)) for usual, kind in pairs
         )
 
     def is_title(self, fields: Sequence[str], *, is_in_table: bool = False) -> bool:
-        """Whether a line is no payment, of this table or of another. `is_in_table`: other headings are above it."""
+        """True if a line is no payment, of this table or of another. `is_in_table`: other headings are above it."""
         texts = list(filter(None, fields))
         kinds = list(map(kind_of, texts))
         if self._is_alike(fields) and not (texts[0].endswith(":") or self.total(fields)):
@@ -88,7 +88,7 @@ class Usual:
         return ""
 
     def is_note(self, fields: Sequence[str], *, is_short: bool) -> bool:
-        """Whether a line below the headings is a comment, a footer or another remark. `is_short`: it lacks fields."""
+        """True if a line below the headings is a comment, a footer or another remark. `is_short`: it lacks fields."""
         cells = self._cells(fields)
         usual, kind, first = cells[0]
         if self._is_alike(fields) or self._has_key(cells[1:]):
@@ -110,19 +110,19 @@ class Usual:
         return len(cells) == 2 and usual == "date" and bool(fields[1]) and cells[1][0] != "key" and len(self.filled) > 3
 
     def may_be_a_sum(self, fields: Sequence[str]) -> bool:
-        """Whether a line may belong to a summary that has headings of its own."""
+        """True if a line may belong to a summary that has headings of its own."""
         in_place = {kind for usual, kind, _ in self._cells(fields) if kind == usual != "text"}
         return not self._is_alike(fields) and "key" not in in_place and not ("date" in in_place and len(in_place) > 1)
 
     def has_units(self, fields: Sequence[str]) -> bool:
-        """Whether a line has only units such as `EUR` or `(UTC)`, one of them where rows have a value."""
+        """True if a line has only units such as `EUR` or `(UTC)`, one of them where rows have a value."""
         cells = self._cells(fields)
         return all(_UNIT.fullmatch(text) for _, _, text in cells) and any(
             usual in ("date", "amount", "number") for usual, _, _ in cells
         )
 
     def has_key(self, fields: Sequence[str]) -> bool:
-        """Whether a line has a key in a column of keys."""
+        """True if a line has a key in a column of keys."""
         return "key" in [kind_of(fields[column]) for column in self._keys if column < len(fields)]
 
     def is_plain(self, fields: list[str]) -> bool:
@@ -147,7 +147,7 @@ class Usual:
         return any(kind == "key" and (usual == "key" or _LONG_KEY.search(text)) for usual, kind, text in cells)
 
     def _is_alike(self, fields: Sequence[str]) -> bool:
-        """Whether a line has a value of the usual kind wherever rows have one."""
+        """True if a line has a value of the usual kind wherever rows have one."""
         return bool(self.values) and all(
             column < len(fields) and kind_of(fields[column]) == self.kinds[column] for column in self.values
         )

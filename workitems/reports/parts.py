@@ -1,4 +1,4 @@
-"""What titles and footers say about a file being only a part of the export."""
+"""Detection of a partial export from its titles and footers, such as "page 1 of 2"."""
 
 import re
 from collections.abc import Sequence

@@ -17,7 +17,7 @@ _COUNTS = {"SC": "SH", "RC": "RH", "FF": "FH"}  # each counts the rows since tha
 
 
 def are_in(first: Sequence[Row]) -> bool:
-    """Whether the first lines of a file have record types."""
+    """True if the first lines of a file have record types."""
     types = [_typed(fields)[0] for _, fields in first[:30]]
     return len({*_HEADERS, "CH", "SB"} & {*types}) > 2 or types[:2] in (["CH", "SB"], ["FH", "SB"])
 

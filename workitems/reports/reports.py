@@ -89,7 +89,7 @@ def copy_to(file: IO[bytes], report: UUID) -> None:
 
 
 def remembered(job_type: str, described: Described) -> Columns | None:
-    """What somebody chose for the last file with the same headings.
+    """The column mapping that was saved for the last file with the same headings.
 
     None also if that was under earlier rules, or if only this file shows a column for the status or the type.
     """
@@ -202,7 +202,7 @@ def evidence_of(report: Report) -> str:
 
 
 def _kind_of_file(described: Described) -> bytes:
-    """What the choice of columns is remembered by. Pages of schema 5 and before use the bare hash, for their own."""
+    """The key of a saved column mapping. Pages of schema 5 and before use the bare hash, for their own."""
     return hashlib.sha256(b"2" + described.headings_hash).digest()
 
 

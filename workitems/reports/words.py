@@ -35,12 +35,12 @@ def plain(text: str) -> str:
 
 
 def meaning_of(value: str, heading: str = "") -> str:
-    """What a status probably means; empty: no idea."""
+    """Guess the meaning of a status value; empty: it is no known word."""
     if (plain(heading), plain(value)) == ("reporting category", "charge"):  # Stripe's balance lists only what is booked
         return "happened"
     return next((meaning for meaning, words in _STATUS.items() if re.fullmatch(words, plain(value))), "")
 
 
 def kind_of(value: str, otherwise: str = "payment") -> str:
-    """What a type of line probably is: payment, refund, fee or not_known."""
+    """Guess the type of a line: payment, refund, fee or not_known."""
     return next((kind for kind, words in _KINDS.items() if re.search(words, plain(value))), otherwise)

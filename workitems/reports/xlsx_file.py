@@ -106,7 +106,7 @@ def _quoted(name: str) -> str:
 
 
 def _messages(file: IO[bytes]) -> Generator[Any]:
-    """What `xlsx_cells.py` writes. The program ends when this generator is closed."""
+    """The messages that `xlsx_cells.py` writes. The program ends when this generator is closed."""
     command = [sys.executable, "-P", xlsx_cells.__file__, str(MOST_MEMORY_BYTES)]
     with _archive(file) as archive, subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as program:
         assert program.stdin

@@ -67,7 +67,7 @@ class Listed:
 
 @dataclass(frozen=True, slots=True)
 class Remark:
-    """What became of a line. It has a raw id, so it is only for the person who gave the list."""
+    """A remark on one line of the list. It has a raw id, so it is only for the person who gave the list."""
 
     line: int
     shown: str  # without control characters and invisible ones
