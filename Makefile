@@ -60,7 +60,7 @@ bench-watch: venv ## measure `fencewatch watch` on ten million rows: 7 minutes, 
 bench-reports: venv ## measure the reading of providers' reports in each format: three minutes; ARGS="--lines 50000" is quicker
 	@exec $(PYTHON) -m tests.benchmarks.reports $(ARGS)
 
-sizing: venv ## measure what one item costs, for docs/sizing.md: ten minutes, 10 GB of disk; ARGS="--sizes 10000" is quicker
+sizing: venv ## measure what one item costs, for docs/scale/sizing.md: ten minutes, 10 GB of disk; ARGS="--sizes 10000" is quicker
 	@exec $(PYTHON) -m tests.benchmarks.sizing $(ARGS)
 
 # The other queues have an environment of their own, since their packages need other versions of ours.

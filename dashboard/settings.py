@@ -1,4 +1,4 @@
-"""All settings. They come from environment variables, and docs/configuration.md is made from their descriptions.
+"""All settings. They come from environment variables, and docs/reference/configuration.md is made from their descriptions.
 
 If a variable is missing or invalid, the process does not start. Give each process only the database URLs that it needs:
 

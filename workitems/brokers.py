@@ -1,7 +1,7 @@
 """Connections to Redis and RabbitMQ. Over TLS the certificate must be trusted, and valid for the address's host.
 
 By default kombu checks no certificate of Redis, and no host name of RabbitMQ. Options `ssl_…` in the address take
-precedence. See docs/messages.md, "TLS".
+precedence. See docs/guides/messages.md, "TLS".
 """
 
 import ssl

@@ -1,6 +1,6 @@
 """Readers of environment variables. An invalid value raises an error that names the variable, but not its value.
 
-`about` says which processes use a variable and what it means. docs/configuration.md is made from these texts.
+`about` says which processes use a variable and what it means. docs/reference/configuration.md is made from these texts.
 """
 
 import os

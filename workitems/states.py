@@ -72,7 +72,7 @@ A release without attempts left is recorded as `fail` or `park`.
 
 
 class Target(StrEnum):
-    """The kind of system in which the side effect happens. See docs/concepts.md, "Target types"."""
+    """The kind of system in which the side effect happens. See docs/start/concepts.md, "Target types"."""
 
     A = "A"
     B = "B"

@@ -1,6 +1,6 @@
 """Export of traces: a process sends its spans to the collector that OpenTelemetry's own variables name.
 
-Without them, OpenTelemetry is not even imported. See docs/traces.md.
+Without them, OpenTelemetry is not even imported. See docs/operate/traces.md.
 """
 
 import atexit

@@ -1,4 +1,4 @@
-"""Traces: the spans of an item, by OpenTelemetry. docs/traces.md lists them.
+"""Traces: the spans of an item, by OpenTelemetry. docs/operate/traces.md lists them.
 
 There are spans only in a process that has loaded OpenTelemetry and has a TracerProvider: that of the project, or the
 one that `trace_export` makes. In all others, each function here only looks up a module.

@@ -1,4 +1,4 @@
-"""Which server a context reads: the replica of its database, or the primary. See docs/replicas.md.
+"""Which server a context reads: the replica of its database, or the primary. See docs/scale/replicas.md.
 
 Only contexts inside `reading` use a replica, because only these can be repeated if it fails.
 """

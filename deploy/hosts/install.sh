@@ -1,5 +1,5 @@
 #!/bin/sh
-# Puts the files of this folder in their places, for one kind of host. It starts nothing. See docs/many-hosts.md.
+# Puts the files of this folder in their places, for one kind of host. It starts nothing. See docs/scale/many-hosts.md.
 set -eu
 here=$(dirname "$0")
 kind=${1:-}

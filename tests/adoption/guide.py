@@ -1,4 +1,4 @@
-"""The commands and the TOML file of docs/adoption.md, and a person who follows that page in a browser."""
+"""The commands and the TOML file of docs/migrate/adoption.md, and a person who follows that page in a browser."""
 
 import re
 from dataclasses import dataclass
@@ -10,7 +10,7 @@ from tests.adoption.node_team import Program, Team
 from tests.fixtures.processes import ROOT, WAIT_SECONDS, wait_until
 from tests.fixtures.stripe_mock import SECRET_KEY
 
-TEXT = (ROOT / "docs/adoption.md").read_text()
+TEXT = (ROOT / "docs/migrate/adoption.md").read_text()
 COMMANDS = "".join(re.findall(r"^```sh\n(.*?)^```", TEXT, re.MULTILINE | re.DOTALL)).splitlines()
 INSTALL, WATCH, DRY_RUN, ADOPT, WEB, KEEPER, UNDO = COMMANDS
 ((FILE_NAME, FILE),) = re.findall(r"`([\w-]+\.toml)`:\n\n```toml\n(.*?)^```", TEXT, re.MULTILINE | re.DOTALL)

@@ -1,4 +1,4 @@
-"""The page `docs/adoption.md`, followed word by word by a team whose Node.js workers are frozen and killed."""
+"""The page `docs/migrate/adoption.md`, followed word by word by a team whose Node.js workers are frozen and killed."""
 
 import signal
 from collections.abc import Callable, Iterator

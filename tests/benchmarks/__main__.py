@@ -1,4 +1,4 @@
-"""The command behind `make bench`: it measures Fencewatch and other queues in turn. See docs/benchmarks.md."""
+"""The command behind `make bench`: it measures Fencewatch and other queues in turn. See docs/reference/performance.md."""
 
 import argparse
 import os

@@ -1,4 +1,4 @@
-"""The command behind `make bench-reports`: time and memory for each format, and the time to refuse. See docs/reports.md."""
+"""The command behind `make bench-reports`: time and memory for each format, and the time to refuse. See docs/guides/reports.md."""
 
 import argparse
 import contextlib

@@ -1,4 +1,4 @@
-"""The command behind `make bench-watch`: first page, memory, and the cost for the workers. See docs/watch.md."""
+"""The command behind `make bench-watch`: first page, memory, and the cost for the workers. See docs/migrate/watch.md."""
 
 import argparse
 import contextlib

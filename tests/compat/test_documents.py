@@ -1,11 +1,15 @@
-"""docs/old-spellings.md has a row for each entry in the tables of the package."""
+"""docs/reference/old-spellings.md has a row for each entry in the tables of the package."""
 
 from fencewatch.compat import commands, names, routes, variables
 from tests.fixtures.processes import ROOT
 
 
 def test_the_page_has_each_old_spelling_beside_its_new_one() -> None:
-    rows = [line.split("|")[1:3] for line in (ROOT / "docs/old-spellings.md").read_text().splitlines() if "| " in line]
+    rows = [
+        line.split("|")[1:3]
+        for line in (ROOT / "docs/reference/old-spellings.md").read_text().splitlines()
+        if "| " in line
+    ]
     pairs = [
         *variables.RENAMED.items(),
         *((old, "") for old in variables.IGNORED),

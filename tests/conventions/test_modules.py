@@ -46,10 +46,12 @@ def test_public_names_are_documented() -> None:
 
 
 def test_every_state_has_a_next_owner_and_a_row_in_the_documents() -> None:
-    states = (ROOT / "docs/verbs.md").read_text()
+    states = (ROOT / "docs/reference/states-and-actions.md").read_text()
     for state in State:
         assert next_owner(state, owner="a", producer_team="b", system_owner="c")
-        assert re.search(rf"^\| `{state}` \|", states, re.MULTILINE), f"docs/verbs.md has no row for {state}"
+        assert re.search(rf"^\| `{state}` \|", states, re.MULTILINE), (
+            f"docs/reference/states-and-actions.md has no row for {state}"
+        )
 
 
 def test_every_target_type_has_a_name_and_a_duplicate_risk_that_promises_too_little() -> None:
@@ -59,9 +61,9 @@ def test_every_target_type_has_a_name_and_a_duplicate_risk_that_promises_too_lit
 
 
 def test_the_documents_name_every_folder() -> None:
-    page = (ROOT / "docs/architecture.md").read_text()
+    page = (ROOT / "docs/internals/architecture.md").read_text()
     for top in FOLDERS:
         for folder in sorted({path.parent for path in (ROOT / top).rglob("*.py")} - {ROOT / top}):
             relative = str(folder.relative_to(ROOT))
             if not any(part in {"commands", "management", "migrations", "templatetags"} for part in folder.parts):
-                assert f"`{relative}/`" in page, f"docs/architecture.md does not name {relative}/"
+                assert f"`{relative}/`" in page, f"docs/internals/architecture.md does not name {relative}/"

@@ -1,4 +1,4 @@
-"""The steps of docs/cutover.md, as a reader does them."""
+"""The steps of docs/migrate/cutover.md, as a reader does them."""
 
 import re
 import sys
@@ -26,7 +26,7 @@ def test_the_steps_lead_from_the_task_to_the_job(
     sent: Callable[[], list[tuple[str, Any]]],
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    page = (Path(__file__).parents[2] / "docs/cutover.md").read_text()
+    page = (Path(__file__).parents[2] / "docs/migrate/cutover.md").read_text()
     monkeypatch.setattr(shop.app.conf, "broker_url", broker.url)
     monkeypatch.setattr(celery_task, "_lines", {})
     before = current_app._get_current_object()

@@ -150,7 +150,7 @@ def test_after_the_switch_it_still_takes_two_persons_to_run_again_what_celery_ma
 def test_after_the_second_cut_over_the_provider_is_asked_within_a_day(
     tenants: tuple[str, str], refund: Job, superuser: Any, hours: int, asked: int
 ) -> None:
-    """docs/cutover.md: later, a person asks."""
+    """docs/migrate/cutover.md: later, a person asks."""
     switch(to_old=False)
     enqueue(refund, tenants[0])
     (claim,) = protocol.claim(job_type="shop.refund", worker="host/1/aaaa", fingerprint=refund.definition.fingerprint)

@@ -6,7 +6,7 @@ import re
 from fencewatch.workitems import environment
 from tests.docs.pages import ROOT, put_between
 
-PAGE = ROOT / "docs/configuration.md"
+PAGE = ROOT / "docs/reference/configuration.md"
 VARIABLE = re.compile(r"""["'{]((?:FENCEWATCH|CELERY)_[A-Z_]+)\b""")
 SOURCES = ("deploy/*.py", "deploy/*.sh", "workitems/**/*.py", "dashboard/**/*.py")
 

@@ -4,7 +4,7 @@ import re
 
 from tests.docs.pages import ROOT
 
-PAGE = ROOT / "docs/demands.md"
+PAGE = ROOT / "docs/internals/requirements.md"
 ROW = re.compile(r"^\| (?!demand|---)(.+) \| (.+) \|$", re.MULTILINE)
 LINK = re.compile(r"\[([^]]+)\]\(([^)]+)\)")
 

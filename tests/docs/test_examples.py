@@ -61,7 +61,7 @@ def payments() -> Iterator[tuple[str, type[Payments]]]:
 @pytest.fixture
 def example(database: Any, payments: tuple[str, type[Payments]]) -> Iterator[dict[str, Any]]:
     """The names that the example of the long form defines. Only the provider's address is replaced in it."""
-    page = (ROOT / "docs/job-types.md").read_text().partition("## Choose the target type")[0]
+    page = (ROOT / "docs/guides/job-types.md").read_text().partition("## Choose the target type")[0]
     blocks = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
     assert len(blocks) == 2
     job_type_table.forget()
@@ -116,16 +116,16 @@ def test_the_readme_shows_the_same_jobs_as_the_page_that_a_shop_follows() -> Non
         tree = ast.parse(re.sub(r'^ +""".*?"""\n', "", jobs, flags=re.MULTILINE))
         return [ast.unparse(node) for node in tree.body]
 
-    assert statements("README.md") == statements("docs/your-project.md")
+    assert statements("README.md") == statements("docs/start/your-project.md")
 
 
 def test_the_examples_for_handlers_and_payloads_run() -> None:
-    for block in re.findall(r"```python\n(.*?)```", (ROOT / "docs/job-types.md").read_text(), re.DOTALL):
+    for block in re.findall(r"```python\n(.*?)```", (ROOT / "docs/guides/job-types.md").read_text(), re.DOTALL):
         exec(block, {})  # noqa: S102 our own page
 
 
 def test_the_example_of_a_backfill_names_the_conflicts(database: Any, tenants: tuple[str, str]) -> None:
-    blocks = re.findall(r"```python\n(.*?)```", (ROOT / "docs/job-types.md").read_text(), re.DOTALL)
+    blocks = re.findall(r"```python\n(.*?)```", (ROOT / "docs/guides/job-types.md").read_text(), re.DOTALL)
     (block,) = (block for block in blocks if "backfill(" in block)
     names: dict[str, Any] = {}
     exec(block, names)  # noqa: S102 our own page
@@ -142,6 +142,6 @@ def test_the_documents_name_every_function_that_locks_an_item_before_it_writes()
         for name, text in zip(parts[1::2], parts[2::2], strict=True):
             locks = re.findall(r"work_item w\b[^;]*?FOR (?:UPDATE|SHARE)(?! TO)[^;\n]*", text)
             found |= {name for lock in locks if "SKIP LOCKED" not in lock}
-    page = " ".join((ROOT / "docs/architecture.md").read_text().split())
+    page = " ".join((ROOT / "docs/internals/architecture.md").read_text().split())
     (names,) = re.findall(r"Nine functions lock the row first and write later in the same transaction:(.*?)\.", page)
     assert found == set(re.findall(r"`(\w+)`", names))

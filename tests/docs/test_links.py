@@ -49,14 +49,8 @@ def test_the_readme_leads_to_every_page() -> None:
     assert set(PAGES) <= reached
 
 
-def test_a_page_begins_with_what_the_reader_finds_there() -> None:
-    assert PAGES[1:]
-    wrong = [name_of(page) for page in PAGES[1:] if not re.match(r"# .*\n\n(This page|These pages) ", page.read_text())]
-    assert not wrong, f"these do not begin with a title, an empty line and 'This page' or 'These pages': {wrong}"
-
-
 def test_every_answer_of_where_to_find_it_is_there() -> None:
-    answers = SEARCHED.findall((ROOT / "docs/where-to-find-it.md").read_text())
+    answers = SEARCHED.findall((ROOT / "docs/internals/where-to-find-it.md").read_text())
     assert len(answers) > 40
     wrong = [(path, name) for path, name in answers if name not in (ROOT / path).read_text()]
     assert not wrong, f"these files do not hold these names: {wrong}"

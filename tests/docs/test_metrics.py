@@ -5,7 +5,7 @@ import os
 from fencewatch.workitems.metrics.exposition import METRICS
 from tests.docs.pages import ROOT, put_between
 
-PAGE = ROOT / "docs/metrics.md"
+PAGE = ROOT / "docs/reference/metrics.md"
 
 
 def table() -> str:

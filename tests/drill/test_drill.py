@@ -143,7 +143,7 @@ def test_a_drill_whose_result_cannot_be_written_does_not_begin(tmp_path: Path, n
 
 def test_without_a_sample_the_command_says_what_to_write(own_job_types: None, database: Any) -> None:
     define(Target.A)
-    with pytest.raises(CommandError, match=re.escape("@drill(...), see docs/drills.md")):
+    with pytest.raises(CommandError, match=re.escape("@drill(...), see docs/guides/drills.md")):
         call_command("drill", "billing.refund", place="tests", yes=True)
 
 
@@ -215,7 +215,7 @@ def test_the_role_that_removes_drills_sees_no_other_presence(superuser: Any) -> 
 
 
 def test_jobs_that_a_drilled_handler_enqueued_are_removed_with_its_tenants(own_job_types: None, database: Any) -> None:
-    """They would otherwise wait for ever, since these tenants take no work any more. docs/drills.md says so."""
+    """They would otherwise wait for ever, since these tenants take no work any more. docs/guides/drills.md says so."""
     items.add_job_type()
     with stand_in(define(Target.A)) as made:
         items.enqueue(made.tenants[0])

@@ -34,7 +34,7 @@ SLOW = """
 operation_prefix = "slow-"
 reconcile.url = "${OTHER_SYSTEM}/{tenant_id}/{operation_id}"
 """
-PAGE = (Path(__file__).parents[2] / "docs/job-types-file.md").read_text()
+PAGE = (Path(__file__).parents[2] / "docs/migrate/job-types-file.md").read_text()
 
 
 @pytest.fixture

@@ -1,4 +1,4 @@
-"""A whole set-up of many hosts, made by the steps of docs/many-hosts.md from the files in deploy/hosts."""
+"""A whole set-up of many hosts, made by the steps of docs/scale/many-hosts.md from the files in deploy/hosts."""
 
 import json
 import os

@@ -1,4 +1,4 @@
-"""Eleven hosts fail in turn, under load. `make hosts` runs this; docs/many-hosts.md has its table."""
+"""Eleven hosts fail in turn, under load. `make hosts` runs this; docs/scale/many-hosts.md has its table."""
 
 import json
 import os
@@ -21,7 +21,7 @@ pytestmark = [pytest.mark.long, pytest.mark.programs]
 RATE = int(os.environ.get("FENCEWATCH_TEST_RATE") or 200)
 AWAY_SECONDS = float(os.environ.get("FENCEWATCH_TEST_AWAY") or 10)
 CHOSEN = os.environ.get("FENCEWATCH_TEST_FAULTS", "").split() or FAULTS
-PAGE = ROOT / "docs/many-hosts.md"
+PAGE = ROOT / "docs/scale/many-hosts.md"
 # After the identity and the effects that pages show, the columns are the fields of an Entry.
 HISTORIES = """
     SELECT i.tenant_id, i.operation_id, coalesce(d.effects, 1), e.verb, e.fence, date_part('epoch', e.at),

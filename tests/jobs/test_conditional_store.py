@@ -493,7 +493,7 @@ def test_a_client_is_accepted_if_the_environment_forbids_repeats(
 def test_a_fence_does_not_hold_in_a_region_that_it_has_not_reached(
     tenants: tuple[str, str], ledger: Ledger, aws_url: str, database: Any
 ) -> None:
-    """The limit of global tables that docs/job-types.md states. The second table is a replica that lags."""
+    """The limit of global tables that docs/guides/job-types.md states. The second table is a replica that lags."""
     access = {"endpoint": aws_url, "access_key": "test", "secret_key": "test"}
     replica = Ledger(dynamodb(region="us-east-1", **access), ledger.table)
     described = ledger.client.describe_table(TableName=ledger.table)["Table"]

@@ -5,7 +5,7 @@
  * Between two steps anybody may pause for any length of time. So a lease may run out at any moment, and no step asks for it.
  *
  * `row` is the item as the database has it. `move(from, verb, to)` marks each arrow of the state machine; a test compares them with
- * workitems/states.py. Comments name the function of the product whose rule a definition repeats. docs/model.md says the rest.
+ * workitems/states.py. Comments name the function of the product whose rule a definition repeats. docs/internals/model.md says the rest.
  *
  *   spin -a -DTARGET=B -DLEFT_OUT=ASK_FIRST protocol.pml && gcc -DSAFETY -o pan pan.c && ./pan -m100000
  *   spin -t -DTARGET=B -DLEFT_OUT=ASK_FIRST protocol.pml        prints the steps to the fault, each with its process

@@ -53,7 +53,9 @@ def test_the_model_has_the_arrows_of_the_table() -> None:
 
 
 def test_the_documents_name_the_verbs_that_lead_out_of_each_state() -> None:
-    rows = re.findall(r"^\| `(\w+)` \| [^|]* \| ([^|]*) \|", (ROOT / "docs/verbs.md").read_text(), re.MULTILINE)
+    rows = re.findall(
+        r"^\| `(\w+)` \| [^|]* \| ([^|]*) \|", (ROOT / "docs/reference/states-and-actions.md").read_text(), re.MULTILINE
+    )
     verbs = {verb for _, verb, _ in TABLE}
     named = {state: verbs & set(re.findall(r"\w+", leaves)) for state, leaves in rows if state in set(State)}
     assert named == {str(state): {verb for before, verb, _ in TABLE if before == state} for state in State}

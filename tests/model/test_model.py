@@ -13,7 +13,7 @@ from tests.fixtures.processes import ROOT
 from tests.fixtures.skips import require
 from tests.model.variants import API, DESIGN, MODEL, NOTHING_KNOWN, VARIANTS, Variant
 
-DOCUMENT = ROOT / "docs" / "model.md"
+DOCUMENT = ROOT / "docs/internals/model.md"
 # The settings that the checker reads from its variable MODEL, in this order, with their defaults.
 SETTINGS = {
     "TARGET": "B",
@@ -68,7 +68,7 @@ def count_states(output: str) -> int:
 
 
 def test_the_full_design_holds_and_takes_every_arrow(checker: Path) -> None:
-    """The numbers of states are those of docs/model.md: Spin counts the same ones on every machine."""
+    """The numbers of states are those of docs/internals/model.md: Spin counts the same ones on every machine."""
     states, never_run = {}, []
     for name, changes in DESIGN.items():
         output = check(checker, changes)

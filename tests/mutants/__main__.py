@@ -1,4 +1,4 @@
-"""The command behind `make mutate` and `make mutate ARGS=workitems/operations/reconcile.sql`. See docs/mutation.md."""
+"""The command behind `make mutate` and `make mutate ARGS=workitems/operations/reconcile.sql`. See docs/internals/mutation.md."""
 
 import argparse
 import hashlib
@@ -84,7 +84,7 @@ def _work(step: str, share: str, ledger: Ledger, mutants: Sequence[Mutant], *, t
 
 
 def _report(ledger: Ledger, mutants: Sequence[Mutant], *, is_all: bool) -> int:
-    """Print the number of mutants and those that no test notices, and compare these with docs/mutation.md."""
+    """Print the number of mutants and those that no test notices, and compare these with docs/internals/mutation.md."""
     found = [(mutant, ledger.findings(mutant.key)) for mutant in mutants]
     refused = [mutant for mutant, findings in found if findings.refused]
     noticed = [mutant for mutant, findings in found if findings.noticed_by and not findings.refused]
@@ -97,7 +97,7 @@ def _report(ledger: Ledger, mutants: Sequence[Mutant], *, is_all: bool) -> int:
         print(f"SURVIVES  {' | '.join(place)}  ({reached})")
     gone = sorted(place for place in argued - surviving.keys() if is_all or place[0] in files)
     for place in gone:
-        print(f"NOT A SURVIVOR ANY MORE, but in docs/mutation.md  {' | '.join(place)}")
+        print(f"NOT A SURVIVOR ANY MORE, but in docs/internals/mutation.md  {' | '.join(place)}")
     print(
         f"{len(mutants)} mutants: {len(noticed)} noticed, {len(surviving)} survive,"
         f" {len(surviving.keys() & argued)} of them with an argument, {len(refused)} refused by PostgreSQL"

@@ -1,9 +1,9 @@
-"""Reads the table in docs/mutation.md. It lists the conditions that may be removed without an effect, and the reasons."""
+"""Reads the table in docs/internals/mutation.md. It lists the conditions that may be removed without an effect, and the reasons."""
 
 import re
 from pathlib import Path
 
-FILE = Path(__file__).parents[2] / "docs" / "mutation.md"
+FILE = Path(__file__).parents[2] / "docs/internals/mutation.md"
 ROW = re.compile(r"^\| `([^`]+)` \| (`.+`) \| (`.+`) \| [^\s|]", re.MULTILINE)
 
 

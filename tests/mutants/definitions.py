@@ -53,7 +53,7 @@ class Mutant:
 
     @property
     def place(self) -> tuple[str, str, str]:
-        """The file, definition and condition, as docs/mutation.md names them."""
+        """The file, definition and condition, as docs/internals/mutation.md names them."""
         return self.definition.file, self.definition.name, self.shown
 
     @property

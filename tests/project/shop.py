@@ -14,7 +14,7 @@ import psycopg
 from tests.fixtures.processes import LESS_COLLECTING, ROOT, WAIT_SECONDS
 
 UV = ROOT / ".uv/bin/uv"
-YOUR_PROJECT = ROOT / "docs/your-project.md"
+YOUR_PROJECT = ROOT / "docs/start/your-project.md"
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -18,7 +18,7 @@ from tests.project.shop import Server, Shop, commands_of, make_shop
 
 pytestmark = [pytest.mark.long, pytest.mark.programs, pytest.mark.xdist_group("project")]
 
-PAGE = ROOT / "docs/cutover.md"
+PAGE = ROOT / "docs/migrate/cutover.md"
 (CUT_OVER,), (SWITCH_BACK,) = commands_of(PAGE)
 CELERY_WORKER = "python -m celery --app shop worker --pool=threads --concurrency=20 --without-mingle"
 APPLICATION = """

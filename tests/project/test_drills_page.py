@@ -1,4 +1,4 @@
-"""The page `docs/drills.md`, followed word by word by the shop of `docs/your-project.md`."""
+"""The page `docs/guides/drills.md`, followed word by word by the shop of `docs/start/your-project.md`."""
 
 import re
 import shlex
@@ -14,7 +14,7 @@ from tests.project.shop import YOUR_PROJECT, Server, Shop, at_address, commands_
 
 pytestmark = [pytest.mark.programs, pytest.mark.xdist_group("project")]
 
-PAGE = ROOT / "docs/drills.md"
+PAGE = ROOT / "docs/guides/drills.md"
 (IN_STAGING,), (ON_RECORD,) = commands_of(PAGE)
 ANOTHER_JOB = """
 @job(api=payments, owner="billing")
@@ -75,6 +75,6 @@ def test_an_api_that_is_no_preset_needs_the_key_record_of_the_page_on_readiness(
         shop.run("fencewatch", "sync_job_types")
         return shop.run("fencewatch", "readiness", "accounts.pay_out", status=1)
 
-    (api,) = re.findall(r"```python\n(.*?)```", (ROOT / "docs/readiness.md").read_text(), re.DOTALL)
+    (api,) = re.findall(r"```python\n(.*?)```", (ROOT / "docs/guides/readiness.md").read_text(), re.DOTALL)
     assert "checked=KeyRecord" in board(api.partition("    checked=")[0] + "remembers_keys=timedelta(hours=24))")
     assert "checked=KeyRecord" not in board(api)

@@ -136,7 +136,7 @@ def test_a_dump_of_postgresql_16_restores_on_a_newer_server(conda_forge: Callabl
 def test_after_pg_upgrade_from_postgresql_16_work_goes_on_as_the_page_says(
     conda_forge: Callable[[str], Path], tmp_path: Path, start: Start
 ) -> None:
-    (before,) = re.findall(r"```sql\n(.*?)```", (ROOT / "docs/backup-and-restore.md").read_text(), re.DOTALL)
+    (before,) = re.findall(r"```sql\n(.*?)```", (ROOT / "docs/operate/backup-and-restore.md").read_text(), re.DOTALL)
     with service(conda_forge("postgresql=16")) as old:
         shop = project_on(old, tmp_path / "shop")
         shop.run("python", "manage.py", "migrate")

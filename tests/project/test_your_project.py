@@ -1,4 +1,4 @@
-"""The page `docs/your-project.md`, followed word by word by a shop: from the wheel to refunds that nothing doubles."""
+"""The page `docs/start/your-project.md`, followed word by word by a shop: from the wheel to refunds that nothing doubles."""
 
 import hmac
 import json

@@ -1,4 +1,4 @@
-"""The code of docs/providers.md runs as it stands there. test_replies.py gives its recipes every reply."""
+"""The code of docs/guides/providers.md runs as it stands there. test_replies.py gives its recipes every reply."""
 
 import hmac
 import json

@@ -1,4 +1,4 @@
-"""`make soak`: run the engine under random faults, and print the books. See docs/soak.md."""
+"""`make soak`: run the engine under random faults, and print the books. See docs/internals/soak.md."""
 
 import argparse
 import math
@@ -17,7 +17,7 @@ from tests.soak.clock import Failed
 from tests.soak.installation import ROOT
 from tests.soak.run import KINDS, Plan, Result, soak
 
-PAGE = ROOT / "docs/soak.md"
+PAGE = ROOT / "docs/internals/soak.md"
 FULL_MINUTES, FULL_RATE = 15, 60
 
 

@@ -68,11 +68,11 @@ def processes_in(namespace: Path) -> list[str]:
 
 
 def test_a_short_run_has_each_fault_and_its_books_balance(start: Start, log: Path, folder: Path) -> None:
-    page = (ROOT / "docs/soak.md").read_text()
+    page = (ROOT / "docs/internals/soak.md").read_text()
     assert start("--minutes=0.5").wait() == 0, log.read_text()
     assert [kind for kind in KINDS if not total(kind, log)] == []
     assert "Unexplained duplicates 0, lost 0, stuck 0." in log.read_text()
-    assert (list(folder.iterdir()), (ROOT / "docs/soak.md").read_text()) == ([], page)
+    assert (list(folder.iterdir()), (ROOT / "docs/internals/soak.md").read_text()) == ([], page)
 
 
 def test_people_repeat_the_call_of_a_frozen_worker_and_the_pages_show_it(start: Start, log: Path) -> None:

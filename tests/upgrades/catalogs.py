@@ -1,4 +1,4 @@
-"""The part of the rules in docs/migrations.md that the catalogs of two releases can show."""
+"""The part of the rules in docs/internals/migrations.md that the catalogs of two releases can show."""
 
 import re
 from collections.abc import Iterator, Mapping

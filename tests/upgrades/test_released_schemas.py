@@ -44,7 +44,7 @@ def test_the_schema_keeps_what_each_earlier_release_may_use(schema: int) -> None
     assert checksums_of_migrations(release).items() <= checksums_of_migrations(ROOT).items()
     assert "workitems/migrations/0001/work_item.sql" in checksums_of_migrations(release)
     found = breaches(catalog_of(release), drift.manifest().objects)
-    assert [f"{name} {why}" for name, why in found if name not in HARMLESS] == [], "see docs/migrations.md"
+    assert [f"{name} {why}" for name, why in found if name not in HARMLESS] == [], "see docs/internals/migrations.md"
     assert schema >= versions.SERVES_FROM
 
 

@@ -1,4 +1,4 @@
-"""The spans of an item. Their names, kinds and attributes are those in docs/traces.md."""
+"""The spans of an item. Their names, kinds and attributes are those in docs/operate/traces.md."""
 
 import copy
 from collections.abc import Iterator

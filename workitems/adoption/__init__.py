@@ -1,4 +1,4 @@
-"""Adoption: an existing work table becomes Fencewatch's in place, while its workers go on (docs/adoption.md).
+"""Adoption: an existing work table becomes Fencewatch's in place, while its workers go on (docs/migrate/adoption.md).
 
 The table moves into our schema, and a view keeps its old name. Columns are added without rewriting the table. A trigger
 fills them and corrects each written row, and batches do the same for the old rows. Indexes are built while workers

@@ -1,4 +1,4 @@
--- What lets the programs of an adopted table go on as before (docs/adopted-table.md). In other databases, none of this
+-- What lets the programs of an adopted table go on as before (docs/migrate/adopted-table.md). In other databases, none of this
 -- does anything. The view public.work_item is the record of their rights.
 
 -- Whether rows of this job type are those of an adopted table's own programs.

@@ -1,4 +1,4 @@
-"""`fencewatch adopt --undo`: the table goes back to its owner, while its workers go on (docs/adopted-table.md).
+"""`fencewatch adopt --undo`: the table goes back to its owner, while its workers go on (docs/migrate/adopted-table.md).
 
 Rows come back from the archive. One short transaction then checks the rows again, takes off the rules, columns, indexes
 and constraints, and moves the table to its old place. An empty table takes its place in our schema. At last an

@@ -60,6 +60,6 @@ def _await_promotion(before: int) -> None:
         if time.monotonic() > deadline:
             raise CannotDrill(
                 "no server was promoted within five minutes, or FENCEWATCH_OWNER_DATABASE_URL does not lead to it. Name"
-                " both servers there: docs/failover.md."
+                " both servers there: docs/operate/failover.md."
             )
         time.sleep(0.2)

@@ -71,7 +71,7 @@ def drill(job: Job | JobType, *, arguments: Arguments) -> Sample:
             return len(provider.refunds(key=operation.identity_key))
 
     `arguments`: those of the job, or a function that makes them for one operation, such as a new invoice.
-    See docs/drills.md.
+    See docs/guides/drills.md.
     """
     if not isinstance(job, Job | JobType):
         raise BadJobType("drill: the first argument is the job itself, as in @drill(refund, arguments={...}).")

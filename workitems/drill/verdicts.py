@@ -79,7 +79,7 @@ def _fault_in(fault: str, trial: Trial, job: JobType) -> str | None:
         return "The item had succeeded before anything happened at the target. Check what the reconciler answers."
     for state, code in trial.outcomes:
         if state is None:
-            return "An item is gone. Nobody may lose an acknowledged one: replicate synchronously (docs/failover.md)."
+            return "An item is gone. Nobody may lose an acknowledged one: replicate synchronously (docs/operate/failover.md)."
         if state not in _right_states(fault, job) and code != PENDING:
             return (
                 f"An item ended as {state} ({code or 'no outcome'}). Check the handler and the arguments of the drill."

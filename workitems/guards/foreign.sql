@@ -1,5 +1,5 @@
 -- Foreign job types: only workers of other programs run them, with plain statements. These are `legacy` and the job
--- types that a file declares (docs/job-types-file.md). Their rows name no job type, and get it by a prefix.
+-- types that a file declares (docs/migrate/job-types-file.md). Their rows name no job type, and get it by a prefix.
 
 CREATE OR REPLACE FUNCTION fencewatch.is_foreign(of_type text) RETURNS boolean
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$

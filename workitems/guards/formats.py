@@ -21,7 +21,7 @@ FORMAT_1_MIGRATIONS = frozenset({
 })  # fmt: skip
 FORMAT_1_FINGERPRINT = "df7d8af6b9f5b17ef32e9ec6b2c16fdac12225cd01ccbd737bfd42ab03e504cc"  # of its SQL files
 IS_FORMAT_1 = (
-    "This database has format 1, which only `fencewatch setup` upgrades (docs/upgrade-from-format-1.md). Nothing was"
+    "This database has format 1, which only `fencewatch setup` upgrades (docs/operate/upgrade-from-format-1.md). Nothing was"
     " changed."
 )
 

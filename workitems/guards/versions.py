@@ -1,4 +1,4 @@
-"""Versions: which code may run with which schema. docs/migrations.md has the rule.
+"""Versions: which code may run with which schema. docs/internals/migrations.md has the rule.
 
 The numbers of a database stand in the comment of its schema. Every role can read that, and never waits for a lock.
 """

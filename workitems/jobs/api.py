@@ -1,4 +1,4 @@
-"""Api: a provider that jobs call over HTTP, by `work.post` or by its SDK. See docs/providers.md."""
+"""Api: a provider that jobs call over HTTP, by `work.post` or by its SDK. See docs/guides/providers.md."""
 
 import inspect
 import re

@@ -2,7 +2,7 @@
 
 Besides workers, only this process reads payloads. What it writes down holds no value of them. An approval needs such a
 check, which counts only under the same fence of the item, and only as long as the job type says.
-See docs/verbs.md, "Producer teams".
+See docs/reference/states-and-actions.md, "Producer teams".
 """
 
 import hashlib

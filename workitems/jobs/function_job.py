@@ -138,7 +138,7 @@ def job(
     Say where it acts, so that it can be repeated safely:
 
     - `same_database=True`: only in this database. All it does is one transaction, which a late worker cannot commit.
-    - `api=Api(...)`: at a provider. Call it with `work.post` or `work.call_sdk`; see docs/providers.md.
+    - `api=Api(...)`: at a provider. Call it with `work.post` or `work.call_sdk`; see docs/guides/providers.md.
     - `harmless=True`: a repeat does no harm, as with a cache.
     - nothing of these: it runs at most once. If nobody knows how it ended, a person decides.
 

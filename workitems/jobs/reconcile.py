@@ -62,7 +62,7 @@ def ask(reconciler: Reconciler, work: Work) -> Answer:
     If the reconciler fails, it cannot tell. The same is true if a look-up at type C finds nothing after the provider
     may have forgotten the key.
     Raises: OwnershipLost.
-    See docs/concepts.md, "Ask before acting again".
+    See docs/start/concepts.md, "Ask before acting again".
     """
     with traces.reconcile(work) as span:
         answer = answer_of(reconciler, work)

@@ -83,8 +83,8 @@ def job_type(
     `only_through_work`: the handler reaches its API only through `work`, although its code does not show this. Then
     an error before its call is no doubt.
     `instead_of`: the Celery task that this job replaces. Until its cut-over, each operation is handed over
-    to that task; see docs/cutover.md.
-    `batch`: an old spelling; see docs/old-spellings.md.
+    to that task; see docs/migrate/cutover.md.
+    `batch`: an old spelling; see docs/reference/old-spellings.md.
 
     The handler gets a `Work` and returns an outcome code.
     Raises: BadJobType if the definition contradicts itself.

@@ -129,7 +129,7 @@ def _replication() -> Findings:
         yield Finding(
             "WRONG",
             "this server is a standby, so nothing can be changed. Let the addresses lead to the primary. If that one is"
-            " lost for good, docs/failover.md says how to promote this one.",
+            " lost for good, docs/operate/failover.md says how to promote this one.",
         )
     elif waits:
         yield Finding(

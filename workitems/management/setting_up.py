@@ -21,7 +21,7 @@ from fencewatch.workitems.retention.rules import name_owner
 from fencewatch.workitems.tenancy import add_membership
 
 ALL_ROLES = ("operator", "approver", "auditor")
-# For the first look, on this machine only. docs/running.md says what a server needs.
+# For the first look, on this machine only. docs/operate/running.md says what a server needs.
 LOCAL_HOSTS = {"FENCEWATCH_ALLOWED_HOSTS": "127.0.0.1,localhost"}
 ON_THIS_MACHINE = {
     "FENCEWATCH_BIND": "127.0.0.1:8100",

@@ -3,7 +3,7 @@
 The sender or the broker gets an answer only after the commit. A message with a fault of its own is stored as a
 quarantined item or as a rejected message with its bytes; it is not delivered again. A failure that is not the message's
 fault changes nothing, and the message is tried again.
-See docs/messages.md, "From a queue".
+See docs/guides/messages.md, "From a queue".
 """
 
 import hashlib

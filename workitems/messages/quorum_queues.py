@@ -1,6 +1,6 @@
 """Quorum queues of RabbitMQ, and their delivery limit: version 4 deletes a message after 20 deliveries by default.
 
-See docs/messages.md, "The delivery limit of RabbitMQ".
+See docs/guides/messages.md, "The delivery limit of RabbitMQ".
 """
 
 import logging
@@ -11,9 +11,7 @@ from amqp.exceptions import AccessRefused, NotFound, PreconditionFailed
 log = logging.getLogger(__name__)
 
 NO_LIMIT = 2**31 - 1  # not -1: with that, version 3 deletes a message the first time that it comes back
-ADVICE = (
-    f'Give the queue a policy with {{"delivery-limit": {NO_LIMIT}}}, or a dead letter exchange. See docs/messages.md.'
-)
+ADVICE = f'Give the queue a policy with {{"delivery-limit": {NO_LIMIT}}}, or a dead letter exchange. See docs/guides/messages.md.'
 
 _examined: set[tuple[str, str, str]] = set()
 

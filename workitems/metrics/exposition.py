@@ -1,6 +1,6 @@
 """The metrics: their names, their meanings, and the text that Prometheus reads.
 
-gauges.sql gives the numbers. docs/metrics.md is made from the table below.
+gauges.sql gives the numbers. docs/reference/metrics.md is made from the table below.
 """
 
 from collections.abc import Iterable, Iterator, Mapping

@@ -1,4 +1,4 @@
-"""Operations for migrations that run while work goes on (docs/migrations.md).
+"""Operations for migrations that run while work goes on (docs/internals/migrations.md).
 
 Released migrations import them from here, so their names and arguments never change. Each can be killed at any moment
 and run again.

@@ -1,6 +1,6 @@
 """Batches: one verb for many items. The database freezes the items, and a keeper carries the batch out.
 
-Call these functions inside a signed context that may write. See docs/batches.md.
+Call these functions inside a signed context that may write. See docs/guides/batches.md.
 """
 
 import json

@@ -1,4 +1,4 @@
-"""Cut over: a job runs its own code instead of the Celery task that it replaces, and back. See docs/cutover.md."""
+"""Cut over: a job runs its own code instead of the Celery task that it replaces, and back. See docs/migrate/cutover.md."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass

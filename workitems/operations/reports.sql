@@ -1,4 +1,4 @@
--- Reports of providers: what a file says about the unknown items of a job type (docs/reports.md). Pages send the
+-- Reports of providers: what a file says about the unknown items of a job type (docs/guides/reports.md). Pages send the
 -- hashes of the file's keys. Each function looks at the signed context itself, since it runs with its owner's
 -- rights.
 

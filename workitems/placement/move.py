@@ -1,4 +1,4 @@
-"""Move a tenant to another database while its producers and workers go on. See docs/moving-a-tenant.md.
+"""Move a tenant to another database while its producers and workers go on. See docs/scale/moving-a-tenant.md.
 
 Two commits decide. By the first one the source gives the tenant up, and by the second one the target takes it. So it
 never lives in both. If the second one does not come, the source takes the tenant back.
@@ -83,7 +83,9 @@ class Move:
             with self._session(name) as home:
                 move_obstacles.require_not_suspended(home)
         if len(homes) > 1:
-            raise NotMoved(f"the tenant lives in {' and in '.join(homes)}. See docs/moving-a-tenant.md, at its end.")
+            raise NotMoved(
+                f"the tenant lives in {' and in '.join(homes)}. See docs/scale/moving-a-tenant.md, at its end."
+            )
         return homes[0]
 
     def _move_from(self, home: str) -> None:
@@ -217,7 +219,7 @@ class Move:
                     self._undo(source)
                     return False
                 if (known if there is None else there) < max(known, before + 1):  # None: it was erased there
-                    raise NotMoved(f"{to} has lost the tenant. See docs/moving-a-tenant.md, at its end.")
+                    raise NotMoved(f"{to} has lost the tenant. See docs/scale/moving-a-tenant.md, at its end.")
                 self._finish(source, target)
                 return True
 

@@ -1,4 +1,4 @@
-"""Give a tenant a database again after a restore has lost it (move_restore.py). See docs/moving-a-tenant.md.
+"""Give a tenant a database again after a restore has lost it (move_restore.py). See docs/scale/moving-a-tenant.md.
 
 Any of its operations may have run in the lost time. So it comes to life only in a database whose resend period runs:
 there, all earlier items and all new ones are in doubt.

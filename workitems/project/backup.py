@@ -20,7 +20,7 @@ its audit log. Snapshots, base backups and dumps by a superuser go on. For a dum
   {ALLOW}
 It makes the role `backup`, or takes one that you name, and prints the pg_dump command for it.
 After a restore or pg_upgrade, no job runs until `fencewatch restored`. From PostgreSQL 16, pg_upgrade needs two
-statements first: see docs/backup-and-restore.md.
+statements first: see docs/operate/backup-and-restore.md.
 """
 
 # `closed` tables make pg_dump fail. From `filtered` ones, pg_dump --enable-row-security omits rows without an error.

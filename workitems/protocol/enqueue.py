@@ -77,7 +77,7 @@ def enqueue(
     the job type, the item is accepted and shown as unregistered, and no worker claims it.
 
     Raises: BadIdentifier and BadItem before anything is sent; UnknownTenant; LivesElsewhere.
-    See docs/concepts.md, "Work item".
+    See docs/start/concepts.md, "Work item".
     """
     item = NewItem(
         tenant_id=tenant_id,

@@ -114,7 +114,7 @@ def claim(
 
     Raises: RuntimeError inside a transaction, because a claim has to be committed before a worker acts on it.
     BadJobType for `legacy`: rows without a job type are for workers with plain statements.
-    See docs/concepts.md, "Lease" and "Fence".
+    See docs/start/concepts.md, "Lease" and "Fence".
     """
     if connections[using].in_atomic_block:
         raise RuntimeError("claim() was called inside a transaction; a claim must commit before anybody acts on it.")
@@ -181,7 +181,7 @@ def due(job_types: Mapping[str, datetime | None], *, seconds_ago: float = 0, usi
 def sweep(*, limit: int = 1_000, using: str = "keeper") -> Swept:
     """Move on at most `limit` items whose lease and attempts are used up. Two sweeps may run at once.
 
-    See docs/verbs.md, "States".
+    See docs/reference/states-and-actions.md, "States".
     """
     marks.check_in(using=using)
     with run("sweep", {"limit": limit}, using=using) as cursor:

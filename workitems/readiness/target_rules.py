@@ -124,7 +124,7 @@ def _key_record(job: JobType, clock: datetime) -> Result:
     else:
         return unclear(
             "Nobody has checked yet how long the provider remembers a key. Say who did, as in"
-            " Api(checked=KeyRecord(…)): see docs/readiness.md."
+            " Api(checked=KeyRecord(…)): see docs/guides/readiness.md."
         )
     hours = key.window.total_seconds() / 3600
     return holds(f"This is no fence: the provider drops repeats of a key for {hours:,.0f} hours. {checked}")

@@ -1,4 +1,4 @@
--- Pages from a read replica, and the forms of such pages (docs/replicas.md).
+-- Pages from a read replica, and the forms of such pages (docs/scale/replicas.md).
 
 -- The clock of a page. On a replica it is the primary's time up to which the replica has everything. By any later time,
 -- a lease would look as if it had run out, only because its heartbeat has not arrived yet.

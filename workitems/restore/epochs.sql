@@ -1,4 +1,4 @@
--- Epochs (docs/backup-and-restore.md). A restore may set the server's timeline back, or leave it as it is. So each
+-- Epochs (docs/operate/backup-and-restore.md). A restore may set the server's timeline back, or leave it as it is. So each
 -- epoch adds an offset to it. To the rest of the protocol a restore is then a failover to a new timeline.
 
 -- A dump, a copy and pg_upgrade each change a part of this. A standby has the same as its primary.

@@ -1,4 +1,4 @@
--- The programs of an adopted table may delete its finished rows, as they did before (docs/adopted-table.md). Each row
+-- The programs of an adopted table may delete its finished rows, as they did before (docs/migrate/adopted-table.md). Each row
 -- gets its tombstone in the same statement, and not an hour before as in protocol/tombstones.sql.
 --
 -- So an INSERT of the same key can miss both: it looks for the tombstone before the DELETE commits, or with an older

@@ -19,7 +19,7 @@ from fencewatch.workitems.upgrades import conversion
 NEEDS_A_STOP = (
     "This database has format 1. Its upgrade needs a stop of all its pages, workers, beat and intakes.\n"
     "The role fencewatch_worker loses advisory locks, pg_notify() and DO. If handlers or their triggers need these, see"
-    " docs/upgrade-from-format-1.md."
+    " docs/operate/upgrade-from-format-1.md."
 )
 # Programs with roles of their own may stay. They wait for the tables, and go on afterwards.
 _SESSIONS = """

@@ -10,7 +10,7 @@ import pytest
 
 @pytest.fixture
 def drill(request: pytest.FixtureRequest) -> Callable[[str], None]:
-    """`drill("billing.pay_back")`: try all faults, and fail with what was found. See docs/drills.md."""
+    """`drill("billing.pay_back")`: try all faults, and fail with what was found. See docs/guides/drills.md."""
     if request.config.pluginmanager.hasplugin("django"):
         request.getfixturevalue("transactional_db")  # workers are processes, and see only what is committed
     from fencewatch.testing import drill_in_tests

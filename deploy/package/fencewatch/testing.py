@@ -1,4 +1,4 @@
-"""For the tests of a project: drills of its jobs, and contract tests for the code that enqueues. See docs/drills.md."""
+"""For the tests of a project: drills of its jobs, and contract tests for the code that enqueues. See docs/guides/drills.md."""
 
 from fencewatch.workitems.project.drill_tests import drill_in_tests
 from fencewatch.workitems.project.producer_tests import ProducerTests

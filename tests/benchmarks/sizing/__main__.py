@@ -1,4 +1,4 @@
-"""The command behind `make sizing`: it measures what one item costs, and prints the tables of docs/sizing.md."""
+"""The command behind `make sizing`: it measures what one item costs, and prints the tables of docs/scale/sizing.md."""
 
 import argparse
 import json

@@ -1,4 +1,4 @@
-"""The tables of docs/sizing.md: what was measured at each size, and what is calculated from the largest one."""
+"""The tables of docs/scale/sizing.md: what was measured at each size, and what is calculated from the largest one."""
 
 from collections.abc import Iterable, Mapping
 

@@ -15,7 +15,7 @@ def check(snapshot: Path, lines: set[str], *, write: bool) -> None:
     released = snapshot.read_text().splitlines()
     assert released, "The snapshot is empty, so it would hide a removal. Restore it from git."
     broken = breaks(released, lines)
-    assert not broken, "Released programs would break. See docs/compatibility.md.\n" + "\n".join(broken)
+    assert not broken, "Released programs would break. See docs/reference/compatibility.md.\n" + "\n".join(broken)
     if write:
         snapshot.write_text("".join(f"{line}\n" for line in sorted(lines)))
     else:

@@ -18,7 +18,7 @@ class Adyen(Preset):
     """Adyen, with its API key. It has no look-up: its webhook ends what is pending.
 
     `live_prefix`: the account's prefix for live addresses. Without it, calls go to the test platform.
-    The other options are those of `Api`. See docs/providers.md, "Presets".
+    The other options are those of `Api`. See docs/guides/providers.md, "Presets".
     """
 
     promise = KeyRecord(

@@ -20,7 +20,7 @@ _TRY_LATER = (401, 403, 429)
 class PayPal(Preset):
     """PayPal, with the credentials of an app. Its look-up finds refunds; give another `look_up` for other objects.
 
-    The other options are those of `Api`. See docs/providers.md, "Presets".
+    The other options are those of `Api`. See docs/guides/providers.md, "Presets".
     """
 
     promise = KeyRecord(

@@ -39,7 +39,7 @@ _MADE = ("active", "draft", "issued", "past_due", "paused", "trialing", "uncolle
 
 
 class Stripe(Preset):
-    """Stripe, with its secret key. The other options are those of `Api`. See docs/providers.md, "Presets"."""
+    """Stripe, with its secret key. The other options are those of `Api`. See docs/guides/providers.md, "Presets"."""
 
     promise = KeyRecord(
         window=timedelta(hours=24),

@@ -54,7 +54,7 @@ def idempotent_call(
 
     All attempts have the same key, and tenants have different ones.
     Returns a 2xx answer, for the handler to read. If it says pending or failed, the item does not succeed, whatever the
-    handler returns. `classify` can judge otherwise (docs/providers.md).
+    handler returns. `classify` can judge otherwise (docs/guides/providers.md).
     `final` holds answers that mean that the request was refused for good and nothing was done; 402 always does. Add to
     FINAL the codes for which the provider's documentation says this: often 403, 404, 410, 413 and 415.
     Raises: Terminal(`refused_<status>`) for a final answer. InDoubt for any other answer, and for none. BadHandler,
@@ -134,7 +134,7 @@ def look_up_by_key(
     `url` gives the address to ask, usually with `work.identity_key`. 404 means that it did not happen; the worker
     believes this only within the window of the key. `verdict` reads a 2xx answer. With any other answer, or if
     `verdict` fails, it cannot tell.
-    See docs/concepts.md, "Close the door before you look".
+    See docs/start/concepts.md, "Close the door before you look".
     """
 
     def ask_by_key(work: Work) -> Answer:

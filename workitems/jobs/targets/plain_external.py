@@ -19,7 +19,7 @@ def single_attempt[T](work: Work, call: Callable[[], T]) -> T:
     in `call` must not repeat requests, and nothing here can check that. The client that `http` gives sends each request
     once. Others have a setting for it (requests and urllib3: `Retry(0)`).
     Raises: InDoubt; Terminal; OwnershipLost.
-    See docs/concepts.md, "Target types".
+    See docs/start/concepts.md, "Target types".
     """
     with work.effect():
         return call()

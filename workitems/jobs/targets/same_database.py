@@ -41,7 +41,7 @@ def fenced_transaction(works: Sequence[Work]) -> Iterator[list[Work]]:
     Gives those works whose claims still hold.
     Raises: OwnershipLost, after the transaction was rolled back, if no claim holds. BadHandler, inside, for a write to
     another database.
-    See docs/concepts.md, "Target types".
+    See docs/start/concepts.md, "Target types".
     """
     using, lease = works[0].using, works[0].claim.lease_seconds
     with _session_ends_if_changed(connections[using]), transaction.atomic(using=using):

@@ -159,7 +159,7 @@ def _find(name: str) -> Sample:
     if sample is None:
         raise CommandError(
             f"nobody has said how to drill {name}. Write beside the job with which arguments it runs, and how its effects"
-            " are counted: @drill(...), see docs/drills.md."
+            " are counted: @drill(...), see docs/guides/drills.md."
         )
     if name in job_type_table.difference({name: job}).added:
         job_type_table.sync({name: job}, reason="a drill")

@@ -74,7 +74,7 @@ class Command(PlainCommand):
 def _configuration() -> Configuration:
     if not settings.MESSAGES:
         raise CommandError(
-            "FENCEWATCH_MESSAGES is missing. Set it to the file of queues. docs/messages.md has an example."
+            "FENCEWATCH_MESSAGES is missing. Set it to the file of queues. docs/guides/messages.md has an example."
         )
     try:
         return read(Path(settings.MESSAGES))

@@ -75,7 +75,7 @@ class Command(PlainCommand):
 def _channels() -> tuple[Channel, ...]:
     if not settings.NOTICES:
         raise CommandError(
-            "FENCEWATCH_NOTICES is missing. Set it to the file of channels. docs/notices.md has an example."
+            "FENCEWATCH_NOTICES is missing. Set it to the file of channels. docs/operate/notifications.md has an example."
         )
     try:
         return read(Path(settings.NOTICES))

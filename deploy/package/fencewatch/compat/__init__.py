@@ -1,4 +1,4 @@
-"""Old spellings: what format 1 offered under other names. docs/old-spellings.md lists them.
+"""Old spellings: what format 1 offered under other names. docs/reference/old-spellings.md lists them.
 
 Every process imports this module, `names` and `variables`. They import only the standard library.
 """
