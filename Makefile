@@ -74,7 +74,7 @@ requirements/node_modules/.package-lock.json: requirements/package-lock.json
 	npm ci --prefix requirements --no-audit --no-fund --loglevel error
 	@touch $@
 
-mutate: venv ## remove each condition of the SQL in turn and check that a test fails; ARGS=workitems/guards/guard.sql
+mutate: venv ## remove each condition of the SQL in turn and check that a test fails; ARGS=workitems/db/guards/guard.sql
 	@exec $(PYTHON) -m tests.mutants $(ARGS)
 
 wheel: venv ## build the sdist, and the wheel from it, in dist/
@@ -109,10 +109,10 @@ format: venv ## format code and templates
 	@$(DJADE)
 
 manifest: venv ## write the generated files: the catalog, checksums of migrations, the public surface, tables in the documents
-	@FENCEWATCH_TEST_WRITE_MANIFEST=1 $(PYTHON) -m pytest -n 0 -q tests/guards/test_drift.py -k fresh_database  # the rest reads it
+	@FENCEWATCH_TEST_WRITE_MANIFEST=1 $(PYTHON) -m pytest -n 0 -q tests/db/guards/test_drift.py -k fresh_database  # the rest reads it
 	@FENCEWATCH_TEST_WRITE_MANIFEST=1 exec $(PYTHON) -m pytest -n 0 -q \
 		tests/upgrades/test_released_schemas.py tests/docs tests/conventions/test_verbs.py -k 'checksums or documents'
-	@git --no-pager diff --stat workitems/guards/manifest.txt
+	@git --no-pager diff --stat workitems/db/guards/manifest.txt
 
 check: venv ## run Django's deployment check on the settings in the environment
 	@exec $(PYTHON) manage.py check --deploy --fail-level WARNING

@@ -11,6 +11,6 @@ class DashboardConfig(AppConfig):
         # Binds the shared tasks to this project's broker in every process, so that producers can send wake-ups.
         from fencewatch.dashboard import celery  # noqa: F401
         from fencewatch.dashboard.processes import checks  # noqa: F401
-        from fencewatch.workitems.guards import safe_roles
+        from fencewatch.workitems.db.guards import safe_roles
 
         safe_roles.listen()

@@ -14,10 +14,10 @@ from celery import Celery, signals
 from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 
-from fencewatch.workitems import environment, wake_ups
-from fencewatch.workitems.brokers import AMQP
-from fencewatch.workitems.management.duties import PACKAGES, pause_of
-from fencewatch.workitems.placement import reach
+from fencewatch.workitems.conf import environment, wake_ups
+from fencewatch.workitems.conf.brokers import AMQP
+from fencewatch.workitems.db import shards
+from fencewatch.workitems.maintenance.scheduler import PACKAGES, pause_of
 
 os.environ.setdefault("DJANGO_SETTINGS_MODULE", "fencewatch.dashboard.settings")
 
@@ -56,7 +56,7 @@ def send_wake_up(task: str) -> None:
 
     app.send_task(
         f"fencewatch.{task}",
-        queue=queue_of(reach.here()),  # type: ignore[arg-type]  # it also takes a queue with its arguments
+        queue=queue_of(shards.current_shard()),  # type: ignore[arg-type]  # it also takes a queue with its arguments
         retry=";" in settings.CELERY_BROKER_URL,  # only a retry leaves a node that is lost
         expires=settings.WAKE_EXPIRES_SECONDS,
         ignore_result=True,
@@ -92,8 +92,8 @@ def require_worker_settings(**_: Any) -> None:
     _require("FENCEWATCH_WORKER_DATABASE_URL", because="workers claim items with it")
     _require("FENCEWATCH_RECONCILER_DATABASE_URL", because="workers reconcile with it")
     _require("FENCEWATCH_KEEPER_DATABASE_URL", because="workers sweep with it")
-    from fencewatch.workitems.guards.safe_roles import require_safe_roles
-    from fencewatch.workitems.management.files import bad_files
+    from fencewatch.workitems.db.guards.safe_roles import require_safe_roles
+    from fencewatch.workitems.maintenance.config_files import bad_files
 
     for why in bad_files():
         sys.exit(f"Fencewatch cannot start: {why}")
@@ -117,7 +117,8 @@ def _require(name: str, *, because: str) -> None:
 def load_job_types(**_: Any) -> None:
     """Import the job types. An invalid definition stops the start."""
     from fencewatch.workitems.errors import BadJobType
-    from fencewatch.workitems.jobs import registry, tasks
+    from fencewatch.workitems.jobs import registry
+    from fencewatch.workitems.worker import tasks
 
     tasks.shutting_down = lambda: bool(_shutting_down.value)
     tasks.count_ended = count_ended
@@ -149,8 +150,8 @@ def start_presence(instance: Any, **_: Any) -> None:
 @signals.worker_process_init.connect
 def start_process(**_: Any) -> None:
     """End handlers without progress. It needs a pool of processes, because a thread cannot be interrupted."""
-    from fencewatch.workitems import trace_export
     from fencewatch.workitems.jobs.watchdog import watchdog
+    from fencewatch.workitems.telemetry import export as trace_export
 
     watchdog.start()
     trace_export.start("worker")
@@ -159,7 +160,7 @@ def start_process(**_: Any) -> None:
 @signals.worker_process_shutdown.connect
 def send_last_traces(**_: Any) -> None:
     """Such a process ends without the usual steps of Python."""
-    from fencewatch.workitems import trace_export
+    from fencewatch.workitems.telemetry import export as trace_export
 
     trace_export.end()
 
@@ -167,7 +168,7 @@ def send_last_traces(**_: Any) -> None:
 @signals.task_postrun.connect
 def reconcile_after_work(task: Any = None, **_: Any) -> None:
     """Let a busy process reconcile unknown items, too."""
-    from fencewatch.workitems.jobs import tasks
+    from fencewatch.workitems.worker import tasks
 
     if task is not None and task.name == "fencewatch.wake":
         tasks.side_work.do_if_due()

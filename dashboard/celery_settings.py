@@ -6,8 +6,8 @@ happens.
 
 from kombu import Exchange, Queue
 
-from fencewatch.workitems import environment
-from fencewatch.workitems.databases import MAIN
+from fencewatch.workitems.conf import environment
+from fencewatch.workitems.conf.databases import MAIN
 
 # The broker drops older wake-ups, because beat has sent new ones.
 WAKE_EXPIRES_SECONDS = 30

@@ -15,7 +15,7 @@ from django.core.exceptions import ImproperlyConfigured
 os.environ["DJANGO_SETTINGS_MODULE"] = "fencewatch.dashboard.intake_settings"
 try:
     from fencewatch.dashboard import intake_settings
-    from fencewatch.workitems import environment
+    from fencewatch.workitems.conf import environment
 
     bind = intake_settings.BIND or "127.0.0.1:8001"
     workers = intake_settings.WEB_PROCESSES
@@ -29,7 +29,7 @@ except ImproperlyConfigured as error:
 def on_starting(server: Any) -> None:
     """Refuse to serve under a role that the database's rules do not bind."""
     django.setup()
-    from fencewatch.workitems.guards.safe_roles import require_safe_roles
+    from fencewatch.workitems.db.guards.safe_roles import require_safe_roles
 
     require_safe_roles("intake")
 

@@ -14,7 +14,7 @@ import django
 from django.core.exceptions import ImproperlyConfigured
 
 try:
-    from fencewatch.workitems import environment
+    from fencewatch.workitems.conf import environment
 
     environment.required("FENCEWATCH_WEB_DATABASE_URL", because="the pages read the work table under that role")
     from fencewatch.dashboard import settings
@@ -36,7 +36,7 @@ def on_starting(server: Any) -> None:
     """
     os.environ.setdefault("DJANGO_SETTINGS_MODULE", "fencewatch.dashboard.settings")
     django.setup()
-    from fencewatch.workitems.guards.safe_roles import require_safe_roles
+    from fencewatch.workitems.db.guards.safe_roles import require_safe_roles
 
     require_safe_roles("default", "accounts")
 

@@ -5,7 +5,7 @@ Producers can reach this process. So it does not start if the environment contai
 
 from django.core.exceptions import ImproperlyConfigured
 
-from fencewatch.workitems import environment
+from fencewatch.workitems.conf import environment
 
 _OTHERS = (
     "FENCEWATCH_WEB_DATABASE_URL",

@@ -19,12 +19,12 @@ from django.utils.csp import CSP
 from fencewatch.compat import CHECKOUT
 from fencewatch.dashboard.celery_settings import *  # noqa: F403
 from fencewatch.dashboard.processes import logs
-from fencewatch.workitems import databases, environment
-from fencewatch.workitems.work_settings import *  # noqa: F403
-from fencewatch.workitems.work_settings import CONTEXT_KEY, PEOPLE_TABLE
+from fencewatch.workitems.conf import databases, environment
+from fencewatch.workitems.conf.work_settings import *  # noqa: F403
+from fencewatch.workitems.conf.work_settings import CONTEXT_KEY, PEOPLE_TABLE
 
 ROOT = Path(__file__).resolve().parent.parent
-IS_FENCEWATCH = True  # see workitems/options.py
+IS_FENCEWATCH = True  # see workitems/conf/options.py
 DATABASE = "worker"  # in this project, jobs are enqueued by workers
 if CHECKOUT and str(CHECKOUT) not in sys.path:
     sys.path.append(str(CHECKOUT))  # job modules may lie there, and may import `workitems`
@@ -44,7 +44,7 @@ _POOL = environment.number(
 # Without a pool of their own, the pages keep no state in a session, and can use a pooler in transaction mode.
 DATABASES = databases.of_all(pool=_POOL)
 REPLICA_LAG_SECONDS = databases.replica_lag_seconds()
-DATABASE_ROUTERS = ["fencewatch.workitems.tenancy.Router"]
+DATABASE_ROUTERS = ["fencewatch.workitems.db.tenancy.Router"]
 DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
 
 if SERVES_PAGES:
@@ -106,21 +106,21 @@ MIDDLEWARE = [
     "django.middleware.security.SecurityMiddleware",
     "django.middleware.csp.ContentSecurityPolicyMiddleware",
     "whitenoise.middleware.WhiteNoiseMiddleware",
-    "fencewatch.dashboard.pages.middleware.NoStore",
-    "fencewatch.dashboard.across.middleware.AnyDatabase",
+    "fencewatch.dashboard.middleware.NoStore",
+    "fencewatch.dashboard.middleware.shard_routing.AnyDatabase",
     "django.contrib.sessions.middleware.SessionMiddleware",
     "django.middleware.common.CommonMiddleware",
     "django.middleware.csrf.CsrfViewMiddleware",
     "django.contrib.auth.middleware.AuthenticationMiddleware",
-    "fencewatch.dashboard.pages.middleware.SessionLimits",
+    "fencewatch.dashboard.middleware.SessionLimits",
     "django.contrib.messages.middleware.MessageMiddleware",
     "django.middleware.clickjacking.XFrameOptionsMiddleware",
     "django_htmx.middleware.HtmxMiddleware",
     "django_structlog.middlewares.RequestMiddleware",
-    "fencewatch.dashboard.pages.replicas.Positions",
-    "fencewatch.dashboard.across.middleware.RightDatabase",
-    "fencewatch.dashboard.pages.middleware.SlowQueries",
-    "fencewatch.dashboard.pages.middleware.MethodNotAllowed",
+    "fencewatch.dashboard.middleware.replicas.Positions",
+    "fencewatch.dashboard.middleware.shard_routing.RightDatabase",
+    "fencewatch.dashboard.middleware.SlowQueries",
+    "fencewatch.dashboard.middleware.MethodNotAllowed",
 ]
 ROOT_URLCONF = "fencewatch.dashboard.urls"
 WSGI_APPLICATION = "fencewatch.dashboard.wsgi.application"
@@ -167,9 +167,9 @@ STORAGES = {
 LOGIN_URL = "sign-in"
 LOGIN_REDIRECT_URL = "overview"
 LOGOUT_REDIRECT_URL = "sign-in"
-CSRF_FAILURE_VIEW = "fencewatch.dashboard.pages.views.unproven"
+CSRF_FAILURE_VIEW = "fencewatch.dashboard.pages.work.views.unproven"
 AUTHENTICATION_BACKENDS = ["fencewatch.dashboard.people.sign_in.LimitedTries"]
-PASSWORD_HASHERS = ["fencewatch.workitems.passwords.OneAtATime"]
+PASSWORD_HASHERS = ["fencewatch.workitems.accounts.passwords.OneAtATime"]
 _PEOPLE_HASHERS = environment.classes(
     "FENCEWATCH_PEOPLE_HASHERS", "pages: `PASSWORD_HASHERS` of your project, comma separated, unless they are Django's"
 )
@@ -222,7 +222,7 @@ SESSION_COOKIE_NAME = "fencewatch_session" if INSECURE_HTTP else "__Host-fencewa
 CSRF_COOKIE_NAME = "fencewatch_csrf" if INSECURE_HTTP else "__Host-fencewatch_csrf"
 BROWSER_COOKIE_NAME = "fencewatch_browser" if INSECURE_HTTP else "__Host-fencewatch_browser"
 DATA_UPLOAD_MAX_MEMORY_SIZE = 5 * 1024 * 1024  # a payload of 1 MiB, if a form escapes every byte
-FILE_UPLOAD_HANDLERS = ["fencewatch.dashboard.pages.nameless_files.NamelessFiles"]
+FILE_UPLOAD_HANDLERS = ["fencewatch.dashboard.pages.common.uploads.NamelessFiles"]
 MESSAGE_STORAGE = "django.contrib.messages.storage.session.SessionStorage"
 
 # ---------------------------------------------------------------------------------------------------------------------

@@ -3,31 +3,21 @@ from typing import ClassVar
 from django.urls import path, register_converter
 
 from fencewatch.compat import routes
-from fencewatch.dashboard.pages import (
-    actions,
-    audit,
-    batches,
-    cut_over,
-    double_effects,
-    frame,
-    inbox,
-    job_types,
-    metrics,
-    new_batch,
-    overview,
-    readiness,
-    refusals,
-    reports,
-    retention,
-    runbooks,
-    search,
-    second_person,
-    shadow,
-    twins,
-    views,
-    workers,
-)
-from fencewatch.dashboard.pages.verb_addresses import acts_by_post
+from fencewatch.dashboard.pages.approvals import views as second_person
+from fencewatch.dashboard.pages.audit import views as audit
+from fencewatch.dashboard.pages.batches import create as new_batch
+from fencewatch.dashboard.pages.batches import views as batches
+from fencewatch.dashboard.pages.common import rendering
+from fencewatch.dashboard.pages.inbox import duplicates, refusals
+from fencewatch.dashboard.pages.inbox import views as inbox
+from fencewatch.dashboard.pages.job_types import cutover, readiness
+from fencewatch.dashboard.pages.job_types import views as job_types
+from fencewatch.dashboard.pages.overview import views as overview
+from fencewatch.dashboard.pages.reports import views as reports
+from fencewatch.dashboard.pages.retention import views as retention
+from fencewatch.dashboard.pages.status import metrics, runbooks, shadow, workers
+from fencewatch.dashboard.pages.work import actions, double_effects, search, views
+from fencewatch.dashboard.routing.actions import post_only
 from fencewatch.workitems.verbs import ON_BATCHES, ON_ITEMS, ON_REQUESTS
 
 
@@ -109,7 +99,7 @@ urlpatterns = [
     path("inbox/", inbox.inbox, name="inbox"),
     path("inbox/mark-as-seen/", refusals.see_to, name="see-to"),
     path("inbox/items/", inbox.group, name="group"),
-    path("inbox/twins/", twins.twins, name="twins"),
+    path("inbox/twins/", duplicates.twins, name="twins"),
     path("requests/", second_person.requests, name="requests"),
     path("requests/<decision:decision>/", second_person.decide, name="decide"),
     path("reports/", reports.files, name="reports"),
@@ -128,9 +118,9 @@ urlpatterns = [
     path("readiness/", readiness.board, name="readiness"),
     path("readiness/confirm/", readiness.confirm, name="confirm"),
     path("readiness/prove/", readiness.prove, name="prove"),
-    path("cut-over/", cut_over.cut_overs, name="cut-overs"),
-    path("cut-over/start/", cut_over.cut_over, name="cut_over"),
-    path("cut-over/back/", cut_over.switch_back, name="switch_back"),
+    path("cut-over/", cutover.cut_overs, name="cut-overs"),
+    path("cut-over/start/", cutover.cut_over, name="cut_over"),
+    path("cut-over/back/", cutover.switch_back, name="switch_back"),
     path("workers/", workers.workers, name="workers"),
     path("shadow/", shadow.shadow, name="shadow"),
     path("data/", retention.data, name="data"),
@@ -149,8 +139,8 @@ urlpatterns = [
     path("audit/<entry:entry_id>/", audit.entry_page, name="entry"),
     path("audit/<entry:entry_id>/proof/", audit.proof, name="entry-proof"),
     path("sign-in/", views.SignIn.as_view(), name="sign-in"),
-    path("sign-out/", acts_by_post(views.SignOut.as_view()), name="sign-out"),
+    path("sign-out/", post_only(views.SignOut.as_view()), name="sign-out"),
 ]
 
-handler404 = frame.missing
+handler404 = rendering.missing
 handler500 = views.broken

@@ -5,7 +5,8 @@ import os
 from django.core.wsgi import get_wsgi_application
 
 from fencewatch.dashboard.processes.only_utf8 import only_utf8
-from fencewatch.workitems import environment, trace_export
+from fencewatch.workitems.conf import environment
+from fencewatch.workitems.telemetry import export as trace_export
 
 os.environ.setdefault("DJANGO_SETTINGS_MODULE", "fencewatch.dashboard.settings")
 environment.required("FENCEWATCH_WEB_DATABASE_URL", because="the pages read the work table under that role")

@@ -8,3 +8,7 @@ if __name__ == "workitems":  # format 1's name, in a checkout
     from fencewatch.compat.imports import alias
 
     alias(__name__)
+else:
+    from fencewatch.compat import moved
+
+    moved.install()

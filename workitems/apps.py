@@ -2,7 +2,7 @@ from django.apps import AppConfig
 from django.core.exceptions import ImproperlyConfigured
 from django.db.models.signals import post_migrate
 
-from fencewatch.workitems import options
+from fencewatch.workitems.conf import options
 
 
 class WorkitemsConfig(AppConfig):
@@ -16,6 +16,6 @@ class WorkitemsConfig(AppConfig):
                 "write `fencewatch` in INSTALLED_APPS instead of `fencewatch.workitems`: its tables are not the project's,"
                 " and `fencewatch setup` makes them."
             )
-        from fencewatch.workitems.guards.install import after_migrate
+        from fencewatch.workitems.db.guards.install import after_migrate
 
         post_migrate.connect(after_migrate, sender=self)

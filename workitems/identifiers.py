@@ -2,7 +2,7 @@
 
 Each digest is HMAC-SHA256 over a label and over parts with their length before them. So no separator inside an id can
 make two identities equal, and a digest for one purpose is useless for another. The database computes the same digests
-on insert (`guards/identity.sql`, `protocol/keys.sql`), and tests compare both.
+on insert (`db/guards/identity.sql`, `protocol/keys.sql`), and tests compare both.
 """
 
 import base64

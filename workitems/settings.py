@@ -6,14 +6,14 @@
 import secrets
 from pathlib import Path
 
-from fencewatch.workitems import databases
-from fencewatch.workitems.work_settings import *  # noqa: F403
+from fencewatch.workitems.conf import databases
+from fencewatch.workitems.conf.work_settings import *  # noqa: F403
 
 ROOT = Path(__file__).resolve().parent.parent
 IS_FENCEWATCH = True  # see options.py
 SECRET_KEY = secrets.token_urlsafe(64)  # administration signs nothing
 DATABASES = databases.of_all()
-DATABASE_ROUTERS = ["fencewatch.workitems.tenancy.Router"]
+DATABASE_ROUTERS = ["fencewatch.workitems.db.tenancy.Router"]
 DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
 INSTALLED_APPS = [
     "django.contrib.auth",
@@ -21,7 +21,7 @@ INSTALLED_APPS = [
     "django.contrib.sessions",
     "fencewatch.workitems",
 ]
-PASSWORD_HASHERS = ["fencewatch.workitems.passwords.OneAtATime"]
+PASSWORD_HASHERS = ["fencewatch.workitems.accounts.passwords.OneAtATime"]
 LANGUAGE_CODE = "en-gb"
 USE_TZ = True
 TIME_ZONE = "UTC"

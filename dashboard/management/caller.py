@@ -8,24 +8,25 @@ from django.core.management.base import CommandError
 
 from fencewatch.dashboard.management.token_owner import person_of
 from fencewatch.dashboard.people.access import Person, TooSlow, operator_context
+from fencewatch.workitems.cluster.sharding import metadata_sync
+from fencewatch.workitems.db import shards
 from fencewatch.workitems.errors import RightsExpired
-from fencewatch.workitems.management.everywhere import chosen
+from fencewatch.workitems.management.cross_shard import chosen
 from fencewatch.workitems.models import ItemKey, Tenant
-from fencewatch.workitems.placement import courier, reach
 from fencewatch.workitems.queries import find, lists
-from fencewatch.workitems.queries.figures import Filters
+from fencewatch.workitems.queries.overview import Filters
 
 
 class Caller:
     """The owner of the token. With several databases, each first gets the newest rights. Raises: CommandError."""
 
     def __init__(self, token_file: Path | None) -> None:
-        faults = courier.sync(role="accounts")
+        faults = metadata_sync.sync(role="accounts")
         self._faults = {name: fault for name, fault in faults.items() if name in chosen() and fault != "suspended"}
         self._databases = [name for name in chosen() if name not in self._faults]
         if not self._databases:
-            raise CommandError(courier.about(self._faults))
-        with reach.inside(self._databases[0]):
+            raise CommandError(metadata_sync.about(self._faults))
+        with shards.on_shard(self._databases[0]):
             self._user = person_of(token_file)
 
     @contextmanager
@@ -35,9 +36,9 @@ class Caller:
             with operator_context(self._user.pk, username=self._user.get_username(), writes=writes) as person:
                 yield person
         except RightsExpired as error:
-            raise CommandError(courier.about({reach.here(): "expired"})) from error
+            raise CommandError(metadata_sync.about({shards.current_shard(): "expired"})) from error
 
-    def ask_each[Found](self, reads: Callable[[Person], Found]) -> dict[str, Found]:
+    def query_each[Found](self, reads: Callable[[Person], Found]) -> dict[str, Found]:
         """What `reads` returns in each database that answers. Raises: CommandError."""
 
         def read() -> list[Found]:
@@ -50,25 +51,25 @@ class Caller:
                 return []
 
         if len(chosen()) == 1:
-            answers = reach.Answers({reach.here(): read()}, {})
+            answers = shards.ShardResults({shards.current_shard(): read()}, {})
         else:
-            answers = reach.ask_each(read, seconds=courier.SECONDS, among=self._databases)
+            answers = shards.query_each(read, seconds=metadata_sync.SECONDS, among=self._databases)
         self._faults |= {**answers.missing, **{name: "expired" for name, one in answers.found.items() if not one}}
         if not any(answers.found.values()):
-            raise CommandError(courier.about(self._faults))
+            raise CommandError(metadata_sync.about(self._faults))
         return {name: one[0] for name, one in answers.found.items() if one}
 
     def require_all(self, otherwise: str) -> None:
         """Raises: CommandError, which begins with this sentence, if a database is missing."""
         if self._faults:
-            raise CommandError(f"{otherwise} {courier.about(self._faults)}")
+            raise CommandError(f"{otherwise} {metadata_sync.about(self._faults)}")
 
     def where(self, has: Callable[[Person], object]) -> AbstractContextManager[None]:
         """Go into the database that has a thing. If none has it, any of them can say so. Raises: CommandError."""
         found = self._having(has)
         if not found:
             self.require_all("It may be in a database that is missing.")
-        return reach.inside((found or self._databases)[0])
+        return shards.on_shard((found or self._databases)[0])
 
     def where_items(self, filters: Filters) -> AbstractContextManager[None]:
         """Go into the only database that has such items. Raises: CommandError."""
@@ -78,12 +79,12 @@ class Caller:
             raise CommandError(
                 f"such items are in {' and '.join(found)}. Run this once for each: `fencewatch --in {found[0]} …`."
             )
-        return reach.inside((found or self._databases)[0])
+        return shards.on_shard((found or self._databases)[0])
 
     def _having(self, has: Callable[[Person], object]) -> list[str]:
         if len(chosen()) == 1:
             return self._databases
-        return [name for name, found in self.ask_each(has).items() if found]
+        return [name for name, found in self.query_each(has).items() if found]
 
 
 def has_tenant(digest: bytes) -> bool:

@@ -4,12 +4,12 @@ from collections.abc import Sequence
 from typing import Any
 
 from fencewatch.compat.commands import condition
-from fencewatch.workitems.control_characters import one_line
 from fencewatch.workitems.operations.actions import Offer
-from fencewatch.workitems.operations.sentences import why
-from fencewatch.workitems.queries.figures import Item, Row
+from fencewatch.workitems.operations.messages import refusal_message
+from fencewatch.workitems.queries.approval_requests import Request
+from fencewatch.workitems.queries.overview import Item, Row
 from fencewatch.workitems.queries.rows import spell
-from fencewatch.workitems.queries.second_person import Request
+from fencewatch.workitems.text.control_characters import one_line
 
 
 def row_as_json(row: Row) -> dict[str, Any]:
@@ -65,7 +65,7 @@ def request_as_json(request: Request) -> dict[str, Any]:
 
 def request_as_line(request: Request) -> str:
     """One request on one line."""
-    note = "for you to decide" if request.is_yours_to_decide else why(request.refusal)
+    note = "for you to decide" if request.is_yours_to_decide else refusal_message(request.refusal)
     return one_line(
         f"{request.request_id}  {request.verb} {request.full}, fence {request.fence}: {request.why}  ({note})"
     )
@@ -143,5 +143,5 @@ def item_as_text(item: Item, offers: Sequence[Offer]) -> str:
         run = item.newest_run
         until = f", valid until {run.valid_until:%H:%M:%S} UTC" if run.valid_until else ""
         lines.append(f"Reconcile with fence {run.fence}: {run.verdict or run.status}{until}")
-    lines += [f"  {offer.verb}: {why(offer.because) or 'available'}" for offer in offers]
+    lines += [f"  {offer.verb}: {refusal_message(offer.because) or 'available'}" for offer in offers]
     return "\n".join(map(one_line, lines))

@@ -7,10 +7,10 @@ from typing import Any
 from django.core.management.base import CommandError
 
 from fencewatch.dashboard.people import tokens
-from fencewatch.workitems.invisible import plain
-from fencewatch.workitems.text_file import BadText, read_text
+from fencewatch.workitems.text.files import BadText, read_text
+from fencewatch.workitems.text.invisible import plain
 
-MOST_BYTES = 16 * 1024
+MAX_BYTES = 16 * 1024
 
 
 def person_of(file: Path | None) -> Any:
@@ -38,4 +38,4 @@ def person_of(file: Path | None) -> Any:
 
 def _text_of(path: Path) -> str:
     with path.open("rb") as file:  # it may be a pipe from a password manager
-        return read_text(file, most_bytes=MOST_BYTES)
+        return read_text(file, most_bytes=MAX_BYTES)

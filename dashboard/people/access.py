@@ -22,17 +22,17 @@ from psycopg.errors import LockNotAvailable, QueryCanceled
 from psycopg_pool import PoolTimeout
 from structlog.contextvars import get_contextvars
 
-from fencewatch import __version__
 from fencewatch.dashboard.people import high_water, sources
 from fencewatch.dashboard.people.signed_out import is_htmx, signed_out
-from fencewatch.workitems import host_people
+from fencewatch.version import __version__
+from fencewatch.workitems.accounts import host_users
 from fencewatch.workitems.errors import FencewatchError, RightsExpired
 from fencewatch.workitems.identifiers import full, show
-from fencewatch.workitems.invisible import plain
 from fencewatch.workitems.models import Tenant as TenantRow
+from fencewatch.workitems.queries.approval_requests import requests_to_decide
 from fencewatch.workitems.queries.reading import in_parts, run
 from fencewatch.workitems.queries.scope import Scope
-from fencewatch.workitems.queries.second_person import requests_to_decide
+from fencewatch.workitems.text.invisible import plain
 
 CONTEXT_SECONDS = 30
 STATEMENT_MILLISECONDS = 5_000
@@ -193,7 +193,7 @@ def operator_context(
     """
     try:
         if writes and settings.PEOPLE_TABLE:
-            host_people.follow()  # all, because a decision of two also needs the account of the other person
+            host_users.follow()  # all, because a decision of two also needs the account of the other person
         high_water.compare_once()
         with (
             sources.chosen(user_id, writes=writes) as source,

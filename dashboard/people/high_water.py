@@ -5,7 +5,7 @@ from weakref import WeakSet
 
 from django.db import connections
 
-from fencewatch.workitems.restore import marks
+from fencewatch.workitems.db.restore import marks
 
 _compared: WeakSet[Any] = WeakSet()
 

@@ -1,4 +1,4 @@
-"""Signs people in with the accounts of the project whose database Fencewatch shares (workitems/host_people.py)."""
+"""Signs people in with the accounts of the project whose database Fencewatch shares (workitems/accounts/host_users.py)."""
 
 from typing import Any
 
@@ -8,9 +8,10 @@ from django.http import HttpRequest
 from django.views.decorators.debug import sensitive_variables
 
 from fencewatch.dashboard.people.sign_in import BUSY_SECONDS, LimitedTries, NotNow
-from fencewatch.workitems import host_people
-from fencewatch.workitems.passwords import HASHING
-from fencewatch.workitems.placement import courier, reach
+from fencewatch.workitems.accounts import host_users
+from fencewatch.workitems.accounts.passwords import HASHING
+from fencewatch.workitems.cluster.sharding import metadata_sync
+from fencewatch.workitems.db import shards
 
 
 class HostAccounts(LimitedTries):
@@ -21,33 +22,33 @@ class HostAccounts(LimitedTries):
         self, request: HttpRequest | None, username: str | None = None, password: str | None = None, **kwargs: Any
     ) -> Any:
         """The user with this name and password, or None. Raises: NotNow, PeopleUnreadable."""
-        if reach.here() != reach.MAIN:
-            if courier.survey(role="accounts", seconds=host_people.SECONDS, among=[reach.MAIN])[1]:
+        if shards.current_shard() != shards.MAIN:
+            if metadata_sync.survey(role="accounts", seconds=host_users.SECONDS, among=[shards.MAIN])[1]:
                 away = "The database with the accounts does not answer. Try again when it is back."
                 raise NotNow(away, status=503, seconds=BUSY_SECONDS)
-            with reach.watched(reach.MAIN):
+            with shards.watched(shards.MAIN):
                 user = self.authenticate(request, username=username, password=password)
             if user is not None:
-                courier.carry(reach.MAIN, reach.here())  # it may be the person's first time
+                metadata_sync.carry(shards.MAIN, shards.current_shard())  # it may be the person's first time
             return user
         # Some columns find a name in any spelling. All spellings share the tries of the host's own.
-        person = None if username is None else host_people.find(username)
+        person = None if username is None else host_users.find(username)
         return super().authenticate(request, username=person.name if person else username, password=password)
 
     @sensitive_variables("username", "password", "person")
     def check(self, username: str, password: str) -> Any:
         """The user with this name and password, or None. Unknown names take as long as known ones."""
-        person = host_people.find(username)
+        person = host_users.find(username)
         if person is None or "$" not in person.password:  # no such person, or one without a password
-            _matches(password, host_people.some_password())
+            _matches(password, host_users.some_password())
             return None
         if not _matches(password, person.password) or not person.is_active:
             return None
-        return get_user_model().objects.get(pk=host_people.remember(person))
+        return get_user_model().objects.get(pk=host_users.remember(person))
 
     def get_user(self, user_id: int) -> Any:
         """The user of a session or token. None: the host has closed or deleted the account."""
-        return super().get_user(user_id) if host_people.follow(user_id) else None
+        return super().get_user(user_id) if host_users.follow(user_id) else None
 
 
 @sensitive_variables("password", "encoded")

@@ -16,7 +16,7 @@ from django.db import DatabaseError, OperationalError
 from django.utils import timezone
 
 from fencewatch.compat.sessions import with_new_backend
-from fencewatch.workitems.placement import reach
+from fencewatch.workitems.db import shards
 from fencewatch.workitems.queries.reading import run, select
 
 SECONDS = 5
@@ -45,14 +45,14 @@ class SessionStore(db.SessionStore):
 
     def save(self, must_create: bool = False) -> None:
         """Write the session. Raises: UpdateError if it has ended meanwhile."""
-        if not reach.are_several() or self.session_key is None:
+        if not shards.is_sharded() or self.session_key is None:
             super().save(must_create)
         elif not self._write(self.session_key, self.encode(self._get_session(no_load=must_create))):  # type: ignore[attr-defined]
             raise UpdateError
 
     def delete(self, session_key: str | None = None) -> None:
         """End this session, or the one with this key."""
-        if not reach.are_several():
+        if not shards.is_sharded():
             super().delete(session_key)
         elif key := session_key or self.session_key:
             self._write(key, "")
@@ -63,7 +63,7 @@ class SessionStore(db.SessionStore):
 
 
 def _in_each[Found](asks: Callable[[], Found]) -> list[Found]:
-    if not reach.are_several():
+    if not shards.is_sharded():
         return [asks()]
 
     def ask() -> Found:
@@ -73,7 +73,7 @@ def _in_each[Found](asks: Callable[[], Found]) -> list[Found]:
             raise OperationalError from error
 
     # No row says little: that database may have been away at the sign-in, or was added since.
-    found = reach.ask_each(ask, seconds=SECONDS, grace=reach.MOMENT_SECONDS, suffices=bool).found
+    found = shards.query_each(ask, seconds=SECONDS, grace=shards.MOMENT_SECONDS, suffices=bool).found
     if not found:
         raise OperationalError("no database answers")
     return list(found.values())

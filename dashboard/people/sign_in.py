@@ -30,7 +30,7 @@ from django.views.decorators.debug import sensitive_variables
 from fencewatch.dashboard.people import sign_in_limits
 from fencewatch.dashboard.people.sign_in_limits import Limit
 from fencewatch.workitems.errors import FencewatchError
-from fencewatch.workitems.queries.figures import spell
+from fencewatch.workitems.queries.overview import spell
 from fencewatch.workitems.queries.reading import select
 
 COMMAND_LINE = "the command line"  # instead of an address, for commands

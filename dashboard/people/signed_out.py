@@ -8,7 +8,7 @@ from django.contrib.auth.views import redirect_to_login
 from django.http import HttpRequest, HttpResponse, QueryDict
 from django.shortcuts import resolve_url
 
-from fencewatch.dashboard.pages.verb_addresses import page_of_form
+from fencewatch.dashboard.routing.actions import page_of_form
 
 
 def is_htmx(request: HttpRequest) -> bool:

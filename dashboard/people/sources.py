@@ -16,12 +16,12 @@ from django.db import Error, connections
 from django.http import HttpRequest
 from psycopg.errors import LockNotAvailable, QueryCanceled
 
-from fencewatch.workitems.databases import REPLICA
-from fencewatch.workitems.placement import reach
+from fencewatch.workitems.cluster.replicas import positions
+from fencewatch.workitems.cluster.replicas.monitor import watch_of
+from fencewatch.workitems.cluster.replicas.positions import Position, Primary, Unfit
+from fencewatch.workitems.conf.databases import REPLICA
+from fencewatch.workitems.db import shards
 from fencewatch.workitems.queries.reading import run
-from fencewatch.workitems.replica import positions
-from fencewatch.workitems.replica.positions import Position, Primary, Unfit
-from fencewatch.workitems.replica.watch import watch_of
 
 log = logging.getLogger(__name__)
 
@@ -83,7 +83,7 @@ def reading[Found](request: HttpRequest, reads: Callable[[], Found]) -> Found:
     terms = _terms.get()
     if terms is None or terms.unfit or request.method == "POST":
         return reads()
-    name = reach.here()
+    name = shards.current_shard()
     earlier = terms.sources.get(name)  # of another part of the page
     try:
         with during(replace(terms, can_repeat=True)):
@@ -111,10 +111,14 @@ def note(sources: dict[str, Source], source: Source) -> None:
 def chosen(user_id: int, *, writes: bool) -> Iterator[Source | None]:
     """Let the alias `default` lead to the server that a context should use. None: there is no choice."""
     terms = _terms.get()
-    if terms is None or not (terms.can_repeat or terms.is_post) or reach.here() not in positions.with_replica():
+    if (
+        terms is None
+        or not (terms.can_repeat or terms.is_post)
+        or shards.current_shard() not in positions.with_replica()
+    ):
         yield None
         return
-    name, primary = reach.here(), connections["default"]
+    name, primary = shards.current_shard(), connections["default"]
     now = positions.ask_primary(primary, name, user_id=user_id)
     found = None if writes or terms.is_post else terms.unfit or _replica(now, terms, user_id)
     source = found if isinstance(found, Source) else Source(position=now.position, unfit=found)
@@ -179,7 +183,9 @@ def tell_database(source: Source | None, *, writes: bool) -> None:
     elif writes and terms and terms.seen is not None:
         sql = "SELECT fencewatch.position_fault(set_config('fencewatch.position', %(seen)s, true)::jsonb)"
         # A page of other databases, as before a tenant's move, has only its time in common with this one.
-        seen = terms.seen.get(reach.here()) or {"at": min((one["at"] for one in terms.seen.values()), default=None)}
+        seen = terms.seen.get(shards.current_shard()) or {
+            "at": min((one["at"] for one in terms.seen.values()), default=None)
+        }
         ((fault,),) = run(sql, {"seen": json.dumps(seen)})
         if fault and not terms.is_verb:
             raise OldForm(fault)

@@ -8,9 +8,9 @@ from celery.beat import Scheduler
 from django.db import connections
 
 from fencewatch.dashboard.celery_settings import queue_of
-from fencewatch.workitems.management.each_database import served
-from fencewatch.workitems.management.turns import Turn
-from fencewatch.workitems.placement import reach
+from fencewatch.workitems.db import shards
+from fencewatch.workitems.maintenance.leader_election import Turn
+from fencewatch.workitems.maintenance.per_shard import served
 
 
 class InTurns(Scheduler):
@@ -22,7 +22,7 @@ class InTurns(Scheduler):
     def _turns(self) -> dict[str, Turn]:
         if "keeper" not in connections.settings:
             return {}
-        return {name: Turn("beat", using=reach.alias("keeper", name)) for name in served()}
+        return {name: Turn("beat", using=shards.alias("keeper", name)) for name in served()}
 
     def setup_schedule(self) -> None:
         """Start to ask for the turns."""

@@ -5,8 +5,8 @@ from typing import Any
 
 from django.core.checks import CheckMessage, Error, Tags, register
 
-from fencewatch.workitems.guards.safe_roles import VARIABLES, role_fault
-from fencewatch.workitems.management.files import bad_files
+from fencewatch.workitems.db.guards.safe_roles import VARIABLES, role_fault
+from fencewatch.workitems.maintenance.config_files import bad_files
 
 
 @register(Tags.database)

@@ -12,8 +12,8 @@ from django.core.exceptions import ImproperlyConfigured
 from django.urls import Resolver404, get_script_prefix, resolve
 from structlog.typing import EventDict, WrappedLogger
 
-from fencewatch.dashboard.across.addresses import IN_ONE
-from fencewatch.workitems.placement import reach
+from fencewatch.dashboard.routing.shards import IN_ONE
+from fencewatch.workitems.db import shards
 
 FRAMES = 12
 NOT_OURS = "(unknown address)"
@@ -63,7 +63,7 @@ def _is_ours(path: str) -> bool:
     own = "/" + path.removeprefix(get_script_prefix()).lstrip("/")
     in_one = IN_ONE.fullmatch(own)
     try:
-        resolve(in_one[2] if in_one and in_one[1] in reach.names() else own, settings.ROOT_URLCONF)
+        resolve(in_one[2] if in_one and in_one[1] in shards.names() else own, settings.ROOT_URLCONF)
     except Resolver404:
         return False
     return True

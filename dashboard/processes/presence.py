@@ -20,7 +20,7 @@ from celery.worker import state
 from django.conf import settings
 from django.db import DatabaseError, InterfaceError, connections
 
-from fencewatch.workitems.jobs.worker import worker_name
+from fencewatch.workitems.worker.runner import worker_name
 
 log = logging.getLogger(__name__)
 

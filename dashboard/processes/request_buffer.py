@@ -5,15 +5,15 @@ gunicorn's own parser reads the request afterwards. If it was not complete, that
 
 import re
 
-MOST_HEAD_BYTES = 65_536
-MOST_CHUNKS = 50_000
+MAX_HEAD_BYTES = 65_536
+MAX_CHUNKS = 50_000
 """The most chunks of a body. gunicorn's parser needs some microseconds for each, even for a chunk of one byte."""
 
-MOST_FILE_BYTES = 64 * 1024 * 1024
+MAX_FILE_BYTES = 64 * 1024 * 1024
 FILES_GO_TO = b"POST /reports/ HTTP/"
 """Files of providers are larger than any other request."""
 
-_MOST_LINE_BYTES = 8_190
+_MAX_LINE_BYTES = 8_190
 _LENGTH = re.compile(rb"\r\ncontent-length:[ \t]*([0-9]+)[ \t]*\r\n", re.IGNORECASE)
 _CHUNKED = re.compile(rb"\r\ntransfer-encoding:", re.IGNORECASE)
 _EXPECTS = re.compile(rb"\r\nexpect:[ \t]*100-continue", re.IGNORECASE)
@@ -40,18 +40,18 @@ class Incoming:
             end = self.data.find(b"\r\n\r\n", max(self._at - 3, 0))
             self._at = len(self.data)
             if end < 0:
-                return len(self.data) > MOST_HEAD_BYTES
+                return len(self.data) > MAX_HEAD_BYTES
             self._read_head(end + 4)
         if self._chunked:
-            return self._has_last_chunk() or len(self.data) > 2 * self._most + MOST_HEAD_BYTES
+            return self._has_last_chunk() or len(self.data) > 2 * self._most + MAX_HEAD_BYTES
         self.is_whole = len(self.data) >= self._at
-        return self.is_whole or self._at > self._most + MOST_HEAD_BYTES
+        return self.is_whole or self._at > self._most + MAX_HEAD_BYTES
 
     def _read_head(self, size: int) -> None:
         head = bytes(self.data[:size])
         self.has_file = head.startswith(FILES_GO_TO)
         if self.has_file:
-            self._most = MOST_FILE_BYTES
+            self._most = MAX_FILE_BYTES
         length = _LENGTH.search(head)
         self.has_head = True
         is_chunked = _CHUNKED.search(head) is not None
@@ -70,9 +70,9 @@ class Incoming:
                 return True
             if size <= 0:
                 self.is_whole = self.data.find(b"\r\n\r\n", end) >= 0  # there may be trailers before it
-                return self.is_whole or len(self.data) - end > _MOST_LINE_BYTES
+                return self.is_whole or len(self.data) - end > _MAX_LINE_BYTES
             self._at = end + 2 + size + 2
             self._chunks += 1
-            if self._chunks > MOST_CHUNKS:
+            if self._chunks > MAX_CHUNKS:
                 return True
-        return len(self.data) - self._at > _MOST_LINE_BYTES
+        return len(self.data) - self._at > _MAX_LINE_BYTES

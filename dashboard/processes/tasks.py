@@ -7,8 +7,8 @@ retried, has no result, and expires when no process has taken it by then.
 from celery import shared_task
 from django.conf import settings
 
-from fencewatch.workitems.jobs.tasks import wake
-from fencewatch.workitems.management.duties import PACKAGES, function_of
+from fencewatch.workitems.maintenance.scheduler import PACKAGES, function_of
+from fencewatch.workitems.worker.tasks import wake
 
 for _name, _function in {"wake": wake, **{duty: function_of(duty) for duty in PACKAGES}}.items():
     shared_task(

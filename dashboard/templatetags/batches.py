@@ -9,7 +9,7 @@ from django.utils.safestring import SafeString
 
 from fencewatch.dashboard.templatetags.states import state_word
 from fencewatch.workitems.models import Batch
-from fencewatch.workitems.operations.sentences import why
+from fencewatch.workitems.operations.messages import refusal_message
 from fencewatch.workitems.queries.batches import ABLE, Part, Progress, kind_of
 from fencewatch.workitems.verbs import VERBS
 
@@ -125,7 +125,7 @@ def became(part: Part | Any, batch: Batch) -> str:
     if part.result == "changed":
         now = f"now {state_word(part.because).lower()}" if part.because else "somebody decided about it"
         return f"It had changed: {now}. Nothing was done"
-    return _SENTENCES.get((part.result, part.because)) or why(part.because)
+    return _SENTENCES.get((part.result, part.because)) or refusal_message(part.because)
 
 
 @register.simple_tag
@@ -144,7 +144,7 @@ def will_be(forecast: str, batch: Batch, length: str = "") -> str:
         if batch.verb == "redrive":
             return "The other system is asked first. What had happened succeeds; what had not runs again."
         return "The other system is asked first. What had happened succeeds."
-    return why(forecast) if forecast else "Not examined yet"
+    return refusal_message(forecast) if forecast else "Not examined yet"
 
 
 def _filter_word(name: str, text: str) -> str:

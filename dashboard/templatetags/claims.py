@@ -7,7 +7,7 @@ from django import template
 from django.utils.html import format_html
 from django.utils.safestring import SafeString
 
-from fencewatch.workitems.queries.figures import ClaimEpisode, Item
+from fencewatch.workitems.queries.overview import ClaimEpisode, Item
 from fencewatch.workitems.states import PENDING, RATE_LIMITED
 
 register = template.Library()

@@ -3,7 +3,7 @@
 from django import template
 from django.utils.html import format_html
 
-from fencewatch.dashboard.across.addresses import address_in
+from fencewatch.dashboard.routing.shards import address_in
 
 register = template.Library()
 register.simple_tag(address_in, name="url_in")

@@ -7,10 +7,10 @@ from django import template
 from django.utils.html import format_html
 from django.utils.safestring import SafeString
 
-from fencewatch.dashboard.pages.work_table import shown_state as state_of
-from fencewatch.workitems.causes import NO_CODE
+from fencewatch.dashboard.pages.work.table import shown_state as state_of
+from fencewatch.workitems.queries.cause_labels import NO_CODE
 from fencewatch.workitems.queries.causes import Cause, Waiting
-from fencewatch.workitems.queries.figures import UNREGISTERED, Row
+from fencewatch.workitems.queries.overview import UNREGISTERED, Row
 
 register = template.Library()
 

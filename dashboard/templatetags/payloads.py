@@ -6,7 +6,7 @@ from urllib.parse import urlencode
 
 from django import template
 
-from fencewatch.workitems.faults import broken_rule, quarantined_because
+from fencewatch.workitems.jobs.payloads.explanations import broken_rule, quarantined_because
 from fencewatch.workitems.queries.inbox import Group
 
 register = template.Library()

@@ -9,7 +9,7 @@ from django.utils.safestring import SafeString
 from fencewatch.dashboard.people import access
 from fencewatch.dashboard.people.access import Tenant
 from fencewatch.workitems.models import Erasure, LegalHold
-from fencewatch.workitems.retention.record import MOST_COUNTED, STAGES
+from fencewatch.workitems.retention.record import MAX_COUNTED, STAGES
 
 register = template.Library()
 
@@ -32,7 +32,7 @@ def erasure_stage(stage: str) -> str:
 def operations_found(erasure: Erasure) -> str:
     """How many operations the preview of an erasure found; `100,000+` if it stopped counting."""
     found = erasure.found.get("operations", 0)
-    return f"{found:,}" if found <= MOST_COUNTED else f"{MOST_COUNTED:,}+"
+    return f"{found:,}" if found <= MAX_COUNTED else f"{MAX_COUNTED:,}+"
 
 
 @register.filter

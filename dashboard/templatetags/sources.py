@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from django import template
 
 from fencewatch.dashboard.people.sources import Source
-from fencewatch.workitems.placement import reach
+from fencewatch.workitems.db import shards
 
 register = template.Library()
 
@@ -15,7 +15,7 @@ register = template.Library()
 def read_from(sources: Mapping[str, Source]) -> str:
     """`Read from the replica, 3 s behind.`, for each database that has a replica."""
     return " ".join(
-        f"{name}: read from {_server(source)}." if reach.are_several() else f"Read from {_server(source)}."
+        f"{name}: read from {_server(source)}." if shards.is_sharded() else f"Read from {_server(source)}."
         for name, source in sorted(sources.items())
     )
 

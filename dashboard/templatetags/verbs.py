@@ -6,8 +6,8 @@ from typing import Any
 from django import template
 from django.utils.safestring import mark_safe
 
+from fencewatch.workitems.queries.approval_requests import Request, RequestDecision
 from fencewatch.workitems.queries.rows import Row
-from fencewatch.workitems.queries.second_person import Answer, Request
 from fencewatch.workitems.verbs import VERBS
 from fencewatch.workitems.verbs.row import Choice
 
@@ -64,7 +64,7 @@ def caution(item: Row, verb: str) -> str:
 
 
 @register.filter
-def contradicts(answer: Answer, request: Request) -> bool:
+def contradicts(answer: RequestDecision, request: Request) -> bool:
     """Whether the requested verdict contradicts the system's own answer."""
     return answer.person is None and {answer.verdict, request.shown.get("verdict")} == {"happened", "did_not_happen"}
 

@@ -10,14 +10,14 @@ from django.template.loader import render_to_string
 from django.urls import reverse
 from django.views.decorators.http import require_safe
 
-from fencewatch.dashboard.pages.frame import live, page, watch_status
-from fencewatch.dashboard.pages.middleware import GetResponse
+from fencewatch.dashboard.middleware import GetResponse
+from fencewatch.dashboard.pages.common.rendering import live, page, watch_status
 from fencewatch.dashboard.people.access import PersonRequest, operator_view
 from fencewatch.dashboard.people.signed_out import is_htmx
-from fencewatch.workitems.causes import NO_CODE
-from fencewatch.workitems.queries import figures
+from fencewatch.workitems.onboarding.watch.status import status
+from fencewatch.workitems.queries import overview as figures
+from fencewatch.workitems.queries.cause_labels import NO_CODE
 from fencewatch.workitems.queries.causes import SHOWN
-from fencewatch.workitems.watch.status import status
 
 # The names of the routes that only look. A route that is added later is closed until it is named here.
 LOOKING = {"overview", "work", "item", "find", "inbox", "group", "sign-in", "sign-out", "health", "alive"}

@@ -25,7 +25,7 @@ from fencewatch.demo.descendants import descendants, descends
 from fencewatch.demo.schedule import Turn
 
 SEARCH_SECONDS = 12.0  # how long a fault waits for an item at the right moment
-MOST_UNKNOWN = 150  # people resolve unknown items, and the demo may run for days without a person
+MAX_UNKNOWN = 150  # people resolve unknown items, and the demo may run for days without a person
 
 FIND_RUNNING_CLAIM = """
 SELECT tenant_id, operation_id, fence, lease_owner FROM fencewatch.work_item
@@ -236,7 +236,7 @@ class FaultDriver:
 
     def _has_enough_unknown(self, connection: psycopg.Connection[Any]) -> bool:
         row = connection.execute("SELECT count(*) FROM fencewatch.work_item WHERE state = 'unknown'").fetchone()
-        return row is not None and int(row[0]) >= MOST_UNKNOWN
+        return row is not None and int(row[0]) >= MAX_UNKNOWN
 
     # -- processes ----------------------------------------------------------------------------------------------------
     def _pid_of(self, lease_owner: str) -> int | None:

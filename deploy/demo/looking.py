@@ -21,7 +21,7 @@ from django.contrib.auth.hashers import BasePasswordHasher, get_hasher
 
 from fencewatch.demo import servers
 from fencewatch.demo.keys import new_password
-from fencewatch.workitems.management.side_by_side import Program, run
+from fencewatch.workitems.maintenance.supervisor import Program, run
 
 FENCEWATCH = (sys.executable, "-P", "-m", "fencewatch")
 DATABASE = "fencewatch"

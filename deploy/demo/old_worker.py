@@ -12,9 +12,9 @@ from dataclasses import dataclass
 
 import psycopg
 
-MOST_HELD = 5
+MAX_HELD = 5
 HANG_SECONDS = 75.0
-MOST_HANGING = 2
+MAX_HANGING = 2
 
 CLAIM = """
 WITH candidate AS (
@@ -67,7 +67,7 @@ def main() -> None:
         jobs: list[Job] = []
         while True:
             jobs = [job for job in jobs if _continues(connection, job)]
-            if len(jobs) < MOST_HELD and (claimed := _claim(connection, jobs)) is not None:
+            if len(jobs) < MAX_HELD and (claimed := _claim(connection, jobs)) is not None:
                 jobs.append(claimed)
             time.sleep(1)
 
@@ -78,7 +78,7 @@ def _claim(connection: psycopg.Connection, jobs: list[Job]) -> Job | None:
         return None
     # The first job of a new process always hangs, so that the pages show a heartbeat without progress within a minute.
     hanging = sum(job.hangs for job in jobs)
-    hangs = hanging < MOST_HANGING and (not jobs or random.random() < 0.1)
+    hangs = hanging < MAX_HANGING and (not jobs or random.random() < 0.1)
     seconds = HANG_SECONDS if hangs else random.uniform(1, 4)
     return Job(tenant=row[0], operation=row[1], fence=row[2], ends_at=time.monotonic() + seconds, hangs=hangs)
 

@@ -15,7 +15,7 @@ from fencewatch.demo.company import address_of
 from fencewatch.demo.producer import USING, Producer
 
 PAYOUTS = 70
-MOST_SECONDS = 120
+MAX_SECONDS = 120
 REQUESTS = 1_000_000  # more than the outage can have
 NEEDED = ("FENCEWATCH_WORKER_", "FENCEWATCH_BROKER_", "FENCEWATCH_DEMO")
 COUNT = "SELECT count(*) FROM fencewatch.work_item WHERE job_type = 'payout.send' AND state = 'unknown'"
@@ -40,7 +40,7 @@ def main() -> None:
 
 def send(payouts: int) -> None:
     """Send payouts, and wait until their outcomes are unknown."""
-    producer, before, until = Producer(), unknown(), time.monotonic() + MOST_SECONDS
+    producer, before, until = Producer(), unknown(), time.monotonic() + MAX_SECONDS
     for _ in range(payouts):
         producer.send(producer.order(series="payout"))
     while unknown() < before + payouts and time.monotonic() < until:

@@ -21,8 +21,8 @@ from django.db import DatabaseError, connections, transaction
 from fencewatch.demo.company import TENANTS
 from fencewatch.demo.programs import QUEUE
 from fencewatch.demo.schedule import Turn
-from fencewatch.workitems import trace_export
 from fencewatch.workitems.errors import UnknownTenant
+from fencewatch.workitems.telemetry import export as trace_export
 
 USING = "worker"
 # A new demo gets more operations per second at first, so that its pages fill.
@@ -30,8 +30,8 @@ FILLING_SECONDS = 40.0
 FILLED_ITEMS = 150
 PER_SECOND_WHILE_FILLING = 3.5
 PER_SECOND = 1.0
-MOST_QUEUED = 400  # with more queued items the shops send nothing
-MOST_WAITING_FOR_PEOPLE = 150  # per state, since the demo may run for days without a person
+MAX_QUEUED = 400  # with more queued items the shops send nothing
+MAX_WAITING_FOR_PEOPLE = 150  # per state, since the demo may run for days without a person
 SERIES = {"refund": "billing.refund", "posting": "ledger.post", "payout": "payout.send", "text": "sms.notify"}
 ASSISTANT = "assistant.offer"
 APP = "voucher.send"
@@ -127,9 +127,9 @@ class Producer:
             cursor.execute("SELECT count(*) FROM (SELECT FROM fencewatch.work_item LIMIT %s) item", [FILLED_ITEMS])
             self._has_few_items = cursor.fetchone()[0] < FILLED_ITEMS
         limits = {
-            "queued": MOST_QUEUED,
-            "quarantined": MOST_WAITING_FOR_PEOPLE,
-            "failed_terminal": MOST_WAITING_FOR_PEOPLE,
+            "queued": MAX_QUEUED,
+            "quarantined": MAX_WAITING_FOR_PEOPLE,
+            "failed_terminal": MAX_WAITING_FOR_PEOPLE,
         }
         self._is_full = {state: counts.get(state, 0) >= limit for state, limit in limits.items()}
 
@@ -187,7 +187,8 @@ class Producer:
     ) -> None:
         """Enqueue an order with its payload and business row in one transaction. The keyword arguments make errors."""
         from fencewatch.workitems import protocol
-        from fencewatch.workitems.jobs import stores, tasks
+        from fencewatch.workitems.jobs import stores
+        from fencewatch.workitems.worker import tasks
 
         body = order.body if body is None else body
         with transaction.atomic(using=USING):

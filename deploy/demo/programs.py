@@ -13,7 +13,7 @@ from fencewatch.demo.keys import Keys, write_private
 from fencewatch.demo.supervisor import Program
 from fencewatch.demo.world.records import Records
 from fencewatch.workitems.audit.signing_keys import make_key, write_key
-from fencewatch.workitems.project.database_setup import VARIABLES
+from fencewatch.workitems.onboarding.project.database_setup import VARIABLES
 
 OLD_WORKER_RESTART_SECONDS = 30.0  # long enough for the items that it held to be stalled
 ONCE = float("inf")

@@ -64,7 +64,7 @@ def _print_step(step: str) -> None:
 
 
 def _make_roles(demo_keys: keys.Keys) -> None:
-    from fencewatch.workitems.guards.role_script import script
+    from fencewatch.workitems.db.guards.role_script import script
 
     # psycopg's types accept bytes, but no str that is not a literal.
     with psycopg.connect(os.environ["FENCEWATCH_SUPERUSER_URL"]) as connection:
@@ -72,8 +72,8 @@ def _make_roles(demo_keys: keys.Keys) -> None:
 
 
 def _add_company(demo_keys: keys.Keys) -> None:
+    from fencewatch.workitems.db.tenancy import add_membership, add_tenant, install_context_key
     from fencewatch.workitems.retention.rules import name_owner
-    from fencewatch.workitems.tenancy import add_membership, add_tenant, install_context_key
 
     assert settings.CONTEXT_KEY is not None  # programs.seed_environment sets it
     install_context_key(key=settings.CONTEXT_KEY)
@@ -91,9 +91,9 @@ def _add_company(demo_keys: keys.Keys) -> None:
 
 
 def _state_who_answers() -> None:
+    from fencewatch.workitems.alerting.runbooks import site
     from fencewatch.workitems.models import JobType, Statement
-    from fencewatch.workitems.readiness.statements import Stated, confirm_by_command
-    from fencewatch.workitems.runbooks import site
+    from fencewatch.workitems.readiness.attestations import Stated, confirm_by_command
     from fencewatch.workitems.states import LEGACY
 
     if Statement.objects.using("owner").exists():

@@ -20,13 +20,13 @@ import psycopg
 from django.contrib.auth.hashers import PBKDF2PasswordHasher
 
 from fencewatch.demo import looking, servers
-from fencewatch.workitems.management.side_by_side import Program
-from fencewatch.workitems.project import environment_file
-from fencewatch.workitems.watch.mirror import Mirror
-from fencewatch.workitems.watch.polling import Poller
-from fencewatch.workitems.watch.reader import Reader
-from fencewatch.workitems.watch.source import CannotWatch, Source, cause_of
-from fencewatch.workitems.watch.table import Names, inspect
+from fencewatch.workitems.maintenance.supervisor import Program
+from fencewatch.workitems.onboarding.project import environment_file
+from fencewatch.workitems.onboarding.watch.mirror import Mirror
+from fencewatch.workitems.onboarding.watch.polling import Poller
+from fencewatch.workitems.onboarding.watch.reader import Reader
+from fencewatch.workitems.onboarding.watch.source import CannotWatch, Source, cause_of
+from fencewatch.workitems.onboarding.watch.table import Names, inspect
 
 PAGES = (sys.executable, "-P", "-m", "gunicorn", "--config", "python:fencewatch.dashboard.watch.gunicorn_pages")
 # The mirror is small, and nothing in it has to survive a crash.

@@ -15,10 +15,10 @@ python() { "$(realpath /opt/fencewatch)/bin/python" -P -X utf8 -c "$@"; }
 read_lines() {
     python '
 import pathlib, sys
-from fencewatch.workitems.project.environment_lines import MOST_BYTES, spelled, variables_of
-from fencewatch.workitems.text_file import BadText, read_path
+from fencewatch.workitems.onboarding.project.environment_lines import MAX_BYTES, spelled, variables_of
+from fencewatch.workitems.text.files import BadText, read_path
 try:
-    for name, value in variables_of(read_path(pathlib.Path(sys.argv[1]), most_bytes=MOST_BYTES)).items():
+    for name, value in variables_of(read_path(pathlib.Path(sys.argv[1]), most_bytes=MAX_BYTES)).items():
         print(f"{name}={spelled(value)}")
 except BadText as error:
     sys.exit(f"{sys.argv[1]} {error}")' "$all"
@@ -45,7 +45,7 @@ through_pgbouncer() {
 users_of_pgbouncer() {
     python '
 import sys, urllib.parse
-from fencewatch.workitems.project.environment_lines import variables_of
+from fencewatch.workitems.onboarding.project.environment_lines import variables_of
 for name, url in variables_of(sys.stdin.read()).items():
     if name.endswith("DATABASE_URL"):
         pair = url.partition("://")[2].partition("@")[0].split(":", 1)

@@ -6,20 +6,20 @@ What somebody with a database role, a form or a page may try, and the tests that
     tests/protocol/test_enqueue.py::test_equal_operation_ids_of_two_tenants_are_two_operations
     tests/protocol/test_enqueue.py::test_sixteen_producers_of_one_key_make_one_row
 21  injected SQL sets the context of a tenant
-    tests/people/test_access.py::test_a_forged_expired_or_copied_context_shows_no_rows_and_causes_no_error
+    tests/dashboard/people/test_access.py::test_a_forged_expired_or_copied_context_shows_no_rows_and_causes_no_error
 22  a context used on another connection, too late, or forged
-    tests/people/test_access.py::test_a_context_copied_from_another_connection_shows_no_rows
-    tests/people/test_access.py::test_a_forged_expired_or_copied_context_shows_no_rows_and_causes_no_error
+    tests/dashboard/people/test_access.py::test_a_context_copied_from_another_connection_shows_no_rows
+    tests/dashboard/people/test_access.py::test_a_forged_expired_or_copied_context_shows_no_rows_and_causes_no_error
 23  an earlier request leaves its context behind: on a persistent connection, in a pool, in a pooler
-    tests/people/test_access.py::test_the_context_of_a_request_does_not_apply_to_the_next_one
-    tests/processes/test_pooling.py::test_interleaved_requests_of_two_tenants_show_each_only_its_own_items
+    tests/dashboard/people/test_access.py::test_the_context_of_a_request_does_not_apply_to_the_next_one
+    tests/dashboard/processes/test_pooling.py::test_interleaved_requests_of_two_tenants_show_each_only_its_own_items
 24  no context, or an empty one
-    tests/people/test_access.py::test_without_a_context_no_rows_are_visible
-    tests/people/test_access.py::test_a_forged_expired_or_copied_context_shows_no_rows_and_causes_no_error
+    tests/dashboard/people/test_access.py::test_without_a_context_no_rows_are_visible
+    tests/dashboard/people/test_access.py::test_a_forged_expired_or_copied_context_shows_no_rows_and_causes_no_error
 25  a streamed answer is used after the end of its context
-    tests/people/test_access.py::test_a_view_cannot_return_a_streaming_answer
+    tests/dashboard/people/test_access.py::test_a_view_cannot_return_a_streaming_answer
 26  the pages' role writes, by a model or by SQL
-    tests/people/test_access.py::test_every_way_to_write_through_a_model_is_refused_in_plain_words
+    tests/dashboard/people/test_access.py::test_every_way_to_write_through_a_model_is_refused_in_plain_words
     tests/abuse/test_writes.py::test_each_role_can_write_only_the_listed_columns
     tests/abuse/test_writes.py::test_each_role_is_refused_dangerous_statements
 27  an action with a stale fence, a double click, the back button, two people at once
@@ -39,7 +39,7 @@ What somebody with a database role, a form or a page may try, and the tests that
     tests/audit/test_seals.py::test_entries_of_a_slow_transaction_are_in_the_next_seal
 33  the owner lifts the triggers
     tests/audit/test_seals.py::test_a_change_by_the_owner_without_triggers_is_found
-    tests/guards/test_drift.py::test_a_changed_rule_is_named
+    tests/db/guards/test_drift.py::test_a_changed_rule_is_named
 34  temporary tables, another search path, functions and operators with the same names as ours
     tests/abuse/test_shadowing.py::test_a_context_with_another_key_does_not_count
     tests/abuse/test_shadowing.py::test_a_worker_cannot_forge_fence_lease_identity_or_history

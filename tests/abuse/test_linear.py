@@ -18,14 +18,14 @@ from typing import Any
 import pytest
 from django.http import QueryDict
 
-from fencewatch.dashboard.pages.action_forms import seen_by, texts_of
-from fencewatch.dashboard.pages.audit_forms import EntryFilterForm
+from fencewatch.dashboard.pages.audit.forms import EntryFilterForm
+from fencewatch.dashboard.pages.common.action_forms import seen_by, texts_of
 from fencewatch.dashboard.processes.request_buffer import Incoming
 from fencewatch.workitems.audit.checkpoints import read_published
 from fencewatch.workitems.jobs import handler_errors
 from fencewatch.workitems.jobs.payloads import canonical, check, masked
-from fencewatch.workitems.jobs.structure import preview
-from fencewatch.workitems.jobs.validator import FORMATS
+from fencewatch.workitems.jobs.payloads.structure import preview
+from fencewatch.workitems.jobs.payloads.validator import FORMATS
 from fencewatch.workitems.messages import message
 from fencewatch.workitems.messages.http import signatures
 from fencewatch.workitems.messages.sources.redis_list import _unwrapped

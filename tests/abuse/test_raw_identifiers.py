@@ -25,12 +25,12 @@ import pytest
 from django.db import connections
 
 from fencewatch.workitems import protocol
+from fencewatch.workitems.db.tenancy import add_membership, add_tenant
 from fencewatch.workitems.identifiers import full, show
 from fencewatch.workitems.jobs import JobType
 from fencewatch.workitems.jobs.job_type_table import sync
 from fencewatch.workitems.jobs.registry import isolated
 from fencewatch.workitems.jobs.stores import store
-from fencewatch.workitems.tenancy import add_membership, add_tenant
 from tests.factories.database_dump import rows
 from tests.factories.notice_receivers import SECRET, webhook
 from tests.factories.people import PASSWORD, add_person

@@ -9,7 +9,7 @@ from django.test import override_settings
 
 from fencewatch.workitems.audit import seals, tasks
 from fencewatch.workitems.audit.signing_keys import make_key, read_key, write_key
-from fencewatch.workitems.tenancy import take_right
+from fencewatch.workitems.db.tenancy import take_right
 from tests.factories.audit_log import add_entries
 
 

@@ -11,12 +11,12 @@ from django.core.exceptions import ImproperlyConfigured
 from django.core.management import CommandError, call_command
 from django.test import override_settings
 
-from fencewatch.workitems import environment
 from fencewatch.workitems.audit import publication, seals, tasks
 from fencewatch.workitems.audit.checkpoints import check_signatures, numbered, read_published
 from fencewatch.workitems.audit.publication import Bucket, Folder, Unpublished
 from fencewatch.workitems.audit.signed_notes import read_notes
 from fencewatch.workitems.audit.signing_keys import BadKey, make_key, read_key, read_public, write_key
+from fencewatch.workitems.conf import environment
 from tests.factories.audit_log import add_entries, as_superuser_without_guards, cut_off_tail, run_command, write_entries
 from tests.fixtures.processes import ROOT
 

@@ -10,9 +10,9 @@ from django.db import connections
 
 from fencewatch.workitems.audit import entries
 from fencewatch.workitems.audit.entries import EntryFilters
+from fencewatch.workitems.db.tenancy import add_tenant
 from fencewatch.workitems.queries.cursors import Position
 from fencewatch.workitems.queries.scope import Scope
-from fencewatch.workitems.tenancy import add_tenant
 from tests.factories.query_plans import nodes
 from tests.factories.readers import add_people
 from tests.fixtures.cluster import Cluster, Database

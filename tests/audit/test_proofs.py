@@ -166,7 +166,7 @@ def test_a_proof_over_too_many_seals_is_refused_with_a_sentence(
         "ALTER TABLE audit_publication DISABLE TRIGGER ALL",
         "DELETE FROM audit_publication WHERE seal_id < 3",
     )
-    monkeypatch.setattr(proofs, "MOST_SEALS", 2)
+    monkeypatch.setattr(proofs, "MAX_SEALS", 2)
     with pytest.raises(CommandError, match="export the entry instead"):
         run_command("prove", "1")
     assert json.loads(run_command("prove", "3"))["chain"]

@@ -17,7 +17,7 @@ from django.core.management import CommandError, call_command
 from fencewatch.demo import servers
 from fencewatch.demo.servers.processes import wheel
 from fencewatch.workitems.audit import tasks
-from fencewatch.workitems.restore import marks, status
+from fencewatch.workitems.db.restore import marks, status
 from tests.factories.audit_log import notes_in, run_checker, run_command, seal_and_publish, write_entries
 from tests.fixtures.cluster import FOLDER, TEMPLATE
 from tests.fixtures.processes import wait_until

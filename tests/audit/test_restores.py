@@ -14,7 +14,7 @@ from django.test import override_settings
 from django.urls import reverse
 
 from fencewatch.workitems.audit import proofs, publication, seals, tasks
-from fencewatch.workitems.restore import epochs, status
+from fencewatch.workitems.db.restore import epochs, status
 from tests.factories.audit_log import (
     as_superuser_without_guards,
     notes_in,

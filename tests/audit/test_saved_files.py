@@ -104,7 +104,7 @@ def test_files_beyond_their_size_are_refused(check: Check, tmp_path: Path, monke
     for place, limit in ((tmp_path, "1 MiB"), (large, "64 MiB")):
         with pytest.raises(Unpublished, match=f"larger than {limit}"):
             published(place_of(str(place)))
-    monkeypatch.setattr(publication, "MOST_FILE_LINES", 3)
+    monkeypatch.setattr(publication, "MAX_FILE_LINES", 3)
     with pytest.raises(Unpublished, match="more than 3 lines"):
         published(place_of(str(saved(large, ROTATION))))
 
@@ -128,9 +128,9 @@ def test_an_export_is_refused_with_the_place_or_the_limit(
 def test_only_an_export_that_unpacks_out_of_proportion_is_too_large(
     check: Check, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(check_audit, "MOST_UNPACKED_BYTES", 1)
+    monkeypatch.setattr(check_audit, "MAX_UNPACKED_BYTES", 1)
     assert check(export(tmp_path, {}))[0] == 0
     assert "more than 200 times its size" in check(export(tmp_path, {"more": bytes(8 * MIB)}))[1]
     assert "packed by another method" in check(export(tmp_path, {}, zipfile.ZIP_BZIP2))[1]
-    monkeypatch.setattr(check_audit, "MOST_SEALS_BYTES", 1)
+    monkeypatch.setattr(check_audit, "MAX_SEALS_BYTES", 1)
     assert check(export(tmp_path, {})) == (2, "not checked: seals.jsonl is larger than 2 GiB")

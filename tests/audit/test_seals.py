@@ -13,7 +13,7 @@ from django.db import DatabaseError, connections
 
 from fencewatch.dashboard.people.access import operator_context
 from fencewatch.workitems.audit import seals
-from fencewatch.workitems.tenancy import add_tenant, take_right
+from fencewatch.workitems.db.tenancy import add_tenant, take_right
 from tests.factories.audit_log import TABLES, add_entries, as_superuser_without_guards, cut_off_tail, run_command
 from tests.factories.people import add_person
 from tests.fixtures.cluster import Cluster, Database, point_aliases_at

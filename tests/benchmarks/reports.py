@@ -16,7 +16,7 @@ from itertools import chain, islice, repeat
 from pathlib import Path
 from typing import IO, Any
 
-from fencewatch.workitems.reports.table import MOST_BYTES, MOST_LINES, BadFile
+from fencewatch.workitems.operations.reports.table import MAX_BYTES, MAX_LINES, BadFile
 from tests.factories.report_formats import entry, statement, transaction, write_workbook, zipped
 
 SECONDS, MEGABYTES = 10, 400
@@ -35,7 +35,7 @@ def payments(count: int) -> Iterator[tuple[str, datetime.datetime, float, str, s
         yield key, START + datetime.timedelta(seconds=n), (n % 99_991 + 1) / 100, "EUR", "paid" if n % 50 else "failed"
 
 
-def text(start: str, lines: Iterable[str], end: str = "", *, between: str = "\n", most: int = MOST_BYTES) -> Writer:
+def text(start: str, lines: Iterable[str], end: str = "", *, between: str = "\n", most: int = MAX_BYTES) -> Writer:
     """Writes as many of the lines as fit."""
 
     def write(file: IO[bytes]) -> None:
@@ -81,11 +81,11 @@ def reports(count: int) -> dict[str, Writer]:
 
 
 def beyond_limits() -> dict[str, Writer]:
-    row, many = ("po-1", "2025-01-01", 7.5, "EUR", "paid"), MOST_LINES + 1_000
+    row, many = ("po-1", "2025-01-01", 7.5, "EUR", "paid"), MAX_LINES + 1_000
     headings, line = ",".join(HEADINGS) + "\n", ",".join(map(str, row))
     wide = [f"column {n}" for n in range(10_000)]
     return {
-        "CSV, bytes": text(headings, repeat("x" * 200 + line), most=MOST_BYTES + 1_000),
+        "CSV, bytes": text(headings, repeat("x" * 200 + line), most=MAX_BYTES + 1_000),
         "CSV, lines": text(headings, repeat(line, many)),
         "CSV, columns": text("", repeat(",".join(wide), 3)),
         "CSV, one line": text(headings, repeat("x" * 1_000), between=""),
@@ -104,7 +104,7 @@ def beyond_limits() -> dict[str, Writer]:
         "JSON, lines": text("[", repeat('{"id":1}', many), "]", between=","),
         "JSON, nesting": text("", repeat("[" * 1_000)),
         "JSON, one object": text('[{"id":1},{"id":[', repeat("{}," * 1_000), "{}]}]"),
-        "JSON, names": text("", (f'{{"id":1,"a{n}":1}}' for n in range(MOST_LINES))),
+        "JSON, names": text("", (f'{{"id":1,"a{n}":1}}' for n in range(MAX_LINES))),
         "JSON, empty pages": text("", repeat('{"data":[]}' * 100)),
     }
 
@@ -112,8 +112,8 @@ def beyond_limits() -> dict[str, Writer]:
 def read(path: str) -> None:
     """Runs in a process of its own, and prints what the file cost."""
     resource.setrlimit(resource.RLIMIT_AS, (ADDRESS_SPACE, ADDRESS_SPACE))
-    from fencewatch.workitems.reports import columns
-    from fencewatch.workitems.reports.provider_file import describe, spooled
+    from fencewatch.workitems.operations.reports import columns
+    from fencewatch.workitems.operations.reports.provider_file import describe, spooled
 
     start, result = time.monotonic(), {}
     try:
@@ -153,7 +153,7 @@ def measure(write: Writer) -> dict[str, Any]:
 
 def main() -> None:
     parser = argparse.ArgumentParser(prog="make bench-reports")
-    parser.add_argument("--lines", type=int, nargs="+", default=[20_000, 100_000, MOST_LINES])
+    parser.add_argument("--lines", type=int, nargs="+", default=[20_000, 100_000, MAX_LINES])
     parser.add_argument("--only", default="", help="measure the files whose name begins with this")
     parser.add_argument("--no-refusals", action="store_true")
     parser.add_argument("--read", help=argparse.SUPPRESS)

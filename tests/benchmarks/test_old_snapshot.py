@@ -10,12 +10,12 @@ from itertools import count, islice
 
 import pytest
 
+from fencewatch.workitems.db.tenancy import add_tenant
 from fencewatch.workitems.jobs import AsyncWork, JobType, Target
 from fencewatch.workitems.jobs.backfill import NewWork, backfill
 from fencewatch.workitems.jobs.job_type_table import sync
-from fencewatch.workitems.jobs.lookout import Lookout
-from fencewatch.workitems.jobs.worker import work_until_idle
-from fencewatch.workitems.tenancy import add_tenant
+from fencewatch.workitems.worker.claim_cursor import ClaimCursor
+from fencewatch.workitems.worker.runner import work_until_idle
 from tests.factories.history import old_snapshot
 from tests.factories.jobs import BODY, define
 from tests.fixtures.cluster import Cluster, point_aliases_at
@@ -33,7 +33,7 @@ async def nothing(work: AsyncWork) -> str:
     return "done"
 
 
-def work_off(job: JobType, lookout: Lookout, concurrency: int, jobs: int) -> float:
+def work_off(job: JobType, lookout: ClaimCursor, concurrency: int, jobs: int) -> float:
     """Enqueue so many jobs, and return the seconds that the worker needs for them."""
     backfill(
         NewWork(tenant_id="north", operation_id=f"{number:08}", job_type=job.name, body=BODY)
@@ -50,7 +50,7 @@ def test_an_old_snapshot_costs_a_worker_at_most_a_tenth(cluster: Cluster) -> Non
     job = define(Target.E, nothing)
     found = []
     with cluster.database() as free, cluster.database() as held, old_snapshot(cluster, held):
-        lookouts = {free.name: Lookout(), held.name: Lookout()}
+        lookouts = {free.name: ClaimCursor(), held.name: ClaimCursor()}
         for database in (free, held):
             point_aliases_at(database.name)
             add_tenant(tenant_id="north", label="North")

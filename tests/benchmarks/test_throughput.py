@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 from django.db import connections
 
-from fencewatch.workitems.protocol.statements import PROTOCOL, statements
+from fencewatch.workitems.db.statements import PROTOCOL, statements
 from tests.factories.items import JOB_TYPE, add_job_type
 
 STATEMENTS = statements(PROTOCOL)

@@ -8,7 +8,7 @@ from django.contrib.auth import get_user_model
 from playwright.sync_api import Page, expect
 
 from fencewatch.workitems import protocol
-from fencewatch.workitems.jobs import checker
+from fencewatch.workitems.worker import payload_checker
 from tests.browser.readability import ANY, assert_fits_and_is_readable
 from tests.browser.sign_in import give_session, sign_in
 from tests.factories.actions import answer_check
@@ -149,7 +149,7 @@ def test_the_pages_of_producers_fit_every_width_and_are_readable_by_everybody(
         "path": "/" + "deep/" * 30,
         "faults": [{"path": "/" + "deep/" * 30, "rule": "type", "detail": "d" * 300}],
     }
-    checker.schedule()
+    payload_checker.schedule()
     answer_check(reason="schema_invalid", findings={**with_faults, "structure": STRUCTURE})
     addresses = ["/inbox/", "/requests/"]
     page.goto(f"{pages.url}/inbox/")

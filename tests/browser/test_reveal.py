@@ -7,7 +7,7 @@ import pytest
 from playwright.sync_api import Page, expect
 
 from fencewatch.workitems import protocol
-from fencewatch.workitems.tenancy import add_membership
+from fencewatch.workitems.db.tenancy import add_membership
 from tests.browser.readability import assert_fits_and_is_readable
 from tests.browser.sign_in import Shown, give_session
 from tests.factories.items import add_job_type, claim_one, enqueue, row

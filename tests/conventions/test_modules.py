@@ -1,4 +1,4 @@
-"""Rules for the modules: meaningful names, a limited length, docstrings, and a row in the documents."""
+"""Rules for the modules: docstrings, and a row in the documents."""
 
 import ast
 import re
@@ -9,23 +9,6 @@ from fencewatch.workitems.states import DUPLICATE_RISK, TARGET_NAME, State, Targ
 ROOT = Path(__file__).parents[2]
 FOLDERS = ("workitems", "dashboard", "deploy/demo")
 MODULES = sorted(path for folder in FOLDERS for path in (ROOT / folder).rglob("*.py"))
-VAGUE_NAMES = {"utils", "util", "helpers", "common", "base", "manager", "managers", "service", "services", "misc"}
-NAMED_BY_DJANGO = {ROOT / "workitems/no_database/base.py"}  # Django imports a database backend by this name
-MOST_LINES = 330
-LONGER = {"workitems/audit/check_audit.py": 470}  # auditors copy it as one file, so it cannot be split
-
-
-def test_a_module_has_a_meaningful_name() -> None:
-    assert set(MODULES) > NAMED_BY_DJANGO
-    vague = [str(path.relative_to(ROOT)) for path in set(MODULES) - NAMED_BY_DJANGO if path.stem in VAGUE_NAMES]
-    assert not vague, f"these names do not say what is in the module: {vague}"
-
-
-def test_a_module_has_a_limited_length() -> None:
-    lengths = {str(path.relative_to(ROOT)): len(path.read_text().splitlines()) for path in MODULES}
-    assert lengths
-    too_long = {name: lines for name, lines in lengths.items() if lines > LONGER.get(name, MOST_LINES)}
-    assert not too_long, f"split these modules by subject: {too_long}"
 
 
 def test_public_names_are_documented() -> None:

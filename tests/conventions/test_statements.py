@@ -4,7 +4,7 @@ import re
 from pathlib import Path
 
 from fencewatch.workitems import protocol
-from fencewatch.workitems.protocol.statements import PROTOCOL, statements
+from fencewatch.workitems.db.statements import PROTOCOL, statements
 
 ROOT = Path(__file__).parents[2]
 FILES = sorted((ROOT / "workitems").rglob("*.sql"))

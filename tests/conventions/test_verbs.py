@@ -5,7 +5,7 @@ from collections import Counter
 from pathlib import Path
 from typing import Any
 
-from fencewatch.workitems.operations.sentences import why
+from fencewatch.workitems.operations.messages import refusal_message
 from fencewatch.workitems.states import State
 from fencewatch.workitems.verbs import ON_ITEMS, VERBS, documented
 
@@ -40,7 +40,7 @@ def test_every_reason_for_a_refusal_has_exactly_one_sentence() -> None:
     assert [
         reason for reason, times in Counter(reason for group in refusals for reason in group).items() if times > 1
     ] == []
-    assert all(why(reason) == sentence for group in refusals for reason, sentence in group.items())
+    assert all(refusal_message(reason) == sentence for group in refusals for reason, sentence in group.items())
 
 
 def test_the_documents_have_the_table_of_the_verbs() -> None:

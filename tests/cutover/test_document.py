@@ -14,7 +14,7 @@ from django.core.management import call_command
 from fencewatch.workitems.jobs import job_type_table, registry
 from fencewatch.workitems.jobs.producer import tenant_is
 from fencewatch.workitems.jobs.targets import celery_task
-from fencewatch.workitems.jobs.worker import Ended, run_one
+from fencewatch.workitems.worker.runner import ClaimOutcome, run_one
 from tests.cutover import shop
 from tests.fixtures.brokers import Broker
 
@@ -51,7 +51,7 @@ def test_the_steps_lead_from_the_task_to_the_job(
         before.set_current()
 
     assert ran is not None
-    assert ran.ended == Ended.COMPLETED
+    assert ran.ended == ClaimOutcome.COMPLETED
     assert sent() == [("billing.tasks.refund", {"invoice_id": 7, "amount": "5"})]
     for command in re.findall(r'fencewatch job_type (\S+) billing.refund --reason "(.*?)"', page):
         more = ["--anyway"] if command[0] == "cut-over" else []

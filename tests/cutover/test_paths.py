@@ -12,11 +12,12 @@ from kombu import Connection
 from fencewatch import job
 from fencewatch.workitems import protocol
 from fencewatch.workitems.errors import BadJobType, OwnershipLost
-from fencewatch.workitems.jobs import Job, job_type_table, reconciler
+from fencewatch.workitems.jobs import Job, job_type_table
 from fencewatch.workitems.jobs.registry import isolated
-from fencewatch.workitems.jobs.worker import Ended, run_one
 from fencewatch.workitems.management.commands import sync_job_types
 from fencewatch.workitems.operations.cut_over import replacing, switch_by_command
+from fencewatch.workitems.worker import reconciler
+from fencewatch.workitems.worker.runner import ClaimOutcome, run_one
 from tests.cutover import shop
 from tests.factories.actions import act_on, age_items
 from tests.factories.items import add_job_type, let_leases_run_out
@@ -32,7 +33,7 @@ def enqueue(job: Job, tenant: str, invoice_id: int = 7) -> str:
     return job.enqueue(key=str(invoice_id), tenant=tenant, invoice_id=invoice_id).outcome
 
 
-def run(job: Job) -> Ended | None:
+def run(job: Job) -> ClaimOutcome | None:
     ran = run_one(job.definition)
     return ran and ran.ended
 
@@ -48,7 +49,7 @@ def test_before_the_cut_over_each_operation_is_handed_to_the_task_once(
 ) -> None:
     assert [enqueue(refund, tenants[0]) for _ in range(3)] == ["enqueued", "replay", "replay"]
 
-    assert run(refund) == Ended.COMPLETED
+    assert run(refund) == ClaimOutcome.COMPLETED
     assert run(refund) is None
 
     assert sent() == [("shop.tasks.refund", {"invoice_id": 7})]
@@ -59,18 +60,18 @@ def test_after_the_cut_over_the_job_runs_itself_and_knows_what_the_task_got(
     tenants: tuple[str, str], refund: Job, sent: Sent, bank: Provider
 ) -> None:
     enqueue(refund, tenants[0], 1)
-    assert run(refund) == Ended.COMPLETED
+    assert run(refund) == ClaimOutcome.COMPLETED
 
     assert switch(to_old=False) is None
     assert enqueue(refund, tenants[0], 1) == "replay"
     enqueue(refund, tenants[0], 2)
-    assert run(refund) == Ended.COMPLETED
+    assert run(refund) == ClaimOutcome.COMPLETED
     assert run(refund) is None
     assert list(bank.effects.values()) == [b'{"invoice_id":2}']
 
     assert switch(to_old=True) is None
     enqueue(refund, tenants[0], 3)
-    assert run(refund) == Ended.COMPLETED
+    assert run(refund) == ClaimOutcome.COMPLETED
     assert [arguments["invoice_id"] for _, arguments in sent()] == [1, 3]
 
 
@@ -80,13 +81,13 @@ def test_a_broker_that_is_away_lets_operations_wait(
 ) -> None:
     for number in (1, 2):
         enqueue(refund, tenants[0], number)
-    assert run(refund) == Ended.COMPLETED  # this leaves a connection behind
+    assert run(refund) == ClaimOutcome.COMPLETED  # this leaves a connection behind
     with broker.away():
-        assert run(refund) == Ended.AWAY
+        assert run(refund) == ClaimOutcome.AWAY
         assert state_and_outcome(tenants[0], "shop.refund/2") == ("queued", "away:broker")
 
     make_due(superuser)
-    assert run(refund) == Ended.COMPLETED
+    assert run(refund) == ClaimOutcome.COMPLETED
     assert ("shop.tasks.refund", {"invoice_id": 2}) in sent()
 
 
@@ -106,12 +107,12 @@ def test_a_broker_that_is_full_lets_operations_wait(
     enqueue(refund, tenants[0])
     limit(is_full=True)
     try:
-        assert run(refund) == Ended.AWAY
+        assert run(refund) == ClaimOutcome.AWAY
     finally:
         limit(is_full=False)
 
     make_due(superuser)
-    assert run(refund) == Ended.COMPLETED
+    assert run(refund) == ClaimOutcome.COMPLETED
     assert sent() == [("shop.tasks.refund", {"invoice_id": 7})]
 
 
@@ -125,7 +126,7 @@ def test_an_operation_whose_message_may_have_been_sent_is_never_started_on_the_n
     switch(to_old=False)
     let_leases_run_out(superuser)
 
-    assert run(refund) == Ended.PARKED
+    assert run(refund) == ClaimOutcome.PARKED
     assert state_and_outcome(tenants[0], "shop.refund/7") == ("unknown", "cannot_tell")
     assert bank.requests == []
 
@@ -174,7 +175,7 @@ def test_a_worker_that_slept_through_the_switch_hands_nothing_over(
 
     switch(to_old=False)
     let_leases_run_out(superuser)
-    assert run(refund) == Ended.COMPLETED
+    assert run(refund) == ClaimOutcome.COMPLETED
 
     with pytest.raises(OwnershipLost):
         protocol.begin(claim)
@@ -310,7 +311,7 @@ def test_a_signature_chooses_the_queue(tenants: tuple[str, str], refund: Job, se
         urgent = job(owner="billing", name="shop.urgent", instead_of=task)(lambda work, invoice_id: None)
     job_type_table.sync({"shop.urgent": urgent.definition})
     enqueue(urgent, tenants[0])
-    assert run(urgent) == Ended.COMPLETED
+    assert run(urgent) == ClaimOutcome.COMPLETED
     with Connection(broker.url) as connection, connection.SimpleQueue("payments", no_ack=True) as queue:
         assert queue.get_nowait().payload[1] == {"invoice_id": 7}
 

@@ -12,7 +12,7 @@ def test_the_shops_send_nothing_while_enough_is_queued(
     tenants: tuple[str, str], superuser: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     superuser.execute(company.TABLES.read_bytes())
-    monkeypatch.setattr(producer, "MOST_QUEUED", 2)
+    monkeypatch.setattr(producer, "MAX_QUEUED", 2)
     add_job_type()
     for number in range(2):
         enqueue(tenants[0], f"op-{number}")

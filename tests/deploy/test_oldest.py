@@ -1,6 +1,6 @@
 """Parts of the suite on the oldest that Fencewatch declares: packages, Python and PostgreSQL.
 
-The core on Django 5.2 with its lowest packages is in tests/project/test_your_project.py.
+The core on Django 5.2 with its lowest packages is in tests/onboarding/project/test_your_project.py.
 """
 
 import os
@@ -40,20 +40,32 @@ TOOLS = (
 WITH_LOWEST_PACKAGES = (
     *("tests/audit/test_checkpoints.py", "tests/demo/test_demo.py", "tests/jobs/test_real_payloads.py"),
     *("tests/jobs/test_stores.py", "tests/jobs/test_validator.py", "tests/messages/test_sources.py"),
-    *("tests/notices/test_channels.py", "tests/pages/test_pages.py", "tests/pages/test_runbooks.py"),
-    *("tests/pages/test_reports.py", "tests/people/test_host_people.py", "tests/processes"),
-    *("tests/reports/test_camt_file.py", "tests/reports/test_provider_file.py", "tests/reports/test_xlsx_file.py"),
-    "tests/workitems/test_trace_export.py",
+    *(
+        "tests/alerting/notifications/test_channels.py",
+        "tests/dashboard/pages/test_pages.py",
+        "tests/dashboard/pages/test_runbooks.py",
+    ),
+    *(
+        "tests/dashboard/pages/test_reports.py",
+        "tests/dashboard/people/test_host_people.py",
+        "tests/dashboard/processes",
+    ),
+    *(
+        "tests/operations/reports/test_camt_file.py",
+        "tests/operations/reports/test_provider_file.py",
+        "tests/operations/reports/test_xlsx_file.py",
+    ),
+    "tests/telemetry/test_export.py",
 )
 ON_POSTGRESQL_16 = (
-    *("tests/protocol", "tests/guards/test_install.py", "tests/guards/test_drift.py", "tests/operations"),
-    *("tests/queries", "tests/retention", "tests/audit", "tests/adoption", "tests/jobs/test_engine.py"),
-    *("tests/pages/test_pages.py", "tests/upgrades/test_later_migration.py"),
+    *("tests/protocol", "tests/db/guards/test_install.py", "tests/db/guards/test_drift.py", "tests/operations"),
+    *("tests/queries", "tests/retention", "tests/audit", "tests/onboarding/adoption", "tests/worker/test_engine.py"),
+    *("tests/dashboard/pages/test_pages.py", "tests/upgrades/test_later_migration.py"),
     "tests/upgrades/test_migration_operations.py",
     # The statements of these two tests themselves need a newer server: the right MAINTAIN, and min(bytea).
     *("-k", "not postgresql_16_does_not_have and not conflicts_stay_until_somebody_has_seen"),
 )
-ON_CONDA_FORGE = ("tests/processes/test_gunicorn_worker.py",)
+ON_CONDA_FORGE = ("tests/dashboard/processes/test_gunicorn_worker.py",)
 
 
 def run_tests(python: str | Path, selection: tuple[str, ...], **variables: str) -> None:

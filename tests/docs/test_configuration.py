@@ -3,7 +3,7 @@
 import os
 import re
 
-from fencewatch.workitems import environment
+from fencewatch.workitems.conf import environment
 from tests.docs.pages import ROOT, put_between
 
 PAGE = ROOT / "docs/reference/configuration.md"

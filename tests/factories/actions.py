@@ -9,8 +9,8 @@ from django.db import connections
 
 from fencewatch.dashboard.people.access import operator_context
 from fencewatch.workitems.operations import actions
-from fencewatch.workitems.operations.actions import Acted, Seen
-from fencewatch.workitems.operations.press import request_agreement, use
+from fencewatch.workitems.operations.actions import ActionResult, ExpectedState
+from fencewatch.workitems.operations.perform import perform_action, request_agreement
 from fencewatch.workitems.protocol import Claim
 from fencewatch.workitems.verbs import VERBS
 from tests.factories import reconciles
@@ -23,11 +23,11 @@ EVIDENCE = "the provider's desk looked it up: ticket 4711"
 
 def seen(
     tenant_id: str, operation_id: str = "op-1", *, reason: str = WHY, token: UUID | None = None, **overrides: Any
-) -> Seen:
+) -> ExpectedState:
     """The item as a page shows it now."""
     item = row(tenant_id, operation_id)
     shown = {"state": item["state"], "fence": item["fence"], **overrides}
-    return Seen(reason=reason, token=token or uuid4(), **shown)
+    return ExpectedState(reason=reason, token=token or uuid4(), **shown)
 
 
 def form_values(verb: str) -> dict[str, str]:
@@ -40,12 +40,12 @@ def act(
     person: Any,
     verb: str,
     digest: bytes,
-    item: Seen,
+    item: ExpectedState,
     *,
     body: bytes = b"{}",
     operation_id: str = "",
     **more_inputs: Any,
-) -> Acted:
+) -> ActionResult:
     """
     Press a verb's button once, in a transaction of its own.
 
@@ -57,10 +57,10 @@ def act(
     with operator_context(person.pk, writes=True):
         if verb == "reveal":
             return actions.reveal(digest, reason=item.reason, token=item.token, **inputs)
-        return use(verb, digest, item, inputs)
+        return perform_action(verb, digest, item, inputs)
 
 
-def act_on(person: Any, verb: str, claim: Claim, **inputs: Any) -> Acted:
+def act_on(person: Any, verb: str, claim: Claim, **inputs: Any) -> ActionResult:
     """Press a verb's button on the page that shows this claim's item now."""
     return act(person, verb, claim.op_digest, seen(claim.tenant_id, claim.operation_id), **inputs)
 
@@ -68,12 +68,12 @@ def act_on(person: Any, verb: str, claim: Claim, **inputs: Any) -> Acted:
 def ask_second_person(
     verb: str,
     digest: bytes,
-    item: Seen,
+    item: ExpectedState,
     *,
     inputs: Mapping[str, str] | None = None,
     body: bytes | None = None,
     evidence: str = "",
-) -> Acted:
+) -> ActionResult:
     """
     Ask another person to agree, as the person whose context is open.
 

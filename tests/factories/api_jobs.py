@@ -5,10 +5,10 @@ from datetime import timedelta
 from typing import Any
 
 from fencewatch import Api, Job, job
-from fencewatch.workitems.jobs import reconciler
 from fencewatch.workitems.jobs.job_type_table import sync
 from fencewatch.workitems.jobs.registry import job_types
-from fencewatch.workitems.jobs.worker import run_one
+from fencewatch.workitems.worker import reconciler
+from fencewatch.workitems.worker.runner import run_one
 from tests.factories.items import guard_off, let_leases_run_out, row
 from tests.factories.jobs import make_due
 from tests.factories.payment_provider import Provider, reply

@@ -10,7 +10,7 @@ from django.core.management import call_command
 from django.db import connections
 
 from fencewatch.workitems.audit import seals, tasks
-from fencewatch.workitems.tenancy import give_right, take_right
+from fencewatch.workitems.db.tenancy import give_right, take_right
 from tests.fixtures.processes import ROOT
 
 TABLES = ("audit_entry", "audit_text", "audit_seal", "audit_leaf")

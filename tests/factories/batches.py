@@ -10,7 +10,7 @@ from django.db import connections
 from fencewatch.dashboard.people.access import operator_context
 from fencewatch.workitems.models import Batch
 from fencewatch.workitems.operations import batches
-from fencewatch.workitems.operations.actions import Acted
+from fencewatch.workitems.operations.actions import ActionResult
 from tests.factories.actions import WHY
 
 
@@ -34,7 +34,7 @@ def decide(
     token: UUID | None = None,
     items_hash: str | None = None,
     **given: Any,
-) -> Acted:
+) -> ActionResult:
     """Press a button on the page of a batch, as this person sees it now."""
     with operator_context(person.pk, writes=True):
         shown = Batch.objects.filter(batch_id=batch).first()

@@ -8,14 +8,14 @@ from fencewatch.workitems.operations import failovers
 EVIDENCE = "old primary stopped at 0/50000A0, replayed to 0/50000A0 before the promotion"
 
 
-def propose(person: Any, since: int = 1, until: int = 2, **texts: str) -> failovers.Answer:
+def propose(person: Any, since: int = 1, until: int = 2, **texts: str) -> failovers.FailoverResult:
     with operator_context(person.pk, writes=True):
         return failovers.propose(
             since=since, until=until, **{"reason": "checked by hand", "evidence": EVIDENCE, **texts}
         )
 
 
-def confirm(person: Any, failover_id: int | None, *, reason: str = "read both logs") -> failovers.Answer:
+def confirm(person: Any, failover_id: int | None, *, reason: str = "read both logs") -> failovers.FailoverResult:
     with operator_context(person.pk, writes=True):
         return failovers.confirm(failover_id or 0, reason=reason)
 

@@ -11,8 +11,8 @@ from fencewatch.workitems.jobs import JobType, KeyRecord, SideEffect, Target, Wo
 from fencewatch.workitems.jobs.job_type_table import sync
 from fencewatch.workitems.jobs.registry import job_types
 from fencewatch.workitems.jobs.stores import store
-from fencewatch.workitems.jobs.worker import Ended, run_one
 from fencewatch.workitems.protocol import Claim
+from fencewatch.workitems.worker.runner import ClaimOutcome, run_one
 from tests.factories.items import guard_off, row
 
 SCHEMA = {
@@ -101,7 +101,7 @@ def enqueue(
     )
 
 
-def run_once(job: JobType, **options: Any) -> Ended:
+def run_once(job: JobType, **options: Any) -> ClaimOutcome:
     """Let a worker run one item of this job type. Returns how its claim ended."""
     ran = run_one(job, **options)
     assert ran is not None, "nothing was due"

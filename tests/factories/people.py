@@ -6,7 +6,7 @@ from django.contrib.auth import get_user_model
 from django.db import connections
 from django.test import Client
 
-from fencewatch.workitems.tenancy import add_membership
+from fencewatch.workitems.db.tenancy import add_membership
 
 PASSWORD = "a long enough password"
 

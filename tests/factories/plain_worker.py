@@ -4,7 +4,7 @@ import json
 
 from django.db import connections
 
-from fencewatch.workitems.audit_context import audit_context
+from fencewatch.workitems.db.audit_context import audit_context
 from tests.factories.items import HASH, guard_off, row
 
 INSERT = """

@@ -8,7 +8,7 @@ from django.conf import settings
 from django.utils import timezone
 
 from fencewatch.dashboard.people.access import Person, mint, operator_context
-from fencewatch.workitems.tenancy import add_membership
+from fencewatch.workitems.db.tenancy import add_membership
 
 NORTH, SOUTH, EVERYBODY, NOBODY, BOTH = 11, 12, 13, 14, 15
 

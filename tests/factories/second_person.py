@@ -7,12 +7,12 @@ from django.db import connections
 
 from fencewatch.dashboard.people.access import operator_context
 from fencewatch.workitems.operations import approvals
-from fencewatch.workitems.operations.actions import Acted, Seen
+from fencewatch.workitems.operations.actions import ActionResult, ExpectedState
 from tests.factories.actions import NEW, ask_second_person, seen
 from tests.factories.items import row
 
 
-def send_request(person: Any, verb: str, digest: bytes, item: Seen, **more: Any) -> Acted:
+def send_request(person: Any, verb: str, digest: bytes, item: ExpectedState, **more: Any) -> ActionResult:
     """Ask another person to agree to the verb."""
     with operator_context(person.pk, writes=True):
         return ask_second_person(verb, digest, item, **more)
@@ -33,7 +33,7 @@ def request_verb(person: Any, verb: str, tenant_id: str, operation_id: str = "op
 
 def decide(
     person: Any, request: UUID, decision: str = "agree", *, reason: str = "read the request", token: UUID | None = None
-) -> Acted:
+) -> ActionResult:
     """Agree to a request, decline it, or withdraw it."""
     with operator_context(person.pk, writes=True):
         return approvals.decide(request, decision, reason=reason, token=token or uuid4())

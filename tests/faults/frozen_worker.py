@@ -9,8 +9,8 @@ import django
 def main() -> None:
     django.setup()
     from fencewatch.workitems.jobs import Target
-    from fencewatch.workitems.jobs.engine import Engine
-    from fencewatch.workitems.jobs.worker import worker_name
+    from fencewatch.workitems.worker.engine import Engine
+    from fencewatch.workitems.worker.runner import worker_name
     from tests.faults.targets import JOB_OF_TARGET
 
     stop = Event()

@@ -18,7 +18,7 @@ import pytest
 from fencewatch.workitems import protocol
 from fencewatch.workitems.jobs import JobType
 from fencewatch.workitems.jobs.job_type_table import sync
-from fencewatch.workitems.operations.actions import Acted
+from fencewatch.workitems.operations.actions import ActionResult
 from tests.factories.actions import EVIDENCE, act, age_items, seen
 from tests.factories.items import let_leases_run_out, row
 from tests.factories.jobs import enqueue, make_due
@@ -218,7 +218,7 @@ def test_the_settle_time_starts_at_a_stamp_of_the_databases_clock(
     let_leases_run_out(superuser)
     assert protocol.sweep().unknown == 1
 
-    def give_verdict() -> Acted:
+    def give_verdict() -> ActionResult:
         digest = bytes.fromhex(digest_of(tenants[0]))
         return act(ada, "verdict", digest, seen(tenants[0]), verdict="did_not_happen", evidence=EVIDENCE)
 

@@ -1,7 +1,7 @@
 """Real workers at each of the four targets: paused until their lease is over, killed after the effect, or killed while
 their write is on its way.
 
-Effects are counted at the target itself, not by the item's state. MOST_EFFECTS says how many are allowed.
+Effects are counted at the target itself, not by the item's state. MAX_EFFECTS says how many are allowed.
 """
 
 import signal
@@ -16,8 +16,9 @@ from urllib.parse import urlsplit
 import pytest
 
 from fencewatch.workitems import protocol
-from fencewatch.workitems.jobs import Target, reconciler
+from fencewatch.workitems.jobs import Target
 from fencewatch.workitems.jobs.job_type_table import sync
+from fencewatch.workitems.worker import reconciler
 from tests.factories.actions import EVIDENCE, act, seen
 from tests.factories.items import let_leases_run_out, row
 from tests.factories.jobs import enqueue, state_and_outcome
@@ -32,7 +33,7 @@ from tests.fixtures.processes import StartProcess, wait_until
 
 # The most effects that a target may see, by the number of decisions that the item may run. The enqueue is the first
 # one.
-MOST_EFFECTS: dict[Target, Callable[[int], int]] = {
+MAX_EFFECTS: dict[Target, Callable[[int], int]] = {
     Target.A: lambda decisions: 1,  # a stale worker cannot commit its write
     Target.B: lambda decisions: 1,  # lower fences are rejected by the store, and a record is written once
     Target.C: lambda decisions: 1,  # the provider drops repeats of a key in its window
@@ -128,7 +129,7 @@ def test_a_worker_that_was_paused_until_its_lease_ran_out_adds_no_effect_later(
     process.send_signal(signal.SIGCONT)
 
     assert ended(process, log) == ["lost"]
-    assert scenario.effects(target) == MOST_EFFECTS[target](scenario.decisions) == 1
+    assert scenario.effects(target) == MAX_EFFECTS[target](scenario.decisions) == 1
     assert row(scenario.tenant) == settled
     first = settled["fence"] - 1
     late_events: dict[Target, list[Any]] = {
@@ -155,7 +156,7 @@ def test_a_plain_call_that_was_paused_until_its_lease_ran_out_happens_once_and_i
     process.send_signal(signal.SIGCONT)
 
     assert ended(process, log) == ["lost"]
-    assert scenario.effects(Target.D) == MOST_EFFECTS[Target.D](scenario.decisions) == 1
+    assert scenario.effects(Target.D) == MAX_EFFECTS[Target.D](scenario.decisions) == 1
     voided = row(scenario.tenant)
     assert voided == parked | {
         "fence": parked["fence"] + 1,
@@ -183,13 +184,13 @@ def test_a_worker_that_was_paused_before_its_stamp_never_begins(scenario: Scenar
     process.send_signal(signal.SIGCONT)
 
     assert ended(process, log) == ["lost"]
-    assert scenario.effects(target) == MOST_EFFECTS[target](scenario.decisions) == 1
+    assert scenario.effects(target) == MAX_EFFECTS[target](scenario.decisions) == 1
     assert scenario.provider.repeats == 0
     assert row(scenario.tenant) == settled
     assert scenario.late_events() == [("rejected", None, settled["fence"] - 1)]
 
 
-@pytest.mark.parametrize("target", list(MOST_EFFECTS))
+@pytest.mark.parametrize("target", list(MAX_EFFECTS))
 def test_after_a_worker_was_killed_after_its_effect_there_is_no_second_effect(
     scenario: Scenario, target: Target
 ) -> None:
@@ -205,7 +206,7 @@ def test_after_a_worker_was_killed_after_its_effect_there_is_no_second_effect(
         assert protocol.sweep().unknown == 1
     assert scenario.work(target) == ([] if target == Target.D else ["completed"])
 
-    assert scenario.effects(target) == MOST_EFFECTS[target](scenario.decisions) == 1
+    assert scenario.effects(target) == MAX_EFFECTS[target](scenario.decisions) == 1
     expected_ends = {
         Target.A: ("succeeded", "refunded"),
         Target.B: ("succeeded", "found_posted"),
@@ -262,7 +263,7 @@ def test_a_late_write_adds_no_effect_after_another_workers_effect(
         assert b"ConditionalCheckFailedException" in proxy.answer
         assert scenario.written == [settled["fence"]]
     assert scenario.provider.repeats == (target == Target.C)
-    assert scenario.effects(target) == MOST_EFFECTS[target](scenario.decisions) == 1
+    assert scenario.effects(target) == MAX_EFFECTS[target](scenario.decisions) == 1
     assert row(scenario.tenant) == settled
 
 
@@ -295,7 +296,7 @@ def test_at_b_a_late_write_between_a_persons_verdict_and_the_redriven_write_is_t
     process.send_signal(signal.SIGCONT)
     assert ended(process, log) == ["parked"]
     assert state_and_outcome(scenario.tenant) == ("unknown", "ambiguous:already_written")
-    assert scenario.effects(Target.B) == MOST_EFFECTS[Target.B](scenario.decisions) == 1
+    assert scenario.effects(Target.B) == MAX_EFFECTS[Target.B](scenario.decisions) == 1
     assert scenario.written[0] < redriven
 
 
@@ -340,7 +341,7 @@ def test_at_a_a_commit_on_its_way_keeps_other_workers_off_until_it_arrives_or_is
             proxy.lose()
             wait_until(partial(is_unlocked, scenario), what="the database released the lock")
     assert scenario.work(Target.A) == ([] if arrives else ["completed"])
-    assert scenario.effects(Target.A) == MOST_EFFECTS[Target.A](scenario.decisions) == 1
+    assert scenario.effects(Target.A) == MAX_EFFECTS[Target.A](scenario.decisions) == 1
     assert state_and_outcome(scenario.tenant) == ("succeeded", "refunded")
     assert row(scenario.tenant)["attempts"] == (1 if arrives else 2)
 
@@ -362,7 +363,7 @@ def test_at_a_a_transaction_that_arrives_after_a_takeover_finds_no_row(scenario:
         proxy.deliver()
 
     assert b"SELECT 0" in proxy.answer, proxy.answer
-    assert scenario.effects(Target.A) == MOST_EFFECTS[Target.A](scenario.decisions) == 1
+    assert scenario.effects(Target.A) == MAX_EFFECTS[Target.A](scenario.decisions) == 1
     assert row(scenario.tenant) == settled
 
 
@@ -393,7 +394,7 @@ def test_at_d_a_late_call_and_a_redrive_make_at_most_one_effect_for_each_decisio
         proxy.deliver()
 
     assert scenario.effects(Target.D) == 2
-    assert scenario.effects(Target.D) <= MOST_EFFECTS[Target.D](scenario.decisions)
+    assert scenario.effects(Target.D) <= MAX_EFFECTS[Target.D](scenario.decisions)
     assert scenario.work(Target.D) == []
     assert scenario.effects(Target.D) == 2
     assert row(scenario.tenant) == settled

@@ -9,11 +9,12 @@ import pytest
 from django.db import OperationalError, connections
 
 from fencewatch.workitems import protocol
-from fencewatch.workitems.jobs import JobType, Work, reconciler
+from fencewatch.workitems.jobs import JobType, Work
 from fencewatch.workitems.jobs.job_type_table import sync
 from fencewatch.workitems.jobs.stores import PostgresPayloads
 from fencewatch.workitems.jobs.targets.conditional_store import ACTED
-from fencewatch.workitems.jobs.worker import Ended, Ran, run_one
+from fencewatch.workitems.worker import reconciler
+from fencewatch.workitems.worker.runner import ClaimOutcome, Ran, run_one
 from tests.factories.actions import act, seen
 from tests.factories.conditional_store import store, table
 from tests.factories.items import row
@@ -51,7 +52,7 @@ class FirstWorker(Thread):
         finally:
             connections.close_all()
 
-    def finish(self) -> Ended:
+    def finish(self) -> ClaimOutcome:
         self.may_go_on.set()
         self.join(60)
         assert isinstance(self.ran, Ran)
@@ -173,11 +174,11 @@ def run_work_that_is_lost(scenario: Scenario) -> None:
         ("sent", text, "after_effect"),
     ]:
         assert scenario.start(operation, job, pause_at=point).paused.wait(60), operation
-    assert scenario.start("refunded", refund).finish() == Ended.COMPLETED
+    assert scenario.start("refunded", refund).finish() == ClaimOutcome.COMPLETED
     assert press(scenario, "redrive") is None
     redriven = run_one(pay_out)
     assert redriven is not None
-    assert (redriven.claim.operation_id, redriven.ended) == ("redriven", Ended.COMPLETED)
+    assert (redriven.claim.operation_id, redriven.ended) == ("redriven", ClaimOutcome.COMPLETED)
     scenario.pair.replicate_synchronously()
     cancelled = claim_without_confirmation(scenario, "cancelled")
     scenario.pair.superuser.execute(f"SELECT pg_cancel_backend(pid) {WAITING}")
@@ -202,7 +203,7 @@ def test_at_a_provider_the_next_worker_asks_and_does_not_pay_again(scenario: Sce
     assert state_and_outcome(TENANT, "paid") == ("succeeded", "found_paid")
     settled = row(TENANT, "paid")
 
-    assert scenario.first_workers["paid"].finish() == Ended.LOST
+    assert scenario.first_workers["paid"].finish() == ClaimOutcome.LOST
 
     assert row(TENANT, "paid") == settled
     assert scenario.requests_of(ran) == ["POST", "GET"]
@@ -214,7 +215,7 @@ def test_at_a_store_the_next_worker_finds_what_a_lost_claim_wrote(scenario: Scen
     assert state_and_outcome(TENANT, "posted") == ("succeeded", "found_posted")
     settled = row(TENANT, "posted")
 
-    assert scenario.first_workers["posted"].finish() == Ended.LOST
+    assert scenario.first_workers["posted"].finish() == ClaimOutcome.LOST
 
     assert row(TENANT, "posted") == settled
     assert scenario.fence_of_effect(ran) == scenario.lost_fences["posted"]
@@ -225,18 +226,18 @@ def test_at_a_store_the_late_write_of_a_lost_claim_is_refused(scenario: Scenario
     assert state_and_outcome(TENANT, "late") == ("succeeded", "posted")
     settled = row(TENANT, "late")
 
-    assert scenario.first_workers["late"].finish() == Ended.LOST
+    assert scenario.first_workers["late"].finish() == ClaimOutcome.LOST
 
     assert row(TENANT, "late") == settled
     assert scenario.fence_of_effect(ran) == ran.claim.fence > scenario.lost_fences["late"] > 0
 
 
 def test_a_plain_call_that_a_lost_claim_may_have_made_is_left_to_a_person(scenario: Scenario) -> None:
-    assert scenario.next_worker(text, "sent").ended == Ended.PARKED
+    assert scenario.next_worker(text, "sent").ended == ClaimOutcome.PARKED
     assert state_and_outcome(TENANT, "sent") == ("unknown", "no_reconciler")
     settled = row(TENANT, "sent")
 
-    assert scenario.first_workers["sent"].finish() == Ended.LOST
+    assert scenario.first_workers["sent"].finish() == ClaimOutcome.LOST
 
     voided = row(TENANT, "sent")
     assert voided == settled | {
@@ -255,7 +256,7 @@ def test_a_plain_call_that_a_lost_claim_may_have_made_is_left_to_a_person(scenar
 
 def test_in_the_same_database_the_effect_is_lost_with_its_claim_and_happens_again(scenario: Scenario) -> None:
     ran = scenario.next_worker(refund, "refunded")
-    assert (ran.ended, ran.claim.must_reconcile) == (Ended.COMPLETED, False)
+    assert (ran.ended, ran.claim.must_reconcile) == (ClaimOutcome.COMPLETED, False)
     found = scenario.pair.superuser.execute("SELECT fence FROM effect WHERE operation_id = 'refunded'").fetchall()
     assert found == [(ran.claim.fence,)]
     assert ran.claim.fence > scenario.lost_fences["refunded"] > 0
@@ -275,5 +276,8 @@ def test_no_worker_holds_a_claim_that_the_standby_did_not_confirm(scenario: Scen
     assert scenario.first_workers["cancelled"].ran is None, "its wait was cancelled, so the worker has no claim"
     assert isinstance(scenario.first_workers["unanswered"].ran, OperationalError), "it waited until the server died"
     ran = scenario.next_worker(refund, "cancelled")
-    assert (ran.ended, scenario.next_worker(refund, "unanswered").ended) == (Ended.COMPLETED, Ended.COMPLETED)
+    assert (ran.ended, scenario.next_worker(refund, "unanswered").ended) == (
+        ClaimOutcome.COMPLETED,
+        ClaimOutcome.COMPLETED,
+    )
     assert ran.claim.fence > scenario.lost_fences["cancelled"] > 0

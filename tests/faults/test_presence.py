@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 from django.conf import settings
 
-from fencewatch.workitems.notices.troubles import common_troubles
+from fencewatch.workitems.alerting.notifications.health import common_problems
 from tests.factories.notice_receivers import webhook
 from tests.fixtures.brokers import Broker
 from tests.fixtures.processes import StartProcess, wait_until
@@ -15,7 +15,7 @@ JOBS = {"FENCEWATCH_JOB_MODULES": "tests.faults.jobs"}
 
 
 def kinds() -> list[str]:
-    return [trouble.kind for trouble in common_troubles()]
+    return [trouble.kind for trouble in common_problems()]
 
 
 def test_a_missing_worker_and_a_stopped_beat_are_reported(start_celery: StartProcess, superuser: Any) -> None:

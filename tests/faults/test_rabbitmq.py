@@ -35,7 +35,7 @@ for _ in sys.stdin:
     print(json.dumps({"unsent": tasks.publish.unsent, "seconds": time.monotonic() - started}), flush=True)
 """
 # Seconds that a commit may wait for a broker on a slow machine. By its settings it waits for three times two seconds.
-MOST_SECONDS = 30.0
+MAX_SECONDS = 30.0
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -147,7 +147,7 @@ def test_a_publisher_gives_up_when_rabbitmq_is_down_and_publishes_again_later(
         for number in (1, 2):
             answer = publish()
             assert answer.unsent == number
-            assert answer.seconds < MOST_SECONDS
+            assert answer.seconds < MAX_SECONDS
 
     assert publish().unsent == 2
 
@@ -162,7 +162,7 @@ def test_a_publisher_gives_up_when_rabbitmq_does_not_answer_and_publishes_again_
     for number in (1, 2):
         answer = publish()
         assert answer.unsent == number
-        assert answer.seconds < MOST_SECONDS
+        assert answer.seconds < MAX_SECONDS
 
     rabbitmq.thaw()
     wait_until(lambda: publish().unsent == 2, what="a wake-up was confirmed")

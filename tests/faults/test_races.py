@@ -9,9 +9,9 @@ from django.db import connections
 
 from fencewatch.workitems import protocol
 from fencewatch.workitems.errors import OwnershipLost
-from fencewatch.workitems.jobs import reconciler
-from fencewatch.workitems.operations.actions import Acted
+from fencewatch.workitems.operations.actions import ActionResult
 from fencewatch.workitems.states import State
+from fencewatch.workitems.worker import reconciler
 from tests.factories.actions import act, age_answers, age_items, reconcile_with, seen
 from tests.factories.items import add_job_type, claim_one, enqueue, make_item, row
 from tests.factories.people import add_person
@@ -113,7 +113,7 @@ def test_either_the_operator_revokes_or_the_sweep_moves_the_item_on(
         )
         seen_item = seen(tenants[0], operation)
         answer, swept = at_once(lambda c=claim, s=seen_item: act(people[0], "revoke", c.op_digest, s), protocol.sweep)
-        assert isinstance(answer, Acted), answer
+        assert isinstance(answer, ActionResult), answer
         found = row(tenants[0], operation)
         assert found["state"] == "unknown"
         if swept.unknown:

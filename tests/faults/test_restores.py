@@ -10,13 +10,13 @@ from django.core.management import call_command
 from django.urls import reverse
 
 from fencewatch.workitems import protocol
+from fencewatch.workitems.db.restore import marks, status
 from fencewatch.workitems.jobs import JobType, Work
-from fencewatch.workitems.jobs.attempt import carry_out
 from fencewatch.workitems.jobs.job_type_table import sync
-from fencewatch.workitems.jobs.presence import Presence
 from fencewatch.workitems.jobs.stores import PostgresPayloads
-from fencewatch.workitems.jobs.worker import run_one
-from fencewatch.workitems.restore import marks, status
+from fencewatch.workitems.worker.attempt import carry_out
+from fencewatch.workitems.worker.presence import Presence
+from fencewatch.workitems.worker.runner import run_one
 from tests.factories import failovers
 from tests.factories.actions import act, seen
 from tests.factories.items import let_leases_run_out, row

@@ -9,18 +9,10 @@ from typing import Any
 import pytest
 from django.db import connections
 
-from fencewatch.workitems.jobs import (
-    Answer,
-    JobType,
-    Target,
-    Work,
-    did_not_happen,
-    happened,
-    reconciler,
-    registry,
-)
+from fencewatch.workitems.jobs import Answer, JobType, Target, Work, did_not_happen, happened, registry
 from fencewatch.workitems.jobs.targets.idempotent_api import http, idempotent_call, look_up
-from fencewatch.workitems.jobs.worker import Ended, Ran, run_one
+from fencewatch.workitems.worker import reconciler
+from fencewatch.workitems.worker.runner import ClaimOutcome, Ran, run_one
 from tests.factories.actions import act, seen
 from tests.factories.conditional_store import new_ledger, store
 from tests.factories.items import row
@@ -58,7 +50,7 @@ class Sleeper:
         assert self.asleep.wait(30)
         return thread
 
-    def wake(self, thread: threading.Thread) -> Ended:
+    def wake(self, thread: threading.Thread) -> ClaimOutcome:
         self.awake.set()
         thread.join(30)
         (ran,) = self._ran
@@ -66,7 +58,7 @@ class Sleeper:
         return ran.ended
 
 
-def redrive_while_it_sleeps(job: JobType, tenant: str, sleeper: Sleeper, *, asks: bool) -> tuple[Ended, Any]:
+def redrive_while_it_sleeps(job: JobType, tenant: str, sleeper: Sleeper, *, asks: bool) -> tuple[ClaimOutcome, Any]:
     """
     Revoke and redrive an item and let a second worker do it, while the first one sleeps. Then wake the first worker.
 
@@ -83,7 +75,7 @@ def redrive_while_it_sleeps(job: JobType, tenant: str, sleeper: Sleeper, *, asks
         assert act(ada, "redrive", digest, seen(tenant)).state_now == "queued"
     second = run_one(job, worker="host/2/second")
     assert second is not None
-    assert second.ended is Ended.COMPLETED
+    assert second.ended is ClaimOutcome.COMPLETED
     before = row(tenant)
     ended = sleeper.wake(thread)
     assert row(tenant) == before
@@ -124,7 +116,7 @@ def test_at_a_the_late_write_changes_nothing(tenants: tuple[str, str], superuser
     job = define_and_sync(Target.A, refund)
     sleeper.store = SleepsFirst()
     ended, _ = redrive_while_it_sleeps(job, tenants[0], sleeper, asks=False)
-    assert ended is Ended.LOST
+    assert ended is ClaimOutcome.LOST
     assert superuser.execute("SELECT fence FROM refund").fetchall() == [(row(tenants[0])["fence"],)]
     assert state_and_outcome(tenants[0]) == ("succeeded", "refunded")
 
@@ -137,7 +129,7 @@ def test_at_b_the_store_refuses_the_late_write_and_the_page_shows_a_late_outcome
         ledger.before_the_write = [sleeper.sleep_once]
         job = define_and_sync(Target.B, ledger.post, reconcile=ledger.ask)
         ended, ada = redrive_while_it_sleeps(job, tenants[0], sleeper, asks=True)
-        assert ended is Ended.LOST
+        assert ended is ClaimOutcome.LOST
         (item,) = ledger.client.scan(TableName=ledger.table)["Items"]
         assert item["fencewatch_effect_fence"]["N"] == str(row(tenants[0])["fence"])
         assert ledger.written == ["written"]  # once, by the second worker
@@ -173,7 +165,7 @@ def test_at_c_the_provider_drops_the_late_call_and_the_page_shows_a_late_outcome
         bank.answers = [act_late]
         job = define_and_sync(Target.C, pay, reconcile=ask)
         ended, ada = redrive_while_it_sleeps(job, tenants[0], sleeper, asks=True)
-        assert ended is Ended.LOST
+        assert ended is ClaimOutcome.LOST
         assert (len(bank.effects), bank.repeats) == (1, 1)  # one payment; the late call was a repeat of its key
     assert late_events(superuser) == [("late_outcome", "host/1/sleeper", "paid")]
     assert "late outcome a report without effect" in page_text(ada, tenants[0])

@@ -13,10 +13,11 @@ from typing import Any
 import pytest
 from django.db import OperationalError, connections
 
-from fencewatch.workitems.jobs import JobType, Target, Work, happened, reconciler, registry
+from fencewatch.workitems.jobs import JobType, Target, Work, happened, registry
 from fencewatch.workitems.jobs.targets.idempotent_api import http, idempotent_call, look_up_by_key
 from fencewatch.workitems.jobs.targets.plain_external import single_attempt
-from fencewatch.workitems.jobs.worker import Ended, run_one
+from fencewatch.workitems.worker import reconciler
+from fencewatch.workitems.worker.runner import ClaimOutcome, run_one
 from tests.factories.actions import age_items
 from tests.factories.failovers import lossless
 from tests.factories.items import let_leases_run_out
@@ -82,7 +83,7 @@ class Load:
         """Work until nothing is due or the server dies. A real worker process would end then too."""
         try:
             while ran := run_one(job):
-                if ran.ended == Ended.COMPLETED:
+                if ran.ended == ClaimOutcome.COMPLETED:
                     self.acknowledged.add(("complete", ran.claim.operation_id, ran.claim.fence))
         except OperationalError:
             pass
@@ -175,7 +176,7 @@ def test_no_acknowledged_change_is_missing_and_every_item_is_done_once(load: Loa
 def test_a_plain_call_runs_after_two_persons_confirmed_that_the_failover_lost_nothing(load: Load) -> None:
     ran = run_one(load.text)
     assert ran is not None
-    assert ran.ended == Ended.PARKED, "a lost claim may have made the call"
+    assert ran.ended == ClaimOutcome.PARKED, "a lost claim may have made the call"
 
     lossless((add_person("ada", None), add_person("ben", None)), 1, 2)
 

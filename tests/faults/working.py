@@ -9,7 +9,7 @@ import django
 
 def main(name: str) -> None:
     django.setup()
-    from fencewatch.workitems.jobs.worker import run_one
+    from fencewatch.workitems.worker.runner import run_one
     from tests.faults.targets import ALL, Payloads
 
     print(f"clock {datetime.now(UTC).timestamp()} since start {time.monotonic()}")

@@ -3,7 +3,8 @@
 from dataclasses import dataclass
 from typing import Any
 
-from fencewatch.workitems.jobs import provider_steps, reconcile, replies
+from fencewatch.workitems.jobs import http_request, reconcile
+from fencewatch.workitems.worker import provider_steps
 from tests.histories.api_machine import DAY, Step
 from tests.histories.former_faults import Fault
 from tests.histories.process import Stop
@@ -34,7 +35,7 @@ STANDBY: Step = "the_standby_falls_behind_or_takes_over", {}
 API_FAULTS = [
     ApiFault(
         "a pending reply counts as a success",
-        ((replies.error_of, 'outcome.kind == "succeeded"', 'outcome.kind in ("succeeded", "pending")'),),
+        ((http_request.error_of, 'outcome.kind == "succeeded"', 'outcome.kind in ("succeeded", "pending")'),),
         (_first("api by key", "pending"),),
     ),
     ApiFault(

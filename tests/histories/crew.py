@@ -15,12 +15,12 @@ from django.db import InterfaceError, OperationalError, connections
 
 from fencewatch.workitems import protocol
 from fencewatch.workitems.jobs import JobType, job_type_table
-from fencewatch.workitems.jobs.attempt import carry_out
 from fencewatch.workitems.jobs.stores import payload_store
 from fencewatch.workitems.jobs.work import Work
-from fencewatch.workitems.jobs.worker import rescue
 from fencewatch.workitems.protocol import Write
 from fencewatch.workitems.states import State
+from fencewatch.workitems.worker.attempt import carry_out
+from fencewatch.workitems.worker.runner import rescue
 
 type Answer = State | BaseException
 

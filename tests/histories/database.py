@@ -12,7 +12,7 @@ from typing import Any
 import psycopg
 from psycopg.rows import dict_row
 
-from fencewatch.workitems.restore import marks
+from fencewatch.workitems.db.restore import marks
 
 # The tables that grow older and that a failover may set back. Accounts, tenants and job types stay.
 TABLES = (

@@ -13,9 +13,9 @@ from dataclasses import dataclass
 from textwrap import dedent
 from typing import Any
 
-from fencewatch.workitems.jobs import attempt
 from fencewatch.workitems.jobs.targets import same_database
 from fencewatch.workitems.protocol.lease import Claim
+from fencewatch.workitems.worker import attempt
 
 
 @dataclass(frozen=True)

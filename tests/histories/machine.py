@@ -50,7 +50,7 @@ SELECT operation_id, state, fence, attempts, unspent_attempts, max_attempts, eff
 """
 KINDS = ["provider", "store", "plain", "same database", "store that nobody asks", "plain without a stamp"]
 ENDED = {"succeeded", "failed_terminal"}
-MOST_ITEMS = 5  # in one history
+MAX_ITEMS = 5  # in one history
 ROUNDS = 12  # in which workers and people may end all items
 
 
@@ -155,7 +155,7 @@ class Histories(RuleBasedStateMachine):
     def all_holds(self) -> None:
         self.items = [(item["operation_id"], (item["state"], item["fence"])) for item in self.checks()]
         self.pages = [*self.items, *self.pages][:10]
-        if all(state in ENDED for _, (state, _) in self.items) and len(self.operations) < MOST_ITEMS:
+        if all(state in ENDED for _, (state, _) in self.items) and len(self.operations) < MAX_ITEMS:
             self._enqueue(len(self.operations) + 1)  # so that there is always an open item
 
     def teardown(self) -> None:

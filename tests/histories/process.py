@@ -16,8 +16,8 @@ from typing import Any
 from django.db import OperationalError, connections
 from psycopg.pq import TransactionStatus
 
+from fencewatch.workitems.db.statements import PROTOCOL, statements
 from fencewatch.workitems.errors import JobTypesDiffer
-from fencewatch.workitems.protocol.statements import PROTOCOL, statements
 from tests.histories.crew import Hand, Killed
 
 SECONDS_TO_ANSWER = 30  # for one step; a process that takes longer waits for the lock of a sleeping one

@@ -10,10 +10,11 @@ from uuid import uuid4
 from botocore.exceptions import ClientError
 
 from fencewatch.workitems import protocol
-from fencewatch.workitems.jobs import JobType, Target, reconciler
+from fencewatch.workitems.jobs import JobType, Target
 from fencewatch.workitems.jobs.job_type_table import sync
 from fencewatch.workitems.jobs.webhooks import Settled
-from fencewatch.workitems.operations.actions import Acted, Seen
+from fencewatch.workitems.operations.actions import ActionResult, ExpectedState
+from fencewatch.workitems.worker import reconciler
 from tests.factories.actions import EVIDENCE, WHY, act, answer_check
 from tests.factories.jobs import BODY, enqueue
 from tests.factories.plain_worker import CLAIM, COMPLETE
@@ -193,17 +194,17 @@ class Simulation:
 
     # People ---------------------------------------------------------------------------------------------------------
 
-    def press(self, verb: str, operation: str, page: tuple[str, int] | None = None, **inputs: Any) -> Acted:
+    def press(self, verb: str, operation: str, page: tuple[str, int] | None = None, **inputs: Any) -> ActionResult:
         """Let one person act on what a page showed. If a second person is needed, another one agrees."""
         item = self.item(operation)
         state, fence = page or (item["state"], item["fence"])
-        seen_item, digest = Seen(state=state, fence=fence, reason=WHY, token=uuid4()), bytes(item["op_digest"])
+        seen_item, digest = ExpectedState(state=state, fence=fence, reason=WHY, token=uuid4()), bytes(item["op_digest"])
         first, second = self._approvers if verb in ("check", "approve", "reject", "replace") else self._operators
         if verb == "replace":
             self.replacements.add(inputs["operation_id"])
         answer = act(first, verb, digest, seen_item, **inputs)
         if answer.because == "second_person_needed":
-            seen_item = Seen(state=state, fence=fence, reason=WHY, token=uuid4())
+            seen_item = ExpectedState(state=state, fence=fence, reason=WHY, token=uuid4())
             request = self._request_for(verb, inputs)
             if send_request(first, verb, digest, seen_item, **request).outcome == "applied":
                 answer = decide(second, newest_request(self.database.superuser))
@@ -220,7 +221,7 @@ class Simulation:
             return {"inputs": {"operation": inputs["operation_id"]}, "body": inputs["body"]}
         return {}
 
-    def give_true_verdict(self, operation: str) -> Acted:
+    def give_true_verdict(self, operation: str) -> ActionResult:
         """Let a person give the verdict that is true. None is while a payment is pending, so the person only asks."""
         if self.world.pending()[operation]:
             return self.press("reconcile", operation)

@@ -13,7 +13,7 @@ import pytest
 from hypothesis import HealthCheck, Phase, settings
 from hypothesis.stateful import run_state_machine_as_test
 
-from fencewatch.workitems.restore import marks
+from fencewatch.workitems.db.restore import marks
 from tests.factories.people import add_person
 from tests.fixtures.cluster import Cluster
 from tests.histories.api_faults import API_FAULTS, RARE_API_FAULTS, ApiFault
@@ -52,7 +52,7 @@ pytestmark = pytest.mark.timeout(900)  # shortening a history that breaks a rule
 def simulation(cluster: Cluster) -> Iterator[Simulation]:
     with cluster.database() as database, pytest.MonkeyPatch.context() as patch:
         patch.setattr(
-            "fencewatch.workitems.jobs.last_write.sleep", lambda seconds: None
+            "fencewatch.workitems.worker.final_write.sleep", lambda seconds: None
         )  # time passes by a history's own steps
         operators = [add_person(name, TENANT) for name in ("ada", "ben")]
         approvers = [add_person(name, TENANT, role="approver") for name in ("pat", "quinn")]

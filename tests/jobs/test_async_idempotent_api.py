@@ -9,7 +9,7 @@ import pytest
 from fencewatch.workitems.jobs import AsyncWork, JobType, Target, happened
 from fencewatch.workitems.jobs.targets.idempotent_api import async_http, async_idempotent_call, http, look_up_by_key
 from fencewatch.workitems.jobs.work import BadHandler
-from fencewatch.workitems.jobs.worker import Ended, work_until_idle
+from fencewatch.workitems.worker.runner import ClaimOutcome, work_until_idle
 from tests.factories.jobs import define_and_sync, enqueue, state_and_outcome
 from tests.factories.payment_provider import TROUBLE, Provider, act_and_hang_up, answer
 
@@ -34,14 +34,14 @@ def job(bank: Provider, database: Any) -> Iterator[JobType]:
 def test_all_tenants_are_paid_once(tenants: tuple[str, str], bank: Provider, job: JobType) -> None:
     for tenant in tenants:
         enqueue(tenant, job=job)
-    assert work_until_idle([job], seconds=30, concurrency=5) == {Ended.COMPLETED: 2}
+    assert work_until_idle([job], seconds=30, concurrency=5) == {ClaimOutcome.COMPLETED: 2}
     assert (len(bank.effects), bank.repeats) == (2, 0)
 
 
 def test_after_a_missing_answer_the_key_is_looked_up(tenants: tuple[str, str], bank: Provider, job: JobType) -> None:
     bank.answers = [act_and_hang_up]
     enqueue(tenants[0], job=job)
-    assert work_until_idle([job], seconds=30, concurrency=5) == {Ended.COMPLETED: 1}
+    assert work_until_idle([job], seconds=30, concurrency=5) == {ClaimOutcome.COMPLETED: 1}
     assert [method for method, _ in bank.requests] == ["POST", "GET"]
     assert state_and_outcome(tenants[0]) == ("succeeded", "found_paid")
 
@@ -54,7 +54,7 @@ def test_a_request_is_sent_once(tenants: tuple[str, str], bank: Provider, troubl
         async_http(base_url=bank.url, timeout=0.5), reconcile=None, no_reconciler_because="not asked here"
     )
     enqueue(tenants[0], job=job)
-    ends = Ended.RELEASED if trouble in ("429", "a challenge") else Ended.PARKED
+    ends = ClaimOutcome.RELEASED if trouble in ("429", "a challenge") else ClaimOutcome.PARKED
     assert work_until_idle([job], seconds=30, concurrency=5) == {ends: 1}
     assert len(bank.requests) == 1
 
@@ -64,6 +64,6 @@ def test_a_client_that_may_repeat_requests_is_refused_before_the_stamp(
 ) -> None:
     job = define_with(httpx.AsyncClient(base_url=bank.url, follow_redirects=True), backoff=3_600)
     enqueue(tenants[0], job=job)
-    assert work_until_idle([job], seconds=30, concurrency=5) == {Ended.RELEASED: 1}
+    assert work_until_idle([job], seconds=30, concurrency=5) == {ClaimOutcome.RELEASED: 1}
     assert BadHandler.__name__ in caplog.text
     assert bank.requests == []

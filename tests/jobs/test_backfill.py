@@ -59,7 +59,7 @@ def test_a_worker_finds_the_payload_of_a_backfilled_item(database: Any, tenants:
 def test_conflicts_are_counted_and_the_first_ones_named(
     superuser: Any, tenants: tuple[str, str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(steps, "MOST_NAMED", 12)
+    monkeypatch.setattr(steps, "MAX_NAMED", 12)
     backfill(work(tenants[0], range(5, 30)))
     again = backfill(work(tenants[0], range(40), body=b"{}"))
     assert again == Backfilled(

@@ -14,7 +14,7 @@ from fencewatch.workitems.jobs import Answer, JobType, Target, Work, did_not_hap
 from fencewatch.workitems.jobs.stores import PostgresPayloads
 from fencewatch.workitems.jobs.targets.conditional_store import dynamodb
 from fencewatch.workitems.jobs.work import BadHandler
-from fencewatch.workitems.jobs.worker import Ended, run_one
+from fencewatch.workitems.worker.runner import ClaimOutcome, run_one
 from tests.factories.conditional_store import Ledger, client_of, new_ledger
 from tests.factories.items import guard_off, let_leases_run_out, row
 from tests.factories.jobs import define_and_sync, enqueue, make_due, notes, run_once, state_and_outcome
@@ -40,7 +40,7 @@ def test_two_tenants_with_one_operation_id_each_have_their_entry(
     for tenant in tenants:
         enqueue(tenant, job=job)
 
-    assert [run_once(job) for _ in tenants] == [Ended.COMPLETED] * 2
+    assert [run_once(job) for _ in tenants] == [ClaimOutcome.COMPLETED] * 2
     assert len(ledger.client.scan(TableName=ledger.table)["Items"]) == 2
     assert [state_and_outcome(tenant) for tenant in tenants] == [("succeeded", "posted")] * 2
 
@@ -93,7 +93,7 @@ def test_the_store_refuses_a_worker_that_slept_between_its_stamp_and_its_write(
     tenants: tuple[str, str], ledger: Ledger, job: JobType, superuser: Any
 ) -> None:
     enqueue(tenants[0], job=job)
-    second: list[Ended] = []
+    second: list[ClaimOutcome] = []
 
     def another_takes_over() -> None:
         let_leases_run_out(superuser)
@@ -101,9 +101,9 @@ def test_the_store_refuses_a_worker_that_slept_between_its_stamp_and_its_write(
 
     ledger.before_the_write.append(another_takes_over)
 
-    assert run_once(job, worker="first") == Ended.LOST
+    assert run_once(job, worker="first") == ClaimOutcome.LOST
 
-    assert second == [Ended.COMPLETED]
+    assert second == [ClaimOutcome.COMPLETED]
     assert ledger.written == ["written"]
     assert state_and_outcome(tenants[0]) == ("succeeded", "posted")
     assert notes(superuser) == [
@@ -125,7 +125,7 @@ def test_a_takeover_after_the_effect_reconciles_and_does_not_repeat_it(
     assert row(tenants[0])["state"] == "claimed"
     let_leases_run_out(superuser)
 
-    assert run_once(job, worker="second") == Ended.COMPLETED
+    assert run_once(job, worker="second") == ClaimOutcome.COMPLETED
 
     assert ledger.written == ["written"]
     found = row(tenants[0])
@@ -155,7 +155,7 @@ def test_a_late_write_between_the_look_and_the_second_write_is_refused(
 
     ledger.before_the_write.append(the_late_write_arrives)
 
-    assert run_once(job, worker="second") == Ended.COMPLETED
+    assert run_once(job, worker="second") == ClaimOutcome.COMPLETED
     assert ledger.written == ["written"]
 
 
@@ -172,11 +172,11 @@ def test_an_exception_before_the_stamp_releases_the_item(
     job = define_and_sync(Target.B, fails_once, reconcile=ledger.ask)
     enqueue(tenants[0], job=job)
 
-    assert run_once(job) == Ended.RELEASED
+    assert run_once(job) == ClaimOutcome.RELEASED
     assert row(tenants[0])["effect_at"] is None
     assert run_one(job) is None, "a released item waits for its backoff"
     make_due(superuser)
-    assert run_once(job) == Ended.COMPLETED
+    assert run_once(job) == ClaimOutcome.COMPLETED
     assert notes(superuser) == []
 
 
@@ -190,7 +190,7 @@ def test_an_exception_after_the_effect_is_reconciled_under_the_same_claim(
 
     ledger.after_the_write.append(breaks)
 
-    assert run_once(job) == Ended.COMPLETED
+    assert run_once(job) == ClaimOutcome.COMPLETED
     assert ledger.written == ["written"]
     found = row(tenants[0])
     assert notes(superuser) == [("reconcile", "happened", {"asked": "by record", "written_under": found["fence"]})]
@@ -208,10 +208,10 @@ def test_an_effect_that_has_not_arrived_is_left_to_the_next_claim(
 
     ledger.before_the_write.append(breaks)
 
-    assert run_once(job) == Ended.LEFT
+    assert run_once(job) == ClaimOutcome.LEFT
     assert row(tenants[0])["state"] == "claimed"
     let_leases_run_out(superuser)
-    assert run_once(job) == Ended.COMPLETED
+    assert run_once(job) == ClaimOutcome.COMPLETED
     assert ledger.written == ["written"]
 
 
@@ -222,7 +222,7 @@ def test_a_store_that_cannot_be_asked_parks_the_item(tenants: tuple[str, str], s
         job = define_and_sync(Target.B, ledger.post, reconcile=ledger.ask)
         enqueue(tenants[0], job=job)
 
-        assert run_once(job) == Ended.PARKED
+        assert run_once(job) == ClaimOutcome.PARKED
         ledger.client.close()
 
     assert state_and_outcome(tenants[0]) == ("unknown", "ambiguous:ConnectionClosedError")
@@ -242,7 +242,7 @@ def test_a_record_is_written_once_even_under_one_fence(
     job = define_and_sync(Target.B, posts_twice, reconcile=ledger.ask)
     enqueue(tenants[0], job=job)
 
-    assert run_once(job) == Ended.COMPLETED
+    assert run_once(job) == ClaimOutcome.COMPLETED
     assert ledger.written == ["written"]
     assert [code for _, code, _ in notes(superuser)] == ["happened"], (
         "the second write was in doubt, so the store was asked"
@@ -283,7 +283,7 @@ def test_a_late_write_before_the_redriven_one_is_the_only_effect(
     late = start_late_write(job_without_reconciler, tenants[0], superuser)
     ledger.before_the_write.append(lambda: ledger.post(late))
 
-    assert run_once(job_without_reconciler, worker="second") == Ended.PARKED
+    assert run_once(job_without_reconciler, worker="second") == ClaimOutcome.PARKED
 
     assert ledger.written == ["written"]
     assert state_and_outcome(tenants[0]) == ("unknown", "ambiguous:already_written")
@@ -293,7 +293,7 @@ def test_a_late_write_after_the_redriven_one_is_refused(
     tenants: tuple[str, str], ledger: Ledger, job_without_reconciler: JobType, superuser: Any
 ) -> None:
     late = start_late_write(job_without_reconciler, tenants[0], superuser)
-    assert run_once(job_without_reconciler, worker="second") == Ended.COMPLETED
+    assert run_once(job_without_reconciler, worker="second") == ClaimOutcome.COMPLETED
 
     with pytest.raises(OwnershipLost):
         ledger.post(late)
@@ -311,7 +311,7 @@ def test_a_reconciler_that_only_reads_allows_no_second_effect(
     late = start_late_write(job, tenants[0], superuser)
     ledger.before_the_write.append(lambda: ledger.post(late))
 
-    assert run_once(job, worker="second") == Ended.COMPLETED
+    assert run_once(job, worker="second") == ClaimOutcome.COMPLETED
     assert ledger.written == ["written"]
     assert state_and_outcome(tenants[0]) == ("succeeded", "found_posted")
 
@@ -331,7 +331,7 @@ def test_after_a_persons_verdict_an_item_does_not_fail_while_a_write_may_still_a
     late = start_late_write(job_without_reconciler, tenants[0], superuser)
     object.__setattr__(job_without_reconciler, "handler", handler)
 
-    assert run_once(job_without_reconciler, worker="second") == Ended.PARKED
+    assert run_once(job_without_reconciler, worker="second") == ClaimOutcome.PARKED
 
     ledger.post(late)
     assert ledger.written == ["written"]
@@ -377,7 +377,7 @@ def test_an_invalid_request_fails_the_item(
     monkeypatch.setattr(ledger, "key", lambda work: {"pk": {"S": ""}})  # the store refuses an empty key
     enqueue(tenants[0], job=job)
 
-    assert run_once(job) == Ended.FAILED
+    assert run_once(job) == ClaimOutcome.FAILED
     assert state_and_outcome(tenants[0]) == ("failed_terminal", "refused_ValidationException")
     assert ledger.written == []
 
@@ -471,7 +471,7 @@ def test_a_client_that_may_repeat_requests_is_refused_before_the_stamp(
         job = define_and_sync(Target.B, ledger.post, reconcile=ledger.ask)
         enqueue(tenants[0], job=job)
 
-        assert run_once(job) == Ended.RELEASED
+        assert run_once(job) == ClaimOutcome.RELEASED
         assert row(tenants[0])["effect_at"] is None
         make_due(superuser)
         (claim,) = protocol.claim(job_type=job.name, worker="w")

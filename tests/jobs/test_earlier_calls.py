@@ -10,19 +10,11 @@ import pytest
 
 from fencewatch.workitems import protocol
 from fencewatch.workitems.errors import Terminal
-from fencewatch.workitems.jobs import (
-    Answer,
-    Target,
-    Work,
-    did_not_happen,
-    happened,
-    job_type_table,
-    reconciler,
-    registry,
-)
+from fencewatch.workitems.jobs import Answer, Target, Work, did_not_happen, happened, job_type_table, registry
 from fencewatch.workitems.jobs.targets.idempotent_api import http, idempotent_call, look_up
 from fencewatch.workitems.jobs.work import BadHandler
-from fencewatch.workitems.jobs.worker import Ended, run_one
+from fencewatch.workitems.worker import reconciler
+from fencewatch.workitems.worker.runner import ClaimOutcome, run_one
 from tests.factories.actions import act, reconcile_with, seen
 from tests.factories.items import JOB_TYPE, guard_off, let_leases_run_out, row
 from tests.factories.jobs import KEY, define_and_sync, enqueue, make_due, notes, state_and_outcome
@@ -68,7 +60,7 @@ def test_after_a_foreign_worker_the_key_window_starts_at_the_enqueue(
     let_leases_run_out(superuser)
     ran = run_one(job)
     assert ran is not None
-    assert ran.ended == Ended.PARKED
+    assert ran.ended == ClaimOutcome.PARKED
     assert calls == []
     assert notes(superuser)[-1][1] == "cannot_tell"
 
@@ -125,7 +117,7 @@ def test_a_worker_does_not_call_after_the_key_window_ended(
     let_leases_run_out(superuser)
     ran = run_one(job)
     assert ran is not None
-    assert ran.ended == Ended.RELEASED
+    assert ran.ended == ClaimOutcome.RELEASED
     assert seconds_left == [pytest.approx(KEY.window.total_seconds() - 23 * 3600, abs=30)]
     assert refused == ["the key's window went by since the look-up; the next claim asks again."]
     age_item(superuser, 1)
@@ -277,7 +269,7 @@ def test_a_refusal_of_the_database_is_not_retried(
     enqueue(tenants[0], job=job)
     ran = run_one(job)
     assert ran is not None
-    assert ran.ended == Ended.LEFT
+    assert ran.ended == ClaimOutcome.LEFT
     assert row(tenants[0])["state"] == "claimed"
     assert superuser.execute("SELECT last_value FROM refusals").fetchone() == (1,)
     assert [record.levelname for record in caplog.records if "refused the outcome" in record.getMessage()] == ["ERROR"]

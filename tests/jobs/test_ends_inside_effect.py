@@ -11,7 +11,7 @@ from celery.exceptions import Ignore, Reject, Retry, SoftTimeLimitExceeded
 from fencewatch.workitems import protocol
 from fencewatch.workitems.errors import InputRefused
 from fencewatch.workitems.jobs import Target, Work, did_not_happen, happened
-from fencewatch.workitems.jobs.worker import Ended, run_one
+from fencewatch.workitems.worker.runner import ClaimOutcome, run_one
 from tests.factories.items import let_leases_run_out, row
 from tests.factories.jobs import define_and_sync, enqueue, state_and_outcome
 
@@ -51,7 +51,7 @@ def test_an_interrupted_plain_call_is_parked(tenants: tuple[str, str], database:
     ran = run_one(job)
 
     assert ran is not None
-    assert ran.ended == Ended.PARKED
+    assert ran.ended == ClaimOutcome.PARKED
     assert state_and_outcome(tenants[0])[0] == "unknown"
     assert run_one(job) is None
     assert len(effects) == 1
@@ -69,7 +69,7 @@ def test_after_an_interrupted_effect_the_system_is_asked(
     ran = run_one(job)
 
     assert ran is not None
-    assert ran.ended == Ended.COMPLETED
+    assert ran.ended == ClaimOutcome.COMPLETED
     assert state_and_outcome(tenants[0]) == ("succeeded", "found")
     assert len(effects) == 1
 
@@ -130,7 +130,7 @@ def test_a_handler_that_ends_before_its_effect_leaves_no_stamp(
     if isinstance(error, Exception):
         ran = run_one(job)
         assert ran is not None
-        assert ran.ended == Ended.RELEASED
+        assert ran.ended == ClaimOutcome.RELEASED
     else:
         with pytest.raises(SystemExit):
             run_one(job)
@@ -157,7 +157,7 @@ def test_the_doubt_of_a_worker_that_lost_its_claim_is_recorded(
     ran = run_one(job, worker="first")
 
     assert ran is not None
-    assert ran.ended == Ended.LOST
+    assert ran.ended == ClaimOutcome.LOST
     assert state_and_outcome(tenants[0]) == ("succeeded", "paid")
     assert superuser.execute("SELECT worker, outcome_code FROM work_event WHERE verb = 'late_outcome'").fetchall() == [
         ("first", "ambiguous:TimeoutError")

@@ -11,7 +11,7 @@ from fencewatch.workitems import protocol
 from fencewatch.workitems.errors import Terminal
 from fencewatch.workitems.jobs import Target, Work
 from fencewatch.workitems.jobs.handler_errors import MASK, TEXT, causes, masked, text_of
-from fencewatch.workitems.jobs.worker import Ended, run_one
+from fencewatch.workitems.worker.runner import ClaimOutcome, run_one
 from tests.factories.items import claim_one, let_leases_run_out
 from tests.factories.jobs import define_and_sync, enqueue, make_due, state_and_outcome
 
@@ -41,7 +41,7 @@ def test_an_error_before_the_effect_is_stored_with_its_line(tenants: tuple[str, 
     enqueue(tenants[0], job=(job := define_and_sync(Target.C, fails)))
     ran = run_one(job)
     assert ran
-    assert ran.ended == Ended.RELEASED
+    assert ran.ended == ClaimOutcome.RELEASED
     ((fence, kind, text),) = stored_errors(superuser)
     assert (fence, kind) == (ran.claim.fence, "ValueError")
     assert re.search(r"^ValueError: no account . for op-1\n  test_errors\.py:\d+ in fails\n", text)
@@ -84,7 +84,7 @@ def test_an_error_that_cannot_be_stored_changes_no_outcome(
     enqueue(tenants[0], job=(job := define_and_sync(Target.C, fails)))
     ran = run_one(job)
     assert ran
-    assert ran.ended == Ended.RELEASED
+    assert ran.ended == ClaimOutcome.RELEASED
     assert "is not on record" in caplog.text
 
 

@@ -7,9 +7,10 @@ from typing import Any
 import pytest
 
 from fencewatch.workitems import protocol
-from fencewatch.workitems.jobs import Target, did_not_happen, happened, reconciler
+from fencewatch.workitems.jobs import Target, did_not_happen, happened
 from fencewatch.workitems.jobs.registry import job_types
-from fencewatch.workitems.jobs.worker import run_one
+from fencewatch.workitems.worker import reconciler
+from fencewatch.workitems.worker.runner import run_one
 from tests.factories import items
 from tests.factories.jobs import KEY, define, define_and_sync, enqueue, expire_key_records, parked, request_reconcile
 from tests.factories.people import add_person

@@ -9,7 +9,7 @@ import pytest
 
 from fencewatch.workitems.jobs import Answer, JobType, Target, Work, cannot_tell, did_not_happen, happened
 from fencewatch.workitems.jobs.targets.idempotent_api import http, idempotent_call, look_up, look_up_by_key
-from fencewatch.workitems.jobs.worker import Ended, run_one
+from fencewatch.workitems.worker.runner import ClaimOutcome, run_one
 from tests.factories.items import guard_off, let_leases_run_out, row
 from tests.factories.jobs import KEY, define_and_sync, enqueue, notes, run_once, state_and_outcome
 from tests.factories.payment_provider import Provider, act_and_hang_up, answer, hang_up
@@ -38,7 +38,7 @@ def test_each_tenant_has_its_own_key(tenants: tuple[str, str], bank: Provider, j
     for tenant in tenants:
         enqueue(tenant, job=job)
 
-    assert [run_once(job) for _ in tenants] == [Ended.COMPLETED] * 2
+    assert [run_once(job) for _ in tenants] == [ClaimOutcome.COMPLETED] * 2
 
     assert len(bank.effects) == 2
     assert all(len(key) == 36 and "op-1" not in key for key in bank.effects)
@@ -50,7 +50,7 @@ def test_after_a_missing_answer_the_key_is_looked_up(
     bank.answers = [act_and_hang_up]
     enqueue(tenants[0], job=job)
 
-    assert run_once(job) == Ended.COMPLETED
+    assert run_once(job) == ClaimOutcome.COMPLETED
 
     assert len(bank.effects) == 1
     assert [method for method, _ in bank.requests] == ["POST", "GET"]
@@ -63,9 +63,9 @@ def test_a_call_that_never_arrived_is_repeated_with_the_same_key(
     bank.answers = [hang_up]
     enqueue(tenants[0], job=job)
 
-    assert run_once(job) == Ended.LEFT
+    assert run_once(job) == ClaimOutcome.LEFT
     let_leases_run_out(superuser)
-    assert run_once(job) == Ended.COMPLETED
+    assert run_once(job) == ClaimOutcome.COMPLETED
 
     assert [method for method, _ in bank.requests] == ["POST", "GET", "GET", "POST"]
     assert len({key for _, key in bank.requests}) == 1
@@ -88,7 +88,7 @@ def test_a_takeover_after_the_effect_looks_it_up_and_does_not_call_again(
     object.__setattr__(job, "handler", pay)
     let_leases_run_out(superuser)
 
-    assert run_once(job, worker="second") == Ended.COMPLETED
+    assert run_once(job, worker="second") == ClaimOutcome.COMPLETED
 
     assert [method for method, _ in bank.requests] == ["POST", "GET"]
     assert state_and_outcome(tenants[0]) == ("succeeded", "paid")
@@ -99,7 +99,7 @@ def test_a_final_refusal_fails_the_item(tenants: tuple[str, str], bank: Provider
     bank.answers = [answer(status)]
     enqueue(tenants[0], job=job)
 
-    assert run_once(job) == Ended.FAILED
+    assert run_once(job) == ClaimOutcome.FAILED
     assert state_and_outcome(tenants[0]) == ("failed_terminal", f"refused_{status}")
     assert len(bank.requests) == 1
 
@@ -111,7 +111,7 @@ def test_any_other_answer_is_doubt_and_the_request_is_not_repeated(
     bank.answers = [answer(status), answer(503)]
     enqueue(tenants[0], job=job)
 
-    assert run_once(job) == Ended.PARKED
+    assert run_once(job) == ClaimOutcome.PARKED
     assert state_and_outcome(tenants[0]) == ("unknown", f"ambiguous:http_{status}")
     assert [method for method, _ in bank.requests] == ["POST", "GET"]
 
@@ -132,7 +132,7 @@ def test_a_slow_provider_is_a_doubt(
     client.timeout = httpx.Timeout(0.2)
     enqueue(tenants[0], job=job)
 
-    assert run_once(job) == Ended.PARKED
+    assert run_once(job) == ClaimOutcome.PARKED
     answered.set()
     assert state_and_outcome(tenants[0]) == ("unknown", "ambiguous:ReadTimeout")
     assert [method for method, _ in bank.requests] == ["POST", "GET"]
@@ -150,7 +150,7 @@ def test_after_the_key_window_a_missing_key_proves_nothing(
         )
     let_leases_run_out(superuser)
 
-    assert run_once(job) == Ended.PARKED
+    assert run_once(job) == ClaimOutcome.PARKED
 
     assert state_and_outcome(tenants[0]) == ("unknown", "cannot_tell")
     assert notes(superuser)[-1][2]["key_window"] == "over"

@@ -25,7 +25,7 @@ from fencewatch.workitems.errors import BadIdentifier, BadItem, BadJobType, Tena
 from fencewatch.workitems.jobs import Job
 from fencewatch.workitems.jobs.job_type_table import sync
 from fencewatch.workitems.jobs.registry import isolated, job_types
-from fencewatch.workitems.jobs.worker import Ended, run_one
+from fencewatch.workitems.worker.runner import ClaimOutcome, run_one
 from tests.factories.items import guard_off, let_leases_run_out
 from tests.factories.jobs import make_due, state_and_outcome
 from tests.factories.payment_provider import Provider, act_and_hang_up, answer, provider
@@ -57,7 +57,7 @@ def test_a_job_runs_once_for_each_key_and_gets_its_arguments(tenants: tuple[str,
     ended = run_one(refund.definition)
 
     assert ended is not None
-    assert ended.ended == Ended.COMPLETED
+    assert ended.ended == ClaimOutcome.COMPLETED
     assert ran == [("refund-7", tenants[0], 7, "none")]
     again = refund.enqueue(tenant=tenants[0], key="refund-7", invoice_id=7)
     assert (again.outcome, again.state, again.outcome_code) == ("replay", "succeeded", "done")
@@ -92,10 +92,10 @@ def test_jobs_that_follow_use_the_same_key_and_tenant(tenants: tuple[str, str]) 
         assert second.enqueue(key=work.key).outcome == "enqueued"
 
     ready(first).enqueue(tenant=tenants[1], key="7")
-    assert getattr(run_one(first.definition), "ended", None) == Ended.COMPLETED
+    assert getattr(run_one(first.definition), "ended", None) == ClaimOutcome.COMPLETED
     ran = run_one(second.definition)
     assert ran is not None
-    assert (ran.claim.tenant_id, ran.ended) == (tenants[1], Ended.COMPLETED)
+    assert (ran.claim.tenant_id, ran.ended) == (tenants[1], ClaimOutcome.COMPLETED)
 
 
 def test_without_a_tenant_the_call_is_refused_once_there_are_two(tenants: tuple[str, str], superuser: Any) -> None:
@@ -237,7 +237,7 @@ def test_without_a_word_about_its_target_a_job_runs_at_most_once(tenants: tuple[
         raise ConnectionError("nobody knows whether it was sent")
 
     ready(send_letter).enqueue(tenant=tenants[0], key="1")
-    assert getattr(run_one(send_letter.definition), "ended", None) == Ended.PARKED
+    assert getattr(run_one(send_letter.definition), "ended", None) == ClaimOutcome.PARKED
     assert run_one(send_letter.definition) is None
     assert state_and_outcome(tenants[0], f"{send_letter.definition.name}/1") == ("unknown", "ambiguous:ConnectionError")
     assert ran == [1]
@@ -255,7 +255,7 @@ def test_a_lost_answer_of_an_api_is_looked_up_and_pays_once(
     bank.answers.append(act_and_hang_up)
     ready(pay_back).enqueue(tenant=tenants[0], key="7", amount="12.00")
 
-    assert getattr(run_one(pay_back.definition), "ended", None) == Ended.COMPLETED
+    assert getattr(run_one(pay_back.definition), "ended", None) == ClaimOutcome.COMPLETED
     assert list(bank.effects.values()) == [b'{"amount":"12.00"}']
     assert bank.repeats == 0
 
@@ -272,7 +272,7 @@ def test_the_reference_in_an_answer_or_a_look_up_is_kept(tenants: tuple[str, str
         pay_back.enqueue(tenant=tenants[0], key=key)
         ran = run_one(pay_back.definition)
         assert ran is not None
-        assert ran.ended == Ended.COMPLETED
+        assert ran.ended == ClaimOutcome.COMPLETED
         assert protocol.references(ran.claim) == (f"re_{1 if key == 'paid' else 2}",)
 
 
@@ -294,7 +294,7 @@ def test_what_follows_a_call_runs_also_after_a_lost_answer_or_a_dead_worker(
     paid, found = answer(201, {"id": "re_1"}), answer(200, {"id": "re_1", "status": "paid"})
     bank.answers += [act_and_hang_up, found]
     pay_back.enqueue(tenant=tenants[0], key="lost")
-    assert getattr(run_one(pay_back.definition), "ended", None) == Ended.COMPLETED
+    assert getattr(run_one(pay_back.definition), "ended", None) == ClaimOutcome.COMPLETED
     assert after == ["re_1"]
 
     bank.answers += [paid, found]
@@ -302,7 +302,7 @@ def test_what_follows_a_call_runs_also_after_a_lost_answer_or_a_dead_worker(
     with pytest.raises(SystemExit):
         run_one(pay_back.definition)
     let_leases_run_out(superuser)
-    assert getattr(run_one(pay_back.definition), "ended", None) == Ended.COMPLETED
+    assert getattr(run_one(pay_back.definition), "ended", None) == ClaimOutcome.COMPLETED
     assert after == ["re_1", "re_1"]
     assert [method for method, _ in bank.requests] == ["POST", "GET", "POST", "GET"]
 
@@ -325,9 +325,9 @@ def test_an_error_after_the_call_is_no_success_and_calls_nobody_again(
     bank.answers += [answer(201, {"id": "re_1"}), *[answer(200, {"id": "re_1", "status": "paid"})] * 2]
     pay_back.enqueue(tenant=tenants[0], key="1")
 
-    assert getattr(run_one(pay_back.definition), "ended", None) == Ended.LEFT
+    assert getattr(run_one(pay_back.definition), "ended", None) == ClaimOutcome.LEFT
     let_leases_run_out(superuser)
-    assert getattr(run_one(pay_back.definition), "ended", None) == Ended.RELEASED
+    assert getattr(run_one(pay_back.definition), "ended", None) == ClaimOutcome.RELEASED
     assert state_and_outcome(tenants[0], f"{pay_back.definition.name}/1") == ("unknown", "attempts_used_up")
     assert [method for method, _ in bank.requests] == ["POST", "GET", "GET"]
 
@@ -339,11 +339,11 @@ def test_a_second_call_with_the_same_key_is_refused(tenants: tuple[str, str], ba
             work.post("/payments", json={})
 
     ready(pay_back).enqueue(tenant=tenants[0], key="1")
-    assert getattr(run_one(pay_back.definition), "ended", None) == Ended.PARKED
+    assert getattr(run_one(pay_back.definition), "ended", None) == ClaimOutcome.PARKED
     assert len(bank.requests) == 1
 
 
-def ends(made: Job) -> Ended | None:
+def ends(made: Job) -> ClaimOutcome | None:
     ran = run_one(made.definition)
     return None if ran is None else ran.ended
 
@@ -357,9 +357,9 @@ def test_without_a_look_up_a_lost_call_is_sent_again_under_its_key(
 
     bank.answers += [act_and_hang_up]
     ready(pay_back).enqueue(tenant=tenants[0], key="7")
-    assert ends(pay_back) == Ended.LEFT
+    assert ends(pay_back) == ClaimOutcome.LEFT
     let_leases_run_out(superuser)
-    assert ends(pay_back) == Ended.COMPLETED
+    assert ends(pay_back) == ClaimOutcome.COMPLETED
     assert (len(bank.effects), bank.repeats) == (1, 1)
 
 
@@ -372,11 +372,11 @@ def test_without_a_look_up_nothing_is_sent_again_once_the_key_may_be_forgotten(
 
     bank.answers += [act_and_hang_up]
     ready(pay_back).enqueue(tenant=tenants[0], key="7")
-    assert ends(pay_back) == Ended.LEFT
+    assert ends(pay_back) == ClaimOutcome.LEFT
     let_leases_run_out(superuser)
     with guard_off(superuser):
         superuser.execute("UPDATE work_item SET first_effect_at = first_effect_at - interval '10 minutes'")
-    assert ends(pay_back) == Ended.PARKED
+    assert ends(pay_back) == ClaimOutcome.PARKED
     assert bank.repeats == 0
 
 
@@ -392,11 +392,11 @@ def test_while_the_look_up_gets_no_answer_the_job_waits_and_then_runs_to_its_end
     down = answer(500)
     bank.answers += [act_and_hang_up, down, down, answer(200, {"id": "re_1", "status": "paid"})]
     ready(pay_back).enqueue(tenant=tenants[0], key="7")
-    assert ends(pay_back) == Ended.LEFT
+    assert ends(pay_back) == ClaimOutcome.LEFT
     let_leases_run_out(superuser)
-    assert ends(pay_back) == Ended.RELEASED
+    assert ends(pay_back) == ClaimOutcome.RELEASED
     make_due(superuser)
-    assert ends(pay_back) == Ended.COMPLETED
+    assert ends(pay_back) == ClaimOutcome.COMPLETED
     assert (after, len(bank.effects), bank.repeats) == ([200], 1, 0)
 
 
@@ -407,7 +407,7 @@ def test_a_found_effect_whose_status_is_not_known_is_left_to_a_person(tenants: t
 
     bank.answers += [act_and_hang_up, answer(200, {"id": "re_1", "status": "reversed?"})]
     ready(pay_back).enqueue(tenant=tenants[0], key="7")
-    assert ends(pay_back) == Ended.PARKED
+    assert ends(pay_back) == ClaimOutcome.PARKED
 
 
 @pytest.mark.filterwarnings("ignore:.*never awaited")
@@ -423,10 +423,10 @@ def test_no_function_can_hide_that_its_call_failed(tenants: tuple[str, str], ban
 
     ready(hides).enqueue(tenant=tenants[0], key="7")
     bank.answers += [answer(500), answer(404)]
-    assert ends(hides) == Ended.LEFT, "the next claim asks again, and then sends it"
+    assert ends(hides) == ClaimOutcome.LEFT, "the next claim asks again, and then sends it"
 
     forgets_to_wait.enqueue(tenant=tenants[0], key="7")
-    assert ends(forgets_to_wait) == Ended.RELEASED
+    assert ends(forgets_to_wait) == ClaimOutcome.RELEASED
     assert len(bank.requests) == 2
 
 
@@ -453,5 +453,5 @@ def test_a_job_cannot_change_the_session_or_the_language_of_the_next_one(tenants
     ready(look)
     for key in "12":
         look.enqueue(tenant=tenants[0], key=key)
-        assert ends(look) == Ended.COMPLETED
+        assert ends(look) == ClaimOutcome.COMPLETED
     assert seen == [("UTC", "en-gb")] * 2

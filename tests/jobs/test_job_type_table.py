@@ -10,7 +10,7 @@ from django.test import override_settings
 from fencewatch.workitems.errors import JobTypesDiffer
 from fencewatch.workitems.jobs import Target, job_type_table
 from fencewatch.workitems.jobs.registry import isolated, job_types
-from fencewatch.workitems.jobs.worker import Ended, run_one, work_until_idle
+from fencewatch.workitems.worker.runner import ClaimOutcome, run_one, work_until_idle
 from tests.factories.jobs import define, define_and_sync, enqueue, state_and_outcome
 
 
@@ -113,7 +113,7 @@ def test_after_a_sync_a_worker_claims_again(tenants: tuple[str, str]) -> None:
 
     ran = run_one(job)
     assert ran is not None
-    assert ran.ended == Ended.COMPLETED
+    assert ran.ended == ClaimOutcome.COMPLETED
 
 
 def test_a_difference_on_one_job_type_does_not_stop_the_others(tenants: tuple[str, str]) -> None:
@@ -122,7 +122,7 @@ def test_a_difference_on_one_job_type_does_not_stop_the_others(tenants: tuple[st
     enqueue(tenants[0], "op-good", job=good)
     enqueue(tenants[0], "op-bad", job=bad)
 
-    assert work_until_idle([bad, good], seconds=30) == {Ended.COMPLETED: 1}
+    assert work_until_idle([bad, good], seconds=30) == {ClaimOutcome.COMPLETED: 1}
     assert state_and_outcome(tenants[0], "op-bad") == ("queued", None)
 
 

@@ -9,7 +9,7 @@ from fencewatch.workitems import protocol
 from fencewatch.workitems.errors import InputRefused, Terminal
 from fencewatch.workitems.jobs import Target, Work, registry
 from fencewatch.workitems.jobs.targets.plain_external import single_attempt
-from fencewatch.workitems.jobs.worker import Ended, run_one
+from fencewatch.workitems.worker.runner import ClaimOutcome, run_one
 from tests.factories.actions import act, seen
 from tests.factories.items import let_leases_run_out, row
 from tests.factories.jobs import define_and_sync, enqueue, make_due, run_once, state_and_outcome
@@ -54,7 +54,7 @@ def test_one_call_is_made_after_the_stamp(tenants: tuple[str, str], gateway: Gat
     job = define_and_sync(Target.D, handler)
     enqueue(tenants[0], job=job)
 
-    assert run_once(job) == Ended.COMPLETED
+    assert run_once(job) == ClaimOutcome.COMPLETED
     assert seen == [(True,)], "the stamp is committed before the call"
     assert gateway.sent == ["number"]
     assert state_and_outcome(tenants[0]) == ("succeeded", "sent")
@@ -65,7 +65,7 @@ def test_an_exception_after_the_stamp_parks_the_item(tenants: tuple[str, str], g
     job = define_and_sync(Target.D, text(gateway))
     enqueue(tenants[0], job=job)
 
-    assert run_once(job) == Ended.PARKED
+    assert run_once(job) == ClaimOutcome.PARKED
     assert state_and_outcome(tenants[0]) == ("unknown", "ambiguous:TimeoutError")
     assert run_one(job) is None
     assert len(gateway.sent) == 1
@@ -76,7 +76,7 @@ def test_a_terminal_answer_fails_the_item(tenants: tuple[str, str], gateway: Gat
     job = define_and_sync(Target.D, text(gateway))
     enqueue(tenants[0], job=job)
 
-    assert run_once(job) == Ended.FAILED
+    assert run_once(job) == ClaimOutcome.FAILED
     assert state_and_outcome(tenants[0]) == ("failed_terminal", "number_unknown")
 
 
@@ -110,7 +110,7 @@ def test_a_second_call_in_one_claim_is_refused_and_parks_the_item(tenants: tuple
     job = define_and_sync(Target.D, calls_twice)
     enqueue(tenants[0], job=job)
 
-    assert run_once(job) == Ended.PARKED
+    assert run_once(job) == ClaimOutcome.PARKED
     assert len(gateway.sent) == 1
 
 
@@ -122,7 +122,7 @@ def test_an_outcome_without_a_stamp_is_doubt(tenants: tuple[str, str], gateway: 
     job = define_and_sync(Target.D, forgets_the_stamp)
     enqueue(tenants[0], job=job)
 
-    assert run_once(job) == Ended.PARKED
+    assert run_once(job) == ClaimOutcome.PARKED
     assert state_and_outcome(tenants[0]) == ("unknown", "returned_without_begin")
 
 
@@ -136,7 +136,7 @@ def test_a_handler_that_acts_without_a_stamp_and_raises_acts_once(
     job = define_and_sync(Target.D, forgets_the_stamp, attempts_ceiling=3)
     enqueue(tenants[0], job=job)
 
-    assert run_once(job) == Ended.PARKED
+    assert run_once(job) == ClaimOutcome.PARKED
     make_due(superuser)
     assert run_one(job) is None
     assert state_and_outcome(tenants[0]) == ("unknown", "ambiguous:ConnectionError")

@@ -6,13 +6,13 @@ import pytest
 
 from fencewatch import job
 from fencewatch.workitems import protocol
-from fencewatch.workitems.jobs.attempt import carry_out
+from fencewatch.workitems.jobs.http_request import retry_after
 from fencewatch.workitems.jobs.job_type_table import sync
 from fencewatch.workitems.jobs.registry import job_types
-from fencewatch.workitems.jobs.replies import retry_after
 from fencewatch.workitems.jobs.stores import payload_store
 from fencewatch.workitems.jobs.work import Work
-from fencewatch.workitems.jobs.worker import Ended, run_one, work_until_idle
+from fencewatch.workitems.worker.attempt import carry_out
+from fencewatch.workitems.worker.runner import ClaimOutcome, run_one, work_until_idle
 from tests.factories.api_jobs import DAY, pays, pays_async
 from tests.factories.jobs import make_due
 from tests.factories.payment_provider import act_and_answer, act_and_hang_up, answer
@@ -64,7 +64,7 @@ def test_no_worker_claims_the_job_type_meanwhile_and_others_go_on(shop):
     other.enqueue(tenant=shop.tenant, key="1")
     sync(job_types())
     assert protocol.claim(job_type="shop.pay", worker="elsewhere") == []
-    assert run_one(other.definition).ended == Ended.COMPLETED
+    assert run_one(other.definition).ended == ClaimOutcome.COMPLETED
 
 
 def test_what_a_worker_had_claimed_before_the_pause_is_not_sent(shop):
@@ -86,11 +86,11 @@ def test_full_concurrency_returns_afterwards(shop):
         return lambda *call: (together.wait(30), then(*call))
 
     shop.bank.answers = [with_all_others(slow_down())] * 12
-    assert work_until_idle([shop.job.definition], seconds=60, concurrency=12) == {Ended.RELEASED: 12}
+    assert work_until_idle([shop.job.definition], seconds=60, concurrency=12) == {ClaimOutcome.RELEASED: 12}
     shop.superuser.execute("UPDATE rate_limit SET until = clock_timestamp()")
     make_due(shop.superuser)
     shop.bank.answers = [with_all_others(act_and_answer)] * 12
-    assert work_until_idle([shop.job.definition], seconds=60, concurrency=12) == {Ended.COMPLETED: 12}
+    assert work_until_idle([shop.job.definition], seconds=60, concurrency=12) == {ClaimOutcome.COMPLETED: 12}
 
 
 @pytest.mark.parametrize(

@@ -12,9 +12,9 @@ from hypothesis import strategies as st
 
 from fencewatch.workitems.jobs import JobType, Target, Work
 from fencewatch.workitems.jobs.payloads import LIMIT_BYTES, NotUnderstood, canonical, check
-from fencewatch.workitems.jobs.structure import preview
-from fencewatch.workitems.jobs.worker import Ended, run_one, work_until_idle
+from fencewatch.workitems.jobs.payloads.structure import preview
 from fencewatch.workitems.states import QuarantineReason
+from fencewatch.workitems.worker.runner import ClaimOutcome, run_one, work_until_idle
 from tests.factories.jobs import define_and_sync, enqueue, state_and_outcome
 from tests.jobs.github_examples import PERMISSIVE, Example, examples, strict
 
@@ -74,7 +74,7 @@ def test_an_example_of_each_event_runs_once_with_its_exact_payload(tenants: tupl
         for number, example in enumerate(ONE_OF_EACH):
             enqueue(tenant, f"op-{number}", job=job, body=example.body)
 
-    assert work_until_idle([job], seconds=60, concurrency=5) == {Ended.COMPLETED: 2 * len(ONE_OF_EACH)}
+    assert work_until_idle([job], seconds=60, concurrency=5) == {ClaimOutcome.COMPLETED: 2 * len(ONE_OF_EACH)}
     for tenant in tenants:
         assert [ran[tenant, f"op-{n}"] for n in range(len(ONE_OF_EACH))] == [canonical(e.value) for e in ONE_OF_EACH]
 
@@ -312,5 +312,5 @@ def test_a_payload_of_20_mb_in_the_table_is_quarantined(tenants: tuple[str, str]
 
     ran = run_one(job)
     assert ran is not None
-    assert ran.ended == Ended.QUARANTINED
+    assert ran.ended == ClaimOutcome.QUARANTINED
     assert state_and_outcome(tenants[0]) == ("quarantined", "unparseable")

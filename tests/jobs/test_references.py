@@ -5,8 +5,9 @@ from typing import Any
 import pytest
 
 from fencewatch.workitems import protocol
-from fencewatch.workitems.jobs import AsyncWork, Target, Work, happened, reconciler, registry
-from fencewatch.workitems.jobs.worker import Ended, work_until_idle
+from fencewatch.workitems.jobs import AsyncWork, Target, Work, happened, registry
+from fencewatch.workitems.worker import reconciler
+from fencewatch.workitems.worker.runner import ClaimOutcome, work_until_idle
 from tests.factories.items import claim_one, let_leases_run_out
 from tests.factories.jobs import define_and_sync, enqueue, notes, parked, request_reconcile, run_once, state_and_outcome
 from tests.factories.people import add_person
@@ -35,7 +36,7 @@ def test_a_reference_is_kept(
 ) -> None:
     job = define_and_sync(Target.C, handler)
     enqueue(tenants[0], job=job)
-    assert work_until_idle([job], seconds=30, concurrency=concurrency) == {Ended.COMPLETED: 1}
+    assert work_until_idle([job], seconds=30, concurrency=concurrency) == {ClaimOutcome.COMPLETED: 1}
     assert [reference for reference, _ in kept(superuser)] == ["re_3PqX"]
     assert caplog.text == ""
 
@@ -50,7 +51,7 @@ def test_a_bad_reference_harms_no_effect(
         return "paid"
 
     enqueue(tenants[0], job=(job := define_and_sync(Target.C, pay_and_note)))
-    assert run_once(job) == Ended.COMPLETED
+    assert run_once(job) == ClaimOutcome.COMPLETED
     assert kept(superuser) == []
     assert "was not kept: a reference is text of 1 to 200 printable characters" in caplog.text
     assert "canary" not in caplog.text
@@ -62,7 +63,7 @@ def test_a_database_that_refuses_the_reference_harms_no_effect(
     superuser.execute("REVOKE EXECUTE ON FUNCTION fencewatch.refer FROM fencewatch_worker")
     for tenant, handler in zip(tenants, (pay, pay_async), strict=True):
         enqueue(tenant, job=(job := define_and_sync(Target.C, handler, name=handler.__name__)))  # type: ignore[arg-type]
-        assert run_once(job) == Ended.COMPLETED
+        assert run_once(job) == ClaimOutcome.COMPLETED
     assert caplog.text.count("was not kept: ProgrammingError") == 2
     assert "re_3PqX" not in caplog.text
 
@@ -76,7 +77,7 @@ def test_a_worker_that_lost_its_claim_still_leaves_its_reference(tenants: tuple[
         return "paid"
 
     enqueue(tenants[0], job=(job := define_and_sync(Target.C, pay_too_late)))
-    assert run_once(job) == Ended.LOST
+    assert run_once(job) == ClaimOutcome.LOST
     ((reference, fence),) = kept(superuser)
     (newest,) = superuser.execute("SELECT fence FROM work_item").fetchone()
     assert (reference, fence < newest) == ("re_late", True)
@@ -88,7 +89,7 @@ def test_type_a_has_no_provider(tenants: tuple[str, str], superuser: Any, caplog
         return "written"
 
     enqueue(tenants[0], job=(job := define_and_sync(Target.A, write)))
-    assert run_once(job) == Ended.COMPLETED
+    assert run_once(job) == ClaimOutcome.COMPLETED
     assert kept(superuser) == []
     assert "a type A handler has no provider" in caplog.text
 
@@ -105,7 +106,7 @@ def test_the_log_masks_the_references_in_errors(
         raise ValueError(f"{work.references} is not there")
 
     enqueue(tenants[0], job=(job := define_and_sync(Target.C, pay_and_fail, reconcile=ask)))
-    assert run_once(job) == Ended.PARKED
+    assert run_once(job) == ClaimOutcome.PARKED
     assert "ValueError: no receipt of [masked]" in caplog.text
     assert "ValueError: ('[masked]',) is not there" in caplog.text
 
@@ -126,7 +127,7 @@ def test_a_reconciler_asks_by_the_references_of_earlier_claims(tenants: tuple[st
     for reference in ("re_1", "re_2"):
         protocol.refer(died, reference=reference)
     let_leases_run_out(superuser)
-    assert run_once(job) == Ended.COMPLETED
+    assert run_once(job) == ClaimOutcome.COMPLETED
     assert asked == [("re_2", "re_1")]
     assert state_and_outcome(tenants[0]) == ("succeeded", "found_paid")
     ((_, _, evidence),) = notes(superuser)

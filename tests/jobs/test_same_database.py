@@ -10,7 +10,7 @@ from django.db import connections
 from fencewatch.workitems.errors import Terminal
 from fencewatch.workitems.jobs import Target, Work
 from fencewatch.workitems.jobs.stores import PostgresPayloads
-from fencewatch.workitems.jobs.worker import Ended, run_one
+from fencewatch.workitems.worker.runner import ClaimOutcome, run_one
 from tests.factories.items import let_leases_run_out, row
 from tests.factories.jobs import define_and_sync, enqueue, notes, run_once, state_and_outcome
 
@@ -37,7 +37,7 @@ def test_the_effect_and_the_completion_commit_together(tenants: tuple[str, str],
     for tenant in tenants:
         enqueue(tenant, job=job)
 
-    assert [run_once(job, worker="w") for _ in tenants] == [Ended.COMPLETED] * 2
+    assert [run_once(job, worker="w") for _ in tenants] == [ClaimOutcome.COMPLETED] * 2
 
     assert [state_and_outcome(tenant) for tenant in tenants] == [("succeeded", "refunded")] * 2
     assert sorted(refunds()) == [(tenant, "op-1", 250, "w") for tenant in tenants]
@@ -52,7 +52,7 @@ def test_an_exception_undoes_the_effect_and_releases_the_item(tenants: tuple[str
     job = define_and_sync(Target.A, breaks)
     enqueue(tenants[0], job=job)
 
-    assert run_once(job) == Ended.RELEASED
+    assert run_once(job) == ClaimOutcome.RELEASED
     assert refunds() == []
     assert row(tenants[0])["state"] == "queued"
     assert row(tenants[0])["effect_fence"] is None
@@ -67,7 +67,7 @@ def test_a_database_error_releases_the_item(tenants: tuple[str, str], refunds: A
     job = define_and_sync(Target.A, breaks)
     enqueue(tenants[0], job=job)
 
-    assert run_once(job) == Ended.RELEASED
+    assert run_once(job) == ClaimOutcome.RELEASED
 
 
 def test_a_lost_connection_undoes_the_effect_and_releases_the_item(
@@ -83,7 +83,7 @@ def test_a_lost_connection_undoes_the_effect_and_releases_the_item(
     job = define_and_sync(Target.A, is_cut_off)
     enqueue(tenants[0], job=job)
 
-    assert run_once(job) == Ended.RELEASED
+    assert run_once(job) == ClaimOutcome.RELEASED
     assert refunds() == []
     assert row(tenants[0])["state"] == "queued"
 
@@ -96,7 +96,7 @@ def test_a_terminal_failure_undoes_the_effect(tenants: tuple[str, str], refunds:
     job = define_and_sync(Target.A, refuses)
     enqueue(tenants[0], job=job)
 
-    assert run_once(job) == Ended.FAILED
+    assert run_once(job) == ClaimOutcome.FAILED
     assert state_and_outcome(tenants[0]) == ("failed_terminal", "already_paid_back")
     assert refunds() == []
 
@@ -110,7 +110,7 @@ def test_a_bad_outcome_code_undoes_the_effect(tenants: tuple[str, str], refunds:
     job = define_and_sync(Target.A, answers)
     enqueue(tenants[0], job=job)
 
-    assert run_once(job) == Ended.RELEASED
+    assert run_once(job) == ClaimOutcome.RELEASED
     assert refunds() == []
 
 
@@ -126,7 +126,7 @@ def test_a_handler_in_a_transaction_neither_begins_nor_heartbeats(
     job = define_and_sync(Target.A, confused)
     enqueue(tenants[0], job=job)
 
-    assert run_once(job) == Ended.RELEASED
+    assert run_once(job) == ClaimOutcome.RELEASED
     assert refunds() == []
 
 
@@ -155,9 +155,9 @@ def test_a_stale_worker_cannot_commit_its_write(tenants: tuple[str, str], refund
 
     def another_takes_over() -> None:
         let_leases_run_out(superuser)
-        assert run_once(job, worker="second") == Ended.COMPLETED
+        assert run_once(job, worker="second") == ClaimOutcome.COMPLETED
 
-    assert run_once(job, worker="first", store=PausesBeforeItsTransaction(another_takes_over)) == Ended.LOST
+    assert run_once(job, worker="first", store=PausesBeforeItsTransaction(another_takes_over)) == ClaimOutcome.LOST
 
     assert refunds() == [(tenants[0], "op-1", 250, "second")]
     assert state_and_outcome(tenants[0]) == ("succeeded", "refunded")
@@ -183,7 +183,7 @@ def test_an_item_is_not_taken_over_while_its_transaction_runs(
     enqueue(tenants[0], job=job)
 
     pause = PausesBeforeItsTransaction(lambda: let_leases_run_out(superuser))
-    assert run_once(job, worker="first", store=pause) == Ended.COMPLETED
+    assert run_once(job, worker="first", store=pause) == ClaimOutcome.COMPLETED
 
     assert found == [None]
     assert refunds() == [(tenants[0], "op-1", 250, "first")]
@@ -207,7 +207,7 @@ def test_each_statement_extends_the_time_of_a_transaction(tenants: tuple[str, st
     enqueue(tenants[0], job=job)
     with connections["worker"].cursor() as cursor:
         cursor.execute("SET idle_in_transaction_session_timeout = '1s'")
-        assert run_once(job) == Ended.COMPLETED
+        assert run_once(job) == ClaimOutcome.COMPLETED
         cursor.execute("RESET idle_in_transaction_session_timeout")
 
     assert shown == [("2h", "7230s")]

@@ -9,7 +9,7 @@ from django.db import connection, connections, models, transaction
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.jobs import Target, Work
 from fencewatch.workitems.jobs.work import BadHandler
-from fencewatch.workitems.jobs.worker import Ended, run_one
+from fencewatch.workitems.worker.runner import ClaimOutcome, run_one
 from tests.factories.jobs import define_and_sync, enqueue, state_and_outcome
 
 
@@ -79,9 +79,9 @@ def test_a_handlers_writes_are_committed_only_with_its_success(
     job = define_and_sync(Target.A, buys, backoff=0)
     enqueue(tenants[0], job=job)
 
-    assert run_one(job).ended == Ended.RELEASED  # type: ignore[union-attr]
+    assert run_one(job).ended == ClaimOutcome.RELEASED  # type: ignore[union-attr]
     assert purchases() == []
-    assert run_one(job).ended == Ended.COMPLETED  # type: ignore[union-attr]
+    assert run_one(job).ended == ClaimOutcome.COMPLETED  # type: ignore[union-attr]
     assert purchases() == [1]
 
 

@@ -13,7 +13,7 @@ from fencewatch.workitems.jobs.targets.idempotent_api import FINAL, idempotent_c
 from fencewatch.workitems.jobs.targets.plain_external import http, single_attempt
 from fencewatch.workitems.jobs.targets.sent_once import once
 from fencewatch.workitems.jobs.work import BadHandler
-from fencewatch.workitems.jobs.worker import Ended, run_one
+from fencewatch.workitems.worker.runner import ClaimOutcome, run_one
 from tests.factories.items import row
 from tests.factories.jobs import define_and_sync, enqueue, state_and_outcome
 from tests.factories.payment_provider import TROUBLE, Provider, answer
@@ -62,7 +62,7 @@ def with_single_attempt(client: httpx.Client) -> Callable[[Work], str]:
     return text
 
 
-def run_handler(target: Target, handler: Callable[[Work], str], tenant: str) -> Ended:
+def run_handler(target: Target, handler: Callable[[Work], str], tenant: str) -> ClaimOutcome:
     more: dict[str, Any] = {"reconcile": None, "no_reconciler_because": "not asked here"} if target == Target.C else {}
     job = define_and_sync(target, handler, **more)
     enqueue(tenant, job=job)
@@ -81,7 +81,7 @@ def test_our_client_sends_a_request_once_and_leaves_doubt(
     is_turned_away = target == Target.C and trouble in ("429", "a challenge")
     with http(base_url=bank.url, timeout=0.3) as client:
         ended = run_handler(target, handler_of(client), tenants[0])
-    assert ended == (Ended.RELEASED if is_turned_away else Ended.PARKED)
+    assert ended == (ClaimOutcome.RELEASED if is_turned_away else ClaimOutcome.PARKED)
     assert len(bank.requests) == 1
     assert bank.effects == {}
 
@@ -103,7 +103,7 @@ def test_the_repeat_of_a_plain_call_is_stopped(tenants: tuple[str, str], bank: P
     options, first = REPEATING[setting]
     bank.answers = [first]
     with http(base_url=bank.url, **options) as client:
-        assert run_handler(Target.D, with_single_attempt(client), tenants[0]) == Ended.PARKED
+        assert run_handler(Target.D, with_single_attempt(client), tenants[0]) == ClaimOutcome.PARKED
     assert state_and_outcome(tenants[0]) == ("unknown", "ambiguous:sent_again")
     assert len(bank.requests) == 1
     assert bank.effects == {}
@@ -116,7 +116,7 @@ def test_the_repeat_of_a_call_by_key_is_stopped_with_any_client(
     options, first = REPEATING[setting]
     bank.answers = [first]
     with httpx.Client(base_url=bank.url, **options) as client:
-        assert run_handler(Target.C, by_key(client), tenants[0]) == Ended.PARKED
+        assert run_handler(Target.C, by_key(client), tenants[0]) == ClaimOutcome.PARKED
     assert state_and_outcome(tenants[0]) == ("unknown", "ambiguous:sent_again")
     assert len(bank.requests) == 1
 
@@ -126,7 +126,7 @@ def test_a_client_with_settings_for_repeats_is_refused_before_the_stamp(
     tenants: tuple[str, str], bank: Provider, setting: str
 ) -> None:
     with httpx.Client(base_url=bank.url, **REPEATING[setting][0]) as client:
-        assert run_handler(Target.C, by_key(client), tenants[0]) == Ended.RELEASED
+        assert run_handler(Target.C, by_key(client), tenants[0]) == ClaimOutcome.RELEASED
         with pytest.raises(BadHandler):
             look_up(client=client, url="/payments/key")
     assert row(tenants[0])["effect_at"] is None
@@ -140,7 +140,7 @@ def test_a_temporary_answer_cannot_be_declared_final(tenants: tuple[str, str], b
         return "paid"
 
     with http(base_url=bank.url) as client:
-        assert run_handler(Target.C, pay, tenants[0]) == Ended.RELEASED
+        assert run_handler(Target.C, pay, tenants[0]) == ClaimOutcome.RELEASED
     assert bank.requests == []
 
 
@@ -151,7 +151,7 @@ def test_a_handler_may_declare_more_answers_final(tenants: tuple[str, str], bank
 
     bank.answers = [answer(402)]
     with http(base_url=bank.url) as client:
-        assert run_handler(Target.C, pay, tenants[0]) == Ended.FAILED
+        assert run_handler(Target.C, pay, tenants[0]) == ClaimOutcome.FAILED
     assert state_and_outcome(tenants[0]) == ("failed_terminal", "refused_402")
 
 

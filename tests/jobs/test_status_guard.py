@@ -6,7 +6,7 @@ import pytest
 from django.db import connections
 
 from fencewatch.workitems.jobs import Target, Terminal, Work
-from fencewatch.workitems.jobs.worker import run_one
+from fencewatch.workitems.worker.runner import run_one
 from tests.factories.jobs import define_and_sync, enqueue, state_and_outcome
 
 

@@ -23,7 +23,7 @@ from fencewatch.workitems.jobs.stores import (
     payload_store,
     store,
 )
-from fencewatch.workitems.jobs.worker import Ended
+from fencewatch.workitems.worker.runner import ClaimOutcome
 from tests.factories.jobs import BODY, define_and_sync, enqueue, make_due, run_once, state_and_outcome
 from tests.fixtures.aws import ACCESS
 
@@ -156,7 +156,7 @@ def test_a_payload_that_was_replaced_after_the_enqueue_does_not_run(
         enqueue(tenant, job=job, keep=False)
     overwrite(tenants[0], "payload of op-1", BODY.replace(b"250", b"999"))
 
-    assert {run_once(job, store=payloads) for _ in tenants} == {Ended.QUARANTINED, Ended.COMPLETED}
+    assert {run_once(job, store=payloads) for _ in tenants} == {ClaimOutcome.QUARANTINED, ClaimOutcome.COMPLETED}
 
     assert state_and_outcome(tenants[0]) == ("quarantined", "hash_mismatch")
     assert state_and_outcome(tenants[1]) == ("succeeded", "done")
@@ -169,7 +169,7 @@ def test_a_reference_to_another_tenants_payload_finds_nothing(payloads: PayloadS
     payloads.put(tenant_id=north, payload_ref="payload of op-1", body=BODY)
     enqueue(south, job=job, keep=False)
 
-    assert run_once(job, store=payloads) == Ended.QUARANTINED
+    assert run_once(job, store=payloads) == ClaimOutcome.QUARANTINED
     assert state_and_outcome(south) == ("quarantined", "payload_missing")
 
 
@@ -292,11 +292,11 @@ def test_an_item_waits_while_its_payload_store_does_not_answer(
     enqueue(tenants[0], job=job, keep=False)
 
     away = S3Payloads(bucket="payloads", client=s3(endpoint=url, **ACCESS))
-    assert run_once(job, store=away) == Ended.AWAY
+    assert run_once(job, store=away) == ClaimOutcome.AWAY
     assert state_and_outcome(tenants[0])[0] == "queued"
     assert seen == ["GET"]
     make_due(superuser)
-    assert run_once(job, store=bucket) == Ended.COMPLETED
+    assert run_once(job, store=bucket) == ClaimOutcome.COMPLETED
 
 
 def test_workers_and_producers_use_the_store_that_the_settings_name(
@@ -314,6 +314,6 @@ def test_workers_and_producers_use_the_store_that_the_settings_name(
         protocol.enqueue(
             tenant_id=tenants[0], operation_id="op-1", payload_hash=digest, payload_ref="ref", job_type=job.name
         )
-        assert run_once(job) == Ended.COMPLETED
+        assert run_once(job) == ClaimOutcome.COMPLETED
     assert bucket.get(tenant_id=tenants[0], payload_ref="ref") == BODY
     assert not PostgresPayloads().exists(tenant_id=tenants[0], payload_ref="ref")

@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from fencewatch.workitems.jobs.payloads import LIMIT_BYTES
-from fencewatch.workitems.jobs.structure import DEPTH, NODES, encoding_of, preview, structure
+from fencewatch.workitems.jobs.payloads.structure import DEPTH, NODES, encoding_of, preview, structure
 from fencewatch.workitems.states import QuarantineReason
 from tests.factories.jobs import BODY, SCHEMA
 

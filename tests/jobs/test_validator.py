@@ -6,7 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from jsonschema import FormatChecker
 
-from fencewatch.workitems.jobs import validator
+from fencewatch.workitems.jobs.payloads import validator
 
 NUMBERS = st.one_of(st.integers(-4, 4), st.integers(-(2**70), 2**70), st.floats(-4, 4), st.just(10**400))
 SIZES = st.integers(0, 3)

@@ -13,7 +13,7 @@ from django.db import connections
 
 from fencewatch.workitems.jobs import Target, Work, happened
 from fencewatch.workitems.jobs.watchdog import StoodStill, Watchdog, watchdog
-from fencewatch.workitems.jobs.worker import Ended, run_one
+from fencewatch.workitems.worker.runner import ClaimOutcome, run_one
 from tests.factories.items import row
 from tests.factories.jobs import define_and_sync, enqueue, state_and_outcome
 
@@ -80,5 +80,5 @@ def test_an_item_whose_outcome_could_not_be_written_in_time_is_left_to_the_next_
     ran = run_one(job)
 
     assert ran is not None
-    assert ran.ended == Ended.LEFT
+    assert ran.ended == ClaimOutcome.LEFT
     assert row(tenants[0])["state"] == "claimed"

@@ -11,7 +11,7 @@ from fencewatch import Settled, job
 from fencewatch.workitems.errors import BadItem, TenantNeeded
 from fencewatch.workitems.jobs.job_type_table import sync
 from fencewatch.workitems.jobs.registry import job_types
-from fencewatch.workitems.jobs.worker import run_one
+from fencewatch.workitems.worker.runner import run_one
 from tests.factories.api_jobs import DAY
 from tests.factories.items import guard_off
 from tests.factories.payment_provider import act_and_hang_up, answer, hang_up

@@ -17,10 +17,10 @@ from django.utils import timezone
 
 from fencewatch.dashboard.people import tokens
 from fencewatch.workitems import protocol
+from fencewatch.workitems.db.tenancy import add_membership, remove_membership
 from fencewatch.workitems.management import command_line
 from fencewatch.workitems.protocol import Claim
 from fencewatch.workitems.states import State
-from fencewatch.workitems.tenancy import add_membership, remove_membership
 from tests.factories.actions import EVIDENCE, answer_check, answer_waiting_run, audit_entries
 from tests.factories.items import add_job_type, claim_one, enqueue, make_item, row
 from tests.factories.people import PASSWORD, add_person

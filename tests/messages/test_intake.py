@@ -9,12 +9,12 @@ from django.db import connections, transaction
 
 from fencewatch.demo import servers
 from fencewatch.workitems import protocol
-from fencewatch.workitems.jobs import tasks
 from fencewatch.workitems.jobs.s3_payloads import S3Payloads
 from fencewatch.workitems.jobs.stores import PostgresPayloads, StoreUnreachable
 from fencewatch.workitems.messages import intake
-from fencewatch.workitems.messages.intake import MOST_DELIVERIES, Outcome, Received, Result, Unavailable, store_messages
+from fencewatch.workitems.messages.intake import MAX_DELIVERIES, Outcome, Received, Result, Unavailable, store_messages
 from fencewatch.workitems.states import State
+from fencewatch.workitems.worker import tasks
 from tests.factories.items import add_job_type, claim_one, enqueue, row
 from tests.factories.messages import JOB, items, message, register_job_type, rejected, take_in
 from tests.factories.tombstones import age_items, hour_goes_by, retire
@@ -282,7 +282,7 @@ def test_workers_are_woken_after_the_commit_and_only_for_work(
 def test_a_message_that_killed_too_many_readers_is_rejected(tenants: tuple[str, str], superuser: Any) -> None:
     register_job_type()
     body = message(tenants[0])
-    for _ in range(MOST_DELIVERIES):  # by processes that died before they took it in
+    for _ in range(MAX_DELIVERIES):  # by processes that died before they took it in
         with connections["intake"].cursor() as cursor:
             cursor.execute("SELECT fencewatch.count_delivery('queue:test', sha256(%s))", [body])
 
@@ -295,7 +295,7 @@ def test_a_message_that_killed_too_many_readers_is_rejected(tenants: tuple[str, 
 
 def test_a_message_that_was_taken_in_is_no_longer_counted(tenants: tuple[str, str], superuser: Any) -> None:
     register_job_type()
-    for number in range(3 * MOST_DELIVERIES):
+    for number in range(3 * MAX_DELIVERIES):
         assert take_in(message(tenants[0]), redelivered=number > 0)[0].outcome in (Outcome.ENQUEUED, Outcome.REPLAY)
 
     assert superuser.execute("SELECT count(*) FROM intake_delivery").fetchone() == (0,)
@@ -328,7 +328,7 @@ def test_no_message_is_rejected_while_the_payload_store_is_down(
 
     with monkeypatch.context() as away:
         away.setattr(intake, "payload_store", lambda using: UnreachableStore())
-        for _ in range(3 * MOST_DELIVERIES):
+        for _ in range(3 * MAX_DELIVERIES):
             with pytest.raises(Unavailable):
                 take_in(message(tenants[0]), redelivered=True)
 

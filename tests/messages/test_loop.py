@@ -7,10 +7,10 @@ from typing import Any
 import pytest
 
 from fencewatch.workitems.messages import loop
+from fencewatch.workitems.messages.batching import AT_ONCE_BYTES, portions
 from fencewatch.workitems.messages.configuration import Source
 from fencewatch.workitems.messages.intake import Unavailable
 from fencewatch.workitems.messages.loop import LONGEST_PAUSE_SECONDS, Pause, take_messages
-from fencewatch.workitems.messages.portions import AT_ONCE_BYTES, portions
 from fencewatch.workitems.messages.sources import Delivery, SourceUnreachable
 from tests.factories.messages import items, message, register_job_type
 

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from fencewatch.workitems.jobs import Target
-from fencewatch.workitems.jobs.worker import Ended, run_one
+from fencewatch.workitems.worker.runner import ClaimOutcome, run_one
 from tests.factories.actions import act, seen
 from tests.factories.jobs import define_and_sync
 from tests.factories.messages import message, take_in
@@ -28,7 +28,7 @@ def test_the_page_of_an_item_says_that_its_job_type_is_not_registered(pia: Any, 
 
     ran = run_one(define_and_sync(Target.A))
     assert ran is not None
-    assert ran.ended == Ended.COMPLETED
+    assert ran.ended == ClaimOutcome.COMPLETED
 
 
 def test_a_rejected_message_is_listed_with_its_source_only_for_its_tenant(pia: Any, tenants: tuple[str, str]) -> None:

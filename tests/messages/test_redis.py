@@ -11,10 +11,10 @@ import pytest
 import redis
 
 from fencewatch.demo import servers
-from fencewatch.workitems.management import examination
 from fencewatch.workitems.messages.configuration import Destination, Source
 from fencewatch.workitems.messages.destinations import Message, open_destination
 from fencewatch.workitems.messages.sources import open_queue
+from fencewatch.workitems.readiness.doctor import installation
 from tests.factories.queues import receive_until, source_of
 from tests.fixtures.brokers import Redis
 from tests.fixtures.processes import StartProcess, wait_until
@@ -120,4 +120,4 @@ def test_on_a_cluster_an_intake_with_a_plain_name_ends_and_says_what_to_write(
 def test_doctor_refuses_a_cluster_for_wake_ups(nodes: tuple[Redis, Redis], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("FENCEWATCH_BROKER_URL", nodes[0].url)
 
-    assert "it is a Redis cluster" in "".join(finding.says for finding in examination._broker())
+    assert "it is a Redis cluster" in "".join(finding.says for finding in installation._broker())

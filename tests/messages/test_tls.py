@@ -10,11 +10,11 @@ import pytest
 from celery import Celery
 
 from fencewatch.demo import servers
-from fencewatch.workitems.brokers import AMQP, kind_of
-from fencewatch.workitems.management import examination
+from fencewatch.workitems.conf.brokers import AMQP, kind_of
 from fencewatch.workitems.messages.configuration import Destination
 from fencewatch.workitems.messages.destinations import UntrustedCertificate, open_destination
 from fencewatch.workitems.messages.sources import SourceUnreachable, open_queue
+from fencewatch.workitems.readiness.doctor import installation
 from tests.factories.queues import source_of
 from tests.fixtures.brokers import USER, Broker, RabbitMQ, Redis
 from tests.fixtures.processes import StartProcess, wait_until
@@ -87,7 +87,7 @@ def celery(url: str) -> str:
 def doctor(url: str) -> str:
     with pytest.MonkeyPatch.context() as changed:
         changed.setenv("FENCEWATCH_BROKER_URL", url)
-        return "".join(finding.says for finding in examination._broker())
+        return "".join(finding.says for finding in installation._broker())
 
 
 @pytest.mark.parametrize("connect", [intake, relay, celery, doctor])

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
 
-from fencewatch.workitems.protocol.statements import statements
+from fencewatch.workitems.db.statements import statements
 from tests.mutants.conditions import Condition, conditions
 
 FOLDER = Path(__file__).parents[2] / "workitems"
@@ -19,7 +19,7 @@ READ_BY_PAGES = re.compile(r"\bFOR SELECT TO fencewatch_(web|accounts)\b")
 # This includes `FOR UPDATE`, which locks rows for a later change, and `INOUT press`, the parameter of people's actions.
 CHANGES = re.compile(r"\b(INSERT|UPDATE|DELETE|RETURNS trigger|ALTER POLICY|INOUT press)\b")
 CALL = re.compile(r"fencewatch\.(\w+)\(")
-MOST_CHARACTERS = 100  # of a longer condition only the beginning and the end are shown
+MAX_CHARACTERS = 100  # of a longer condition only the beginning and the end are shown
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -97,4 +97,4 @@ def _code(text: str) -> str:
 
 def _shown(text: str) -> str:
     line = " ".join(_code(text).split())
-    return line if len(line) <= MOST_CHARACTERS else f"{line[: MOST_CHARACTERS - 25]} ... {line[-20:]}"
+    return line if len(line) <= MAX_CHARACTERS else f"{line[: MAX_CHARACTERS - 25]} ... {line[-20:]}"

@@ -13,7 +13,7 @@ import psycopg
 import pytest
 from hypothesis import Phase, settings
 
-from fencewatch.workitems.protocol.statements import statements
+from fencewatch.workitems.db.statements import statements
 from tests.mutants.conditions import Condition
 from tests.mutants.definitions import FOLDER, Definition, Mutant
 from tests.mutants.ledger import Ledger

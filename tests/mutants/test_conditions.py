@@ -45,9 +45,9 @@ def test_functions_that_change_items_are_mutated_and_those_of_the_pages_are_not(
     names = {(definition.file, definition.name) for definition in definitions()}
     assert {
         ("protocol/protocol.sql", "finish"),
-        ("guards/guard.sql", "guard_claim"),
+        ("db/guards/guard.sql", "guard_claim"),
         ("operations/standing.sql", "refusal"),
-        ("guards/policies.sql", "worker_write ON work_item"),
+        ("db/guards/policies.sql", "worker_write ON work_item"),
     } <= names
     assert ("operations/standing.sql", "offers") not in names
 

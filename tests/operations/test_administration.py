@@ -10,7 +10,8 @@ from django.core.management import CommandError, call_command
 from django.db import DatabaseError, connections
 
 from fencewatch.dashboard.people import tokens
-from fencewatch.workitems import protocol, tenancy
+from fencewatch.workitems import protocol
+from fencewatch.workitems.db import tenancy
 from fencewatch.workitems.jobs import job_type_table
 from fencewatch.workitems.states import State
 from tests.factories.items import add_job_type, claim_one, enqueue, guard_off, make_item, row

@@ -9,11 +9,12 @@ from django.db import connections
 
 from fencewatch.dashboard.people.access import operator_context
 from fencewatch.workitems import protocol
-from fencewatch.workitems.jobs import checker, payloads
+from fencewatch.workitems.db.tenancy import add_to_team, remove_from_team
+from fencewatch.workitems.jobs import payloads
 from fencewatch.workitems.jobs.stores import payload_store, store
 from fencewatch.workitems.operations import actions
 from fencewatch.workitems.states import QuarantineReason, State
-from fencewatch.workitems.tenancy import add_to_team, remove_from_team
+from fencewatch.workitems.worker import payload_checker
 from tests.factories.actions import act, answer_check, ask_second_person, check_payload_now, seen
 from tests.factories.items import HASH, JOB_TYPE, add_job_type, claim_one, enqueue, fail_over, guard_off, make_item, row
 from tests.factories.people import add_person
@@ -228,10 +229,10 @@ def test_the_guard_refuses_an_approval_without_a_check(
 def test_the_schedule_checks_each_quarantined_payload_once(tenants: tuple[str, str], superuser: Any) -> None:
     add_job_type()
     make_item(State.QUARANTINED, tenants[0])
-    assert checker.schedule() == 1
-    assert checker.schedule() == 0
+    assert payload_checker.schedule() == 1
+    assert payload_checker.schedule() == 0
     assert answer_check(reason="unparseable", findings={"rule": "json"}) is True
-    assert checker.schedule() == 0
+    assert payload_checker.schedule() == 0
     (findings,) = superuser.execute("SELECT findings FROM payload_check").fetchone()
     assert findings == {"rule": "json"}
 
@@ -242,7 +243,7 @@ def test_checks_that_no_process_takes_do_not_delay_other_job_types(tenants: tupl
     for number in range(3):
         make_item(State.QUARANTINED, tenants[0], f"left-{number}", job_type="test.left")
     make_item(State.QUARANTINED, tenants[1])
-    assert [checker.schedule(limit=2) for _ in range(3)] == [2, 1, 0]
+    assert [payload_checker.schedule(limit=2) for _ in range(3)] == [2, 1, 0]
     assert answer_check()
 
 

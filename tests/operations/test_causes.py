@@ -8,12 +8,12 @@ from django.db import connections
 from psycopg import errors
 
 from fencewatch.dashboard.people.access import operator_context
-from fencewatch.workitems.operations.actions import Acted
+from fencewatch.workitems.db.tenancy import add_membership
+from fencewatch.workitems.operations.actions import ActionResult
 from fencewatch.workitems.operations.causes import leave, take
 from fencewatch.workitems.queries.causes import Waiting
-from fencewatch.workitems.queries.figures import overview
+from fencewatch.workitems.queries.overview import overview
 from fencewatch.workitems.states import State
-from fencewatch.workitems.tenancy import add_membership
 from tests.factories.actions import audit_entries
 from tests.factories.items import JOB_TYPE, add_job_type, guard_off, make_item
 from tests.factories.people import add_person
@@ -39,12 +39,12 @@ def take_it(
     later: int = 0,
     token: UUID | None = None,
     **cause: str,
-) -> Acted:
+) -> ActionResult:
     with operator_context(person.pk, writes=True):
         return take(job_type, **{**UNKNOWN, **cause}, note=note, later=later, token=token or uuid4())
 
 
-def leave_it(person: Any) -> Acted:
+def leave_it(person: Any) -> ActionResult:
     with operator_context(person.pk, writes=True):
         return leave(JOB_TYPE, **UNKNOWN, token=uuid4())
 

@@ -7,8 +7,8 @@ from uuid import UUID, uuid4
 
 import pytest
 
+from fencewatch.workitems.db.tenancy import remove_membership
 from fencewatch.workitems.operations.approvals import DECISIONS
-from fencewatch.workitems.tenancy import remove_membership
 from tests.factories.actions import NEW, audit_entries, check_payload_now
 from tests.factories.items import add_job_type, guard_off, row
 from tests.factories.people import add_person

@@ -4,7 +4,7 @@ from typing import Any
 
 from django.contrib.auth import get_user_model
 
-from fencewatch.workitems.tenancy import add_membership
+from fencewatch.workitems.db.tenancy import add_membership
 from tests.factories.items import add_job_type, enqueue
 from tests.factories.people import add_person
 from tests.factories.searches import RAW, search_as

@@ -7,9 +7,9 @@ import pytest
 from django.core.management import CommandError, call_command
 
 from fencewatch.dashboard.people.access import operator_context
+from fencewatch.workitems.db.tenancy import remove_membership
 from fencewatch.workitems.models import WorkItem
 from fencewatch.workitems.operations import failovers
-from fencewatch.workitems.tenancy import remove_membership
 from tests.factories.failovers import EVIDENCE, confirm, lossless, propose
 from tests.factories.items import add_job_type, claim_one, enqueue, let_leases_run_out
 from tests.factories.people import PASSWORD, add_person
@@ -30,7 +30,9 @@ def third_timeline(superuser: Any, tenants: tuple[str, str]) -> None:
     superuser.execute(f"{body} $$ SELECT {now + 2}::bigint $$")
 
 
-def withdraw(person: Any, failover_id: int | None, *, reason: str = "a second look found a gap") -> failovers.Answer:
+def withdraw(
+    person: Any, failover_id: int | None, *, reason: str = "a second look found a gap"
+) -> failovers.FailoverResult:
     with operator_context(person.pk, writes=True):
         return failovers.withdraw(failover_id or 0, reason=reason)
 
@@ -160,7 +162,7 @@ def test_only_an_operator_of_all_tenants_may_propose(superuser: Any, tenants: tu
 
 @pytest.mark.parametrize("decide", [confirm, withdraw])
 def test_a_decision_needs_the_right_a_reason_and_a_proposal(
-    people: tuple[Any, Any], superuser: Any, decide: Callable[..., failovers.Answer]
+    people: tuple[Any, Any], superuser: Any, decide: Callable[..., failovers.FailoverResult]
 ) -> None:
     number = propose(people[0]).failover_id
     refused = [
@@ -180,7 +182,7 @@ def test_a_decision_needs_the_right_a_reason_and_a_proposal(
 
 @pytest.mark.parametrize(("decide", "column"), [(confirm, "confirmed_at"), (withdraw, "withdrawn_at")])
 def test_a_decision_is_about_one_proposal_among_several(
-    people: tuple[Any, Any], superuser: Any, decide: Callable[..., failovers.Answer], column: str
+    people: tuple[Any, Any], superuser: Any, decide: Callable[..., failovers.FailoverResult], column: str
 ) -> None:
     numbers = [propose(people[0], *step).failover_id for step in ((1, 2), (2, 3), (1, 3))]
     assert decide(people[1], numbers[1]).outcome == "applied"

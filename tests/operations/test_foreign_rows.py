@@ -5,7 +5,7 @@ from datetime import timedelta
 import pytest
 from django.db import DatabaseError, connections
 
-from fencewatch.workitems.audit_context import audit_context
+from fencewatch.workitems.db.audit_context import audit_context
 from tests.factories import reconciles
 from tests.factories.actions import (
     act,

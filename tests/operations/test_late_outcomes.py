@@ -9,7 +9,7 @@ from django.db import transaction
 from fencewatch.dashboard.people.access import operator_context
 from fencewatch.workitems import protocol
 from fencewatch.workitems.errors import OwnershipLost
-from fencewatch.workitems.operations.press import use
+from fencewatch.workitems.operations.perform import perform_action
 from fencewatch.workitems.protocol import Claim
 from fencewatch.workitems.states import QuarantineReason, Verdict
 from tests.factories import batches, reconciles
@@ -145,7 +145,7 @@ def test_an_outcome_that_waits_for_the_verb_takes_it_back(tenants: tuple[str, st
     lost = frozen(tenants[0], superuser, target="C")
     reconcile_with(ada, lost, "did_not_happen")
     with operator_context(ada.pk, writes=True):
-        assert use("redrive", lost.op_digest, seen(lost.tenant_id), {}).state_now == "queued"
+        assert perform_action("redrive", lost.op_digest, seen(lost.tenant_id), {}).state_now == "queued"
         thawing = start_until_it_waits(lambda: thaw(lost), superuser)
     thawing.result()
     assert standing(lost) == ("unknown", "late_success")

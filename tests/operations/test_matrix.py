@@ -6,9 +6,9 @@ from uuid import uuid4
 
 import pytest
 
-from fencewatch.workitems.operations.actions import Acted, Seen
+from fencewatch.workitems.db.tenancy import ROLES
+from fencewatch.workitems.operations.actions import ActionResult, ExpectedState
 from fencewatch.workitems.states import State
-from fencewatch.workitems.tenancy import ROLES
 from fencewatch.workitems.verbs import ITEM_VERBS
 from tests.factories.actions import CHANGE_NOTHING, RIGHTS, WHY, act, audit_entries
 from tests.factories.items import add_job_type, make_item, row
@@ -58,10 +58,10 @@ def test_each_verb_has_the_expected_outcome(role: str, tenants: tuple[str, str],
                 )  # one for each item, so that no other item is claimed
                 claim = make_item(state, tenant, operation, job_type=job_type)
                 before = row(tenant, operation)
-            seen_item = Seen(state=before["state"], fence=before["fence"], reason=WHY, token=uuid4())
+            seen_item = ExpectedState(state=before["state"], fence=before["fence"], reason=WHY, token=uuid4())
             answer = act(person, verb, claim.op_digest, seen_item)
             if tenant == foreign or role == "stranger":
-                assert answer == Acted(outcome="refused", because="no_such_item"), (verb, state, tenant)
+                assert answer == ActionResult(outcome="refused", because="no_such_item"), (verb, state, tenant)
             else:
                 assert (answer.outcome, answer.because) == expected(verb, state, role), (verb, state)
             after = row(tenant, operation)

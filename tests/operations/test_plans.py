@@ -6,10 +6,10 @@ import pytest
 from django.db import connections
 
 from fencewatch.dashboard.people.access import operator_context
-from fencewatch.workitems.jobs import checker, reconciler
 from fencewatch.workitems.operations import actions
 from fencewatch.workitems.states import State
 from fencewatch.workitems.verbs import ITEM_VERBS
+from fencewatch.workitems.worker import payload_checker, reconciler
 from tests.factories.actions import act, age_items, answer_waiting_run, check_payload_now, seen
 from tests.factories.items import add_job_type, enqueue, make_item
 from tests.factories.many_items import fill
@@ -48,7 +48,7 @@ def test_verbs_and_the_schedule_use_indexes(many_items: None, tenants: tuple[str
     check_payload_now(pia, digest, tenants[0], "wrong", job_type="payload.call")
     assert send_request(pia, "approve", digest, seen(tenants[0], "wrong")).outcome == "applied"
     assert decide(paul, newest_request(superuser)).outcome == "applied"
-    checker.schedule(limit=5)
+    payload_checker.schedule(limit=5)
     assert count_scans(superuser) == before
 
 

@@ -8,7 +8,7 @@ import pytest
 
 from fencewatch.dashboard.people.access import operator_context
 from fencewatch.workitems.operations import refusals
-from fencewatch.workitems.operations.actions import Acted
+from fencewatch.workitems.operations.actions import ActionResult
 from tests.factories.actions import audit_entries
 from tests.factories.items import JOB_TYPE, add_job_type
 from tests.factories.people import add_person
@@ -31,7 +31,7 @@ def digests(superuser: Any, tenants: tuple[str, str]) -> tuple[bytes, bytes]:
     return found[tenants[0]], found[tenants[1]]
 
 
-def see_to(person: Any, tenant: bytes | None, **overrides: Any) -> Acted:
+def see_to(person: Any, tenant: bytes | None, **overrides: Any) -> ActionResult:
     """Mark one line of the page as seen: by default the line of refused messages."""
     shown = {"job_type": JOB_TYPE, "source": "orders", "reason": "broken", "shown": 100}
     with operator_context(person.pk, writes=True):

@@ -8,7 +8,7 @@ import pytest
 from django.db import connections
 
 from fencewatch.workitems import protocol
-from fencewatch.workitems.tenancy import allow_worker
+from fencewatch.workitems.db.tenancy import allow_worker
 from tests.factories.items import HASH, JOB_TYPE, add_job_type, enqueue
 
 

@@ -8,7 +8,7 @@ import pytest
 from fencewatch.dashboard.people.access import operator_context
 from fencewatch.workitems import protocol
 from fencewatch.workitems.operations import approvals
-from fencewatch.workitems.operations.press import because_of
+from fencewatch.workitems.operations.perform import because_of
 from fencewatch.workitems.states import QuarantineReason, State
 from tests.factories.actions import act, ask_second_person, audit_entries, seen
 from tests.factories.items import HASH, JOB_TYPE, add_job_type, claim_one, enqueue, make_item, row

@@ -7,7 +7,7 @@ import pytest
 
 from fencewatch.dashboard.people.access import operator_context
 from fencewatch.workitems.operations import approvals
-from fencewatch.workitems.operations.press import use
+from fencewatch.workitems.operations.perform import perform_action
 from fencewatch.workitems.states import State
 from tests.factories.actions import EVIDENCE, act, reconcile_with, seen
 from tests.factories.items import add_job_type, guard_off, make_item, row
@@ -67,7 +67,7 @@ def test_a_person_who_declined_cannot_use_the_verb_alone_in_the_same_transaction
     request, digest, seen_item = request_verb(pia, "reject", tenants[0]), row(tenants[0])["op_digest"], seen(tenants[0])
     with operator_context(paul.pk, writes=True):
         assert approvals.decide(request, "decline", reason="not yet", token=uuid4()).outcome == "applied"
-        assert use("reject", digest, seen_item).because == "second_person_needed"
+        assert perform_action("reject", digest, seen_item).because == "second_person_needed"
     assert row(tenants[0])["state"] == "quarantined"
 
 

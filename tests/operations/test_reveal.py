@@ -14,7 +14,7 @@ from fencewatch.workitems.jobs.stores import store
 from fencewatch.workitems.jobs.work import Work
 from fencewatch.workitems.models import JobType
 from fencewatch.workitems.operations import actions
-from fencewatch.workitems.operations.actions import Acted
+from fencewatch.workitems.operations.actions import ActionResult
 from fencewatch.workitems.states import State
 from tests.factories.actions import act, seen
 from tests.factories.items import add_job_type, claim_one, enqueue, make_item
@@ -65,7 +65,7 @@ def test_a_reveal_without_right_reason_or_field_shows_nothing(
         other = add_person(role, tenants[0], role=role)
         assert act(other, "reveal", digest, seen_item).because == "not_permitted"
         assert revealed_value(other, seen_item.token) is None
-    assert act(eve, "reveal", digest, seen_item) == Acted(outcome="refused", because="no_such_item")
+    assert act(eve, "reveal", digest, seen_item) == ActionResult(outcome="refused", because="no_such_item")
     assert act(ada, "reveal", digest, seen(tenants[0], "op-1-canary", reason=" ")).because == "reason_missing"
     assert act(ada, "reveal", digest, seen_item, field="payload_hash").because == "no_such_field"
     assert superuser.execute(
@@ -93,12 +93,12 @@ def held_until(person: Any) -> Any:
 
 def hold(
     person: Any, *, token: Any = None, seen_until: Any = None, hours: int = 4, reason: str = "the provider is down"
-) -> Acted:
+) -> ActionResult:
     with operator_context(person.pk, writes=True):
         return actions.hold("test.job", seen_until=seen_until, hours=hours, reason=reason, token=token or uuid4())
 
 
-def release(person: Any, *, seen_until: Any) -> Acted:
+def release(person: Any, *, seen_until: Any) -> ActionResult:
     with operator_context(person.pk, writes=True):
         return actions.release_hold("test.job", seen_until=seen_until, reason="it is back", token=uuid4())
 

@@ -10,8 +10,8 @@ from django.db import transaction
 from fencewatch.workitems import protocol
 from fencewatch.workitems.errors import OwnershipLost
 from fencewatch.workitems.operations import actions
-from fencewatch.workitems.operations.actions import Seen
-from fencewatch.workitems.operations.press import use
+from fencewatch.workitems.operations.actions import ExpectedState
+from fencewatch.workitems.operations.perform import perform_action
 from fencewatch.workitems.protocol import Claim
 from fencewatch.workitems.states import State
 from tests.factories.actions import WHY, act, reconcile_with, seen
@@ -29,11 +29,11 @@ def claim(tenants: tuple[str, str]) -> Claim:
     return claim_one()
 
 
-def shown(fence: int, *, state: str = "claimed", reason: str = WHY) -> Seen:
-    return Seen(state=state, fence=fence, reason=reason, token=uuid4())
+def shown(fence: int, *, state: str = "claimed", reason: str = WHY) -> ExpectedState:
+    return ExpectedState(state=state, fence=fence, reason=reason, token=uuid4())
 
 
-def revoke(person: Any, claim: Claim, **overrides: Any) -> actions.Acted:
+def revoke(person: Any, claim: Claim, **overrides: Any) -> actions.ActionResult:
     return act(person, "revoke", claim.op_digest, shown(overrides.pop("fence", claim.fence), **overrides))
 
 
@@ -136,7 +136,11 @@ def test_another_tenants_item_is_answered_like_a_missing_one(
     ben = add_person("ben", tenants[1])
     foreign = revoke(ben, claim)
     absent = act(ben, "revoke", b"\0" * 32, shown(claim.fence))
-    assert foreign == absent == actions.Acted(outcome="refused", because="no_such_item", state_now=None, fence_now=None)
+    assert (
+        foreign
+        == absent
+        == actions.ActionResult(outcome="refused", because="no_such_item", state_now=None, fence_now=None)
+    )
     assert row(claim.tenant_id)["fence"] == claim.fence
     assert [entry[:4] for entry in entries(superuser)] == [(ben.pk, "revoke", "refused", "no_such_item")] * 2
 
@@ -182,7 +186,7 @@ def test_a_revoke_of_a_locked_item_is_busy(ada: Any, claim: Claim, superuser: An
 
 
 def test_without_a_signed_context_nothing_can_be_revoked(claim: Claim, superuser: Any) -> None:
-    answer = use("revoke", claim.op_digest, shown(claim.fence))
+    answer = perform_action("revoke", claim.op_digest, shown(claim.fence))
     assert answer.because == "no_such_item"
     assert entries(superuser)[0][0] is None
 

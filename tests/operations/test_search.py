@@ -10,9 +10,9 @@ from django.db import connection, connections
 from django.urls import reverse
 
 from fencewatch.dashboard.people.access import operator_context
+from fencewatch.workitems.db.tenancy import add_tenant, take_right
 from fencewatch.workitems.identifiers import full, item_digest, show
 from fencewatch.workitems.operations.search import MOST, Searched, mask, search
-from fencewatch.workitems.tenancy import add_tenant, take_right
 from tests.factories.audit_log import as_superuser_without_guards
 from tests.factories.items import add_job_type, enqueue, guard_off
 from tests.factories.people import add_person, signed_in

@@ -14,11 +14,11 @@ from django.db import connections, transaction
 
 from fencewatch.dashboard.people.access import operator_context
 from fencewatch.workitems import protocol
-from fencewatch.workitems.jobs import reconciler
+from fencewatch.workitems.db.tenancy import add_membership, add_to_team, remove_from_team, remove_membership
 from fencewatch.workitems.operations import approvals
-from fencewatch.workitems.queries.second_person import requests
+from fencewatch.workitems.queries.approval_requests import requests
 from fencewatch.workitems.states import State
-from fencewatch.workitems.tenancy import add_membership, add_to_team, remove_from_team, remove_membership
+from fencewatch.workitems.worker import reconciler
 from tests.factories.actions import (
     EVIDENCE,
     act,

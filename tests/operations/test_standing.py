@@ -9,9 +9,9 @@ import pytest
 from django.db import connections
 
 from fencewatch.workitems import protocol
+from fencewatch.workitems.db.tenancy import add_to_team
 from fencewatch.workitems.protocol import Claim
 from fencewatch.workitems.states import State
-from fencewatch.workitems.tenancy import add_to_team
 from tests.factories.actions import act, act_on, age_answers, age_items, audit_entries, reconcile_with, seen
 from tests.factories.items import (
     JOB_TYPE,

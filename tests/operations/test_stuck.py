@@ -7,10 +7,10 @@ import pytest
 from django.db import connections
 
 from fencewatch.workitems import protocol
-from fencewatch.workitems.jobs import reconciler
-from fencewatch.workitems.operations.actions import Acted
+from fencewatch.workitems.operations.actions import ActionResult
 from fencewatch.workitems.protocol import Claim
 from fencewatch.workitems.states import State
+from fencewatch.workitems.worker import reconciler
 from tests.factories.actions import act, age_answers, age_items, answer_waiting_run, audit_entries, reconcile_with, seen
 from tests.factories.items import add_job_type, claim_one, enqueue, fail_over, guard_off, make_item, parked, row
 from tests.factories.people import add_person
@@ -25,7 +25,7 @@ def take_run(*job_types: str) -> int:
         return int(cursor.fetchone()[0])
 
 
-def give_verdict(person: Any, claim: Claim, verdict: str = "happened", **more: Any) -> Acted:
+def give_verdict(person: Any, claim: Claim, verdict: str = "happened", **more: Any) -> ActionResult:
     return act(person, "verdict", claim.op_digest, seen(claim.tenant_id), verdict=verdict, **more)
 
 

@@ -11,8 +11,8 @@ from fencewatch.dashboard.people.access import operator_context
 from fencewatch.workitems import protocol
 from fencewatch.workitems.models import ActionToken
 from fencewatch.workitems.operations import actions
-from fencewatch.workitems.operations.actions import Seen
-from fencewatch.workitems.operations.press import use
+from fencewatch.workitems.operations.actions import ExpectedState
+from fencewatch.workitems.operations.perform import perform_action
 from fencewatch.workitems.protocol import Claim
 from fencewatch.workitems.states import State
 from tests.factories.actions import EVIDENCE, act, audit_entries, reconcile_with, seen
@@ -52,7 +52,7 @@ def test_a_token_with_other_input_is_refused(ada: Any, claim: Claim, overrides: 
         "token": seen_item.token,
         **overrides,
     }
-    assert act(ada, "revoke", claim.op_digest, Seen(**values)).because == "token_reused"
+    assert act(ada, "revoke", claim.op_digest, ExpectedState(**values)).because == "token_reused"
 
 
 def test_a_token_does_not_get_another_tokens_answer(ada: Any, tenants: tuple[str, str]) -> None:
@@ -107,9 +107,9 @@ def test_a_token_belongs_to_one_verb_one_item_and_one_person(
 
 
 def test_without_a_token_nothing_is_done(ada: Any, claim: Claim) -> None:
-    seen_item = Seen(state="claimed", fence=claim.fence, reason="x", token=None)
+    seen_item = ExpectedState(state="claimed", fence=claim.fence, reason="x", token=None)
     with operator_context(ada.pk, writes=True):
-        answer = use("revoke", claim.op_digest, seen_item)
+        answer = perform_action("revoke", claim.op_digest, seen_item)
     assert (answer.outcome, answer.because) == ("refused", "token_missing")
     assert row(claim.tenant_id)["fence"] == claim.fence
 

@@ -6,9 +6,9 @@ from django.db import connections, transaction
 
 from fencewatch.workitems import protocol
 from fencewatch.workitems.jobs import Target, Work
-from fencewatch.workitems.jobs.worker import Ended, run_one
 from fencewatch.workitems.protocol import Answer
 from fencewatch.workitems.states import State
+from fencewatch.workitems.worker.runner import ClaimOutcome, run_one
 from tests.factories import jobs
 from tests.factories.items import JOB_TYPE, add_job_type, enqueue, make_item, row
 
@@ -50,7 +50,7 @@ def test_two_intents_with_one_payload_both_run_and_two_deliveries_of_one_run_onc
     for intent in ("refund-1", "refund-1", "refund-2", "refund-1"):
         jobs.enqueue(tenants[0], intent, job=job)
         while done := run_one(job):
-            assert done.ended == Ended.COMPLETED
+            assert done.ended == ClaimOutcome.COMPLETED
     (first, first_key), (second, second_key) = ran
     assert (first, second) == ("refund-1", "refund-2")
     assert first_key != second_key, "the provider would drop the second refund as a repeat"

@@ -10,7 +10,7 @@ import pytest
 from django.db import connections, transaction
 
 from fencewatch.workitems import protocol
-from fencewatch.workitems.protocol.statements import PROTOCOL, statements
+from fencewatch.workitems.db.statements import PROTOCOL, statements
 from fencewatch.workitems.protocol.writes import keys_of
 from tests.factories.items import add_job_type, enqueue, guard_off
 from tests.fixtures.cluster import TENANTS, Cluster, Database, point_aliases_at

@@ -54,11 +54,11 @@ def test_every_verb_of_a_worker_works_on_a_claimed_item(verb: str, database: Any
     WORKER_VERBS[verb](make_item(State.CLAIMED, tenants[0]))
 
 
-type Ended = tuple[Database, dict[State, protocol.Claim]]
+type ClaimOutcome = tuple[Database, dict[State, protocol.Claim]]
 
 
 @pytest.fixture(scope="module")
-def ended(cluster: Cluster) -> Iterator[Ended]:
+def ended(cluster: Cluster) -> Iterator[ClaimOutcome]:
     """An item in each state except claimed, with the state as its operation id, and its last claim."""
     north, _ = TENANTS
     states = [state for state in State if state not in {State.CLAIMED, State.QUEUED}]
@@ -70,7 +70,7 @@ def ended(cluster: Cluster) -> Iterator[Ended]:
 
 @pytest.mark.parametrize("verb", WORKER_VERBS)
 @pytest.mark.parametrize("state", [state for state in State if state is not State.CLAIMED])
-def test_no_verb_of_a_worker_works_in_another_state(state: State, verb: str, ended: Ended) -> None:
+def test_no_verb_of_a_worker_works_in_another_state(state: State, verb: str, ended: ClaimOutcome) -> None:
     database, claims = ended
     point_aliases_at(database.name)  # another test may have changed the aliases
     claim = claims[state]

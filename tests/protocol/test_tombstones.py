@@ -12,7 +12,7 @@ from django.db import OperationalError, connections, transaction
 
 from fencewatch.dashboard.people.access import operator_context
 from fencewatch.workitems import protocol
-from fencewatch.workitems.operations.press import use
+from fencewatch.workitems.operations.perform import perform_action
 from fencewatch.workitems.protocol import Answer, Claim
 from fencewatch.workitems.states import State
 from tests.factories.actions import seen
@@ -266,7 +266,10 @@ def test_retention_does_not_remove_a_row_that_a_person_replaces_meanwhile(
     hour_goes_by(superuser)
     seen_item = seen(tenants[0])
     with operator_context(add_person("pia", tenants[0], role="approver").pk, writes=True):
-        assert use("replace", claim.op_digest, seen_item, {"payload": b"{}", "operation": ""}).outcome == "applied"
+        assert (
+            perform_action("replace", claim.op_digest, seen_item, {"payload": b"{}", "operation": ""}).outcome
+            == "applied"
+        )
         retirement = start_until_it_waits(retire, superuser)
     assert retirement.result() == (1, 0)  # the row got a new fence, so its tombstone is written again
 

@@ -12,9 +12,9 @@ from django.db import connections
 from psycopg import sql
 
 from fencewatch.workitems import protocol
-from fencewatch.workitems.guards import drift
-from fencewatch.workitems.guards import safe_roles as checks
-from fencewatch.workitems.tenancy import allow_worker, withdraw_worker
+from fencewatch.workitems.db.guards import drift
+from fencewatch.workitems.db.guards import safe_roles as checks
+from fencewatch.workitems.db.tenancy import allow_worker, withdraw_worker
 from tests.factories.items import HASH, add_job_type, enqueue, row
 from tests.fixtures.cluster import ADDRESS, Cluster, Database
 

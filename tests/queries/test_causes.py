@@ -6,12 +6,12 @@ import pytest
 from django.db import connections
 
 from fencewatch.workitems import protocol
-from fencewatch.workitems.queries import figures
+from fencewatch.workitems.db.tenancy import add_membership
+from fencewatch.workitems.queries import overview as figures
 from fencewatch.workitems.queries.causes import Waiting, cause_of, for_person
-from fencewatch.workitems.queries.figures import Filters, items, overview
+from fencewatch.workitems.queries.overview import Filters, items, overview
 from fencewatch.workitems.queries.waiting import MOST
 from fencewatch.workitems.states import State
-from fencewatch.workitems.tenancy import add_membership
 from tests.factories.actions import age_items, answer_waiting_run
 from tests.factories.batches import preview, run, start
 from tests.factories.items import (

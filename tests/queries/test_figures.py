@@ -5,11 +5,11 @@ import pytest
 from django.db import connections
 
 from fencewatch.workitems import protocol
-from fencewatch.workitems.metrics.tasks import count
+from fencewatch.workitems.alerting.metrics.tasks import count
 from fencewatch.workitems.models import WorkItem
-from fencewatch.workitems.queries import figures
+from fencewatch.workitems.queries import overview as figures
 from fencewatch.workitems.queries.causes import for_person
-from fencewatch.workitems.queries.figures import Filters, Overview, items, overview
+from fencewatch.workitems.queries.overview import Filters, Overview, items, overview
 from fencewatch.workitems.queries.rates import rates
 from fencewatch.workitems.states import State
 from tests.factories.actions import act, seen

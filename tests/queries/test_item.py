@@ -5,8 +5,8 @@ import pytest
 from django.db import connections
 
 from fencewatch.workitems import protocol
-from fencewatch.workitems.queries.figures import Filters, Item, item, items
 from fencewatch.workitems.queries.history import EVENTS_SHOWN, Event, claims_of
+from fencewatch.workitems.queries.overview import Filters, Item, item, items
 from fencewatch.workitems.states import State
 from tests.factories.items import HASH, add_job_type, claim_one, enqueue, guard_off, let_leases_run_out, make_item, row
 from tests.factories.readers import BOTH, EVERYBODY, NOBODY, NORTH, SOUTH, reading_as

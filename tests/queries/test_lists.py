@@ -8,11 +8,11 @@ from django.db.models import Q
 from django.test.utils import CaptureQueriesContext
 
 from fencewatch.workitems import protocol
+from fencewatch.workitems.alerting.notifications.notifier import waiting_work
 from fencewatch.workitems.models import WorkItem
-from fencewatch.workitems.notices.notifier import waiting_work
 from fencewatch.workitems.queries import lists, reading
 from fencewatch.workitems.queries.cursors import BadCursor
-from fencewatch.workitems.queries.figures import BadFilter, Filters, Page, Scope, items, overview
+from fencewatch.workitems.queries.overview import BadFilter, Filters, Page, Scope, items, overview
 from fencewatch.workitems.queries.scope import UNREGISTERED
 from fencewatch.workitems.states import State
 from tests.factories.items import (

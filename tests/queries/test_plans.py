@@ -5,8 +5,8 @@ from typing import Any
 
 import pytest
 
-from fencewatch.workitems.queries.figures import Filters, item, items, overview
 from fencewatch.workitems.queries.inbox import GroupName, inbox, members
+from fencewatch.workitems.queries.overview import Filters, item, items, overview
 from fencewatch.workitems.queries.scope import UNREGISTERED
 from fencewatch.workitems.queries.workers import workers
 from fencewatch.workitems.states import State

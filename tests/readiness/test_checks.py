@@ -11,8 +11,8 @@ from django.db import connections
 from django.test import override_settings
 
 from fencewatch.workitems import protocol
+from fencewatch.workitems.alerting.notifications.health import troubles_for_notices
 from fencewatch.workitems.jobs import Answer, Target, Work, cannot_tell, did_not_happen, happened
-from fencewatch.workitems.notices.troubles import troubles_for_notices
 from fencewatch.workitems.readiness import checks, database_rules
 from fencewatch.workitems.readiness.board import Standing, board
 from fencewatch.workitems.readiness.controls import CHECKS

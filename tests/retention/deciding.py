@@ -6,7 +6,7 @@ from uuid import UUID
 
 from fencewatch.dashboard.people.access import operator_context
 from fencewatch.workitems.retention import erasures
-from fencewatch.workitems.retention.erasures import Answer
+from fencewatch.workitems.retention.erasures import ErasureResult
 from tests.retention.erasing import read
 
 DONE = ("applied", None)
@@ -17,7 +17,9 @@ def refused(because: str) -> tuple[str, str]:
     return "refused", because
 
 
-def decide(person: Any, verb: Callable[..., Answer], *given: Any, reason: str = "request 17") -> tuple[str, str | None]:
+def decide(
+    person: Any, verb: Callable[..., ErasureResult], *given: Any, reason: str = "request 17"
+) -> tuple[str, str | None]:
     """Press the button of a verb. Returns the outcome, and the code of the reason if nothing was done."""
     more = {} if verb is erasures.cancel else {"reason": reason}
     with operator_context(person.pk, writes=True):

@@ -10,7 +10,7 @@ from fencewatch.dashboard.people.access import operator_context
 from fencewatch.workitems import protocol
 from fencewatch.workitems.models import ArchivedItem
 from fencewatch.workitems.operations import actions
-from fencewatch.workitems.operations.actions import Seen
+from fencewatch.workitems.operations.actions import ExpectedState
 from fencewatch.workitems.operations.rotation import redigest, retire_tenant_key, rotate_tenant_key, rows_left
 from fencewatch.workitems.protocol import Answer
 from fencewatch.workitems.retention import tasks
@@ -33,10 +33,10 @@ def kept(superuser: Any) -> set[tuple[str, str]]:
     return found(superuser, "items()", "operation_id")
 
 
-def as_shown(superuser: Any, claim: protocol.Claim, reason: str = "the desk asks") -> Seen:
+def as_shown(superuser: Any, claim: protocol.Claim, reason: str = "the desk asks") -> ExpectedState:
     found_now = superuser.execute("SELECT state, fence FROM archived_item WHERE op_digest = %s", [claim.op_digest])
     state, fence = found_now.fetchone()
-    return Seen(state=state, fence=fence, reason=reason, token=uuid4())
+    return ExpectedState(state=state, fence=fence, reason=reason, token=uuid4())
 
 
 def test_people_find_it_only_in_their_own_tenants(ada: Any, tenants: tuple[str, str], superuser: Any) -> None:

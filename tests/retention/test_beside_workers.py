@@ -8,13 +8,13 @@ from typing import Any
 import pytest
 from django.db import connections
 
-from fencewatch.workitems.jobs.attempt import Ended
+from fencewatch.workitems.conf.work_settings import RETAIN_EVERY_SECONDS
 from fencewatch.workitems.jobs.backfill import NewWork, backfill
-from fencewatch.workitems.jobs.worker import work_until_idle
 from fencewatch.workitems.retention import tasks
 from fencewatch.workitems.retention.rules import Rule, set_rule
 from fencewatch.workitems.states import Target
-from fencewatch.workitems.work_settings import RETAIN_EVERY_SECONDS
+from fencewatch.workitems.worker.attempt import ClaimOutcome
+from fencewatch.workitems.worker.runner import work_until_idle
 from tests.factories.items import guard_off
 from tests.factories.jobs import BODY, define_and_sync
 from tests.factories.many_items import fill
@@ -79,5 +79,5 @@ def items_a_second(job: Any, *, beside: bool) -> float:
     over.set()
     if beside:
         keeper.join()
-    assert ended.keys() == {Ended.COMPLETED}
+    assert ended.keys() == {ClaimOutcome.COMPLETED}
     return float(ended.total() / seconds)

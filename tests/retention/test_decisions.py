@@ -10,12 +10,12 @@ from django.db import DatabaseError, connections
 
 from fencewatch.dashboard.people.access import operator_context
 from fencewatch.workitems import protocol
+from fencewatch.workitems.db.tenancy import add_membership, remove_membership
 from fencewatch.workitems.operations.search import mask
 from fencewatch.workitems.protocol import Answer
 from fencewatch.workitems.retention import erasures
 from fencewatch.workitems.retention.id_list import ids_in
 from fencewatch.workitems.states import QuarantineReason, State
-from fencewatch.workitems.tenancy import add_membership, remove_membership
 from tests.factories.actions import act, seen
 from tests.factories.items import claim_one, enqueue, make_item, quarantine
 from tests.factories.people import add_person

@@ -14,15 +14,15 @@ from fencewatch.dashboard.people.access import operator_context
 from fencewatch.workitems import protocol
 from fencewatch.workitems.audit import seals
 from fencewatch.workitems.errors import UnknownTenant
-from fencewatch.workitems.jobs.attempt import Ended
 from fencewatch.workitems.jobs.s3_payloads import S3Payloads
 from fencewatch.workitems.jobs.stores import PostgresPayloads
 from fencewatch.workitems.jobs.work import Work
-from fencewatch.workitems.jobs.worker import work_until_idle
 from fencewatch.workitems.models import LegalHold
 from fencewatch.workitems.protocol import Answer
 from fencewatch.workitems.retention import erasures, tasks
 from fencewatch.workitems.states import State, Target
+from fencewatch.workitems.worker.attempt import ClaimOutcome
+from fencewatch.workitems.worker.runner import work_until_idle
 from tests.factories.items import claim_one, enqueue, make_item
 from tests.factories.jobs import define_and_sync
 from tests.factories.jobs import enqueue as enqueue_with_payload
@@ -201,7 +201,7 @@ def test_a_tenant_is_erased_while_workers_run_and_the_others_lose_nothing(
         while not all(worker.done() for worker in workers):
             superuser.execute("UPDATE erasure SET due_at = clock_timestamp() WHERE due_at IS NOT NULL")
             tasks.erase()
-        assert {ended for worker in workers for ended in worker.result()} <= {Ended.COMPLETED, Ended.LOST}
+        assert {ended for worker in workers for ended in worker.result()} <= {ClaimOutcome.COMPLETED, ClaimOutcome.LOST}
         keeper_works(superuser)
         assert read(olga, erasure).stage == "ended"
         keys = [item["Key"] for item in bucket.client.list_objects_v2(Bucket=bucket.bucket)["Contents"]]

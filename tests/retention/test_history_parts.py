@@ -7,7 +7,7 @@ import pytest
 from django.db import connections
 
 from fencewatch.workitems import protocol
-from fencewatch.workitems.guards import drift
+from fencewatch.workitems.db.guards import drift
 from fencewatch.workitems.retention import tasks
 from tests.factories.history import lay_out_parts, old_snapshot
 from tests.factories.items import add_job_type, claim_one, enqueue

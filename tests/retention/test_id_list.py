@@ -6,7 +6,7 @@ import pytest
 
 from fencewatch.workitems.errors import BadIdentifier
 from fencewatch.workitems.retention import id_list
-from fencewatch.workitems.text_file import BadText
+from fencewatch.workitems.text.files import BadText
 
 IDS = ["loan-31", "loan-32"]
 
@@ -92,8 +92,8 @@ def test_a_doubtful_line_reaches_nothing_and_is_named(content: str, said: str) -
         ('operation_id,note\na,"open\nb,x', "Line 2: a field is too long, or its quotation marks"),
         ("operation_id,Operation ID\n7,8", "several columns have this heading"),
         ("\ufeff7\n".encode("utf-16-le") + b"8", "is no text in UTF-16"),
-        (b"\0" * (id_list.MOST_BYTES + 1), "is larger than 5 MiB"),
-        ("\n" * id_list.MOST_LINES + "7", "more than 100,000 lines"),
+        (b"\0" * (id_list.MAX_BYTES + 1), "is larger than 5 MiB"),
+        ("\n" * id_list.MAX_LINES + "7", "more than 100,000 lines"),
         ("\n".join("-" * size for size in range(1, 102)), "more than 100 kinds of headings"),
     ],
     ids=lambda value: ascii(value[:20]),

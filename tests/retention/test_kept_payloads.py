@@ -7,12 +7,12 @@ import pytest
 from django.db import connections
 
 from fencewatch.workitems import protocol
+from fencewatch.workitems.db.tenancy import add_tenant
 from fencewatch.workitems.errors import BadIdentifier
 from fencewatch.workitems.identifiers import own_reference
 from fencewatch.workitems.jobs.stores import PostgresPayloads
 from fencewatch.workitems.operations.rotation import redigest, rotate_tenant_key
 from fencewatch.workitems.retention import tasks
-from fencewatch.workitems.tenancy import add_tenant
 from tests.factories.items import add_job_type, claim_one, enqueue, guard_off
 from tests.factories.messages import message, take_in
 from tests.factories.tombstones import age_items, store_long_ago

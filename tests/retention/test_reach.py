@@ -13,7 +13,7 @@ from fencewatch.workitems.jobs.stores import PostgresPayloads
 from fencewatch.workitems.operations.causes import take
 from fencewatch.workitems.operations.rotation import redigest, rotate_tenant_key
 from fencewatch.workitems.protocol import Answer
-from fencewatch.workitems.queries.figures import overview
+from fencewatch.workitems.queries.overview import overview
 from fencewatch.workitems.retention import erasures, tasks
 from fencewatch.workitems.states import State
 from tests.factories import batches

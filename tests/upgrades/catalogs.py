@@ -4,7 +4,7 @@ import re
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
-from fencewatch.workitems.guards.drift import SEPARATOR
+from fencewatch.workitems.db.guards.drift import SEPARATOR
 
 CALLERS = "fencewatch_(?:web|accounts|worker|reconciler|keeper|intake|producer)"
 READ_WHOLE = ("drill", "enqueue_conflict", "twin")  # format 2's pages fail on a new column of these
@@ -13,7 +13,7 @@ type Catalog = Mapping[str, str]
 
 
 def catalog_of(code: Path) -> Catalog:
-    lines = (code / "workitems/guards/manifest.txt").read_text().splitlines()
+    lines = (code / "workitems/db/guards/manifest.txt").read_text().splitlines()
     return dict(line.split(SEPARATOR, 1) for line in lines if SEPARATOR in line)
 
 

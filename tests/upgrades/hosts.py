@@ -10,7 +10,7 @@ from typing import Any
 from django.conf import settings
 
 from fencewatch.demo import servers
-from fencewatch.workitems.tenancy import add_tenant, install_context_key
+from fencewatch.workitems.db.tenancy import add_tenant, install_context_key
 from tests.fixtures.cluster import TENANTS, Database
 from tests.fixtures.processes import ROOT, wait_until
 from tests.upgrades.releases import code_of

@@ -9,8 +9,8 @@ import pytest
 from django.conf import settings
 from django.core.management import call_command
 
+from fencewatch.workitems.db.tenancy import add_tenant, install_context_key
 from fencewatch.workitems.identifiers import identity_key
-from fencewatch.workitems.tenancy import add_tenant, install_context_key
 from tests.factories.actions import act, seen
 from tests.factories.items import let_leases_run_out, row
 from tests.factories.jobs import make_due

@@ -11,10 +11,10 @@ import pytest
 from django.core.management import CommandError, call_command
 
 from fencewatch.demo.servers.postgres import _postgres_binaries
+from fencewatch.workitems.db.tenancy import add_tenant
 from fencewatch.workitems.identifiers import identity_key, uuid_key
 from fencewatch.workitems.operations.rotation import redigest, rotate_tenant_key
 from fencewatch.workitems.states import State
-from fencewatch.workitems.tenancy import add_tenant
 from tests.factories.archive import archive_items
 from tests.factories.items import JOB_TYPE, add_job_type, claim_one, enqueue, make_item
 from tests.factories.provider_files import key_of

@@ -9,7 +9,7 @@ import pytest
 from django.core.management import CommandError, call_command
 from django.db import connections
 
-from fencewatch.workitems.guards import drift, install, locks
+from fencewatch.workitems.db.guards import drift, install, locks
 from fencewatch.workitems.migrating import AddColumn, AddIndex, AlterTable, Backfill
 from fencewatch.workitems.readiness import board
 from fencewatch.workitems.states import State

@@ -9,7 +9,7 @@ from django.core.management import call_command
 from psycopg import Rollback
 
 from fencewatch.demo import servers
-from fencewatch.workitems.guards import drift, install
+from fencewatch.workitems.db.guards import drift, install
 from fencewatch.workitems.jobs.producer import Call, submit
 from tests.factories.items import let_leases_run_out
 from tests.factories.people import add_person, digest_of, signed_in

@@ -10,9 +10,9 @@ import psycopg
 import pytest
 from django.core.management import CommandError, call_command
 
-from fencewatch.workitems.guards import formats
-from fencewatch.workitems.upgrades import conversion, names
-from fencewatch.workitems.upgrades.variables import of_environment
+from fencewatch.workitems.db.guards import formats
+from fencewatch.workitems.onboarding.upgrades import conversion, names
+from fencewatch.workitems.onboarding.upgrades.variables import of_environment
 from tests.fixtures.cluster import Cluster, Database
 from tests.fixtures.several import Three
 from tests.upgrades.releases import FORMATS, code_of
@@ -131,7 +131,7 @@ def test_the_database_url_of_a_host_project_is_never_read(monkeypatch: pytest.Mo
 
 
 def in_manifest(of_format: int, kind: str) -> set[str]:
-    manifest = (code_of(FORMATS[of_format]) / "workitems/guards/manifest.txt").read_text()
+    manifest = (code_of(FORMATS[of_format]) / "workitems/db/guards/manifest.txt").read_text()
     return set(re.findall(rf"^{kind} (?:fencewatch\.)?([\w.]+)", manifest, re.MULTILINE))
 
 

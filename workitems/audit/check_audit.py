@@ -42,13 +42,13 @@ LOST_SEALS = "published and lost: seals {first_seal} to {last_seal}, sealed from
 LOSSLESS = "a move or a restore that is recorded as lossless"
 
 MIB = 1 << 20
-MOST_DOCUMENT_BYTES = 32 * MIB  # a proof or a manifest; the longest proof has about 25 MiB in UTF-16
-MOST_BYTES = MIB  # a file of keys, a rotation, a line of an export, and the ZIP's list of files
-MOST_VALUES = 1_000_000  # of one JSON text; the longest proof has half as many
-MOST_DEPTH = 64
-MOST_SEALS_BYTES = 2048 * MIB  # of seals.jsonl, which is about as much as its seals need in memory
+MAX_DOCUMENT_BYTES = 32 * MIB  # a proof or a manifest; the longest proof has about 25 MiB in UTF-16
+MAX_BYTES = MIB  # a file of keys, a rotation, a line of an export, and the ZIP's list of files
+MAX_VALUES = 1_000_000  # of one JSON text; the longest proof has half as many
+MAX_DEPTH = 64
+MAX_SEALS_BYTES = 2048 * MIB  # of seals.jsonl, which is about as much as its seals need in memory
 # An export may unpack to so many bytes, or to so many times its size. Hashes keep a real one far below that ratio.
-MOST_UNPACKED_BYTES, MOST_RATIO = 64 * MIB, 200
+MAX_UNPACKED_BYTES, MAX_RATIO = 64 * MIB, 200
 DAMAGED = (
     LookupError,
     TypeError,
@@ -97,7 +97,7 @@ class ZipInPieces(io.BufferedReader):
     """zipfile reads its list of files at once, however long it is. All else is read in small pieces."""
 
     def read(self, size=-1):
-        if size is not None and size > MOST_BYTES:
+        if size is not None and size > MAX_BYTES:
             raise Unchecked("the ZIP's list of files is larger than 1 MiB")
         return super().read(size)
 
@@ -119,20 +119,20 @@ def text_of(file, name, most):
     return data.decode(encoding).lstrip("\ufeff").replace("\r\n", "\n").replace("\r", "\n")
 
 
-def read_file(path, most=MOST_BYTES):
+def read_file(path, most=MAX_BYTES):
     with open(path, "rb") as file:
         return text_of(file, path, most)
 
 
 def json_of(text, name, first_line=1):
     """The value of a JSON text that begins in this line of a file."""
-    if len(text) > MOST_VALUES or text.count("[") + text.count("{") > MOST_DEPTH:
-        if sum(map(text.count, ",[{")) > MOST_VALUES or text.count('"') > 4 * MOST_VALUES:
-            raise Unchecked(f"{name} has more than {MOST_VALUES:,} values")
+    if len(text) > MAX_VALUES or text.count("[") + text.count("{") > MAX_DEPTH:
+        if sum(map(text.count, ",[{")) > MAX_VALUES or text.count('"') > 4 * MAX_VALUES:
+            raise Unchecked(f"{name} has more than {MAX_VALUES:,} values")
         bare = STRING.sub("", text.replace("\\\\", "").replace('\\"', ""))
         steps = (1 if found.group() in "[{" else -1 for found in re.finditer(r"[\[\]{}]", bare))
-        if any(depth > MOST_DEPTH for depth in itertools.accumulate(itertools.islice(steps, 2 * MOST_VALUES))):
-            raise Unchecked(f"{name} is nested deeper than {MOST_DEPTH} levels")
+        if any(depth > MAX_DEPTH for depth in itertools.accumulate(itertools.islice(steps, 2 * MAX_VALUES))):
+            raise Unchecked(f"{name} is nested deeper than {MAX_DEPTH} levels")
     try:
         return json.loads(text)
     except json.JSONDecodeError as error:
@@ -144,8 +144,8 @@ def lines_of(archive, name):
     """The values of a file of JSON Lines, one at a time."""
     with archive.open(name) as file:
         lines = io.BufferedReader(file, 1 << 16)
-        for number, line in enumerate(iter(lambda: lines.readline(MOST_BYTES + 1), b""), 1):
-            if len(line) > MOST_BYTES:
+        for number, line in enumerate(iter(lambda: lines.readline(MAX_BYTES + 1), b""), 1):
+            if len(line) > MAX_BYTES:
                 raise Unchecked(f"line {number} of {name} is longer than 1 MiB")
             yield json_of(line.decode().rstrip("\n"), name, number)
 
@@ -372,10 +372,10 @@ def check_proof(document, keys):
 
 def check_export(archive, keys):
     """Check an exported ZIP; returns the result as a sentence."""
-    if archive.getinfo("seals.jsonl").file_size > MOST_SEALS_BYTES:
+    if archive.getinfo("seals.jsonl").file_size > MAX_SEALS_BYTES:
         raise Unchecked("seals.jsonl is larger than 2 GiB")
     with archive.open("manifest.json") as file:
-        manifest = json_of(text_of(file, "manifest.json", MOST_DOCUMENT_BYTES), "manifest.json")
+        manifest = json_of(text_of(file, "manifest.json", MAX_DOCUMENT_BYTES), "manifest.json")
     for name, listed in manifest["files"].items():
         digest = hashlib.sha256()
         with archive.open(name) as file:
@@ -407,14 +407,14 @@ def check_export(archive, keys):
 def check_file(path, keys):
     """Check a proof or an export; returns the result as a sentence."""
     if not (os.path.isfile(path) and zipfile.is_zipfile(path)):
-        return check_proof(json_of(read_file(path, MOST_DOCUMENT_BYTES), "the proof"), keys)
+        return check_proof(json_of(read_file(path, MAX_DOCUMENT_BYTES), "the proof"), keys)
     with ZipInPieces(io.FileIO(path)) as file, zipfile.ZipFile(file) as archive:
         members = archive.infolist()
         methods = (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED)  # only with these, zipfile keeps to the stated sizes
         if any(one.compress_type not in methods or one.flag_bits & 1 for one in members):
             raise Unchecked("the ZIP is encrypted, or packed by another method than an export is")
-        if sum(one.file_size for one in members) > max(MOST_UNPACKED_BYTES, MOST_RATIO * os.path.getsize(path)):
-            raise Unchecked(f"the ZIP unpacks to more than 64 MiB, and to more than {MOST_RATIO} times its size")
+        if sum(one.file_size for one in members) > max(MAX_UNPACKED_BYTES, MAX_RATIO * os.path.getsize(path)):
+            raise Unchecked(f"the ZIP unpacks to more than 64 MiB, and to more than {MAX_RATIO} times its size")
         return check_export(archive, keys)
 
 

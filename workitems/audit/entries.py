@@ -8,8 +8,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
+from fencewatch.workitems.db import shards
 from fencewatch.workitems.identifiers import full, show
-from fencewatch.workitems.placement import reach
 from fencewatch.workitems.queries.cursors import Position, seal, unseal
 from fencewatch.workitems.queries.reading import database_clock, run
 from fencewatch.workitems.queries.scope import BadFilter, Scope
@@ -136,7 +136,7 @@ class Entry:
     seal_entries: int | None
     sealed_at: datetime.datetime | None
     item_in_sight: bool
-    database: str = field(default_factory=reach.shown_name)
+    database: str = field(default_factory=shards.shown_name)
 
     @property
     def tenant(self) -> str:

@@ -12,7 +12,7 @@ from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.identifiers import full
 from fencewatch.workitems.queries.reading import run
 from fencewatch.workitems.queries.scope import Scope
-from fencewatch.workitems.spreadsheets import csv_lines
+from fencewatch.workitems.text.spreadsheets import csv_lines
 
 MANIFEST = "fencewatch-export 1"
 FORMATS = ("csv", "jsonl")

@@ -6,7 +6,7 @@ from django.db import connections
 
 from fencewatch.workitems.audit import lost_seals, publication
 from fencewatch.workitems.audit.restores import seal_range
-from fencewatch.workitems.restore.epochs import Epoch
+from fencewatch.workitems.db.restore.epochs import Epoch
 
 
 def step(*, using: str, epoch: Epoch) -> list[str]:

@@ -37,7 +37,7 @@ NAMES = (
     "text_hash",
 )
 _SEAL = "s.seal_id, s.sealed_at, s.entries, s.entries_total, s.root, s.previous, s.chained"
-MOST_SEALS = 100_000  # from the entry's seal to the checkpoint
+MAX_SEALS = 100_000  # from the entry's seal to the checkpoint
 
 
 class TooFar(FencewatchError):
@@ -67,10 +67,10 @@ def prove(entry_id: int, *, key: SigningKey | None = None, using: str = "owner")
             f"SELECT {_SEAL} FROM fencewatch.audit_seal s WHERE s.seal_id >= %s"  # noqa: S608
             " AND (%s::bigint IS NULL OR s.seal_id <= %s::bigint)"
             " ORDER BY s.seal_id LIMIT %s",
-            [proof["seal"], last, last, MOST_SEALS + 1],
+            [proof["seal"], last, last, MAX_SEALS + 1],
         )
         seals = [seal_of(row) for row in cursor.fetchall()]
-    if len(seals) > MOST_SEALS:
+    if len(seals) > MAX_SEALS:
         raise TooFar
     if note is None and key is not None:
         note = seals[-1].note(key)

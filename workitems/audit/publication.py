@@ -24,13 +24,13 @@ from django.db import connections
 from fencewatch.workitems.audit import lost_seals
 from fencewatch.workitems.audit.checkpoints import Published, Seal, numbered, read_published, rotation
 from fencewatch.workitems.audit.signing_keys import SigningKey
+from fencewatch.workitems.db import shards
+from fencewatch.workitems.db.restore import marks, status
 from fencewatch.workitems.errors import FencewatchError
-from fencewatch.workitems.placement import reach
-from fencewatch.workitems.restore import marks, status
-from fencewatch.workitems.text_file import BadText, read_path, read_text
+from fencewatch.workitems.text.files import BadText, read_path, read_text
 
-MOST_NOTE_BYTES = 1 << 20
-MOST_FILE_BYTES, MOST_FILE_LINES = 64 << 20, 2_000_000  # a note has 11 lines and about 450 bytes
+MAX_NOTE_BYTES = 1 << 20
+MAX_FILE_BYTES, MAX_FILE_LINES = 64 << 20, 2_000_000  # a note has 11 lines and about 450 bytes
 _OTHERS = "in"  # below it, each database but the main one has a place for its own log
 _SEAL_NAME = re.compile(r"\d{4}-\d\d-\d\d/seal-\d{15}\.note")
 
@@ -167,9 +167,9 @@ class Bucket:
         with _readable(f"the note {key}"):
             body = self._client.get_object(Bucket=self._bucket, Key=key)["Body"]
             with contextlib.closing(body):
-                start = body.read(MOST_NOTE_BYTES + 1)
+                start = body.read(MAX_NOTE_BYTES + 1)
                 start += body.read(1)  # only a read at the end checks that the body was whole
-            return read_text(io.BytesIO(start), most_bytes=MOST_NOTE_BYTES)
+            return read_text(io.BytesIO(start), most_bytes=MAX_NOTE_BYTES)
 
 
 class File:
@@ -185,9 +185,9 @@ class File:
     def texts(self) -> Iterator[str]:
         """The text of the file."""
         with _readable("the file of checkpoints"):
-            text = read_path(self._path, most_bytes=MOST_FILE_BYTES)
-        if text.count("\n") > MOST_FILE_LINES:
-            raise Unpublished(f"the file of checkpoints has more than {MOST_FILE_LINES:,} lines.")
+            text = read_path(self._path, most_bytes=MAX_FILE_BYTES)
+        if text.count("\n") > MAX_FILE_LINES:
+            raise Unpublished(f"the file of checkpoints has more than {MAX_FILE_LINES:,} lines.")
         yield "\n".join(line.rstrip() for line in text.split("\n"))  # copying from a terminal adds spaces
 
     def newest_first(self) -> Iterator[str]:
@@ -197,7 +197,7 @@ class File:
 
 def place_of(address: str) -> Place:
     """The target for the present database at `s3://bucket/prefix` or a path: a folder, unless a file exists there."""
-    below = "" if reach.here() == reach.MAIN else f"{_OTHERS}/{reach.here()}"
+    below = "" if shards.current_shard() == shards.MAIN else f"{_OTHERS}/{shards.current_shard()}"
     if address.startswith("s3://"):
         parts = urlsplit(address)
         return Bucket(bucket=parts.netloc, prefix=f"{parts.path.rstrip('/')}/{below}")
@@ -289,7 +289,7 @@ def _require_same(name: str, *, existing: str, text: str) -> None:
 
 def _read_note(path: Path) -> str:
     with _readable(f"the note {path.name}"):
-        return read_path(path, most_bytes=MOST_NOTE_BYTES)
+        return read_path(path, most_bytes=MAX_NOTE_BYTES)
 
 
 @contextlib.contextmanager

@@ -17,11 +17,11 @@ from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey, Ed25519PublicKey
 
 from fencewatch.workitems.errors import FencewatchError
-from fencewatch.workitems.text_file import BadText, read_path
+from fencewatch.workitems.text.files import BadText, read_path
 
 ED25519 = b"\x01"
 NAME = re.compile(r"[^\s+]{1,100}")
-MOST_BYTES = 1 << 20  # of a file of keys
+MAX_BYTES = 1 << 20  # of a file of keys
 _PRIVATE = "PRIVATE+KEY+"
 
 
@@ -114,7 +114,7 @@ def read_publics(lines: Iterable[str]) -> tuple[PublicKey, ...]:
 def read_trusted(path: Path) -> tuple[PublicKey, ...]:
     """Read a file of public lines. Raises: BadKey."""
     try:
-        return read_publics(read_path(path, most_bytes=MOST_BYTES).splitlines())
+        return read_publics(read_path(path, most_bytes=MAX_BYTES).splitlines())
     except BadText as error:
         raise BadKey(f"the file of keys {error}") from None
 
@@ -127,7 +127,7 @@ def read_key(path: Path) -> SigningKey:
     try:
         if path.stat().st_mode & 0o077:
             raise BadKey(f"the key file {path.name} is open to others: `chmod 600` it, and rotate the key.")
-        text = read_path(path, most_bytes=MOST_BYTES).strip()
+        text = read_path(path, most_bytes=MAX_BYTES).strip()
     except OSError as error:
         raise BadKey(f"the key file {path.name} cannot be read: {error.strerror}.") from None
     except BadText as error:

@@ -1,11 +1,11 @@
-"""Everything that a developer needs to define a job type. `fencewatch.workitems.jobs.worker` runs it."""
+"""Everything that a developer needs to define a job type. `fencewatch.workitems.worker.runner` runs it."""
 
 from fencewatch.workitems.errors import Conflict, InputRefused, OwnershipLost, Terminal
-from fencewatch.workitems.jobs.api import Api
 from fencewatch.workitems.jobs.async_work import AsyncWork
+from fencewatch.workitems.jobs.classification.outcome import Outcome
 from fencewatch.workitems.jobs.definition import JobType, KeyRecord
 from fencewatch.workitems.jobs.function_job import Job, job
-from fencewatch.workitems.jobs.providers.outcome import Outcome
+from fencewatch.workitems.jobs.providers.api import Api
 from fencewatch.workitems.jobs.reconcile import Answer, cannot_tell, did_not_happen, happened
 from fencewatch.workitems.jobs.registry import job_type
 from fencewatch.workitems.jobs.webhooks import Settled

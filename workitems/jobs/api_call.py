@@ -5,7 +5,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
-from fencewatch.workitems.jobs.providers.outcome import Outcome
+from fencewatch.workitems.jobs.classification.outcome import Outcome
 
 
 @dataclass(slots=True)

@@ -20,7 +20,7 @@ from fencewatch.workitems.protocol.enqueue import Answer, NewItem, enqueue_many,
 
 STEP_ITEMS = 1_000
 STEP_BYTES = 8 * 2**20  # of payloads
-MOST_NAMED = 1_000
+MAX_NAMED = 1_000
 SIDE_BY_SIDE = 3  # steps at once, each with a connection of its own
 
 
@@ -66,7 +66,7 @@ def backfill(work: Iterable[NewWork], *, using: str = "worker") -> Backfilled:
             if answer is Answer.CONFLICT
         ]
         result.conflicts += len(conflicting)
-        result.conflicting += conflicting[: MOST_NAMED - len(result.conflicting)]
+        result.conflicting += conflicting[: MAX_NAMED - len(result.conflicting)]
     return result
 
 

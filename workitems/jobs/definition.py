@@ -9,7 +9,7 @@ from functools import cached_property
 from inspect import iscoroutinefunction
 from typing import TYPE_CHECKING, Any
 
-from fencewatch.workitems.jobs.reach import Reach, reach_of
+from fencewatch.workitems.jobs.analysis.call_graph import Reach, reach_of
 from fencewatch.workitems.states import SideEffect, Target
 
 if TYPE_CHECKING:

@@ -15,14 +15,14 @@ from django.utils import timezone, translation
 
 from fencewatch.workitems.errors import BadItem, BadJobType, Conflict, InDoubt
 from fencewatch.workitems.jobs import webhooks
-from fencewatch.workitems.jobs.api import Api
+from fencewatch.workitems.jobs.classification.classifier import classify
+from fencewatch.workitems.jobs.classification.sdk import http_reply, reply_of_result
 from fencewatch.workitems.jobs.definition import JobType
+from fencewatch.workitems.jobs.http_request import error_of, is_plainly_no_success, judge
 from fencewatch.workitems.jobs.payloads import canonical
 from fencewatch.workitems.jobs.producer import Call, submit, tenant_is
-from fencewatch.workitems.jobs.providers.classifier import classify
-from fencewatch.workitems.jobs.providers.sdk import http_reply, reply_of_result
+from fencewatch.workitems.jobs.providers.api import Api
 from fencewatch.workitems.jobs.registry import job_type
-from fencewatch.workitems.jobs.replies import error_of, is_plainly_no_success, judge
 from fencewatch.workitems.jobs.webhooks import Settled
 from fencewatch.workitems.jobs.work import BadHandler, is_code
 from fencewatch.workitems.protocol import Answer, Enqueued

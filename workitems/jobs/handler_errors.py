@@ -20,9 +20,9 @@ from urllib.parse import quote, quote_plus
 from django.db import DatabaseError, InterfaceError
 
 from fencewatch.workitems import protocol
-from fencewatch.workitems.control_characters import escaped
 from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.jobs.work import Work, kind_of
+from fencewatch.workitems.text.control_characters import escaped
 
 log = logging.getLogger(__name__)
 

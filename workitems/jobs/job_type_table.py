@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from datetime import datetime
 from threading import Lock
 
-from fencewatch.workitems.audit_context import audit_context
+from fencewatch.workitems.db.audit_context import audit_context
 from fencewatch.workitems.errors import JobTypesDiffer
 from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.jobs.stores import run

@@ -12,7 +12,7 @@ from typing import Any
 from django.db.utils import DatabaseError
 from django.utils.module_loading import import_string
 
-from fencewatch.workitems import options, traces
+from fencewatch.workitems.conf import options
 from fencewatch.workitems.errors import FencewatchError, LivesElsewhere, NotSetUp, TenantNeeded, UnknownTenant
 from fencewatch.workitems.identifiers import check_operation_id, check_tenant_id
 from fencewatch.workitems.jobs import routes
@@ -20,6 +20,7 @@ from fencewatch.workitems.jobs.stores import PostgresPayloads, digest_of, payloa
 from fencewatch.workitems.protocol import Answer, Enqueued
 from fencewatch.workitems.protocol.enqueue import binary_cursor, check_time
 from fencewatch.workitems.states import State
+from fencewatch.workitems.telemetry import traces
 
 _SUBMIT = (
     "SELECT outcome, state, outcome_code, op_digest FROM fencewatch.submit("

@@ -8,13 +8,14 @@ from datetime import UTC, datetime
 from datetime import time as clock_time
 from typing import Any
 
-from fencewatch.workitems import protocol, traces
+from fencewatch.workitems import protocol
 from fencewatch.workitems.errors import OwnershipLost
 from fencewatch.workitems.jobs import handler_errors
 from fencewatch.workitems.jobs.definition import Reconciler
 from fencewatch.workitems.jobs.stores import run
 from fencewatch.workitems.jobs.work import Work, is_code, kind_of
 from fencewatch.workitems.states import Target, Verdict
+from fencewatch.workitems.telemetry import traces
 
 _EVIDENCE_CHARS = 4_000
 

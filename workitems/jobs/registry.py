@@ -13,7 +13,7 @@ from typing import Any
 from fencewatch.compat import warn
 from fencewatch.workitems.errors import BadJobType
 from fencewatch.workitems.jobs.definition import Handler, JobType, JsonSchema, KeyRecord, Reconciler
-from fencewatch.workitems.jobs.definition_faults import check
+from fencewatch.workitems.jobs.definition_checks import check
 from fencewatch.workitems.jobs.targets.celery_task import in_place_of
 from fencewatch.workitems.states import SideEffect, Target
 

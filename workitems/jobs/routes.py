@@ -10,13 +10,13 @@ from typing import Any
 
 from django.db import InterfaceError, OperationalError, connections
 
-from fencewatch.workitems.databases import MAIN, NAME_KEY
+from fencewatch.workitems.conf.databases import MAIN, NAME_KEY
+from fencewatch.workitems.db.statements import is_cut_off
 from fencewatch.workitems.errors import LivesElsewhere, TwoTransactions, UnknownTenant
-from fencewatch.workitems.protocol.statements import is_cut_off
 
 HAND_OVER_SECONDS = 30.0  # how long a call waits for a tenant that moves
 AGAIN_SECONDS = 0.1
-MOST_KNOWN = 100_000
+MAX_KNOWN = 100_000
 
 # Where each tenant was found. It needs no expiry, because a database refuses a tenant that has left.
 last_seen: dict[str | None, str] = {}
@@ -95,7 +95,7 @@ def follow[Found](tenant: str | None, call: Callable[[str], Found], *, aliases: 
             _failed.add(name)
         else:
             _failed.discard(name)
-            if len(last_seen) > MOST_KNOWN:
+            if len(last_seen) > MAX_KNOWN:
                 last_seen.clear()
             last_seen[tenant] = name
             return found

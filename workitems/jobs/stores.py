@@ -12,11 +12,11 @@ from django.db import connections
 from django.db.backends.utils import CursorWrapper
 
 from fencewatch.compat.names import restore
-from fencewatch.workitems import options
+from fencewatch.workitems.conf import options
+from fencewatch.workitems.db.statements import statements
 from fencewatch.workitems.errors import BadItem, FencewatchError, LivesElsewhere, UnknownTenant
 from fencewatch.workitems.identifiers import check_reference, check_tenant_id
 from fencewatch.workitems.jobs.payloads import LIMIT_BYTES
-from fencewatch.workitems.protocol.statements import statements
 
 REPLACEMENT = "replacement/"
 """How references of operators' replacements begin: kept in PostgreSQL, in one commit with the new operation."""

@@ -26,7 +26,7 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
        FOR KEY SHARE
 $$;
 
--- The tenant of a call. It may name none while there is only one. Those of a drill do not count (drill/drills.sql).
+-- The tenant of a call. It may name none while there is only one. Those of a drill do not count (readiness/drill/drills.sql).
 CREATE OR REPLACE FUNCTION fencewatch.tenant_of(named text) RETURNS text
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, Literal
 
-from fencewatch.workitems import options
+from fencewatch.workitems.conf import options
 from fencewatch.workitems.errors import BadItem
 from fencewatch.workitems.identifiers import check_operation_id
 from fencewatch.workitems.jobs import routes

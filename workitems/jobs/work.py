@@ -9,7 +9,7 @@ from typing import Any
 from django.db import connections
 
 from fencewatch.compat.names import restore
-from fencewatch.workitems import protocol, traces
+from fencewatch.workitems import protocol
 from fencewatch.workitems.errors import BadHandler as BadHandler
 from fencewatch.workitems.errors import FencewatchError, InputRefused, OwnershipLost, Terminal
 from fencewatch.workitems.errors import InDoubt as InDoubt
@@ -25,6 +25,7 @@ from fencewatch.workitems.jobs.references import References
 from fencewatch.workitems.jobs.stores import PayloadStore
 from fencewatch.workitems.protocol import Claim, Verb, Write
 from fencewatch.workitems.states import State, Target
+from fencewatch.workitems.telemetry import traces
 
 
 class PayloadRefused(FencewatchError):

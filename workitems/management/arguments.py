@@ -4,7 +4,7 @@ from argparse import ArgumentTypeError
 from collections.abc import Iterator, Sequence
 from uuid import UUID
 
-from fencewatch.workitems.invisible import hidden_in, plain
+from fencewatch.workitems.text.invisible import hidden_in, plain
 
 
 def pasted_uuid(text: str) -> UUID:

@@ -10,13 +10,13 @@ from django.core.management import execute_from_command_line, load_command_class
 from django.db import OperationalError
 from django.utils.connection import ConnectionDoesNotExist
 
-from fencewatch import __version__
 from fencewatch.compat import variables
+from fencewatch.version import __version__
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.management import extras
 from fencewatch.workitems.management.arguments import hidden_characters
-from fencewatch.workitems.management.everywhere import decided
-from fencewatch.workitems.project import environment_file, host
+from fencewatch.workitems.management.cross_shard import decided
+from fencewatch.workitems.onboarding.project import environment_file, host
 
 # Commands that run the code of the project in the current folder.
 OF_PROJECT = ("worker", "sync_job_types", "readiness", "drill")

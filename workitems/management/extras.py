@@ -15,9 +15,9 @@ from typing import NoReturn
 
 import django
 
-from fencewatch.workitems import trace_export
 from fencewatch.workitems.management import install_source
 from fencewatch.workitems.management.install_source import PLACEHOLDER, Source
+from fencewatch.workitems.telemetry import export as trace_export
 
 # Commands that need an extra, and packages by which it is known.
 EXTRAS = {"demo": "demo", "web": "web", "keeper": "web", "shadow": "web"}

@@ -8,7 +8,7 @@ from typing import Any
 from django.core.management.base import BaseCommand, OutputWrapper
 from django.core.management.color import Style, no_style
 
-from fencewatch.workitems.control_characters import escaped
+from fencewatch.workitems.text.control_characters import escaped
 
 
 class _Escaping(OutputWrapper):

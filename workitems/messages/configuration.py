@@ -11,12 +11,12 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
-from fencewatch.workitems.invisible import visible
-from fencewatch.workitems.private_file import BadFile, named_entries, read_toml
+from fencewatch.workitems.conf.private_file import BadFile, named_entries, read_toml
+from fencewatch.workitems.text.invisible import visible
 
 BROKERS = ("amqp", "amqps", "redis", "rediss")
 SCHEMES = (*BROKERS, "sqs")
-MOST_SOURCES, MOST_WORDS = 100, 100
+MAX_SOURCES, MAX_WORDS = 100, 100
 REDELIVER_SECONDS = 60
 _NAME = re.compile(r"[a-z0-9][a-z0-9-]{0,39}")
 _QUEUE = re.compile(r"[A-Za-z0-9_.:{}-]{1,200}")
@@ -89,7 +89,7 @@ def read(path: Path) -> Configuration:
 def _sources(entries: Any) -> tuple[Source, ...]:
     if not isinstance(entries, list) or not all(isinstance(entry, dict) for entry in entries):
         raise BadFile("must write each source as a [[source]] entry.")
-    return named_entries(entries, _source, kind="source", name_is=_NAME, most=MOST_SOURCES)
+    return named_entries(entries, _source, kind="source", name_is=_NAME, most=MAX_SOURCES)
 
 
 def _source(entry: Mapping[str, Any]) -> Source:
@@ -147,8 +147,8 @@ def _words(entry: Mapping[str, Any], key: str) -> tuple[str, ...]:
     words = entry[key]
     if words == []:
         raise BadFile(f"has an empty list of {key}. Name at least one, or remove the source if it shall take nothing.")
-    if not isinstance(words, list) or len(words) > MOST_WORDS or not all(isinstance(w, str) and w for w in words):
-        raise BadFile(f"needs {key} to be a list of 1 to {MOST_WORDS} texts.")
+    if not isinstance(words, list) or len(words) > MAX_WORDS or not all(isinstance(w, str) and w for w in words):
+        raise BadFile(f"needs {key} to be a list of 1 to {MAX_WORDS} texts.")
     if key == "job_types" and any(word != visible(word) for word in words):
         raise BadFile("has a job type with an invisible character, or a space around it. Type it again.")
     return tuple(words)

@@ -13,7 +13,7 @@ from typing import Any, Protocol
 import kombu
 import redis
 
-from fencewatch.workitems.brokers import Connection, refused_certificate
+from fencewatch.workitems.conf.brokers import Connection, refused_certificate
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.messages import quorum_queues
 from fencewatch.workitems.messages.configuration import Destination

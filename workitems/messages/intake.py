@@ -15,20 +15,21 @@ from enum import StrEnum
 
 from django.db import DatabaseError, InterfaceError, connections, transaction
 
-from fencewatch.workitems import protocol, traces
+from fencewatch.workitems import protocol
+from fencewatch.workitems.db import shards
+from fencewatch.workitems.db.statements import watch_replication
 from fencewatch.workitems.errors import BadItem, FencewatchError, LivesElsewhere, UnknownTenant
 from fencewatch.workitems.identifiers import show
-from fencewatch.workitems.jobs import tasks
-from fencewatch.workitems.jobs.json_faults import first_fault
+from fencewatch.workitems.jobs.payloads.json_errors import first_fault
 from fencewatch.workitems.jobs.stores import PayloadStore, PostgresPayloads, StoreUnreachable, payload_store
 from fencewatch.workitems.messages.message import Message, Unidentified, read
-from fencewatch.workitems.placement import reach
-from fencewatch.workitems.protocol.statements import watch_replication
 from fencewatch.workitems.states import State
+from fencewatch.workitems.telemetry import traces
+from fencewatch.workitems.worker import tasks
 
 log = logging.getLogger(__name__)
 
-MOST_DELIVERIES = 10
+MAX_DELIVERIES = 10
 """So many processes may die with a message before it is rejected."""
 
 # The first characters of the SQLSTATEs that a message can cause: by its data, by a constraint, by a limit of the
@@ -97,7 +98,7 @@ def store_messages(received: Sequence[Received], *, source: str, using: str = "i
     """Store each message as an item or as rejected, and commit; returns the results in the order of the messages.
 
     Workers are woken after the commit. A message that was delivered before is counted first: if a process died
-    MOST_DELIVERIES times while it had this message, the message is rejected as `delivered_too_often`.
+    MAX_DELIVERIES times while it had this message, the message is rejected as `delivered_too_often`.
     Raises: Unavailable. Then no sender may be told that its message was stored.
     """
     if connections[using].in_atomic_block:
@@ -111,7 +112,7 @@ def store_messages(received: Sequence[Received], *, source: str, using: str = "i
         contents = [_read(message, too_often=too_often) for message in received]
         return _store(received, contents, counted=counted, source=source, using=using)
     except LivesElsewhere as error:
-        if error.database not in reach.names():
+        if error.database not in shards.names():
             log.warning("nothing is taken in from %s: FENCEWATCH_OTHER_DATABASES lacks %s", source, error.database)
         _forget_deliveries(counted, source=source, using=using)
         raise Moved from None
@@ -156,7 +157,7 @@ def _count_deliveries(digests: Sequence[bytes], *, source: str, using: str) -> s
     for digest in digests:
         with connections[using].cursor() as cursor:
             cursor.execute("SELECT fencewatch.count_delivery(%s, %s)", [source, digest])
-            if cursor.fetchone()[0] > MOST_DELIVERIES:
+            if cursor.fetchone()[0] > MAX_DELIVERIES:
                 too_often.add(digest)
     return too_often
 

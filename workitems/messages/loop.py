@@ -17,13 +17,13 @@ from threading import Event
 
 from django.db import DatabaseError, InterfaceError, connections
 
+from fencewatch.workitems.db import shards
+from fencewatch.workitems.db.restore import marks
+from fencewatch.workitems.messages.batching import AT_ONCE, portions, received_from
 from fencewatch.workitems.messages.configuration import Source
 from fencewatch.workitems.messages.intake import Unavailable, store_messages
-from fencewatch.workitems.messages.portions import AT_ONCE, portions, received_from
-from fencewatch.workitems.messages.sorter import Sorter
+from fencewatch.workitems.messages.shard_router import Sorter
 from fencewatch.workitems.messages.sources import Delivery, Queue, SourceUnreachable, open_queue
-from fencewatch.workitems.placement import reach
-from fencewatch.workitems.restore import marks
 
 log = logging.getLogger(__name__)
 
@@ -86,15 +86,15 @@ def _wait_for_database(source: Source, *, stop: Event, using: str) -> bool:
 
     said = None
     while not stop.is_set():
-        if reach.are_several():
-            found = reach.ask_each(obstacle, seconds=KEEP_ALIVE_SECONDS, grace=0, suffices=lambda why: not why).found
+        if shards.is_sharded():
+            found = shards.query_each(obstacle, seconds=KEEP_ALIVE_SECONDS, grace=0, suffices=lambda why: not why).found
         else:
-            found = {reach.here(): obstacle()}
+            found = {shards.current_shard(): obstacle()}
         if "" in found.values():
             return True
         if found != said:
             said = found
-            why = ", ".join(f"{name} {found.get(name, 'does not answer')}" for name in reach.names())
+            why = ", ".join(f"{name} {found.get(name, 'does not answer')}" for name in shards.names())
             log.warning("nothing is taken in from %s: the database %s", source.name, why)
         stop.wait(ASK_AGAIN_SECONDS)
     return False
@@ -114,7 +114,7 @@ def consume(
 
     It ends when `stop` is set, or when `suspension` gives a reason in every database.
     """
-    if reach.are_several():
+    if shards.is_sharded():
         sorter = Sorter(queue, source, using=using, among=among, suspension=suspension)
         while not stop.is_set() and not sorter.are_all_suspended:
             sorter.step()

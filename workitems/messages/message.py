@@ -14,7 +14,6 @@ from dataclasses import dataclass, replace
 from datetime import datetime
 from typing import Any
 
-from fencewatch.workitems import traces
 from fencewatch.workitems.errors import BadIdentifier, BadItem
 from fencewatch.workitems.identifiers import (
     check_operation_id,
@@ -26,6 +25,7 @@ from fencewatch.workitems.identifiers import (
 from fencewatch.workitems.jobs import payloads
 from fencewatch.workitems.jobs.payloads import Unparseable
 from fencewatch.workitems.states import NAMELESS, QuarantineReason
+from fencewatch.workitems.telemetry import traces
 
 LIMIT_BYTES = payloads.LIMIT_BYTES + 16_384
 """The length of the longest message that is read, in bytes: the largest payload, and room for the other members."""

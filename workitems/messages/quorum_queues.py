@@ -11,7 +11,10 @@ from amqp.exceptions import AccessRefused, NotFound, PreconditionFailed
 log = logging.getLogger(__name__)
 
 NO_LIMIT = 2**31 - 1  # not -1: with that, version 3 deletes a message the first time that it comes back
-ADVICE = f'Give the queue a policy with {{"delivery-limit": {NO_LIMIT}}}, or a dead letter exchange. See docs/guides/messages.md.'
+ADVICE = (
+    f'Give the queue a policy with {{"delivery-limit": {NO_LIMIT}}}, or a dead letter exchange.'
+    " See docs/guides/messages.md."
+)
 
 _examined: set[tuple[str, str, str]] = set()
 

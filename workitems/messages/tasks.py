@@ -9,8 +9,8 @@ from pathlib import Path
 from django.conf import settings
 from django.db import connections
 
-from fencewatch.workitems.jobs import tasks
 from fencewatch.workitems.messages import configuration
+from fencewatch.workitems.worker import tasks
 
 log = logging.getLogger(__name__)
 

@@ -7,7 +7,7 @@ from typing import Any
 from django.core.management.base import CommandError
 from django.db import connections, transaction
 
-from fencewatch.workitems.guards import locks
+from fencewatch.workitems.db.guards import locks
 from fencewatch.workitems.migrating.dependents import TRIGGERS
 from fencewatch.workitems.migrating.tables import OnlineOperation, execute, with_archive, with_work_table_locked
 

@@ -8,7 +8,7 @@ from django.db import connections, transaction
 from django.db.migrations.operations.base import Operation
 from psycopg.errors import DependentObjectsStillExist, FeatureNotSupported
 
-from fencewatch.workitems.guards import locks
+from fencewatch.workitems.db.guards import locks
 from fencewatch.workitems.migrating.dependents import without_dependents
 
 # Tells a column that an interrupted run has added from one that an adopted table had under the same name.
@@ -117,7 +117,7 @@ def with_archive(table: str) -> tuple[str, ...]:
 
 
 def with_work_table_locked(step: Callable[[Any], None], *, using: str) -> None:
-    """Run a step in a transaction that locks the work table first, as guards/clear.sql does and explains."""
+    """Run a step in a transaction that locks the work table first, as db/guards/clear.sql does and explains."""
 
     def attempt() -> None:
         with transaction.atomic(using=using), connections[using].cursor() as cursor:

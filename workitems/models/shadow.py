@@ -2,8 +2,8 @@
 
 from django.db import models
 
+from fencewatch.workitems.models.querysets import ReadOnlyQuerySet
 from fencewatch.workitems.models.work import ReadOnlyModel
-from fencewatch.workitems.querysets import ReadOnlyQuerySet
 
 
 class ShadowApplication(ReadOnlyModel):

@@ -9,7 +9,7 @@ import datetime
 from django.db import models
 
 from fencewatch.workitems.identifiers import full, show
-from fencewatch.workitems.querysets import ReadOnlyQuerySet, TenantQuerySet, WorkItemQuerySet, refuse
+from fencewatch.workitems.models.querysets import ReadOnlyQuerySet, TenantQuerySet, WorkItemQuerySet, refuse
 from fencewatch.workitems.states import LEGACY, State
 
 

@@ -16,12 +16,12 @@ import psycopg
 from django.db import connections
 from psycopg.rows import class_row
 
-from fencewatch.workitems import traces
 from fencewatch.workitems.models import WorkItem
+from fencewatch.workitems.telemetry import traces
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class Acted:
+class ActionResult:
     """The answer to a verb: `applied`, `changed`, `refused` or `busy`, the reason, and the item's state and fence now.
 
     `state_now` and `fence_now` are None if the person may not see the item, or if the verb is about something else.
@@ -48,7 +48,7 @@ class Offer:
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class Seen:
+class ExpectedState:
     """What a person saw of an item when the form was made, the person's reason, and the form's token."""
 
     state: str
@@ -57,7 +57,7 @@ class Seen:
     token: UUID | None  # None: no form was made for this person; the database refuses and records it
 
 
-def reveal(op_digest: bytes, *, field: str, reason: str, token: UUID | None, using: str = "default") -> Acted:
+def reveal(op_digest: bytes, *, field: str, reason: str, token: UUID | None, using: str = "default") -> ActionResult:
     """Ask to see one field of an item. After this transaction has committed, `revealed` returns it for a minute."""
     return press("reveal", item=op_digest, subject=field, reason=reason, token=token, using=using)
 
@@ -97,7 +97,7 @@ def revealed_payload(token: UUID, *, using: str = "default") -> RevealedPayload 
 
 def hold(
     job_type: str, *, seen_until: datetime | None, hours: int, reason: str, token: UUID | None, using: str = "default"
-) -> Acted:
+) -> ActionResult:
     """Put a job type on hold for some hours, at most 720. Running claims go on."""
     given = {"seen_until": seen_until, "hours": hours}
     return press("hold", subject=job_type, given=given, reason=reason, token=token, using=using)
@@ -105,7 +105,7 @@ def hold(
 
 def release_hold(
     job_type: str, *, seen_until: datetime | None, reason: str, token: UUID | None, using: str = "default"
-) -> Acted:
+) -> ActionResult:
     """End the hold that the page showed."""
     given = {"seen_until": seen_until}
     return press("release_hold", subject=job_type, given=given, reason=reason, token=token, using=using)
@@ -118,7 +118,7 @@ def offers(op_digest: bytes, *, using: str = "default") -> tuple[Offer, ...]:
         return tuple(Offer(verb=verb, because=because, settles_at=at) for verb, because, at in cursor.fetchall())
 
 
-def press_on_item(verb: str, op_digest: bytes, seen: Seen, **more: Any) -> Acted:
+def press_on_item(verb: str, op_digest: bytes, seen: ExpectedState, **more: Any) -> ActionResult:
     """Use a verb on the item that a person saw. `more` takes the other arguments of `press`."""
     return press(verb, item=op_digest, state=seen.state, fence=seen.fence, reason=seen.reason, token=seen.token, **more)
 
@@ -136,7 +136,7 @@ def press(
     evidence: str | None = None,
     token: UUID | None,
     using: str,
-) -> Acted:
+) -> ActionResult:
     """Use a verb through the database function `fencewatch.act`. The file act.sql says what each value means."""
     inputs = [None if text is None else str(text) for pair in (given or {}).items() for text in pair]
     values = [verb, item, state, fence, subject, inputs, body, reason, evidence, token]
@@ -147,7 +147,7 @@ def press(
     with (
         _span(verb, item, using=using) as span,
         database.wrap_database_errors,
-        psycopg.Cursor(database.connection, row_factory=class_row(Acted)) as cursor,
+        psycopg.Cursor(database.connection, row_factory=class_row(ActionResult)) as cursor,
     ):
         (answer,) = cursor.execute(_ACT, values).fetchall()
         traces.note(span, answer=answer.outcome, because=answer.because)

@@ -7,10 +7,10 @@ from uuid import UUID
 
 from django.db import connections
 
-from fencewatch.workitems.faults import broken_rule, unreadable
-from fencewatch.workitems.jobs.json_faults import why_unparseable
 from fencewatch.workitems.jobs.payloads import Unparseable, faults, parse, version_of
-from fencewatch.workitems.operations.actions import Acted, press
+from fencewatch.workitems.jobs.payloads.explanations import broken_rule, unreadable
+from fencewatch.workitems.jobs.payloads.json_errors import why_unparseable
+from fencewatch.workitems.operations.actions import ActionResult, press
 from fencewatch.workitems.verbs import ON_REQUESTS
 
 DECISIONS = tuple(verb.code for verb in ON_REQUESTS)
@@ -61,12 +61,12 @@ def decide(
     reason: str,
     token: UUID | None,
     using: str = "default",
-) -> Acted:
+) -> ActionResult:
     """Agree to a request, which carries out its verb; decline it; or withdraw one's own request.
 
     If a verb was carried out, the answer is that of the verb. A request is decided once: a later decision gets
     `changed` and `decided_already`.
     """
     if decision not in DECISIONS:
-        return Acted(outcome="refused", because="no_such_request")
+        return ActionResult(outcome="refused", because="no_such_request")
     return press(decision, given={"request": request_id}, reason=reason, token=token, using=using)

@@ -10,7 +10,7 @@ from uuid import UUID
 
 from django.db import connections
 
-from fencewatch.workitems.operations.actions import Acted, press
+from fencewatch.workitems.operations.actions import ActionResult, press
 
 MOST = 100_000  # items of one batch
 STEP = 10_000  # items that one statement adds
@@ -75,7 +75,7 @@ def decide(
     items_hash: str = "",
     given: Mapping[str, Any] | None = None,
     using: str = "default",
-) -> Acted:
+) -> ActionResult:
     """Start a batch, agree to it, pause, resume or cancel it. `items_hash`: of the items that the person saw."""
     inputs = dict(given or {})
     evidence = inputs.pop("evidence", None)

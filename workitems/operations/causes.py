@@ -2,7 +2,7 @@
 
 from uuid import UUID
 
-from fencewatch.workitems.operations.actions import Acted, press
+from fencewatch.workitems.operations.actions import ActionResult, press
 
 
 def take(
@@ -15,7 +15,7 @@ def take(
     later: int,
     token: UUID | None,
     using: str = "default",
-) -> Acted:
+) -> ActionResult:
     """Show colleagues that this person looks after a cause.
 
     `later`: for how many hours it stands at the end of the overview; 0: not at all.
@@ -24,7 +24,9 @@ def take(
     return press("take", subject=job_type, given=given, reason=None, token=token, using=using)
 
 
-def leave(job_type: str, *, state: str, because: str, fault: str, token: UUID | None, using: str = "default") -> Acted:
+def leave(
+    job_type: str, *, state: str, because: str, fault: str, token: UUID | None, using: str = "default"
+) -> ActionResult:
     """Give a cause back."""
     given = {"state": state, "because": because, "fault": fault}
     return press("leave", subject=job_type, given=given, reason=None, token=token, using=using)

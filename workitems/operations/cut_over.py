@@ -7,8 +7,8 @@ from uuid import UUID
 
 from django.db import connections
 
-from fencewatch.workitems.audit_context import audit_context
-from fencewatch.workitems.operations.actions import Acted, press
+from fencewatch.workitems.db.audit_context import audit_context
+from fencewatch.workitems.operations.actions import ActionResult, press
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -51,7 +51,7 @@ def may_switch(*, using: str = "default") -> tuple[datetime, bool]:
 
 def switch(
     verb: str, job_type: str, *, seen_at: datetime | None, anyway: str, reason: str, token: UUID | None
-) -> Acted:
+) -> ActionResult:
     """Use `cut_over` or `switch_back`, if the job type was last switched when the page says so."""
     given = {"seen_at": seen_at, "anyway": anyway}
     return press(verb, subject=job_type, given=given, reason=reason, token=token, using="default")

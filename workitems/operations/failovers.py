@@ -7,7 +7,7 @@ from django.db import connections
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class Answer:
+class FailoverResult:
     """The outcome `applied`, `changed`, `refused` or `busy`, and a code for the reason if nothing was done."""
 
     outcome: str
@@ -47,29 +47,29 @@ _SENTENCES = {
 }
 
 
-def propose(*, since: int, until: int, reason: str, evidence: str, using: str = "default") -> Answer:
+def propose(*, since: int, until: int, reason: str, evidence: str, using: str = "default") -> FailoverResult:
     """Propose that nothing was lost between two timelines. Call it inside a signed context."""
     with connections[using].cursor() as cursor:
         cursor.execute("SELECT * FROM fencewatch.propose_lossless(%s, %s, %s, %s)", [since, until, reason, evidence])
         outcome, because, made = cursor.fetchone()
-    return Answer(outcome=outcome, because=because, failover_id=made)
+    return FailoverResult(outcome=outcome, because=because, failover_id=made)
 
 
-def confirm(failover_id: int, *, reason: str, using: str = "default") -> Answer:
+def confirm(failover_id: int, *, reason: str, using: str = "default") -> FailoverResult:
     """Confirm another person's proposal. Call it inside a signed context."""
     return _decide("confirm_lossless", failover_id, reason, using)
 
 
-def withdraw(failover_id: int, *, reason: str, using: str = "default") -> Answer:
+def withdraw(failover_id: int, *, reason: str, using: str = "default") -> FailoverResult:
     """Withdraw a proposal or a confirmed record. After that, claims ask the target first again."""
     return _decide("withdraw_lossless", failover_id, reason, using)
 
 
-def _decide(verb: str, failover_id: int, reason: str, using: str) -> Answer:
+def _decide(verb: str, failover_id: int, reason: str, using: str) -> FailoverResult:
     with connections[using].cursor() as cursor:
         cursor.execute(f"SELECT * FROM fencewatch.{verb}(%s, %s)", [failover_id, reason])  # noqa: S608 - two fixed names
         outcome, because = cursor.fetchone()
-    return Answer(outcome=outcome, because=because)
+    return FailoverResult(outcome=outcome, because=because)
 
 
 def everything(*, using: str = "default") -> list[Failover]:

@@ -3,7 +3,7 @@
 from datetime import datetime
 from uuid import UUID
 
-from fencewatch.workitems.operations.actions import Acted, press
+from fencewatch.workitems.operations.actions import ActionResult, press
 
 
 def see_to(
@@ -16,7 +16,7 @@ def see_to(
     shown_until: datetime | None,
     token: UUID | None,
     using: str = "default",
-) -> Acted:
+) -> ActionResult:
     """Mark the refused messages of one line as seen; or its conflicts at enqueue, if `source` is None.
 
     It marks at most `shown` of them, and none that came after `shown_until`.

@@ -47,7 +47,7 @@ $$;
 
 -- The hashes of the keys by which a provider may name an item: its idempotency key, and what the provider has called
 -- its effects, with the fence under which that was noted. A file's hexadecimal digits and UUIDs arrive in lower case
--- (reports/columns.py).
+-- (operations/reports/columns.py).
 CREATE OR REPLACE FUNCTION fencewatch.names_at_provider(of_tenant text, of_operation text, of_key uuid, of_item bigint)
 RETURNS TABLE (key bytea, reference text, fence bigint)
 LANGUAGE sql STABLE

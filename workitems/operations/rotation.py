@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from django.db import connections, transaction
 
-from fencewatch.workitems.audit_context import audit_context
+from fencewatch.workitems.db.audit_context import audit_context
 from fencewatch.workitems.errors import UnknownTenant
 from fencewatch.workitems.identifiers import pads
 

@@ -13,7 +13,7 @@ from django.db import connections
 
 from fencewatch.workitems.errors import BadIdentifier
 from fencewatch.workitems.identifiers import check_operation_id
-from fencewatch.workitems.invisible import plain, visible
+from fencewatch.workitems.text.invisible import plain, visible
 
 LABEL = b"fencewatch/search/1"
 MOST = 20

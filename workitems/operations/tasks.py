@@ -6,10 +6,10 @@ from collections.abc import Callable
 
 from django.db import connections
 
-from fencewatch import __version__
-from fencewatch.workitems import options
-from fencewatch.workitems.jobs import tasks
-from fencewatch.workitems.jobs.worker import never
+from fencewatch.version import __version__
+from fencewatch.workitems.conf import options
+from fencewatch.workitems.worker import tasks
+from fencewatch.workitems.worker.runner import never
 
 log = logging.getLogger(__name__)
 

@@ -12,10 +12,10 @@ from django.db import connections
 from django.db.backends.utils import CursorWrapper
 from django.db.utils import DatabaseError
 
-from fencewatch.workitems import traces
 from fencewatch.workitems.errors import BadItem, LivesElsewhere, UnknownTenant
 from fencewatch.workitems.identifiers import check_operation_id, check_reference, check_tenant_id
 from fencewatch.workitems.states import State
+from fencewatch.workitems.telemetry import traces
 
 _HASH_BYTES = 32
 _UNKNOWN_TENANT = "FW001"

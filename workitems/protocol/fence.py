@@ -10,9 +10,9 @@ from typing import Any
 
 from django.db import connections, transaction
 
+from fencewatch.workitems.db.statements import run
 from fencewatch.workitems.errors import OwnershipLost
 from fencewatch.workitems.protocol.lease import Claim
-from fencewatch.workitems.protocol.statements import run
 from fencewatch.workitems.protocol.writes import Verb, Write, keys_of, send
 from fencewatch.workitems.states import QuarantineReason, State, Verdict
 

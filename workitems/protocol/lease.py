@@ -9,9 +9,9 @@ from typing import Any, NamedTuple
 
 from django.db import connections
 
+from fencewatch.workitems.db.restore import marks
+from fencewatch.workitems.db.statements import PROTOCOL, run, statements, watch_replication
 from fencewatch.workitems.errors import BadJobType
-from fencewatch.workitems.protocol.statements import PROTOCOL, run, statements, watch_replication
-from fencewatch.workitems.restore import marks
 from fencewatch.workitems.states import LEGACY, Target
 
 FOREIGN = "?"  # work_item.effect_system, after a worker or a job that may have acted under a key of its own

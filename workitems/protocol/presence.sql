@@ -22,7 +22,7 @@ $$;
 -- A worker reports every few seconds that it runs: with the job types of its code (name and fingerprints), with how
 -- many handlers it can run at once, how many items it has, and how many end in a second. `now_sleeps`: it has nothing
 -- to do, and listens on its channel. Returns whether it was here first. Only older workers, which take no turns
--- (management/turns.sql), read this: the first of them does the regular duties.
+-- (maintenance/leader_election.sql), read this: the first of them does the regular duties.
 CREATE OR REPLACE FUNCTION fencewatch.report_work(
     of_worker text, with_types jsonb, has_slots int, holds int, ends_a_second float8, now_sleeps boolean)
 RETURNS boolean

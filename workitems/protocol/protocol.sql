@@ -96,7 +96,7 @@ RETURNING w.tenant_id, w.operation_id, w.job_type, t.target, w.fence, w.lease_ow
 
 -- name: due
 -- What workers can do now, by job type: in how many seconds the first queued item is due, and whether a lease ran out
--- some seconds ago. Leases are looked at only without `since` (jobs/lookout.py). A job type on hold is missing from the
+-- some seconds ago. Leases are looked at only without `since` (worker/claim_cursor.py). A job type on hold is missing from the
 -- answer.
 SELECT t.name, extract(epoch FROM q.available_at - clock_timestamp())::float8 AS due_in,
        o.found IS NOT NULL AS overdue,

@@ -12,9 +12,9 @@ from typing import Any
 
 from django.db import connections, transaction
 
+from fencewatch.workitems.db.restore import marks
+from fencewatch.workitems.db.statements import PROTOCOL, statements, watch_replication
 from fencewatch.workitems.protocol.lease import FOREIGN, Claim
-from fencewatch.workitems.protocol.statements import PROTOCOL, statements, watch_replication
-from fencewatch.workitems.restore import marks
 from fencewatch.workitems.states import State
 
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from uuid import UUID
 
-from fencewatch.workitems.protocol.statements import statements
+from fencewatch.workitems.db.statements import statements
 from fencewatch.workitems.queries.reading import run
 
 COUNTED = 10_000  # the items of a larger batch are not counted each time

@@ -14,9 +14,8 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlencode
 
-from fencewatch.workitems.causes import went_wrong
-from fencewatch.workitems.placement import reach
-from fencewatch.workitems.protocol.statements import statements
+from fencewatch.workitems.db import shards
+from fencewatch.workitems.db.statements import statements
 from fencewatch.workitems.queries.cause_history import (
     LastTime,
     Mark,
@@ -26,6 +25,7 @@ from fencewatch.workitems.queries.cause_history import (
     open_batches,
     valid_marks,
 )
+from fencewatch.workitems.queries.cause_labels import went_wrong
 from fencewatch.workitems.queries.item import NextAsk
 from fencewatch.workitems.queries.job_facts import JobFacts, facts_of, registered_types
 from fencewatch.workitems.queries.reading import Parts, run
@@ -127,7 +127,7 @@ class Waiting(Cause):
     is_later: bool = False
     last_time: LastTime | None = None
     open_batch: OpenBatch | None = None
-    database: str = field(default_factory=reach.shown_name)
+    database: str = field(default_factory=shards.shown_name)
 
     @property
     def count_text(self) -> str:

@@ -1,4 +1,4 @@
--- What pages say about causes beside their numbers, which figures.sql counts.
+-- What pages say about causes beside their numbers, which overview.sql counts.
 
 -- name: open_to
 -- In which tenants this person may use each verb; null: in every one. With a job type, the verb may belong to its team.

@@ -5,12 +5,12 @@ import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from fencewatch.workitems.invisible import plain
 from fencewatch.workitems.models import FormerDigest, ItemKey
+from fencewatch.workitems.models.querysets import TenantQuerySet
 from fencewatch.workitems.queries.reading import database_clock
 from fencewatch.workitems.queries.rows import Row, rows_of
 from fencewatch.workitems.queries.scope import Scope
-from fencewatch.workitems.querysets import TenantQuerySet
+from fencewatch.workitems.text.invisible import plain
 
 MOST = 20
 _ALPHABET = "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567"

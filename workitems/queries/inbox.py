@@ -7,16 +7,16 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any
 
-from fencewatch.workitems.causes import NO_CODE
-from fencewatch.workitems.placement import reach
-from fencewatch.workitems.protocol.statements import statements
+from fencewatch.workitems.db import shards
+from fencewatch.workitems.db.statements import statements
+from fencewatch.workitems.queries.cause_labels import NO_CODE
+from fencewatch.workitems.queries.duplicates import Producer, producers
 from fencewatch.workitems.queries.job_facts import JobFacts, facts_of, registered_types
 from fencewatch.workitems.queries.payload_checks import CheckRun, newest_checks
 from fencewatch.workitems.queries.reading import database_clock, in_parts, run, stamp_of
 from fencewatch.workitems.queries.refusals import NAMED, Conflict, Refused, Rejected, refused
 from fencewatch.workitems.queries.rows import Row, rows_of
 from fencewatch.workitems.queries.scope import CAP, Scope
-from fencewatch.workitems.queries.twins import Producer, producers
 from fencewatch.workitems.queries.waiting import tallies
 from fencewatch.workitems.states import State
 
@@ -41,7 +41,7 @@ class Group:
     capped: bool
     tenants: int
     oldest_at: datetime.datetime
-    database: str = field(default_factory=reach.shown_name)
+    database: str = field(default_factory=shards.shown_name)
 
     @property
     def count_text(self) -> str:

@@ -8,8 +8,10 @@ from typing import Any
 
 from fencewatch.workitems.identifiers import full, show
 from fencewatch.workitems.models import Batch, WorkItem
+from fencewatch.workitems.queries.approval_requests import Request, requests_of
 from fencewatch.workitems.queries.batches import waiting_batch
 from fencewatch.workitems.queries.double_effects import DoubleEffect
+from fencewatch.workitems.queries.duplicates import row_of
 from fencewatch.workitems.queries.follow_ups import Line, folded, lines_of, marked
 from fencewatch.workitems.queries.history import (
     EVENTS_READ,
@@ -32,8 +34,6 @@ from fencewatch.workitems.queries.reading import database_clock, in_parts, run, 
 from fencewatch.workitems.queries.reconcile_runs import Run, runs_of
 from fencewatch.workitems.queries.rows import Row, rows_of
 from fencewatch.workitems.queries.scope import Scope
-from fencewatch.workitems.queries.second_person import Request, requests_of
-from fencewatch.workitems.queries.twins import row_of
 from fencewatch.workitems.states import State
 
 

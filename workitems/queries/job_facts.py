@@ -5,8 +5,8 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 from fencewatch.workitems.models import JobType
+from fencewatch.workitems.models.querysets import DatabaseClock
 from fencewatch.workitems.queries.reading import select
-from fencewatch.workitems.querysets import DatabaseClock
 from fencewatch.workitems.states import DUPLICATE_RISK, LEGACY, TARGET_NAME, State, Target, next_owner
 
 _NO_CEILING = 2**31 - 1  # what a job type from a file stores without one

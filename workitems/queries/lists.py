@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from fencewatch.workitems.db.statements import statements
 from fencewatch.workitems.models import JobType
-from fencewatch.workitems.protocol.statements import statements
 from fencewatch.workitems.queries.cursors import Position, seal, unseal
 from fencewatch.workitems.queries.reading import database_clock, in_parts, run, stamp_of
 from fencewatch.workitems.queries.rows import Row, rows_of
@@ -27,7 +27,7 @@ from fencewatch.workitems.states import State
 
 SIZE = 50  # rows on a page
 
-_SQL = Path(__file__).with_name("figures.sql")
+_SQL = Path(__file__).with_name("overview.sql")
 _KEPT = "SELECT *, because AS outcome_code FROM fencewatch.waiting_count"  # so that conditions on items fit
 
 

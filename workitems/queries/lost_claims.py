@@ -8,7 +8,7 @@ from fencewatch.workitems.queries.history import ClaimEpisode, Event
 
 _WITHOUT_WORKER = {"takeover", "sweep", "revoke", "void"}
 _GIVEN_UP = "ambiguous:StoodStill"  # its worker parked the item, while the handler ran on
-_OUR_NAME = re.compile(r"(?P<host>.+)/(?P<pid>\d+)/(?P<start>[0-9a-f]{8})")  # jobs/worker.py
+_OUR_NAME = re.compile(r"(?P<host>.+)/(?P<pid>\d+)/(?P<start>[0-9a-f]{8})")  # worker/runner.py
 
 
 @dataclass(frozen=True, kw_only=True)

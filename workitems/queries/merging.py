@@ -10,9 +10,9 @@ from typing import Any
 
 from fencewatch.workitems.queries import find
 from fencewatch.workitems.queries.cursors import Position, seal, unseal
-from fencewatch.workitems.queries.figures import THRESHOLDS, Overview, Tile
 from fencewatch.workitems.queries.inbox import Inbox
 from fencewatch.workitems.queries.lists import SIZE, Page
+from fencewatch.workitems.queries.overview import THRESHOLDS, Overview, Tile
 from fencewatch.workitems.queries.rates import Rate, Rates
 
 

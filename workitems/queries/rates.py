@@ -1,10 +1,10 @@
-"""Rates of the last hour and their trend, from the sums by minute that the keeper writes (metrics/counting.sql)."""
+"""Rates of the last hour and their trend, from the sums by minute that the keeper writes (alerting/metrics/counting.sql)."""
 
 import datetime
 from dataclasses import dataclass
 from pathlib import Path
 
-from fencewatch.workitems.protocol.statements import statements
+from fencewatch.workitems.db.statements import statements
 from fencewatch.workitems.queries.reading import run
 from fencewatch.workitems.queries.scope import Scope
 
@@ -12,7 +12,7 @@ TAKEOVER_THRESHOLD = 0.05  # as a part of all claims
 QUARANTINE_THRESHOLD = 0.01  # as a part of all ended claims
 LATE = datetime.timedelta(minutes=1)  # the keeper counts every five seconds
 
-_SQL = Path(__file__).with_name("figures.sql")
+_SQL = Path(__file__).with_name("overview.sql")
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -5,8 +5,8 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Protocol, Self
 
+from fencewatch.workitems.db import shards
 from fencewatch.workitems.identifiers import full, show
-from fencewatch.workitems.placement import reach
 from fencewatch.workitems.queries.scope import CAP
 
 NAMED = 5  # for each line, the newest items
@@ -67,7 +67,7 @@ class Refused[Kind]:
     oldest_at: datetime.datetime
     newest_at: datetime.datetime
     newest: tuple[Kind, ...]
-    database: str = field(default_factory=reach.shown_name)
+    database: str = field(default_factory=shards.shown_name)
 
     @property
     def count_text(self) -> str:

@@ -5,10 +5,10 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from fencewatch.workitems.causes import went_wrong
 from fencewatch.workitems.identifiers import full, show
 from fencewatch.workitems.protocol.lease import FOREIGN
 from fencewatch.workitems.queries import situations
+from fencewatch.workitems.queries.cause_labels import went_wrong
 from fencewatch.workitems.queries.job_facts import JobFacts, facts_of
 from fencewatch.workitems.queries.situations import spell as spell
 from fencewatch.workitems.queries.stored import stored_items

@@ -15,8 +15,8 @@ from collections.abc import Sequence
 from dataclasses import asdict, dataclass, replace
 from typing import Any, Literal
 
-from fencewatch.workitems.causes import NO_CODE
 from fencewatch.workitems.errors import FencewatchError
+from fencewatch.workitems.queries.cause_labels import NO_CODE
 from fencewatch.workitems.states import State
 
 CAP = 10_000  # items that are counted one by one are counted up to here, and more are shown as 10,000+

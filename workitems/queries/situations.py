@@ -3,11 +3,11 @@
 import datetime
 from typing import Any
 
-from fencewatch.workitems.faults import quarantined_because
-from fencewatch.workitems.jobs.provider_steps import REPEAT_PENDING_SECONDS
+from fencewatch.workitems.jobs.payloads.explanations import quarantined_because
 from fencewatch.workitems.protocol.lease import FOREIGN
 from fencewatch.workitems.queries.job_facts import JobFacts, held_words
 from fencewatch.workitems.states import AWAY, RATE_LIMITED, State, Target
+from fencewatch.workitems.worker.provider_steps import REPEAT_PENDING_SECONDS
 
 LONG_DUE = 300  # seconds: from then on pages say that no worker has claimed the item
 _TWIN = "It has the same payload as an earlier operation, so it was probably sent twice. It waits for approval."

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from fencewatch.workitems.protocol.statements import statements
+from fencewatch.workitems.db.statements import statements
 from fencewatch.workitems.queries.reading import run
 from fencewatch.workitems.queries.scope import Scope
 from fencewatch.workitems.states import State

@@ -1,4 +1,4 @@
--- What waits for a person, read from the table waiting_count (metrics/waiting.sql).
+-- What waits for a person, read from the table waiting_count (alerting/metrics/waiting.sql).
 
 -- name: tallies
 -- One row for each state, job type, outcome code and fault, and with it the total of its state. Only the oldest and the

@@ -4,10 +4,10 @@ from collections.abc import Sequence
 from contextlib import suppress
 from threading import Event
 
+from fencewatch.workitems.db import shards
 from fencewatch.workitems.messages.configuration import Source
 from fencewatch.workitems.messages.loop import Pause, consume
 from fencewatch.workitems.messages.sources import Delivery
-from fencewatch.workitems.placement import reach
 from fencewatch.workitems.readiness.database_rules import rolled_back
 from fencewatch.workitems.readiness.result import Result, fails, holds
 
@@ -47,7 +47,7 @@ def acknowledged_late(using: str) -> Result:
             stop=stop,
             using=using,
             pause=Pause(),
-            among=[reach.here()],
+            among=[shards.current_shard()],
         )
     if queue.acknowledged:
         return fails("The intake acknowledged a message that was not committed.")

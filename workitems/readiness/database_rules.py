@@ -13,8 +13,8 @@ from typing import Any
 from django.db import DatabaseError, InterfaceError, connections, transaction
 
 from fencewatch.workitems import protocol
+from fencewatch.workitems.db.guards import drift
 from fencewatch.workitems.errors import OwnershipLost
-from fencewatch.workitems.guards import drift
 from fencewatch.workitems.protocol import Answer, Claim, Verb, Write
 from fencewatch.workitems.protocol.lease import take
 from fencewatch.workitems.readiness.result import Result, aside, fails, holds, unclear

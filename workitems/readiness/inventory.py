@@ -8,8 +8,8 @@ from fencewatch.workitems.models import Drill, JobType
 from fencewatch.workitems.queries.job_facts import JobFacts, facts_of
 from fencewatch.workitems.queries.rows import spell
 from fencewatch.workitems.readiness.board import MEANS, MEANS_NOT, ORDER, Readiness, board
-from fencewatch.workitems.spreadsheets import csv_lines
 from fencewatch.workitems.states import SideEffect
+from fencewatch.workitems.text.spreadsheets import csv_lines
 
 HEADINGS = (
     *("effect", "job type", "go or no-go", "what is missing", "duplicate risk", "target"),

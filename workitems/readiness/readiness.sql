@@ -108,7 +108,7 @@ END $$;
 -- nothing either, and the hold stays until its time is over. A hold by a person stays as it is; the lock keeps people
 -- from making one meanwhile.
 --
--- Runs with the rights of fencewatch_actions (statements.sql), since only that role may lock job types.
+-- Runs with the rights of fencewatch_actions (attestations.sql), since only that role may lock job types.
 --
 -- Such a hold lasts a day, in case that no worker checks again, and is renewed after half of it.
 CREATE OR REPLACE FUNCTION fencewatch.hold_by_checks(of_type text, stops boolean) RETURNS void
@@ -144,7 +144,7 @@ BEGIN
 END $$;
 
 -- For `manage.py check` and the start of a worker: which of these job types had a look-up that was not known to work at
--- the last check. The sentence is that of readiness/look_ups.py.
+-- the last check. The sentence is that of readiness/lookups.py.
 CREATE OR REPLACE FUNCTION fencewatch.unproven_look_ups(of_types text[]) RETURNS TABLE (job_type text, says text)
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT c.job_type, c.says

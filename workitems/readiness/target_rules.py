@@ -2,7 +2,7 @@
 
 Only the job type's own reconciler is called, since it causes no effect. It is asked about an operation that never was.
 At target B it leaves one small record in the store, at the key of this operation: the mark of the highest fence. The
-record stays, because the store may forget no fence, and every later check uses it again. look_ups.py also asks about real
+record stays, because the store may forget no fence, and every later check uses it again. lookups.py also asks about real
 effects.
 """
 
@@ -16,16 +16,16 @@ from uuid import UUID
 
 from fencewatch.workitems.errors import OwnershipLost
 from fencewatch.workitems.identifiers import uuid_key
-from fencewatch.workitems.jobs.api import Api
+from fencewatch.workitems.jobs.analysis.call_graph import CLIENTS
+from fencewatch.workitems.jobs.api_checks import gaps, sends_no_key
 from fencewatch.workitems.jobs.definition import JobType, KeyRecord
+from fencewatch.workitems.jobs.providers.api import Api
 from fencewatch.workitems.jobs.providers.preset import Preset
-from fencewatch.workitems.jobs.reach import CLIENTS
 from fencewatch.workitems.jobs.reconcile import Answer
 from fencewatch.workitems.jobs.stores import PostgresPayloads
 from fencewatch.workitems.jobs.work import Work, kind_of
 from fencewatch.workitems.protocol import Claim
-from fencewatch.workitems.readiness.gaps import gaps, sends_no_key
-from fencewatch.workitems.readiness.look_ups import finds_effects
+from fencewatch.workitems.readiness.lookups import finds_effects
 from fencewatch.workitems.readiness.result import Result, aside, fails, holds, unclear
 from fencewatch.workitems.readiness.samples import sample
 from fencewatch.workitems.states import State, Target, Verdict

@@ -4,8 +4,8 @@ import logging
 
 from django.db import connections
 
-from fencewatch.workitems import options
-from fencewatch.workitems.guards import install
+from fencewatch.workitems.conf import options
+from fencewatch.workitems.db.guards import install
 from fencewatch.workitems.jobs import job_type_table, registry
 
 log = logging.getLogger(__name__)

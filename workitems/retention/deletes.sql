@@ -156,7 +156,7 @@ CREATE TRIGGER after_delete_leave_tombstone AFTER DELETE ON work_item REFERENCIN
 ALTER TABLE work_item ENABLE ALWAYS TRIGGER after_delete_check, ENABLE ALWAYS TRIGGER after_delete_leave_tombstone;
 
 -- The role fencewatch_worker has no right to delete. Its members have one if they had it before the adoption
--- (adoption/adopted.sql). The policy lets unfinished rows through, so that they get an error.
+-- (onboarding/adoption/adopted.sql). The policy lets unfinished rows through, so that they get an error.
 CREATE POLICY worker_delete ON work_item FOR DELETE TO fencewatch_worker
     USING (coalesce(tenant_id = ANY ((SELECT fencewatch.worker_tenants())::text[]), true));
 

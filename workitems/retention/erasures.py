@@ -32,7 +32,7 @@ _SENTENCES = {
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class Answer:
+class ErasureResult:
     """The outcome `applied`, `changed` or `refused`, and a code for the reason if nothing was done."""
 
     outcome: str
@@ -45,7 +45,7 @@ class Answer:
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class Preview(Answer):
+class Preview(ErasureResult):
     """The answer to a preview. Without `erasure_id`, there is none."""
 
     erasure_id: uuid.UUID | None = None
@@ -71,34 +71,34 @@ def preview(tenant: bytes, operations: Sequence[Listed] | None, *, key: bytes, u
     return Preview(outcome=outcome, because=because, erasure_id=made)
 
 
-def start(erasure_id: uuid.UUID, *, reason: str) -> Answer:
+def start(erasure_id: uuid.UUID, *, reason: str) -> ErasureResult:
     """Start an erasure after its preview. That of a whole tenant then waits for a second person."""
     return _answer("start_erasure", [erasure_id, reason])
 
 
-def agree(erasure_id: uuid.UUID, *, reason: str) -> Answer:
+def agree(erasure_id: uuid.UUID, *, reason: str) -> ErasureResult:
     """Agree to another person's erasure of a tenant, which begins at once and cannot be taken back."""
     return _answer("agree_to_erasure", [erasure_id, reason])
 
 
-def cancel(erasure_id: uuid.UUID) -> Answer:
+def cancel(erasure_id: uuid.UUID) -> ErasureResult:
     """Take back an erasure that has not begun."""
     return _answer("cancel_erasure", [erasure_id])
 
 
-def place_hold(tenant: bytes, op_digest: bytes | None = None, *, reason: str) -> Answer:
+def place_hold(tenant: bytes, op_digest: bytes | None = None, *, reason: str) -> ErasureResult:
     """Protect a tenant, or one of its operations, from erasure and retention."""
     return _answer("place_legal_hold", [tenant, op_digest, reason])
 
 
-def lift_hold(hold_id: int, *, reason: str) -> Answer:
+def lift_hold(hold_id: int, *, reason: str) -> ErasureResult:
     """End a legal hold. What it covered is due again as the rules say."""
     return _answer("lift_legal_hold", [hold_id, reason])
 
 
-def _answer(function: str, given: list[Any], *, using: str = "default") -> Answer:
+def _answer(function: str, given: list[Any], *, using: str = "default") -> ErasureResult:
     with connections[using].cursor() as cursor:
         places = ", ".join(["%s"] * len(given))
         cursor.execute(f"SELECT outcome, because FROM fencewatch.{function}({places})", given)  # noqa: S608 - fixed names
         outcome, because = cursor.fetchone()
-    return Answer(outcome=outcome, because=because)
+    return ErasureResult(outcome=outcome, because=because)

@@ -17,15 +17,15 @@ from typing import IO
 
 from fencewatch.workitems.errors import BadIdentifier
 from fencewatch.workitems.identifiers import check_operation_id
-from fencewatch.workitems.invisible import plain, visible, with_codes
 from fencewatch.workitems.operations.search import forms_of
-from fencewatch.workitems.text_file import BadText, encoding_of, read_text
+from fencewatch.workitems.text.files import BadText, encoding_of, read_text
+from fencewatch.workitems.text.invisible import plain, visible, with_codes
 
-MOST_BYTES = 5 * 1024 * 1024
-MOST_LINES = 100_000
-MOST_IDS = 10_000
+MAX_BYTES = 5 * 1024 * 1024
+MAX_LINES = 100_000
+MAX_IDS = 10_000
 _TOP = 20  # lines among which the headings of a table are looked for
-_MOST_LAYOUT = 100  # different lines that are no ids, since each is looked up too
+_MAX_LAYOUT = 100  # different lines that are no ids, since each is looked up too
 _SEPARATORS = ",;\t|"
 
 _OTHER_FILES = {
@@ -86,13 +86,13 @@ class _Row:
 
 def read(file: IO[bytes]) -> list[Listed]:
     """The ids in a file. Raises: BadText, BadIdentifier."""
-    data = file.read(MOST_BYTES + 1)
+    data = file.read(MAX_BYTES + 1)
     if kind := next((kind for start, kind in _OTHER_FILES.items() if data.startswith(start)), ""):
         raise BadText(f"is {kind}. Save the ids as CSV or as text.")
     try:
-        return ids_in(read_text(io.BytesIO(data), most_bytes=MOST_BYTES))
+        return ids_in(read_text(io.BytesIO(data), most_bytes=MAX_BYTES))
     except BadText:
-        if len(data) > MOST_BYTES or encoding_of(data) in ("utf-8-sig", "utf-16", "utf-32"):  # it has a mark
+        if len(data) > MAX_BYTES or encoding_of(data) in ("utf-8-sig", "utf-16", "utf-32"):  # it has a mark
             raise
     # Excel's plain CSV. In another code page, ids with other letters than ASCII are named as not found.
     return ids_in(data.decode("cp1252", errors="replace"))
@@ -100,9 +100,9 @@ def read(file: IO[bytes]) -> list[Listed]:
 
 def ids_in(text: str) -> list[Listed]:
     """The ids in a text, each with the first line that has it. Raises: BadIdentifier, which never repeats an id."""
-    lines = text.replace("\r\n", "\n").replace("\r", "\n").removesuffix("\n").split("\n", MOST_LINES)
-    if len(lines) > MOST_LINES:
-        raise BadIdentifier(f"The list has more than {MOST_LINES:,} lines. Erase at most {MOST_IDS:,} ids at once.")
+    lines = text.replace("\r\n", "\n").replace("\r", "\n").removesuffix("\n").split("\n", MAX_LINES)
+    if len(lines) > MAX_LINES:
+        raise BadIdentifier(f"The list has more than {MAX_LINES:,} lines. Erase at most {MAX_IDS:,} ids at once.")
     if _MARKUP.match(text):
         raise BadIdentifier(f"The list is XML or HTML. {_ONE_A_LINE}")
     if len(lines) > 1 and _is_nested_json(text):
@@ -110,10 +110,10 @@ def ids_in(text: str) -> list[Listed]:
     distinct: dict[tuple[str, str], _Row] = {}
     for row in _rows(lines):
         distinct.setdefault((row.whole, row.cell), row)
-    if (count := sum(not row.is_layout for row in distinct.values())) > MOST_IDS:
-        raise BadIdentifier(f"There are {count:,} ids. Erase at most {MOST_IDS:,} at once.")
-    if len(distinct) - count > _MOST_LAYOUT:
-        raise BadIdentifier(f"The list has more than {_MOST_LAYOUT} kinds of headings and rules. {_ONE_A_LINE}")
+    if (count := sum(not row.is_layout for row in distinct.values())) > MAX_IDS:
+        raise BadIdentifier(f"There are {count:,} ids. Erase at most {MAX_IDS:,} at once.")
+    if len(distinct) - count > _MAX_LAYOUT:
+        raise BadIdentifier(f"The list has more than {_MAX_LAYOUT} kinds of headings and rules. {_ONE_A_LINE}")
     return [listed for row in distinct.values() if (listed := _listed(row)).forms]
 
 

@@ -5,7 +5,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from fencewatch.workitems.models import Erasure, RetentionCount, RetentionRound, RetentionRule
-from fencewatch.workitems.queries import figures
+from fencewatch.workitems.queries import overview
 from fencewatch.workitems.queries.reading import database_clock, run
 from fencewatch.workitems.retention.rules import BESIDE, BY_STATE, COUNTED_FROM, KINDS, LATE
 from fencewatch.workitems.states import State
@@ -69,7 +69,7 @@ def kept() -> Kept:
     counts: dict[str, list[RetentionCount]] = {}
     for count in RetentionCount.objects.filter(under_way=False):
         counts.setdefault(count.job_type, []).append(count)
-    owners = {facts.name: facts.owner for facts in figures.job_types()}
+    owners = {facts.name: facts.owner for facts in overview.job_types()}
     names = [*owners, *([UNREGISTERED] if UNREGISTERED in counts else [])]
     in_work_table = rule_for(rules, "work_table", "", "")
     return Kept(

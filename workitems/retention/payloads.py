@@ -4,7 +4,7 @@ from typing import TYPE_CHECKING
 
 from django.db import connections, transaction
 
-from fencewatch.workitems import options
+from fencewatch.workitems.conf import options
 from fencewatch.workitems.jobs.stores import payload_store
 
 if TYPE_CHECKING:

@@ -3,7 +3,7 @@
 import datetime
 from collections.abc import Mapping
 
-from fencewatch import __version__
+from fencewatch.version import __version__
 from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.models import Erasure
 
@@ -54,7 +54,7 @@ CONFIRMED = (
     " Notes on causes stay there for up to a week."
 )
 LISTED = 20  # lines that are named
-MOST_COUNTED = 100_000  # operations of a tenant: count_for_erasure stops one later
+MAX_COUNTED = 100_000  # operations of a tenant: count_for_erasure stops one later
 STAGES = {
     "preview": "not started",
     "asked": "waits for a second person",
@@ -72,10 +72,10 @@ def lines_of(numbers: Mapping[str, int], words: Mapping[str, str]) -> list[tuple
 
 def found_by(erasure: Erasure) -> list[tuple[int, str]]:
     """What the preview of an erasure found."""
-    if erasure.found.get("operations", 0) <= MOST_COUNTED:
+    if erasure.found.get("operations", 0) <= MAX_COUNTED:
         return lines_of(erasure.found, FOUND)
     words = FOUND | {"operations": "operations, and more that were not counted"}
-    return lines_of(erasure.found | {"operations": MOST_COUNTED}, words)
+    return lines_of(erasure.found | {"operations": MAX_COUNTED}, words)
 
 
 def unknown_ids(erasure: Erasure) -> list[tuple[int, str]]:

@@ -5,7 +5,7 @@ from datetime import timedelta
 
 from django.db import IntegrityError, connections
 
-from fencewatch.workitems.audit_context import audit_context
+from fencewatch.workitems.db.audit_context import audit_context
 from fencewatch.workitems.errors import FencewatchError
 
 KINDS = {

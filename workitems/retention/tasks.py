@@ -8,9 +8,9 @@ import time
 
 from django.db import connections
 
-from fencewatch.workitems import options
-from fencewatch.workitems.jobs import tasks
+from fencewatch.workitems.conf import options
 from fencewatch.workitems.retention import payloads
+from fencewatch.workitems.worker import tasks
 
 log = logging.getLogger(__name__)
 
@@ -21,7 +21,7 @@ FORGETS = (
     *("forget_drills", "forget_deleted"),
 )
 STEP_SECONDS = (0.05, 0.15)  # between these, a step has the right number of pages
-MOST_PAGES = 1_024  # all of their items may be due
+MAX_PAGES = 1_024  # all of their items may be due
 HISTORY_SECONDS = 0.1  # in each RETAIN_EVERY_SECONDS, and only while a part of the history is being emptied
 ARCHIVE_ROWS = 500
 ARCHIVE_SECONDS = 0.8  # in each ARCHIVE_EVERY_SECONDS, while items are due
@@ -120,7 +120,7 @@ def retire(*, seconds: float) -> int:
             removed += int(gone)
             now = time.monotonic()
             if now - started < STEP_SECONDS[0]:
-                _pages = min(_pages * 2, MOST_PAGES)
+                _pages = min(_pages * 2, MAX_PAGES)
             elif now - started > STEP_SECONDS[1]:
                 _pages = max(_pages // 2, 1)
             if is_over or now >= until or tasks.shutting_down():

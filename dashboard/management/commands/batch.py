@@ -22,10 +22,10 @@ from fencewatch.workitems.management.arguments import pasted_uuid
 from fencewatch.workitems.management.terminal import PlainCommand
 from fencewatch.workitems.models import Batch
 from fencewatch.workitems.operations import batches
-from fencewatch.workitems.operations.sentences import why
+from fencewatch.workitems.operations.messages import refusal_message
 from fencewatch.workitems.queries import batches as reading
 from fencewatch.workitems.queries import lists
-from fencewatch.workitems.queries.figures import BadFilter, Filters
+from fencewatch.workitems.queries.overview import BadFilter, Filters
 from fencewatch.workitems.states import State
 from fencewatch.workitems.verbs import FOR_MANY, ON_BATCHES, VERBS
 
@@ -87,7 +87,7 @@ class Command(PlainCommand):
         chosen = {"by": "filter", "query": _query_of(filters)}
         batch = batches.open_batch(options["verb"], chosen_by=chosen)
         if batch is None:
-            raise CommandError(why("not_permitted"))
+            raise CommandError(refusal_message("not_permitted"))
         steps = lists.digests(person.scope, filters, most=min(options["limit"], batches.MOST), step=batches.STEP)
         if not batches.fill(batch, steps):
             raise CommandError("there are no such items. Nothing was begun.")
@@ -105,13 +105,13 @@ class Command(PlainCommand):
             given={name: options[name] for name in names if options.get(name)},
         )
         if answer.outcome != "applied":
-            self.stderr.write(f"Nothing was done. {why(answer.because)}")
+            self.stderr.write(f"Nothing was done. {refusal_message(answer.because)}")
         return NO_SUCH_ITEM if answer.because == "no_such_batch" else EXIT[answer.outcome]
 
     def _show(self, batch: UUID, *, as_json: bool) -> int:
         found = reading.progress(batch)
         if found is None:
-            self.stderr.write(why("no_such_batch"))
+            self.stderr.write(refusal_message("no_such_batch"))
             return NO_SUCH_ITEM
         of = found.batch
         output = {

@@ -21,7 +21,7 @@ from fencewatch.workitems.management.terminal import PlainCommand
 from fencewatch.workitems.models import Erasure
 from fencewatch.workitems.retention import erasures, id_list
 from fencewatch.workitems.retention.record import text_of
-from fencewatch.workitems.text_file import BadText
+from fencewatch.workitems.text.files import BadText
 
 
 class Command(PlainCommand):
@@ -88,12 +88,12 @@ def _is_here(options: dict[str, Any], person: Person) -> bool:
     return Erasure.objects.filter(erasure_id=options["erasure"]).exists()
 
 
-def _require(answer: erasures.Answer | None) -> None:
+def _require(answer: erasures.ErasureResult | None) -> None:
     if answer is not None and answer.because:
         raise CommandError(answer.sentence)
 
 
-def _decide(erasure_id: UUID, options: dict[str, Any]) -> erasures.Answer | None:
+def _decide(erasure_id: UUID, options: dict[str, Any]) -> erasures.ErasureResult | None:
     match options["action"]:
         case "start":
             return erasures.start(erasure_id, reason=options["reason"])
@@ -130,4 +130,4 @@ def _read(file: Path) -> list[id_list.Listed]:
 
 def _standard_input() -> IO[bytes]:
     """A program that calls this command may have put a stream of text there."""
-    return getattr(sys.stdin, "buffer", None) or io.BytesIO(sys.stdin.read(id_list.MOST_BYTES + 1).encode())
+    return getattr(sys.stdin, "buffer", None) or io.BytesIO(sys.stdin.read(id_list.MAX_BYTES + 1).encode())

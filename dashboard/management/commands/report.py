@@ -10,20 +10,20 @@ from django.conf import settings
 from django.core.management.base import CommandError
 
 from fencewatch.dashboard.management.caller import Caller
-from fencewatch.dashboard.pages.report_findings import findings_of
-from fencewatch.dashboard.pages.report_reading import first_lines, reading_of, skipped_of, why_not_absent
+from fencewatch.dashboard.pages.reports.findings import findings_of
+from fencewatch.dashboard.pages.reports.preview import first_lines, reading_of, skipped_of, why_not_absent
 from fencewatch.dashboard.people.access import Person, TooSlow
-from fencewatch.workitems.invisible import visible
 from fencewatch.workitems.management.terminal import PlainCommand
 from fencewatch.workitems.models import Report
-from fencewatch.workitems.operations.sentences import why
-from fencewatch.workitems.queries.figures import BadFilter, Filters
-from fencewatch.workitems.reports import reports
-from fencewatch.workitems.reports.columns import lines_of
-from fencewatch.workitems.reports.moments import DATE_ORDERS
-from fencewatch.workitems.reports.provider_file import ENCODINGS, Described, describe, spooled
-from fencewatch.workitems.reports.table import BadFile
+from fencewatch.workitems.operations.messages import refusal_message
+from fencewatch.workitems.operations.reports import comparison
+from fencewatch.workitems.operations.reports.columns import lines_of
+from fencewatch.workitems.operations.reports.provider_file import ENCODINGS, Described, describe, spooled
+from fencewatch.workitems.operations.reports.table import BadFile
+from fencewatch.workitems.operations.reports.timestamps import DATE_ORDERS
+from fencewatch.workitems.queries.overview import BadFilter, Filters
 from fencewatch.workitems.states import State
+from fencewatch.workitems.text.invisible import visible
 
 
 class Command(PlainCommand):
@@ -63,12 +63,12 @@ class Command(PlainCommand):
                 described = describe(file, encoding=options["encoding"], spool=spool)
                 with caller.context(writes=True) as person:
                     tenant = _tenant(person, options["tenant"])
-                    report = reports.keep(
+                    report = comparison.keep(
                         file, described, job_type=options["job_type"], tenant=tenant, rows=spooled(spool)
                     )
-                    columns = reports.remembered(options["job_type"], described)
+                    columns = comparison.remembered(options["job_type"], described)
                 if report is None:
-                    raise CommandError(why("not_permitted"))
+                    raise CommandError(refusal_message("not_permitted"))
                 if columns is None:
                     raise CommandError(f"say what its columns mean, once: {settings.URL}/reports/{report}/")
                 columns = replace(columns, date_order=options["date_order"] or columns.date_order)
@@ -78,8 +78,8 @@ class Command(PlainCommand):
                     "day and month could be swapped in this file. Add --date-order day-first or month-first."
                 )
             with caller.context(writes=True):
-                reports.compare(report, lines, columns, complete=options["complete"])
-                found, kept = findings_of(report), reports.find(report)
+                comparison.compare(report, lines, columns, complete=options["complete"])
+                found, kept = findings_of(report), comparison.find(report)
         except (OSError, BadFile, TooSlow) as error:
             raise CommandError(str(error)) from None
         if kept is None:
@@ -102,8 +102,8 @@ class Command(PlainCommand):
     def _prepare(self, caller: Caller, report: Report) -> None:
         try:
             with caller.context(writes=True):
-                batch = reports.make_batch(report)
-        except (TooSlow, reports.NoBatch) as error:
+                batch = comparison.make_batch(report)
+        except (TooSlow, comparison.NoBatch) as error:
             raise CommandError(str(error)) from None
         self.stdout.write(f"Nothing has changed yet. Next: fencewatch batch start {batch} --reason …")
 

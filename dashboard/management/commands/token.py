@@ -8,11 +8,11 @@ from django.core.management.base import CommandError
 
 from fencewatch.dashboard.people import tokens
 from fencewatch.dashboard.people.sign_in import by_password
-from fencewatch.workitems.management.everywhere import DecidedInMain
-from fencewatch.workitems.times import duration_in
+from fencewatch.workitems.management.cross_shard import MainShardCommand
+from fencewatch.workitems.text.times import duration_in
 
 
-class Command(DecidedInMain):
+class Command(MainShardCommand):
     help = (
         "Make, list and revoke personal tokens for `fencewatch work`. The command asks for your password. Run it on a"
         " host that serves the pages."

@@ -14,9 +14,9 @@ from django.core.management import call_command
 from django.core.management.base import CommandError
 
 from fencewatch.compat.variables import without_old
-from fencewatch.workitems.management.side_by_side import Program, run
+from fencewatch.workitems.maintenance.supervisor import Program, run
 from fencewatch.workitems.management.terminal import PlainCommand
-from fencewatch.workitems.project.environment_file import keeper_process, needed_by
+from fencewatch.workitems.onboarding.project.environment_file import keeper_process, needed_by
 
 FENCEWATCH = (sys.executable, "-P", "-m", "fencewatch")
 PAGES = (sys.executable, "-P", "-m", "gunicorn", "--config", "python:fencewatch.dashboard.gunicorn_pages")

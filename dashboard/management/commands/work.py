@@ -26,30 +26,30 @@ from fencewatch.dashboard.management.item_output import (
 )
 from fencewatch.dashboard.people.access import Person, TooSlow
 from fencewatch.workitems.identifiers import full
-from fencewatch.workitems.invisible import plain
-from fencewatch.workitems.jobs.json_faults import why_unparseable
 from fencewatch.workitems.jobs.payloads import LIMIT_BYTES, Unparseable, parse
-from fencewatch.workitems.jobs.tasks import ask_on_commit, wake_on_commit
+from fencewatch.workitems.jobs.payloads.json_errors import why_unparseable
 from fencewatch.workitems.management.arguments import pasted_uuid
 from fencewatch.workitems.management.terminal import PlainCommand
 from fencewatch.workitems.models import SecondPersonRequest
 from fencewatch.workitems.operations import actions, approvals
-from fencewatch.workitems.operations.actions import Acted, Seen
-from fencewatch.workitems.operations.press import Given, because_of, request_agreement, use, wake_for
-from fencewatch.workitems.operations.sentences import why
-from fencewatch.workitems.queries import figures, merging
+from fencewatch.workitems.operations.actions import ActionResult, ExpectedState
+from fencewatch.workitems.operations.messages import refusal_message
+from fencewatch.workitems.operations.perform import Given, because_of, perform_action, request_agreement, wake_for
 from fencewatch.workitems.queries import find as finding
-from fencewatch.workitems.queries.figures import BadCursor, BadFilter, Filters
-from fencewatch.workitems.queries.second_person import requests
+from fencewatch.workitems.queries import merging, overview
+from fencewatch.workitems.queries.approval_requests import requests
+from fencewatch.workitems.queries.overview import BadCursor, BadFilter, Filters
 from fencewatch.workitems.states import State
-from fencewatch.workitems.text_file import BadText, encoding_of, read_text
+from fencewatch.workitems.text.files import BadText, encoding_of, read_text
+from fencewatch.workitems.text.invisible import plain
 from fencewatch.workitems.verbs import ON_ITEMS
 from fencewatch.workitems.verbs.others import ON_REQUESTS
 from fencewatch.workitems.verbs.row import Choice, Input, Payload, Verb
+from fencewatch.workitems.worker.tasks import ask_on_commit, wake_on_commit
 
 EXIT = {"applied": 0, "changed": 3, "refused": 4, "busy": 5}
 NO_SUCH_ITEM = 6
-MOST_ID_BYTES = 16 * 1024  # of a file with one id
+MAX_ID_BYTES = 16 * 1024  # of a file with one id
 COMMANDS = {verb.code: verb for verb in ON_ITEMS if verb.command}
 DECISIONS = {verb.code: verb for verb in ON_REQUESTS}
 
@@ -126,12 +126,12 @@ class Command(PlainCommand):
             sys.exit(code)
 
     def _show(self, options: dict[str, Any], person: Person) -> int:
-        found = figures.item(person.scope, _digest(options["digest"]))
+        found = overview.item(person.scope, _digest(options["digest"]))
         if found is None:
             now = finding.current(person.scope, _digest(options["digest"]))
-            found = None if now is None else figures.item(person.scope, now)
+            found = None if now is None else overview.item(person.scope, now)
         if found is None:
-            return self._write(options, NO_SUCH_ITEM, {"outcome": "no_such_item"}, why("no_such_item"))
+            return self._write(options, NO_SUCH_ITEM, {"outcome": "no_such_item"}, refusal_message("no_such_item"))
         if found.left_out:
             raise CommandError(f"the database took too long for {'; '.join(found.left_out)}. Try again.")
         offers = actions.offers(found.digest)
@@ -141,7 +141,7 @@ class Command(PlainCommand):
         def read(person: Person) -> list[tuple[Any, str]]:
             return [(request_as_json(request), request_as_line(request)) for request in requests(person.scope).waiting]
 
-        asked = [request for found in caller.ask_each(read).values() for request in found]
+        asked = [request for found in caller.query_each(read).values() for request in found]
         text = "\n".join(line for _, line in asked) or "There are no requests."
         self._write(options, 0, {"requests": [facts for facts, _ in asked]}, text)
 
@@ -158,7 +158,7 @@ class Command(PlainCommand):
                 order="oldest" if options["oldest"] else "newest",
             )
             cursor, size = options["cursor"], options["limit"]
-            found = caller.ask_each(lambda person: figures.items(person.scope, filters, cursor, size=size))
+            found = caller.query_each(lambda person: overview.items(person.scope, filters, cursor, size=size))
             page = merging.pages(list(found.values()), cursor, size=size)
         except (BadFilter, BadCursor) as error:
             raise CommandError(str(error)) from None
@@ -185,8 +185,8 @@ class Command(PlainCommand):
                 wake_on_commit(using="default")
             return self._answer(options, answer, {"request": str(options["request"]), "verb": code, "once": str(once)})
         digest, given = _digest(options["digest"]), _given(COMMANDS[code], options)
-        seen = Seen(state=options["state"], fence=options["fence"], reason=options["reason"], token=once)
-        answer = (request_agreement if options.get("request") else use)(code, digest, seen, given)
+        seen = ExpectedState(state=options["state"], fence=options["fence"], reason=options["reason"], token=once)
+        answer = (request_agreement if options.get("request") else perform_action)(code, digest, seen, given)
         about = {"digest": full(digest), "verb": code, "once": str(once)}
         if answer.outcome != "applied":
             about["sentence"] = because_of(answer, digest, given) or None
@@ -196,12 +196,12 @@ class Command(PlainCommand):
                 about["sentence"] = "A worker checks the new payload before it runs."
         return self._answer(options, answer, about)
 
-    def _answer(self, options: dict[str, Any], answer: Acted, about: dict[str, Any]) -> int:
+    def _answer(self, options: dict[str, Any], answer: ActionResult, about: dict[str, Any]) -> int:
         code = NO_SUCH_ITEM if answer.because in ("no_such_item", "no_such_request") else EXIT[answer.outcome]
         output = {
             "outcome": answer.outcome,
             "because": answer.because,
-            "sentence": why(answer.because) or None,
+            "sentence": refusal_message(answer.because) or None,
             "state": answer.state_now,
             "fence": answer.fence_now,
             "repeated": answer.repeated,
@@ -270,7 +270,7 @@ def _read(field: Input, given: Path | str | None) -> str | int | bytes:
         with given.open("rb") as file:
             if isinstance(field, Payload):
                 return _payload(file)
-            return field.read(read_text(file, most_bytes=MOST_ID_BYTES))
+            return field.read(read_text(file, most_bytes=MAX_ID_BYTES))
     except OSError as error:
         raise CommandError(f"the file of --{field.name} cannot be read: {error.strerror}.") from None
     except BadText as error:

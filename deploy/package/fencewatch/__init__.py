@@ -9,8 +9,9 @@ first used.
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
+from fencewatch.version import __version__
+
 if TYPE_CHECKING:
-    from fencewatch.workitems.drill import Operation, drill
     from fencewatch.workitems.errors import LivesElsewhere
     from fencewatch.workitems.jobs import (
         Answer,
@@ -37,8 +38,8 @@ if TYPE_CHECKING:
     )
     from fencewatch.workitems.jobs.producer import database_of
     from fencewatch.workitems.protocol.enqueue import Enqueued, NewItem, enqueue, enqueue_many
+    from fencewatch.workitems.readiness.drill import Operation, drill
 
-__version__ = "0.1.0"
 __all__ = [
     "Answer",
     "Api",
@@ -73,7 +74,7 @@ __all__ = [
 ]
 _PACKAGES = {
     **dict.fromkeys(("Enqueued", "NewItem", "enqueue", "enqueue_many"), "protocol"),
-    **dict.fromkeys(("Operation", "drill"), "drill"),
+    **dict.fromkeys(("Operation", "drill"), "readiness.drill"),
     "LivesElsewhere": "errors",
     "database_of": "jobs.producer",
 }

@@ -11,7 +11,7 @@ class FencewatchConfig(AppConfig):
     verbose_name = "Fencewatch"
 
     def ready(self) -> None:
-        from fencewatch.workitems.project import checks  # noqa: F401
-        from fencewatch.workitems.project.upgrade import after_migrate
+        from fencewatch.workitems.onboarding.project import checks  # noqa: F401
+        from fencewatch.workitems.onboarding.project.upgrade import after_migrate
 
         post_migrate.connect(after_migrate, sender=self)

@@ -1,8 +1,8 @@
 """Presets for providers, and the default classifier: `from fencewatch.providers import Stripe`."""
 
+from fencewatch.workitems.jobs.classification.classifier import classify
+from fencewatch.workitems.jobs.classification.outcome import Outcome
 from fencewatch.workitems.jobs.providers.adyen import Adyen
-from fencewatch.workitems.jobs.providers.classifier import classify
-from fencewatch.workitems.jobs.providers.outcome import Outcome
 from fencewatch.workitems.jobs.providers.paypal import PayPal
 from fencewatch.workitems.jobs.providers.stripe import Stripe
 

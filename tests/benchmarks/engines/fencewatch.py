@@ -15,7 +15,7 @@ from django.db import connections
 
 from fencewatch import __version__
 from fencewatch.workitems.jobs import AsyncWork, KeyRecord, SideEffect, Target, Work, did_not_happen, job_type
-from fencewatch.workitems.project.database_setup import VARIABLES
+from fencewatch.workitems.onboarding.project.database_setup import VARIABLES
 from tests.benchmarks.engines import program
 
 ADDRESS = urlsplit(program.DATABASE)
@@ -111,10 +111,10 @@ def set_up() -> None:
 def prepare() -> None:
     from django.conf import settings
 
-    from fencewatch.workitems.guards.role_script import script
+    from fencewatch.workitems.db.guards.role_script import script
+    from fencewatch.workitems.db.tenancy import add_tenant, install_context_key
     from fencewatch.workitems.jobs.job_type_table import sync
     from fencewatch.workitems.jobs.registry import job_types
-    from fencewatch.workitems.tenancy import add_tenant, install_context_key
 
     with psycopg.connect(program.DATABASE, autocommit=True) as superuser:
         superuser.execute(script(passwords=dict.fromkeys(VARIABLES, ADDRESS.password)).encode())

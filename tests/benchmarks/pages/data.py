@@ -68,7 +68,7 @@ def add_people() -> dict[str, str]:
     """Add the tenants, the job types and the people. Returns the session of each person. Django has to be set up."""
     from django.conf import settings
 
-    from fencewatch.workitems.tenancy import add_tenant
+    from fencewatch.workitems.db.tenancy import add_tenant
     from tests.factories.items import add_job_type
     from tests.factories.people import add_person, signed_in
 

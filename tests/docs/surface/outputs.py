@@ -18,10 +18,10 @@ from fencewatch.dashboard.people import tokens
 from fencewatch.workitems import protocol
 from fencewatch.workitems.audit import seals, tasks
 from fencewatch.workitems.audit.signing_keys import make_key, write_key
+from fencewatch.workitems.db.tenancy import add_membership
 from fencewatch.workitems.jobs import Target
 from fencewatch.workitems.messages.message import KEYS
 from fencewatch.workitems.states import State
-from fencewatch.workitems.tenancy import add_membership
 from fencewatch.workitems.verbs import ON_ITEMS, ON_REQUESTS
 from tests.factories import http_producers, outcomes
 from tests.factories.actions import EVIDENCE, check_payload_now, form_values, reconcile_with

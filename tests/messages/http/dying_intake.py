@@ -15,8 +15,8 @@ from fencewatch.dashboard import intake_wsgi
 application = intake_wsgi.application
 
 from fencewatch.dashboard.processes import gunicorn_worker  # noqa: E402  # Django is set up by now
-from fencewatch.workitems.jobs import tasks  # noqa: E402
 from fencewatch.workitems.messages.http import views  # noqa: E402  # Django is set up by now
+from fencewatch.workitems.worker import tasks  # noqa: E402
 
 gunicorn_worker.BODY_SECONDS = int(os.environ.get("FENCEWATCH_TEST_BODY_SECONDS", "30"))
 _settle, _wake = views.store_messages, tasks.wake_on_commit

@@ -105,7 +105,7 @@ def test_one_valid_signature_is_enough_while_a_producer_changes_keys(
         f"v1a,x= {mine['webhook-signature']} v1,x",
     ):
         assert send_in_process(client, body, mine | {"webhook-signature": header}).status in {201, 200}
-    many = " ".join([theirs["webhook-signature"]] * signatures.MOST_SIGNATURES + [mine["webhook-signature"]])
+    many = " ".join([theirs["webhook-signature"]] * signatures.MAX_SIGNATURES + [mine["webhook-signature"]])
     assert is_refused_as_unproven(send_in_process(client, body, mine | {"webhook-signature": many}))
 
 

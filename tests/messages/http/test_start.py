@@ -7,7 +7,7 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from fencewatch.workitems.tenancy import add_tenant
+from fencewatch.workitems.db.tenancy import add_tenant
 from tests.factories.http_producers import add_sender, message, send
 from tests.factories.items import add_job_type
 from tests.fixtures.cluster import Cluster, Database

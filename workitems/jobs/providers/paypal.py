@@ -8,9 +8,9 @@ from typing import Any
 
 import httpx
 
+from fencewatch.workitems.jobs.classification.classifier import REFUSALS, at, classify, json_of
+from fencewatch.workitems.jobs.classification.outcome import Outcome
 from fencewatch.workitems.jobs.definition import KeyRecord
-from fencewatch.workitems.jobs.providers.classifier import REFUSALS, at, classify, json_of
-from fencewatch.workitems.jobs.providers.outcome import Outcome
 from fencewatch.workitems.jobs.providers.preset import Preset, with_code
 
 _RENEWED_EARLY = 60  # seconds before a token expires

@@ -8,10 +8,10 @@ from typing import Any, ClassVar
 import httpx
 
 from fencewatch.workitems.errors import BadJobType
-from fencewatch.workitems.jobs.api import Api
+from fencewatch.workitems.jobs.classification.classifier import REFUSALS
+from fencewatch.workitems.jobs.classification.outcome import Outcome
 from fencewatch.workitems.jobs.definition import KeyRecord
-from fencewatch.workitems.jobs.providers.classifier import REFUSALS
-from fencewatch.workitems.jobs.providers.outcome import Outcome
+from fencewatch.workitems.jobs.providers.api import Api
 
 
 class Preset(Api):

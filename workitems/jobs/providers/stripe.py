@@ -11,9 +11,9 @@ from typing import Any
 import httpx
 
 from fencewatch.workitems.errors import BadHandler
+from fencewatch.workitems.jobs.classification.classifier import REFUSALS, at, classify, json_of
+from fencewatch.workitems.jobs.classification.outcome import Outcome
 from fencewatch.workitems.jobs.definition import KeyRecord
-from fencewatch.workitems.jobs.providers.classifier import REFUSALS, at, classify, json_of
-from fencewatch.workitems.jobs.providers.outcome import Outcome
 from fencewatch.workitems.jobs.providers.preset import Preset, SecretHeader, with_code
 from fencewatch.workitems.jobs.work import Work
 

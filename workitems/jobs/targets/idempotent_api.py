@@ -11,11 +11,18 @@ import httpx
 
 from fencewatch.workitems.errors import BadHandler, InDoubt
 from fencewatch.workitems.jobs.async_work import AsyncWork
+from fencewatch.workitems.jobs.classification import classifier
+from fencewatch.workitems.jobs.classification.outcome import Classifier
 from fencewatch.workitems.jobs.definition import Reconciler
-from fencewatch.workitems.jobs.providers import classifier
-from fencewatch.workitems.jobs.providers.outcome import Classifier
+from fencewatch.workitems.jobs.http_request import (
+    Exchange,
+    error_of,
+    is_plainly_no_success,
+    judge,
+    request_of,
+    with_key,
+)
 from fencewatch.workitems.jobs.reconcile import Answer, did_not_happen
-from fencewatch.workitems.jobs.replies import Exchange, error_of, is_plainly_no_success, judge, request_of, with_key
 from fencewatch.workitems.jobs.targets.sent_once import async_http, http, refuse_repeats
 from fencewatch.workitems.jobs.work import Work
 

@@ -13,8 +13,9 @@ from django.db import connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.postgresql.base import Cursor
 
-from fencewatch.workitems import options, protocol
-from fencewatch.workitems.databases import MAIN, NAME_KEY
+from fencewatch.workitems import protocol
+from fencewatch.workitems.conf import options
+from fencewatch.workitems.conf.databases import MAIN, NAME_KEY
 from fencewatch.workitems.jobs.watchdog import GRACE_SECONDS
 from fencewatch.workitems.jobs.work import BadHandler, Work
 

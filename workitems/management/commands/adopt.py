@@ -12,16 +12,16 @@ from django.core.management import call_command
 from django.core.management.base import CommandError
 from django.db import connections
 
-from fencewatch.workitems import adoption
-from fencewatch.workitems.adoption import hand_over, inspection, undo
-from fencewatch.workitems.adoption.flip import catch_up
-from fencewatch.workitems.adoption.plan import plan
+from fencewatch.workitems.db.guards import drift
+from fencewatch.workitems.db.tenancy import install_context_key
 from fencewatch.workitems.errors import FencewatchError
-from fencewatch.workitems.guards import drift
-from fencewatch.workitems.management.setting_up import SettingUp, place_of, with_defaults
-from fencewatch.workitems.project import database_setup, environment_file
-from fencewatch.workitems.tenancy import install_context_key
-from fencewatch.workitems.upgrades import survey
+from fencewatch.workitems.management.setup_steps import SettingUp, place_of, with_defaults
+from fencewatch.workitems.onboarding import adoption
+from fencewatch.workitems.onboarding.adoption import hand_over, inspection, undo
+from fencewatch.workitems.onboarding.adoption.plan import plan
+from fencewatch.workitems.onboarding.adoption.switchover import catch_up
+from fencewatch.workitems.onboarding.project import database_setup, environment_file
+from fencewatch.workitems.onboarding.upgrades import survey
 
 HELP = """\
 Adopt the existing table public.work_item, while its workers go on.

@@ -14,11 +14,11 @@ from fencewatch.workitems.audit import publication, seals
 from fencewatch.workitems.audit.checkpoints import Published, check_signatures, numbered
 from fencewatch.workitems.audit.proofs import prove
 from fencewatch.workitems.audit.signing_keys import SigningKey, make_key, read_key, read_trusted, write_key
+from fencewatch.workitems.db import shards
+from fencewatch.workitems.db.restore import marks, status
 from fencewatch.workitems.errors import FencewatchError
-from fencewatch.workitems.management.each_database import in_each, served
+from fencewatch.workitems.maintenance.per_shard import in_each, served
 from fencewatch.workitems.management.terminal import PlainCommand
-from fencewatch.workitems.placement import reach
-from fencewatch.workitems.restore import marks, status
 
 NOTHING_SEALED = "there is no seal yet. Run `fencewatch audit seal`, or wait some seconds."
 
@@ -96,14 +96,14 @@ class Command(PlainCommand):
         path = self._key_file
         following = path.with_name(path.name + ".next")
         old = read_key(path)
-        for name in reach.names():
-            with reach.inside(name):
+        for name in shards.names():
+            with shards.on_shard(name):
                 publication.require_not_suspended(using="keeper")
         if not following.exists():  # otherwise an earlier rotation was interrupted, and its key is used
             write_key(following, make_key(old.name))
         new = read_key(following)
-        for name in reach.names():  # one key signs all logs
-            with reach.inside(name):
+        for name in shards.names():  # one key signs all logs
+            with shards.on_shard(name):
                 publication.hand_over(self._place, old, new)
         following.replace(path)
         self.stdout.write(new.public.line)

@@ -11,13 +11,13 @@ import psycopg
 from django.core.management.base import CommandError
 from django.db import connections
 
+from fencewatch.workitems.db.guards import install
 from fencewatch.workitems.errors import FencewatchError
-from fencewatch.workitems.guards import install
-from fencewatch.workitems.management import examination_of_backup
-from fencewatch.workitems.management.findings import PLACE, ask
-from fencewatch.workitems.management.setting_up import place_of
+from fencewatch.workitems.management.setup_steps import place_of
 from fencewatch.workitems.management.terminal import PlainCommand
-from fencewatch.workitems.project import backup, database_setup, restoring
+from fencewatch.workitems.onboarding.project import backup, database_setup, restoring
+from fencewatch.workitems.readiness.doctor import backups
+from fencewatch.workitems.readiness.doctor.findings import PLACE, ask
 
 AFTER_RESTORE = """
 Restored. Let the addresses in fencewatch.env and those of your programs lead to this database. Then:
@@ -82,7 +82,7 @@ class Command(PlainCommand):
             reader = next((one for one in backup.readers(cursor) if one.name == role), None)
         if reader is None:
             raise CommandError(f"{role} may not sign in. Let a DBA give it LOGIN.")
-        if faults := [f"{fault.says} {fault.run}" for fault in examination_of_backup.faults_of(reader)]:
+        if faults := [f"{fault.says} {fault.run}" for fault in backups.faults_of(reader)]:
             raise CommandError("\n".join(faults))
         self.stdout.write(
             f"{role} may read the whole database, also Fencewatch's keys and audit log. Keep its password and its dumps"

@@ -5,11 +5,11 @@ from typing import Any
 from django.conf import settings
 from django.core.management.base import CommandError
 
-from fencewatch.workitems.management.everywhere import DecidedInMain
-from fencewatch.workitems.tenancy import install_context_key
+from fencewatch.workitems.db.tenancy import install_context_key
+from fencewatch.workitems.management.cross_shard import MainShardCommand
 
 
-class Command(DecidedInMain):
+class Command(MainShardCommand):
     help = "Store FENCEWATCH_CONTEXT_KEY in the database (as the owner role). It replaces the earlier key."
 
     def handle(self, *args: Any, **options: Any) -> None:

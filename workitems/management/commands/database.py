@@ -11,14 +11,15 @@ from django.core.management.base import CommandError
 from django.db import connections
 from psycopg.conninfo import make_conninfo
 
-from fencewatch.workitems import databases
+from fencewatch.workitems.cluster.sharding import joining, metadata_sync, permission_expiry
+from fencewatch.workitems.conf import databases
+from fencewatch.workitems.db import shards
+from fencewatch.workitems.db.shards import MAIN
 from fencewatch.workitems.errors import FencewatchError
-from fencewatch.workitems.management.everywhere import chosen
+from fencewatch.workitems.management.cross_shard import chosen
 from fencewatch.workitems.management.terminal import PlainCommand
-from fencewatch.workitems.placement import courier, joining, reach, rights_limit
-from fencewatch.workitems.placement.reach import MAIN
-from fencewatch.workitems.project import database_setup, environment_file
-from fencewatch.workitems.times import duration_in
+from fencewatch.workitems.onboarding.project import database_setup, environment_file
+from fencewatch.workitems.text.times import duration_in
 
 OTHERS = "FENCEWATCH_OTHER_DATABASES"
 
@@ -65,7 +66,7 @@ class Command(PlainCommand):
             elif options["verb"] == "limit":
                 self._limit(options["minutes"], reason=options["reason"])
             elif faults := joining.renew():
-                raise CommandError(courier.not_yet(faults))
+                raise CommandError(metadata_sync.not_yet(faults))
             else:
                 self.stdout.write("All databases have the same people, rights and job types.")
         except FencewatchError as error:
@@ -91,7 +92,7 @@ class Command(PlainCommand):
         self._make_roles(address, scripts, options)
         joining.require_free(name)
         self.stdout.write("Making the tables ...")
-        with reach.inside(name):
+        with shards.on_shard(name):
             call_command("migrate", verbosity=0)
         joining.join(name)
         if known := environment_file.read():
@@ -139,31 +140,31 @@ class Command(PlainCommand):
             )
 
     def _limit(self, minutes: int | None, *, reason: str) -> None:
-        if not reach.are_several():
+        if not shards.is_sharded():
             raise CommandError("there is only one database, so a withdrawn right ends at once.")
-        states, faults = courier.survey(among=chosen())
+        states, faults = metadata_sync.survey(among=chosen())
         if minutes is not None and states:
             deciding = [name for name, found in states.items() if name != MAIN or not found.is_suspended]
-            rights_limit.set_limit(minutes, reason=reason, among=deciding or [MAIN])
-            faults = courier.sync()
-        for name, lease in rights_limit.leases(list(states)).items():
+            permission_expiry.set_limit(minutes, reason=reason, among=deciding or [MAIN])
+            faults = metadata_sync.sync()
+        for name, lease in permission_expiry.leases(list(states)).items():
             self.stdout.write(f"{name}: {lease}{'. It refuses all people' if lease.is_expired else ''}")
         if not states:
-            raise CommandError(courier.about(faults))
+            raise CommandError(metadata_sync.about(faults))
         if faults:
-            self.stderr.write(courier.about(faults))
+            self.stderr.write(metadata_sync.about(faults))
 
     def _list(self) -> None:
-        states, faults = courier.survey()
-        tenants = reach.ask_each(_count_tenants, seconds=courier.SECONDS, among=states).found
-        faults |= courier.differing(states)
-        for name in reach.names():
-            at = connections.settings[reach.alias("owner", name)]
-            says = courier.FAULTS[faults[name]][0] if name in faults else "ok"
+        states, faults = metadata_sync.survey()
+        tenants = shards.query_each(_count_tenants, seconds=metadata_sync.SECONDS, among=states).found
+        faults |= metadata_sync.differing(states)
+        for name in shards.names():
+            at = connections.settings[shards.alias("owner", name)]
+            says = metadata_sync.FAULTS[faults[name]][0] if name in faults else "ok"
             count = f"  tenants: {tenants[name]:,}" if name in tenants else ""
             self.stdout.write(f"{name}  {at['HOST']}:{at['PORT'] or 5432}/{at['NAME']}{count}  {says}")
         if faults:
-            raise CommandError(courier.about(faults))
+            raise CommandError(metadata_sync.about(faults))
 
 
 def _register(name: str, at: str | None, admin_url: str | None) -> dict[str, Any]:

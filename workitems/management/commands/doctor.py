@@ -4,9 +4,9 @@ import sys
 from itertools import chain
 from typing import Any
 
-from fencewatch.workitems.management.examination_of_replicas import examine_replicas
-from fencewatch.workitems.management.examination_of_several import examine_all
 from fencewatch.workitems.management.terminal import PlainCommand
+from fencewatch.workitems.readiness.doctor.replicas import examine_replicas
+from fencewatch.workitems.readiness.doctor.sharding import examine_all
 
 
 class Command(PlainCommand):

@@ -6,10 +6,11 @@ from typing import Any
 from django.core.management.base import CommandError
 
 from fencewatch.compat.commands import add_flags
-from fencewatch.workitems.guards import drift, install, versions
-from fencewatch.workitems.management.everywhere import usable
+from fencewatch.workitems.cluster.sharding import metadata_sync
+from fencewatch.workitems.db import shards
+from fencewatch.workitems.db.guards import drift, install, versions
+from fencewatch.workitems.management.cross_shard import usable
 from fencewatch.workitems.management.terminal import PlainCommand
-from fencewatch.workitems.placement import courier, reach
 
 
 class Command(PlainCommand):
@@ -35,11 +36,11 @@ class Command(PlainCommand):
 
     def handle(self, *args: Any, **options: Any) -> None:
         names, faults = usable()
-        wrong = [courier.about(faults)] if faults else []
+        wrong = [metadata_sync.about(faults)] if faults else []
         for name in names:
-            mark = f"{name}: " if reach.are_several() else ""
+            mark = f"{name}: " if shards.is_sharded() else ""
             try:
-                with reach.inside(name):
+                with shards.on_shard(name):
                     self._compare(options, mark=mark)
             except CommandError as error:
                 wrong.append(f"{mark}{error}")

@@ -10,23 +10,23 @@ from typing import Any
 from django.core.management.base import CommandError
 from django.db import connections
 
-from fencewatch.workitems import options
-from fencewatch.workitems.drill import evidence as evidence_files
-from fencewatch.workitems.drill.course import Course
-from fencewatch.workitems.drill.failover import fail_over
-from fencewatch.workitems.drill.processes import CannotDrill
-from fencewatch.workitems.drill.samples import Sample, sample_of
-from fencewatch.workitems.drill.stand_in import stand_in
-from fencewatch.workitems.drill.verdicts import Result, judge
+from fencewatch.workitems.conf import options
 from fencewatch.workitems.errors import BadJobType, JobTypesDiffer
 from fencewatch.workitems.jobs import job_type_table, registry
 from fencewatch.workitems.jobs.definition import JobType
-from fencewatch.workitems.management.everywhere import decided
-from fencewatch.workitems.management.examination_of_restore import refuse_if_suspended
+from fencewatch.workitems.management.cross_shard import decided
 from fencewatch.workitems.management.terminal import PlainCommand
-from fencewatch.workitems.project.description import describe
-from fencewatch.workitems.project.host import job_modules
+from fencewatch.workitems.onboarding.project.description import describe
+from fencewatch.workitems.onboarding.project.host import job_modules
 from fencewatch.workitems.readiness.controls import FAULTS
+from fencewatch.workitems.readiness.doctor.restores import refuse_if_suspended
+from fencewatch.workitems.readiness.drill import evidence as evidence_files
+from fencewatch.workitems.readiness.drill.failover import fail_over
+from fencewatch.workitems.readiness.drill.processes import CannotDrill
+from fencewatch.workitems.readiness.drill.samples import Sample, sample_of
+from fencewatch.workitems.readiness.drill.sandbox import stand_in
+from fencewatch.workitems.readiness.drill.scenario import Course
+from fencewatch.workitems.readiness.drill.verdicts import Result, judge
 
 NEEDS = ("worker", "keeper", "owner")
 
@@ -52,7 +52,7 @@ class Command(PlainCommand):
         parser.add_argument("--output", type=Path, metavar="FILE", help="write the result, for --record in production")
         parser.add_argument("--record", type=Path, metavar="FILE", help="put the result of another place on record")
         parser.add_argument("--reason", default="", help="why it is put on record, for the audit log")
-        parser.add_argument("--test-database", default="", metavar="NAME", help=SUPPRESS)  # of project/drill_tests.py
+        parser.add_argument("--test-database", default="", metavar="NAME", help=SUPPRESS)  # for drill_tests.py
 
     def handle(self, *args: Any, job_type: str | None, record: Path | None, **given: Any) -> None:
         if (job_type is None) == (record is None):

@@ -8,15 +8,15 @@ from django.core.management.base import CommandError
 
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.jobs.job_type_table import hold, release_hold
-from fencewatch.workitems.management.everywhere import DecidedInMain, usable
+from fencewatch.workitems.management.cross_shard import MainShardCommand, usable
 from fencewatch.workitems.models import JobType
+from fencewatch.workitems.onboarding.upgrades.uuid_keys import is_registered, use_uuid_keys
 from fencewatch.workitems.operations.cut_over import switch_by_command
-from fencewatch.workitems.operations.sentences import why
+from fencewatch.workitems.operations.messages import refusal_message
+from fencewatch.workitems.readiness.attestations import USUAL_TERM, Stated, confirm_by_command
 from fencewatch.workitems.readiness.controls import STATEMENTS
-from fencewatch.workitems.readiness.statements import USUAL_TERM, Stated, confirm_by_command
 from fencewatch.workitems.states import LEGACY
-from fencewatch.workitems.times import duration_in
-from fencewatch.workitems.upgrades.uuid_keys import is_registered, use_uuid_keys
+from fencewatch.workitems.text.times import duration_in
 
 NO_SUCH = "there is no such job type. `fencewatch sync_job_types --check` lists them."
 UUID_KEYS = """\
@@ -25,7 +25,7 @@ Make a backup now, and start no worker of an earlier release any more. If a rest
 was sent before now, it gets another key when it is enqueued again, and the provider does not drop that repeat."""
 
 
-class Command(DecidedInMain):
+class Command(MainShardCommand):
     help = (
         "Stop workers from claiming a job type, or let them continue; state who answers for it; or let it run instead of"
         " the Celery task that it replaces, and back; or give it UUID keys (as the owner role). Claimed items go on."
@@ -96,7 +96,7 @@ class Command(DecidedInMain):
         if because == "no_such_job_type":
             raise CommandError(NO_SUCH)
         if because:
-            raise CommandError(why(because))
+            raise CommandError(refusal_message(because))
         self.stdout.write(f"stated for {', '.join(names)}")
 
     def _uuid_keys(self, name: str, reason: str) -> None:
@@ -114,7 +114,9 @@ class Command(DecidedInMain):
         if because == "changed_meanwhile":
             raise CommandError(f"{name} {'runs as the Celery task' if is_back else 'is cut over'} already.")
         if because is not None:
-            raise CommandError(why(because) + ("" if because == "replaces_no_task" else " To insist, add --anyway."))
+            raise CommandError(
+                refusal_message(because) + ("" if because == "replaces_no_task" else " To insist, add --anyway.")
+            )
         self.stdout.write("The Celery task runs again." if is_back else "The job runs instead of the Celery task.")
 
 

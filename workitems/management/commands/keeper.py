@@ -12,16 +12,16 @@ from django.core.exceptions import ImproperlyConfigured
 from django.core.management.base import CommandError
 from django.db import connections
 
-from fencewatch.workitems import environment, options
-from fencewatch.workitems.foreign import job_types, runner
-from fencewatch.workitems.foreign.toml_file import BadFile
-from fencewatch.workitems.guards.safe_roles import require_safe_roles
-from fencewatch.workitems.management.duties import OF_KEEPERS, Duties, equipment
-from fencewatch.workitems.management.each_database import run_in_each, served
-from fencewatch.workitems.management.everywhere import decided, give_up_owner
-from fencewatch.workitems.management.files import bad_files
+from fencewatch.workitems.conf import environment, options
+from fencewatch.workitems.db.guards.safe_roles import require_safe_roles
+from fencewatch.workitems.maintenance.config_files import bad_files
+from fencewatch.workitems.maintenance.leader_election import Turn
+from fencewatch.workitems.maintenance.per_shard import run_in_each, served
+from fencewatch.workitems.maintenance.scheduler import OF_KEEPERS, Scheduler, equipment
+from fencewatch.workitems.management.cross_shard import decided, give_up_owner
 from fencewatch.workitems.management.terminal import PlainCommand
-from fencewatch.workitems.management.turns import Turn
+from fencewatch.workitems.onboarding.foreign import job_types, runner
+from fencewatch.workitems.onboarding.foreign.toml_file import BadFile
 
 END_SECONDS = 5.0  # for look-ups that are under way; the others expire
 
@@ -74,7 +74,7 @@ class Command(PlainCommand):
         for number in (signal.SIGTERM, signal.SIGINT):
             signal.signal(number, lambda number, _: stopped.append(number))
         turn = Turn(f"keeper{equipment()}")
-        duties = Duties(OF_KEEPERS, are_mine=turn.is_mine)
+        duties = Scheduler(OF_KEEPERS, are_mine=turn.is_mine)
         turn.start()
         duties.start()
         asks, ends = runner.Runner(declared or ()), Event()

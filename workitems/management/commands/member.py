@@ -7,13 +7,13 @@ from django.conf import settings
 from django.core.management.base import CommandError
 from django.db import connections
 
-from fencewatch.workitems.host_people import number_of
+from fencewatch.workitems.accounts.host_users import number_of
+from fencewatch.workitems.db.tenancy import ROLES, add_membership, remove_membership
 from fencewatch.workitems.identifiers import show
-from fencewatch.workitems.management.everywhere import DecidedInMain
-from fencewatch.workitems.tenancy import ROLES, add_membership, remove_membership
+from fencewatch.workitems.management.cross_shard import MainShardCommand
 
 
-class Command(DecidedInMain):
+class Command(MainShardCommand):
     help = "Give people roles in tenants, or take them away (as the owner role). Without a role, a person sees nothing."
 
     def add_arguments(self, parser: ArgumentParser) -> None:

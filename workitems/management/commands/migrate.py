@@ -6,10 +6,11 @@ from django.core.management.base import CommandError, CommandParser
 from django.core.management.commands import migrate
 from django.db import connections
 
-from fencewatch.workitems.guards import install, locks, preconditions, stand_in, versions
-from fencewatch.workitems.management.everywhere import chosen, usable
+from fencewatch.workitems.cluster.sharding import joining, metadata_sync
+from fencewatch.workitems.db import shards
+from fencewatch.workitems.db.guards import install, locks, placeholder, preconditions, versions
+from fencewatch.workitems.management.cross_shard import chosen, usable
 from fencewatch.workitems.management.terminal import PlainCommand
-from fencewatch.workitems.placement import courier, joining, reach
 
 
 class Command(PlainCommand, migrate.Command):
@@ -18,22 +19,22 @@ class Command(PlainCommand, migrate.Command):
     def add_arguments(self, parser: CommandParser) -> None:
         super().add_arguments(parser)
         parser.set_defaults(database="owner")
-        parser.add_argument("--as-template", action="store_true", help=SUPPRESS)  # of project/upgrade.py
+        parser.add_argument("--as-template", action="store_true", help=SUPPRESS)  # of onboarding/project/upgrade.py
 
     def handle(self, *args: Any, **options: Any) -> None:
         names, faults = usable()
         for name in names:  # all of them first, so that a refusal changes none
-            with reach.inside(name):
+            with shards.on_shard(name):
                 preconditions.require(using=options["database"])
         for name in names:
-            if options["verbosity"] and reach.are_several():
+            if options["verbosity"] and shards.is_sharded():
                 self.stdout.write(f"The database {name}:")
-            with reach.inside(name):
+            with shards.on_shard(name):
                 self._migrate(*args, **options)
         if len(chosen()) > 1 and not (options["plan"] or options["check_unapplied"]):
             joining.renew()  # new columns get main's values
         if faults:
-            raise CommandError(f"Not migrated: {', '.join(faults)}. {courier.about(faults)} Then run this again.")
+            raise CommandError(f"Not migrated: {', '.join(faults)}. {metadata_sync.about(faults)} Then run this again.")
 
     def _migrate(self, *args: Any, **options: Any) -> None:
         using = options["database"]
@@ -49,5 +50,5 @@ class Command(PlainCommand, migrate.Command):
             with connections[using].cursor() as cursor:
                 if options["as_template"]:  # parallel tests run in copies of this database, which are no restores
                     cursor.execute("UPDATE fencewatch.epoch SET installation = NULL, identity = NULL")
-                if options["verbosity"] and stand_in.is_there(cursor):
-                    self.stdout.write(stand_in.UNDONE)
+                if options["verbosity"] and placeholder.is_there(cursor):
+                    self.stdout.write(placeholder.UNDONE)

@@ -3,9 +3,9 @@
 from argparse import ArgumentParser
 from typing import Any
 
+from fencewatch.workitems.alerting.monitoring import EXAMPLE, FILES, monitoring_file
+from fencewatch.workitems.alerting.runbooks import site
 from fencewatch.workitems.management.terminal import PlainCommand
-from fencewatch.workitems.monitoring import EXAMPLE, FILES, monitoring_file
-from fencewatch.workitems.runbooks import site
 
 
 class Command(PlainCommand):

@@ -11,10 +11,10 @@ from django.conf import settings
 from django.core.management.base import CommandError
 from django.db import connections
 
+from fencewatch.workitems.alerting.notifications.channels import BadNotices, Channel, Message, read, send
+from fencewatch.workitems.alerting.notifications.notifier import notify
+from fencewatch.workitems.db.restore import marks
 from fencewatch.workitems.management.terminal import PlainCommand
-from fencewatch.workitems.notices.channels import BadNotices, Channel, Message, read, send
-from fencewatch.workitems.notices.notifier import notify
-from fencewatch.workitems.restore import marks
 
 # Otherwise a channel counts as broken until there is news for it. While a notice is being sent, that one decides.
 _WORKS_AGAIN = """

@@ -7,13 +7,14 @@ from typing import Any
 from django.core.management.base import CommandError
 
 from fencewatch.compat.commands import with_old_keys
+from fencewatch.workitems.cluster.sharding import joining, metadata_sync
+from fencewatch.workitems.db import shards
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.identifiers import full, show
-from fencewatch.workitems.management.everywhere import usable
+from fencewatch.workitems.management.cross_shard import usable
 from fencewatch.workitems.management.terminal import PlainCommand
 from fencewatch.workitems.messages.http.producers import LONGEST_DAYS, Listed, add_producer, producers, revoke_producer
-from fencewatch.workitems.placement import courier, joining, reach
-from fencewatch.workitems.times import duration_in
+from fencewatch.workitems.text.times import duration_in
 
 
 class Command(PlainCommand):
@@ -50,7 +51,7 @@ class Command(PlainCommand):
 
     def _add(self, options: dict[str, Any]) -> None:
         try:
-            with reach.inside(joining.home_of(options["tenant"])):
+            with shards.on_shard(joining.home_of(options["tenant"])):
                 made = add_producer(
                     tenant_id=options["tenant"],
                     job_type=options["job_type"],
@@ -75,10 +76,10 @@ class Command(PlainCommand):
         homes = [name for name, producer in found if producer.producer_id == options["producer_id"]]
         if faults or len(homes) > 1:
             raise CommandError(
-                f"{courier.about(faults) or ' and '.join(homes) + ' have a producer with this number.'} Nothing was"
+                f"{metadata_sync.about(faults) or ' and '.join(homes) + ' have a producer with this number.'} Nothing was"
                 " revoked. Name the producer's database: `fencewatch --in NAME producer revoke …`."
             )
-        with reach.inside(homes[0] if homes else reach.here()):
+        with shards.on_shard(homes[0] if homes else shards.current_shard()):
             ended = revoke_producer(producer_id=options["producer_id"], reason=options["reason"])
         if ended is None:
             raise CommandError("there is no such producer. `fencewatch producer list` shows all.")
@@ -89,22 +90,22 @@ class Command(PlainCommand):
 
     def _list(self, *, as_json: bool) -> None:
         found, faults = _everywhere()
-        are_several = reach.are_several()
+        is_sharded = shards.is_sharded()
         if as_json:
-            facts = [_facts(producer) | ({"database": name} if are_several else {}) for name, producer in found]
+            facts = [_facts(producer) | ({"database": name} if is_sharded else {}) for name, producer in found]
             self.stdout.write(json.dumps(facts, indent=1))
         else:
-            lines = [_as_line(producer) + (f"  in {name}" if are_several else "") for name, producer in found]
+            lines = [_as_line(producer) + (f"  in {name}" if is_sharded else "") for name, producer in found]
             self.stdout.write("\n".join(lines) or "there are no producers")
         if faults:
-            raise CommandError(f"This list is not complete. {courier.about(faults)}")
+            raise CommandError(f"This list is not complete. {metadata_sync.about(faults)}")
 
 
 def _everywhere() -> tuple[list[tuple[str, Listed]], dict[str, str]]:
     """All producers with their databases, each of which counts them by itself; and the databases that are missing."""
     (names, faults), found = usable(), []
     for name in names:
-        with reach.inside(name):
+        with shards.on_shard(name):
             found += [(name, producer) for producer in producers()]
     return found, faults
 

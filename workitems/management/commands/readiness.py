@@ -8,15 +8,15 @@ from typing import Any
 
 from django.core.management.base import CommandError
 
+from fencewatch.workitems.db.guards import install, versions
 from fencewatch.workitems.errors import BadJobType, JobTypesDiffer
-from fencewatch.workitems.guards import install, versions
 from fencewatch.workitems.jobs import job_type_table, registry
 from fencewatch.workitems.jobs.definition import JobType
-from fencewatch.workitems.management.examination_of_restore import refuse_if_suspended
 from fencewatch.workitems.management.terminal import PlainCommand
-from fencewatch.workitems.project.host import NO_JOBS, job_modules
+from fencewatch.workitems.onboarding.project.host import NO_JOBS, job_modules
 from fencewatch.workitems.readiness.board import MEANS, MEANS_NOT, Readiness, board
 from fencewatch.workitems.readiness.checks import check
+from fencewatch.workitems.readiness.doctor.restores import refuse_if_suspended
 
 
 class Command(PlainCommand):

@@ -10,16 +10,16 @@ from django.core.management.base import CommandError
 from django.db import IntegrityError, OperationalError
 from psycopg.errors import LockNotAvailable
 
-from fencewatch.workitems.databases import NAME_PATTERN
-from fencewatch.workitems.guards import versions
-from fencewatch.workitems.management.each_database import served
+from fencewatch.workitems.conf.databases import NAME_PATTERN
+from fencewatch.workitems.db.guards import versions
+from fencewatch.workitems.db.restore import epochs, marks
+from fencewatch.workitems.db.restore.epochs import Epoch, Kind
+from fencewatch.workitems.maintenance.per_shard import served
 from fencewatch.workitems.management.terminal import PlainCommand
-from fencewatch.workitems.restore import epochs, marks
-from fencewatch.workitems.restore.epochs import Epoch, Kind
-from fencewatch.workitems.times import duration_in, moment_of
+from fencewatch.workitems.text.times import duration_in, moment_of
 
-MOST_HOURS = 24 * 90
-MOST_REASON = 2000
+MAX_HOURS = 24 * 90
+MAX_REASON = 2000
 
 
 class Command(PlainCommand):
@@ -64,8 +64,8 @@ class Command(PlainCommand):
     def handle(self, *args: Any, **options: Any) -> None:
         if len(served()) > 1:
             raise CommandError(f"name the database that was restored, as in `fencewatch --in {served()[-1]} restored`.")
-        if len(options["reason"]) > MOST_REASON:
-            raise CommandError(f"the reason has more than {MOST_REASON:,} characters.")
+        if len(options["reason"]) > MAX_REASON:
+            raise CommandError(f"the reason has more than {MAX_REASON:,} characters.")
         if why_not := versions.why_not_run("owner"):
             raise CommandError(why_not)
         if options["suspend"]:
@@ -151,9 +151,9 @@ def _database(text: str) -> str:
 
 def _hours(text: str) -> float:
     with suppress(ArgumentTypeError):
-        if 0 <= (hours := duration_in("hours", example=24, whole=False)(text)) <= MOST_HOURS:
+        if 0 <= (hours := duration_in("hours", example=24, whole=False)(text)) <= MAX_HOURS:
             return hours
-    raise ArgumentTypeError(f"must be a number from 0 to {MOST_HOURS}, such as 24 or 24h")
+    raise ArgumentTypeError(f"must be a number from 0 to {MAX_HOURS}, such as 24 or 24h")
 
 
 def _moment(text: str) -> datetime:

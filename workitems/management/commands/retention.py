@@ -7,12 +7,12 @@ from typing import Any
 from django.core.management.base import CommandError
 
 from fencewatch.workitems.errors import FencewatchError
-from fencewatch.workitems.management.everywhere import DecidedInMain
+from fencewatch.workitems.management.cross_shard import MainShardCommand
 from fencewatch.workitems.retention.rules import FOREVER, KINDS, Rule, drop_rule, is_registered, rules, set_rule
-from fencewatch.workitems.times import duration_in
+from fencewatch.workitems.text.times import duration_in
 
 
-class Command(DecidedInMain):
+class Command(MainShardCommand):
     help = "List and change how long everything is kept (as the owner role). The keeper removes what is due."
 
     def add_arguments(self, parser: ArgumentParser) -> None:

@@ -6,11 +6,11 @@ from typing import Any
 from django.core.management.base import CommandError
 from django.db import connections
 
-from fencewatch.workitems.management.everywhere import DecidedInMain
-from fencewatch.workitems.tenancy import ROLES, give_right, take_right
+from fencewatch.workitems.db.tenancy import ROLES, give_right, take_right
+from fencewatch.workitems.management.cross_shard import MainShardCommand
 
 
-class Command(DecidedInMain):
+class Command(MainShardCommand):
     help = "Let roles use verbs, or stop them (as the owner role). If no role has a verb, nobody can use it."
 
     def add_arguments(self, parser: ArgumentParser) -> None:

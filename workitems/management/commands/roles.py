@@ -6,8 +6,8 @@ import psycopg
 from django.conf import settings
 from django.core.management.base import CommandError, CommandParser
 
-from fencewatch.workitems.guards.people_rights import people_rights
-from fencewatch.workitems.guards.role_script import ALIASES, script
+from fencewatch.workitems.db.guards.host_user_grants import people_rights
+from fencewatch.workitems.db.guards.role_script import ALIASES, script
 from fencewatch.workitems.management.terminal import PlainCommand
 
 

@@ -5,8 +5,8 @@ from typing import Any
 
 from django.core.management.base import CommandError
 
+from fencewatch.workitems.alerting.runbooks import INDEX, runbooks, title_of
 from fencewatch.workitems.management.terminal import PlainCommand
-from fencewatch.workitems.runbooks import INDEX, runbooks, title_of
 
 
 class Command(PlainCommand):

@@ -14,20 +14,27 @@ from django.core.management.base import CommandError
 from django.db import connections
 from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
+from fencewatch.workitems.cluster.sharding import metadata_sync
+from fencewatch.workitems.db.guards import install, placeholder
+from fencewatch.workitems.db.guards.host_user_grants import people_rights
+from fencewatch.workitems.db.restore import marks
+from fencewatch.workitems.db.tenancy import add_tenant, install_context_key
 from fencewatch.workitems.errors import FencewatchError
-from fencewatch.workitems.guards import install, stand_in
-from fencewatch.workitems.guards.people_rights import people_rights
 from fencewatch.workitems.management.arguments import new_name
-from fencewatch.workitems.management.examination_of_backup import backups
-from fencewatch.workitems.management.setting_up import ALL_ROLES, ON_THIS_MACHINE, SettingUp, place_of, with_defaults
-from fencewatch.workitems.placement import courier
-from fencewatch.workitems.project import backup, database_setup, description, environment_file, host, table_rights
-from fencewatch.workitems.project.description import Project
-from fencewatch.workitems.restore import marks
+from fencewatch.workitems.management.setup_steps import ALL_ROLES, ON_THIS_MACHINE, SettingUp, place_of, with_defaults
+from fencewatch.workitems.onboarding.project import (
+    backup,
+    database_setup,
+    description,
+    environment_file,
+    host,
+    table_grants,
+)
+from fencewatch.workitems.onboarding.project.description import Project
+from fencewatch.workitems.onboarding.upgrades import format_1, survey
+from fencewatch.workitems.onboarding.upgrades import variables as former
+from fencewatch.workitems.readiness.doctor.backups import backups
 from fencewatch.workitems.retention.rules import name_owner
-from fencewatch.workitems.tenancy import add_tenant, install_context_key
-from fencewatch.workitems.upgrades import format_1, survey
-from fencewatch.workitems.upgrades import variables as former
 
 FIRST_TENANT = "main"
 OWNER = database_setup.VARIABLES["migrator"]
@@ -119,7 +126,7 @@ class Command(SettingUp):
         scripts = database_setup.statements(project, to_set, database=at["dbname"])
         if options["print"]:
             environment_file.write(format_1.storable(variables) if is_format_1 else variables)
-            rights = table_rights.script(table_rights.of_workers(project)) if project else ""
+            rights = table_grants.script(table_grants.of_workers(project)) if project else ""
             script = "\n".join([*scripts, rights])
             self.write_script(survey.unless_format_1(script) if is_format_1 is None else script)
             self.stderr.write(backup.BEFOREHAND)
@@ -144,8 +151,8 @@ class Command(SettingUp):
         format_1.forget_search_paths(variables)
         self._connect(variables)
         with connections["owner"].cursor() as cursor:
-            if stand_in.is_there(cursor):
-                raise CommandError(stand_in.UNDONE)
+            if placeholder.is_there(cursor):
+                raise CommandError(placeholder.UNDONE)
         self.stdout.write("Making the tables ...")
         call_command("migrate", verbosity=0)
         install_context_key(key=bytes.fromhex(variables["FENCEWATCH_CONTEXT_KEY"]))
@@ -157,8 +164,8 @@ class Command(SettingUp):
             self._give_people(project, options["person"])
         else:
             self._add_person(options["person"])
-        if faults := courier.sync():
-            self.stderr.write(courier.not_yet(faults))
+        if faults := metadata_sync.sync():
+            self.stderr.write(metadata_sync.not_yet(faults))
         marks.check_in(using="owner", force=True)  # so that the file of marks exists from the start
         self._say_what_is_next(project, variables)
 
@@ -195,7 +202,7 @@ class Command(SettingUp):
 
     def _give_tables(self, project: Project, answer: str) -> None:
         """Let workers use the tables of the project, as the role that owns them."""
-        rights = table_rights.of_workers(project)
+        rights = table_grants.of_workers(project)
         if answer in ("n", "no"):
             self.stdout.write("Workers got no new rights on them. `fencewatch setup --tables yes` gives them later.")
             return
@@ -206,7 +213,7 @@ class Command(SettingUp):
         except psycopg.errors.InsufficientPrivilege as error:
             raise CommandError(
                 f"{project.role} may not give these rights: {error}. Let the owner of the tables or a DBA run this in the"
-                f" database {project.connection['dbname']}:\n\n{table_rights.script(rights)}"
+                f" database {project.connection['dbname']}:\n\n{table_grants.script(rights)}"
             ) from None
         self.stdout.write("Workers may use the tables of the project.")
 
@@ -249,8 +256,8 @@ def _refuse_plain_table(at: dict[str, str]) -> None:
     with database_setup.administrator(at) as connection, suppress(psycopg.errors.InsufficientPrivilege):
         if install.awaits_adoption(connection.cursor()):
             raise CommandError(install.UNADOPTED)
-        if stand_in.is_there(connection.cursor()):
-            raise CommandError(stand_in.UNDONE)
+        if placeholder.is_there(connection.cursor()):
+            raise CommandError(placeholder.UNDONE)
 
 
 def _names(address: str | None, at: dict[str, str]) -> bool:

@@ -10,8 +10,8 @@ from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 from django.core.management.base import CommandError
 
-from fencewatch.workitems import environment
-from fencewatch.workitems.guards.safe_roles import require_safe_roles
+from fencewatch.workitems.conf import environment
+from fencewatch.workitems.db.guards.safe_roles import require_safe_roles
 from fencewatch.workitems.management.terminal import PlainCommand
 
 PATIENCE_SECONDS = 15.0  # for a watcher that was killed a moment ago
@@ -34,9 +34,9 @@ class Command(PlainCommand):
         )
 
     def handle(self, *args: Any, broker_url: str, **options: Any) -> None:
-        from fencewatch.workitems.shadow.lines import Lines
-        from fencewatch.workitems.shadow.record import Record, name_of
-        from fencewatch.workitems.shadow.watcher import Watcher
+        from fencewatch.workitems.onboarding.shadow.lines import Lines
+        from fencewatch.workitems.onboarding.shadow.record import Record, name_of
+        from fencewatch.workitems.onboarding.shadow.watcher import Watcher
 
         if "://" not in broker_url:
             raise CommandError("name the broker of the application, such as redis://cache:6379/0")

@@ -6,11 +6,11 @@ from django.core.management.base import CommandError
 from fencewatch.workitems.errors import BadJobType
 from fencewatch.workitems.jobs.job_type_table import STILL_A_TASK, Difference, difference, sync
 from fencewatch.workitems.jobs.registry import load
-from fencewatch.workitems.management.everywhere import DecidedInMain
-from fencewatch.workitems.project.host import NO_JOBS, job_modules
+from fencewatch.workitems.management.cross_shard import MainShardCommand
+from fencewatch.workitems.onboarding.project.host import NO_JOBS, job_modules
 
 
-class Command(DecidedInMain):
+class Command(MainShardCommand):
     help = "Copy the job types of the code to the job_type table. Until then, workers do not claim them."
 
     def add_arguments(self, parser: ArgumentParser) -> None:

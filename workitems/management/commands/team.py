@@ -6,12 +6,12 @@ from typing import Any
 from django.core.management.base import CommandError
 from django.db import connections
 
-from fencewatch.workitems.host_people import number_of
-from fencewatch.workitems.management.everywhere import DecidedInMain
-from fencewatch.workitems.tenancy import add_to_team, remove_from_team
+from fencewatch.workitems.accounts.host_users import number_of
+from fencewatch.workitems.db.tenancy import add_to_team, remove_from_team
+from fencewatch.workitems.management.cross_shard import MainShardCommand
 
 
-class Command(DecidedInMain):
+class Command(MainShardCommand):
     help = (
         "Add people to producer teams, or remove them (as the owner role). While all teams are empty, every approver"
         " can decide about payloads. After that, only the job type's team can."

@@ -6,11 +6,14 @@ from typing import Any
 from django.core.management.base import CommandError
 from django.db import IntegrityError, connections
 
+from fencewatch.workitems.cluster.sharding import joining, metadata_sync
+from fencewatch.workitems.db import shards
+from fencewatch.workitems.db.tenancy import label_tenant
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.identifiers import show
-from fencewatch.workitems.management import moving
+from fencewatch.workitems.management import tenant_move
 from fencewatch.workitems.management.arguments import new_name
-from fencewatch.workitems.management.everywhere import decided
+from fencewatch.workitems.management.cross_shard import decided
 from fencewatch.workitems.management.terminal import PlainCommand
 from fencewatch.workitems.operations.rotation import (
     RESOLVE_DAYS,
@@ -19,9 +22,7 @@ from fencewatch.workitems.operations.rotation import (
     rotate_tenant_key,
     rows_left,
 )
-from fencewatch.workitems.placement import courier, joining, reach
-from fencewatch.workitems.tenancy import label_tenant
-from fencewatch.workitems.times import duration_in
+from fencewatch.workitems.text.times import duration_in
 
 
 class Command(PlainCommand):
@@ -53,13 +54,13 @@ class Command(PlainCommand):
         )
         redigest_.add_argument("--batch", type=int, default=1_000, help="rows in one transaction (default: 1000)")
         retire.add_argument("version", type=int)
-        moving.add_verbs(verbs)
+        tenant_move.add_verbs(verbs)
 
     def handle(self, *args: Any, **options: Any) -> None:
         try:
             match options["verb"]:
                 case "add":
-                    to = options["to"] or reach.here()
+                    to = options["to"] or shards.current_shard()
                     with decided(self.stderr.write):
                         digest = joining.add_tenant(tenant_id=options["tenant_id"], label=options["label"], to=to)
                     self.stdout.write(f"added {show(digest, prefix='tn')}")
@@ -69,23 +70,23 @@ class Command(PlainCommand):
                             raise CommandError("there is no such tenant. `fencewatch tenant list` shows all.")
                     self.stdout.write("done")
                 case "rotate-key":
-                    with reach.inside(joining.home_of(options["tenant_id"])):
+                    with shards.on_shard(joining.home_of(options["tenant_id"])):
                         version = rotate_tenant_key(tenant_id=options["tenant_id"], reason=_reason(options))
                     self.stdout.write(
                         f"new items use key version {version}. `fencewatch tenant redigest` updates older ones"
                     )
                 case "redigest":
-                    with reach.inside(joining.home_of(options["tenant_id"])):
+                    with shards.on_shard(joining.home_of(options["tenant_id"])):
                         self._redigest(options)
                 case "retire-key":
-                    with reach.inside(joining.home_of(options["tenant_id"])):
+                    with shards.on_shard(joining.home_of(options["tenant_id"])):
                         self._retire(options)
                 case "list":
                     self._list()
                 case "move":
-                    moving.move(options, reason=_reason(options), say=self.stdout.write)
+                    tenant_move.move(options, reason=_reason(options), say=self.stdout.write)
                 case "recover":
-                    self.stdout.write(moving.recover(options, reason=_reason(options)))
+                    self.stdout.write(tenant_move.recover(options, reason=_reason(options)))
         except FencewatchError as error:
             raise CommandError(str(error)) from None
         except IntegrityError:
@@ -128,11 +129,11 @@ class Command(PlainCommand):
         self.stdout.write(f"key version {version} is deleted")
 
     def _list(self) -> None:
-        if not reach.are_several():
+        if not shards.is_sharded():
             for digest, label, versions, _, _ in _tenants():
                 self.stdout.write(f"{show(bytes(digest), prefix='tn')}  key {versions}  {label or '-'}")
             return
-        answers = reach.ask_each(_tenants, seconds=courier.SECONDS)
+        answers = shards.query_each(_tenants, seconds=metadata_sync.SECONDS)
         lines: dict[bytes, list[tuple[bool, int, str]]] = {}
         for name, tenants in answers.found.items():
             for digest, label, versions, lives_in, moves in tenants:
@@ -141,7 +142,7 @@ class Command(PlainCommand):
         for digest, said in lines.items():  # its own database knows best, and then the one that knows of most moves
             self.stdout.write(f"{show(digest, prefix='tn')}  {max(said)[2]}")
         if answers.missing:
-            self.stderr.write(courier.about(answers.missing))
+            self.stderr.write(metadata_sync.about(answers.missing))
 
 
 def _tenants() -> list[Any]:

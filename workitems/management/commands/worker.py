@@ -14,25 +14,27 @@ from django.core.management.base import CommandError
 from django.db import DatabaseError, connections
 
 from fencewatch.compat import commands
-from fencewatch.workitems import environment, options, trace_export
+from fencewatch.workitems.cluster.sharding import metadata_sync
+from fencewatch.workitems.conf import environment, options
+from fencewatch.workitems.db import shards
+from fencewatch.workitems.db.guards.safe_roles import require_safe_roles
 from fencewatch.workitems.errors import BadJobType, NotSetUp
-from fencewatch.workitems.guards.safe_roles import require_safe_roles
 from fencewatch.workitems.jobs import registry
+from fencewatch.workitems.jobs.api_checks import gaps, unproven_look_ups
 from fencewatch.workitems.jobs.definition import JobType
-from fencewatch.workitems.jobs.engine import Engine
 from fencewatch.workitems.jobs.job_type_table import STILL_A_TASK, sync
-from fencewatch.workitems.jobs.presence import Presence
 from fencewatch.workitems.jobs.watchdog import watchdog
-from fencewatch.workitems.jobs.worker import end_rescuers, rescue, start_rescuer, worker_name
-from fencewatch.workitems.management.duties import OF_WORKERS, PACKAGES, Duties
-from fencewatch.workitems.management.each_database import run_in_each, served
-from fencewatch.workitems.management.everywhere import give_up_owner
-from fencewatch.workitems.management.files import bad_files
+from fencewatch.workitems.maintenance.config_files import bad_files
+from fencewatch.workitems.maintenance.leader_election import Turn
+from fencewatch.workitems.maintenance.per_shard import run_in_each, served
+from fencewatch.workitems.maintenance.scheduler import OF_WORKERS, PACKAGES, Scheduler
+from fencewatch.workitems.management.cross_shard import give_up_owner
 from fencewatch.workitems.management.terminal import PlainCommand
-from fencewatch.workitems.management.turns import Turn
-from fencewatch.workitems.placement import courier, reach
-from fencewatch.workitems.project.host import NO_JOBS, job_modules
-from fencewatch.workitems.readiness.gaps import gaps, unproven_look_ups
+from fencewatch.workitems.onboarding.project.host import NO_JOBS, job_modules
+from fencewatch.workitems.telemetry import export as trace_export
+from fencewatch.workitems.worker.engine import Engine
+from fencewatch.workitems.worker.presence import Presence
+from fencewatch.workitems.worker.runner import end_rescuers, rescue, start_rescuer, worker_name
 
 NEEDS = {
     "FENCEWATCH_WORKER_DATABASE_URL": "workers claim items with it",
@@ -103,7 +105,7 @@ class Command(PlainCommand):
         # Reconciles need the code of a job type, so only workers with the same job types stand in for each other.
         known = " ".join(sorted(f"{job.name}/{job.fingerprint}" for job in jobs))
         name, turn = worker_name(), Turn(f"worker/{hashlib.sha256(known.encode()).hexdigest()[:16]}")
-        duties = Duties(PACKAGES if options.is_own_project() else OF_WORKERS, are_mine=turn.is_mine)
+        duties = Scheduler(PACKAGES if options.is_own_project() else OF_WORKERS, are_mine=turn.is_mine)
         presence = Presence(name, jobs, slots=concurrency)
         engine = Engine(jobs, concurrency=concurrency, worker=name, overdue=start_rescuer, presence=presence)
 
@@ -142,19 +144,19 @@ class Command(PlainCommand):
 
     def _sync(self, job_types: Mapping[str, JobType]) -> None:
         """Tell the database of new and changed jobs, and give up the role that may do so."""
-        if not reach.are_several():
+        if not shards.is_sharded():
             self._write(job_types)
         elif job_types:
             # A worker also starts while main is away. It then claims the job types that have not changed.
-            faults = courier.survey(role="keeper", among=[reach.MAIN])[1]
+            faults = metadata_sync.survey(role="keeper", among=[shards.MAIN])[1]
             if faults:
                 self.stderr.write(
-                    f"{courier.about(faults)} If jobs have changed, then run `fencewatch sync_job_types`."
+                    f"{metadata_sync.about(faults)} If jobs have changed, then run `fencewatch sync_job_types`."
                 )
             else:
-                with reach.inside(reach.MAIN):
+                with shards.on_shard(shards.MAIN):
                     self._write(job_types)
-                courier.sync(role="keeper", seconds=3)
+                metadata_sync.sync(role="keeper", seconds=3)
         give_up_owner()
 
     def _write(self, job_types: Mapping[str, JobType]) -> None:

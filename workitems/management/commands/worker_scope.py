@@ -6,12 +6,12 @@ from typing import Any
 from django.core.management.base import CommandError
 from django.db import IntegrityError, connections
 
+from fencewatch.workitems.db.tenancy import allow_worker, withdraw_worker
 from fencewatch.workitems.identifiers import show
-from fencewatch.workitems.management.everywhere import DecidedInMain
-from fencewatch.workitems.tenancy import allow_worker, withdraw_worker
+from fencewatch.workitems.management.cross_shard import MainShardCommand
 
 
-class Command(DecidedInMain):
+class Command(MainShardCommand):
     help = (
         "Choose the tenants for the workers of a database role (as the owner role). fencewatch_worker sees all tenants."
         " Its member roles see only the tenants that you allow."

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 
 from django.db import connections
 
-from fencewatch.workitems.audit_context import audit_context
+from fencewatch.workitems.db.audit_context import audit_context
 from fencewatch.workitems.errors import FencewatchError, UnknownTenant
 from fencewatch.workitems.identifiers import check_tenant_id, is_storable
 

@@ -12,7 +12,7 @@ ID_HEADER, TIMESTAMP_HEADER, SIGNATURE_HEADER = "webhook-id", "webhook-timestamp
 TOLERANCE_SECONDS = 300
 """The largest difference between a request's timestamp and this server's clock."""
 
-MOST_SIGNATURES = 16
+MAX_SIGNATURES = 16
 _SCHEME = "v1,"
 # Full stops separate the signed parts. With a full stop inside a part, two different requests could have the same
 # signature.
@@ -43,5 +43,5 @@ def is_signed(*, key: bytes, message_id: str, timestamp: str, body: bytes, signa
     differ.
     """
     expected = sign(key=key, message_id=message_id, timestamp=timestamp, body=body).encode()
-    given = [signature.encode(errors="replace") for signature in signatures.split(" ")[:MOST_SIGNATURES]]
+    given = [signature.encode(errors="replace") for signature in signatures.split(" ")[:MAX_SIGNATURES]]
     return any(hmac.compare_digest(expected, signature) for signature in given)

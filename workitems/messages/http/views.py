@@ -17,16 +17,16 @@ from django.db import DatabaseError, InterfaceError, connections
 from django.http import HttpRequest, HttpResponseBase, JsonResponse
 from django.utils import timezone
 
-from fencewatch.workitems.faults import quarantined_because
+from fencewatch.workitems.db import shards
 from fencewatch.workitems.identifiers import OPERATION_ID_BYTES, OPERATION_ID_CHARS, full, show
-from fencewatch.workitems.jobs.json_faults import first_fault
 from fencewatch.workitems.jobs.payloads import LIMIT_DEPTH
-from fencewatch.workitems.messages.http import homes, producers, signatures
+from fencewatch.workitems.jobs.payloads.explanations import quarantined_because
+from fencewatch.workitems.jobs.payloads.json_errors import first_fault
+from fencewatch.workitems.messages.http import producers, shard_lookup, signatures
 from fencewatch.workitems.messages.http.producers import Producer
 from fencewatch.workitems.messages.http.request_body import CutShort, TooLarge, read_body
 from fencewatch.workitems.messages.intake import Outcome, Received, Result, Unavailable, store_messages
 from fencewatch.workitems.messages.message import LIMIT_BYTES
-from fencewatch.workitems.placement import reach
 from fencewatch.workitems.states import State
 
 RETRY_SECONDS = 5
@@ -90,7 +90,7 @@ def _take(request: HttpRequest, body: bytes) -> JsonResponse:
         traceparent=request.headers.get("traceparent"),
     )
     store = partial(store_messages, [received], source=f"http:{producer.producer_id}")
-    (result,) = homes.at(home, store) if reach.are_several() else store()
+    (result,) = shard_lookup.at(home, store) if shards.is_sharded() else store()
     return _answer_with(result, body)
 
 
@@ -101,7 +101,7 @@ def _serve(request: HttpRequest, answer: Callable[[HttpRequest, bytes], JsonResp
         body = _body(request)
         _require_https(request)
         _require_json(request)
-        return homes.after_hand_over(partial(answer, request, body))
+        return shard_lookup.after_hand_over(partial(answer, request, body))
     except Refused as refused:
         return _answer(refused.status, refused.headers, outcome="refused", reason=refused.reason, detail=refused.detail)
     except Unavailable:
@@ -196,7 +196,7 @@ def _unproven(reason: str, detail: str) -> Refused:
 
 def _producer_of(token: str) -> tuple[Producer | None, str]:
     try:
-        return homes.find(token) if reach.are_several() else (producers.producer_of(token), reach.MAIN)
+        return shard_lookup.find(token) if shards.is_sharded() else (producers.producer_of(token), shards.MAIN)
     except (DatabaseError, InterfaceError):
         with suppress(Exception):
             connections["intake"].close()

@@ -13,7 +13,7 @@ from typing import Any
 import amqp
 import kombu
 
-from fencewatch.workitems.brokers import Connection, kind_of
+from fencewatch.workitems.conf.brokers import Connection, kind_of
 from fencewatch.workitems.messages import quorum_queues
 from fencewatch.workitems.messages.configuration import Source
 from fencewatch.workitems.messages.sources import Delivery, SourceUnreachable

@@ -18,7 +18,7 @@ from redis.backoff import NoBackoff
 from redis.exceptions import ClusterCrossSlotError, MovedError, NoPermissionError
 from redis.retry import Retry
 
-from fencewatch.workitems.brokers import kind_of
+from fencewatch.workitems.conf.brokers import kind_of
 from fencewatch.workitems.messages.configuration import BadConfiguration, Source
 from fencewatch.workitems.messages.nodes import at_host
 from fencewatch.workitems.messages.sources import Delivery, SourceUnreachable

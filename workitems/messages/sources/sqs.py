@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-MOST_AT_ONCE = 10  # the limit of SQS for one request
+MAX_AT_ONCE = 10  # the limit of SQS for one request
 LONGEST_WAIT_SECONDS = 20
 CONNECT_SECONDS, READ_SECONDS = 5.0, 30.0
 
@@ -61,7 +61,7 @@ class SQSQueue:
         with self._reached():
             answer = self._client.receive_message(
                 QueueUrl=self._url,
-                MaxNumberOfMessages=min(limit, MOST_AT_ONCE),
+                MaxNumberOfMessages=min(limit, MAX_AT_ONCE),
                 WaitTimeSeconds=min(max(round(seconds), 1), LONGEST_WAIT_SECONDS),
                 MessageSystemAttributeNames=["ApproximateReceiveCount"],
                 MessageAttributeNames=["traceparent"],
@@ -81,10 +81,10 @@ class SQSQueue:
 
         A message that is not deleted is delivered again, and that is a replay.
         """
-        for start in range(0, len(deliveries), MOST_AT_ONCE):
+        for start in range(0, len(deliveries), MAX_AT_ONCE):
             entries: list[Any] = [
                 {"Id": str(place), "ReceiptHandle": delivery.handle}
-                for place, delivery in enumerate(deliveries[start : start + MOST_AT_ONCE])
+                for place, delivery in enumerate(deliveries[start : start + MAX_AT_ONCE])
             ]
             failed = self._delete(entries)
             if again := [entries[int(failure["Id"])] for failure in failed if not failure["SenderFault"]]:

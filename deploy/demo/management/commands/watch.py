@@ -7,9 +7,9 @@ from django.core.management.base import CommandError
 from fencewatch.demo.servers import ServerFailed
 from fencewatch.demo.watching import people_of, watch
 from fencewatch.workitems.management.terminal import PlainCommand
-from fencewatch.workitems.times import duration_in
-from fencewatch.workitems.watch.source import CannotWatch, address_of
-from fencewatch.workitems.watch.table import names_of
+from fencewatch.workitems.onboarding.watch.source import CannotWatch, address_of
+from fencewatch.workitems.onboarding.watch.table import names_of
+from fencewatch.workitems.text.times import duration_in
 
 YEAR_SECONDS = 365 * 24 * 60 * 60
 

@@ -7,16 +7,16 @@ from collections.abc import Callable, Iterable
 from django.db import InterfaceError, OperationalError
 
 from fencewatch.compat.protocol import claim_batch, extend_waiting, release_many
-from fencewatch.workitems import traces
 from fencewatch.workitems.errors import OwnershipLost
 from fencewatch.workitems.jobs import job_type_table
-from fencewatch.workitems.jobs.attempt import Ended, carry_out
 from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.jobs.stores import PayloadStore, payload_store
 from fencewatch.workitems.jobs.work import Work
-from fencewatch.workitems.jobs.worker import Ran, never, worker_name
 from fencewatch.workitems.protocol import Claim, Verb, Write
 from fencewatch.workitems.states import Target
+from fencewatch.workitems.telemetry import traces
+from fencewatch.workitems.worker.attempt import ClaimOutcome, carry_out
+from fencewatch.workitems.worker.runner import Ran, never, worker_name
 
 log = logging.getLogger(__name__)
 
@@ -44,7 +44,7 @@ def run_batch(
         try:
             take_turn(work, in_batch=True)
         except OwnershipLost:
-            ended = Ended.LOST
+            ended = ClaimOutcome.LOST
         else:
             ended = carry_out(work)
         traces.end(work, ended)
@@ -106,6 +106,6 @@ class Waiting:
         claims, self._deadlines = list(self._deadlines), {}
         states = release_many(claims, waiting=True, using=self._using)
         return [
-            Ran(claim=claim, ended=Ended.RELEASED if state else Ended.LOST)
+            Ran(claim=claim, ended=ClaimOutcome.RELEASED if state else ClaimOutcome.LOST)
             for claim, state in zip(claims, states, strict=True)
         ]

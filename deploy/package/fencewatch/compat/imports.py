@@ -6,40 +6,36 @@ The two folders call `alias` when they are imported by their old names. Until th
 import os
 import sys
 from collections.abc import Sequence
-from importlib import import_module
-from importlib.abc import Loader, MetaPathFinder
+from importlib.abc import MetaPathFinder
 from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
 from importlib.util import find_spec
 from types import ModuleType
 
 from fencewatch.compat import names, warn
 from fencewatch.compat.clashes import CLASHES
-
-
-def _moved(old: str, new: str, same: str = "", **renamed: str) -> dict[str, str]:
-    pairs = {name: name for name in same.split()} | renamed
-    return {f"{old}.{name}": f"{new}.{now}" for name, now in pairs.items()}
-
+from fencewatch.compat.moved import AliasLoader, current, register, table
 
 MOVED = {
     "workitems.jobs.agreement": "workitems.jobs.job_type_table",
     "workitems.protocol.refused": "workitems.protocol.refusals",
-    "workitems.said": "workitems.audit_context",
+    "workitems.said": "workitems.db.audit_context",
     "workitems.messages.places": "workitems.messages.configuration",
-    **_moved("workitems.messages", "workitems.messages.http", "producers signatures"),
-    **_moved("workitems.oversight", "workitems.audit", "checkpoints entries exports proofs publication tasks"),
-    **_moved("workitems.oversight", "workitems.audit", audit="seals", keys="signing_keys", notes="signed_notes"),
-    **_moved("workitems.oversight", "workitems.notices", "channels", notices="notifier"),
-    **_moved("workitems.oversight", "workitems.queries", "cursors figures find inbox item lists rows scope"),
-    **_moved("workitems.oversight", "workitems.queries", looks="payload_checks", outcomes="late_outcomes"),
-    **_moved("workitems.oversight", "workitems.queries", requests="second_person", runs="reconcile_runs"),
-    **_moved("dashboard", "dashboard.pages", "action_forms actions audit audit_forms inbox item_page job_types"),
-    **_moved("dashboard", "dashboard.pages", "middleware views", approvals="second_person", archive="audit_export"),
-    **_moved("dashboard", "dashboard.pages", forms="work_filters", tables="work_table"),
-    **_moved("dashboard", "dashboard.people", "access tokens"),
-    **_moved("dashboard", "dashboard.processes", "logs", consumer="celery_consumer"),
-    **_moved("dashboard", "workitems", "environment", absent="no_database", checks="guards.safe_roles"),
-    **_moved("dashboard", "workitems.messages.http", "request_body", intake="views", intake_urls="urls"),
+    **table("workitems.messages", "workitems.messages.http", "producers signatures"),
+    **table("workitems.oversight", "workitems.audit", "checkpoints entries exports proofs publication tasks"),
+    **table("workitems.oversight", "workitems.audit", audit="seals", keys="signing_keys", notes="signed_notes"),
+    **table("workitems.oversight", "workitems.alerting.notifications", "channels", notices="notifier"),
+    **table("workitems.oversight", "workitems.queries", "cursors find inbox item lists rows scope", figures="overview"),
+    **table("workitems.oversight", "workitems.queries", looks="payload_checks", outcomes="late_outcomes"),
+    **table("workitems.oversight", "workitems.queries", requests="approval_requests", runs="reconcile_runs"),
+    **table("dashboard", "dashboard.pages", **{name: f"{name}.views" for name in ("approvals", "inbox", "job_types")}),
+    **table("dashboard", "dashboard.pages.audit", audit="views", audit_forms="forms", archive="export"),
+    **table("dashboard", "dashboard.pages.common", "action_forms"),
+    **table("dashboard", "dashboard.pages.work", "actions item_page views", forms="filters", tables="table"),
+    **table("dashboard", "dashboard.people", "access tokens"),
+    **table("dashboard", "dashboard.processes", "logs", consumer="celery_consumer"),
+    **table("dashboard", "workitems.conf", "environment", absent="no_database"),
+    **table("dashboard", "workitems.messages.http", "request_body", intake="views", intake_urls="urls"),
+    "dashboard.checks": "workitems.db.guards.safe_roles",
     "dashboard.printed": "dashboard.management.item_output",
     "dashboard.demo": "demo",
     "dashboard.servers": "demo.servers",
@@ -58,18 +54,11 @@ def alias(package: str) -> None:
         sys.meta_path.insert(0, _FINDER)
         for name in [name for name in _EXTENDED if name in sys.modules]:
             _extend(sys.modules[name])
-    _register(package, f"fencewatch.{package}")
-
-
-def _register(old: str, new: str) -> None:
-    sys.modules[old] = import_module(new)
-    # Python stores each submodule that it imports in its package. That would replace the function `protocol.enqueue`.
-    for name in [name for name in tuple(sys.modules) if name.startswith(f"{new}.")]:
-        sys.modules.setdefault(old + name.removeprefix(new), sys.modules[name])
+    register(package, f"fencewatch.{package}")
 
 
 def _extend(module: ModuleType) -> None:
-    key = module.__name__.removeprefix("fencewatch.")
+    key = _EXTENDED[module.__name__]
     if key in names.NAMES:
         names.restore(module.__name__)
     if key in CLASHES:
@@ -93,17 +82,9 @@ class _Finder(MetaPathFinder):
             return ModuleSpec(name, None, is_package=True)
         if old in MOVED:
             warn(f"import {old}", f"fencewatch.{MOVED[old]}", in_code=True)
-            return ModuleSpec(name, _AliasLoader(f"fencewatch.{MOVED[old]}"))
+            return ModuleSpec(name, AliasLoader(f"fencewatch.{MOVED[old]}"))
         new = f"{sys.modules[parent].__name__}.{child}"
-        return ModuleSpec(name, _AliasLoader(new)) if new != name and find_spec(new) else None
-
-
-class _AliasLoader(Loader):
-    def __init__(self, new: str) -> None:
-        self._new = new
-
-    def exec_module(self, module: ModuleType) -> None:
-        _register(module.__name__, self._new)  # an import returns what it finds in sys.modules afterwards
+        return ModuleSpec(name, AliasLoader(new)) if new != name and find_spec(new) else None
 
 
 class _ExtendingLoader(SourceFileLoader):
@@ -112,5 +93,5 @@ class _ExtendingLoader(SourceFileLoader):
         _extend(module)
 
 
-_EXTENDED = {f"fencewatch.{name}" for name in (*names.NAMES, *CLASHES)}
+_EXTENDED = {current(f"fencewatch.{name}"): name for name in (*names.NAMES, *CLASHES)}
 _FINDER = _Finder()

@@ -7,6 +7,7 @@ from pkgutil import resolve_name
 from typing import Any
 
 from fencewatch.compat import warn
+from fencewatch.compat.moved import current
 
 _SEND = "protocol.send([Write(…), …])"
 _MANY = {
@@ -30,22 +31,22 @@ NAMES: dict[str, dict[str, str | tuple[str, str]]] = {
     "workitems.jobs.worker": {
         "run_batch": ("compat.batches:run_batch", "worker.work_until_idle"),
         "Waiting": ("compat.batches:Waiting", "worker.work_until_idle"),
-        "see_to": "workitems.jobs.attempt:carry_out",
+        "see_to": "workitems.worker.attempt:carry_out",
     },
-    "workitems.jobs.tasks": {"look_on_commit": "workitems.jobs.tasks:check_on_commit"},
+    "workitems.jobs.tasks": {"look_on_commit": "workitems.worker.tasks:check_on_commit"},
     "workitems.jobs.stores": {name: f"workitems.jobs.s3_payloads:{name}" for name in ("S3Payloads", "key_of", "s3")},
-    "workitems.jobs.payloads": {name: f"workitems.jobs.validator:{name}" for name in ("VALIDATOR", "FORMATS")},
+    "workitems.jobs.payloads": {name: f"workitems.jobs.payloads.validator:{name}" for name in ("VALIDATOR", "FORMATS")},
     "workitems.jobs.checker": {
-        "Look": "workitems.jobs.checker:TakenCheck",
-        "see_to": "workitems.jobs.checker:carry_out",
+        "Look": "workitems.worker.payload_checker:TakenCheck",
+        "see_to": "workitems.worker.payload_checker:carry_out",
     },
-    "workitems.jobs.reconciler": {"see_to": "workitems.jobs.reconciler:carry_out"},
+    "workitems.jobs.reconciler": {"see_to": "workitems.worker.reconciler:carry_out"},
     "workitems.states": {
         "HONEST_CLAIM": "workitems.states:DUPLICATE_RISK",
-        "QUARANTINE_REASON": ("workitems.faults:_REASONS", "the functions of fencewatch.workitems.faults"),
+        "QUARANTINE_REASON": ("workitems.jobs.payloads.explanations:_REASONS", "the module jobs.payloads.explanations"),
         "TAKES_TWO": "workitems.verbs:TAKES_TWO",
     },
-    "workitems.guards.safe_roles": {"require_bound_roles": "workitems.guards.safe_roles:require_safe_roles"},
+    "workitems.guards.safe_roles": {"require_bound_roles": "workitems.db.guards.safe_roles:require_safe_roles"},
     "dashboard": {"VERSION": ":__version__"},
 }
 """By module and old name: where the object is now, below `fencewatch`; and what to use, if not that object."""
@@ -53,7 +54,8 @@ NAMES: dict[str, dict[str, str | tuple[str, str]]] = {
 
 def restore(module_name: str) -> None:
     """Let a module of the package `fencewatch` answer to its old names."""
-    module, key = sys.modules[module_name], module_name.removeprefix("fencewatch.")
+    module = sys.modules[module_name]
+    key = next(old for old in NAMES if current(f"fencewatch.{old}") == module_name)
     vars(module)["__getattr__"] = partial(_find, key)
     for name in NAMES[key]:
         owner, _, method = name.rpartition(".")

@@ -11,20 +11,23 @@ from django.http import HttpRequest, HttpResponseBase, QueryDict
 from django.urls import URLPattern, path, reverse
 
 from fencewatch.compat import warn
-from fencewatch.dashboard.pages import actions, inbox, new_batch, second_person
-from fencewatch.dashboard.pages.action_forms import _signature, read_token, request_subject, seen_by, texts_of
-from fencewatch.dashboard.pages.frame import missing, page
+from fencewatch.dashboard.pages.approvals import views as second_person
+from fencewatch.dashboard.pages.batches import create as new_batch
+from fencewatch.dashboard.pages.common.action_forms import _signature, read_token, request_subject, seen_by, texts_of
+from fencewatch.dashboard.pages.common.rendering import missing, page
+from fencewatch.dashboard.pages.inbox import views as inbox
+from fencewatch.dashboard.pages.work import actions
 from fencewatch.dashboard.people.access import operator_context
-from fencewatch.workitems.jobs.tasks import ask_on_commit, check_on_commit, wake_on_commit
 from fencewatch.workitems.operations import approvals
-from fencewatch.workitems.operations.actions import Acted, Seen
-from fencewatch.workitems.operations.press import request_agreement, use
-from fencewatch.workitems.operations.sentences import why
+from fencewatch.workitems.operations.actions import ActionResult, ExpectedState
+from fencewatch.workitems.operations.messages import refusal_message
+from fencewatch.workitems.operations.perform import perform_action, request_agreement
 from fencewatch.workitems.queries.find import current
 from fencewatch.workitems.queries.inbox import SHOWN
+from fencewatch.workitems.worker.tasks import ask_on_commit, check_on_commit, wake_on_commit
 
 type View = Callable[..., HttpResponseBase]
-type Act = Callable[[Any, str, int, UUID], Acted]  # takes a person, the key and fence of one tick, and its token
+type Act = Callable[[Any, str, int, UUID], ActionResult]  # takes a person, the key and fence of one tick, and its token
 
 FILTERS = {"lying": "without_progress"}
 """The new name of each filter of `/work/`."""
@@ -62,7 +65,7 @@ def _decide(request: HttpRequest, decision: str) -> HttpResponseBase:
     if len(ticks) < 2 or form is None:
         return second_person.decide(request, decision)
 
-    def act(person: Any, key: str, fence: int, token: UUID) -> Acted:
+    def act(person: Any, key: str, fence: int, token: UUID) -> ActionResult:
         return approvals.decide(UUID(key), decision, reason=texts_of(request.POST)["reason"], token=token)
 
     return _each(request, ticks, act, form=form, then=reverse("requests"))
@@ -80,10 +83,10 @@ def _group(request: HttpRequest, verb: str) -> HttpResponseBase:
         _change_form(request, verb=verb, of="group")
         return new_batch.new(request)
 
-    def act(person: Any, key: str, fence: int, token: UUID) -> Acted:
+    def act(person: Any, key: str, fence: int, token: UUID) -> ActionResult:
         state, digest = "queued" if group.first_run else "quarantined", bytes.fromhex(key)
-        seen = Seen(state=state, fence=fence, reason=texts_of(request.POST)["reason"], token=token)
-        return (request_agreement if asks else use)(verb, current(person.scope, digest) or digest, seen)
+        seen = ExpectedState(state=state, fence=fence, reason=texts_of(request.POST)["reason"], token=token)
+        return (request_agreement if asks else perform_action)(verb, current(person.scope, digest) or digest, seen)
 
     return _each(request, ticks, act, form=form, then=f"{reverse('group')}?{query}")
 
@@ -95,7 +98,7 @@ def _each(request: Any, ticks: dict[str, int], act: Act, *, form: UUID, then: st
         with operator_context(request.user.pk, username=request.user.get_username(), writes=True) as person:
             answers.append(act(person, key, fence, uuid5(form, f"{key}:{fence}")))
     others = [answer for answer in answers if answer.outcome != "applied"]
-    reasons = " ".join(dict.fromkeys(why(answer.because) for answer in others))
+    reasons = " ".join(dict.fromkeys(refusal_message(answer.because) for answer in others))
     if all(answer.because in ("no_such_item", "no_such_request") for answer in answers):
         return missing(request)
     if others == answers:

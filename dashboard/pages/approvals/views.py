@@ -1,0 +1,182 @@
+"""The page "Requests": decisions that wait for a second person, and what a second person decided in the last days."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from typing import Any
+from uuid import UUID
+
+from django.http import HttpResponse
+from django.urls import reverse
+from django.views.decorators.http import require_safe
+
+from fencewatch.dashboard.pages.common.action_forms import (
+    ActForm,
+    form_done,
+    lost_texts,
+    read_token,
+    texts_of,
+    token_for,
+    wrong_field,
+)
+from fencewatch.dashboard.pages.common.known_filters import accepts_filters
+from fencewatch.dashboard.pages.common.rendering import live, missing, page
+from fencewatch.dashboard.pages.work.actions import SeeOther, status_of
+from fencewatch.dashboard.people.access import PersonRequest, operator_view
+from fencewatch.dashboard.people.names import names_of
+from fencewatch.dashboard.routing.actions import post_only
+from fencewatch.dashboard.routing.shards import address_in
+from fencewatch.dashboard.sharding.fan_out import Parts, fans_out
+from fencewatch.workitems.db import shards
+from fencewatch.workitems.operations import approvals
+from fencewatch.workitems.operations.actions import ActionResult
+from fencewatch.workitems.operations.messages import refusal_message
+from fencewatch.workitems.queries.approval_requests import Request, RequestDecision, answers_to
+from fencewatch.workitems.queries.approval_requests import requests as read_requests
+from fencewatch.workitems.queries.batches import asked
+from fencewatch.workitems.queries.reading import stamp_of
+from fencewatch.workitems.queries.rows import Row, rows_of
+from fencewatch.workitems.retention.kept import erasures_asked
+from fencewatch.workitems.verbs import VERBS
+from fencewatch.workitems.verbs.row import Verb
+from fencewatch.workitems.worker.tasks import ask_on_commit, wake_on_commit
+
+
+@dataclass(frozen=True, kw_only=True)
+class Card:
+    """One request, with the forms that decide about it."""
+
+    request: Request
+    item: Row | None
+    answers: Sequence[RequestDecision]
+    verb: Verb
+    why_not: str  # why this person may not decide
+    forms: tuple[ActForm, ...]
+
+
+@post_only
+@operator_view
+def decide(request: PersonRequest, decision: str) -> HttpResponse:
+    """Agree to a request, decline it or withdraw it."""
+    of, texts = request.POST.get("of", "")[:36], texts_of(request.POST)
+    token = read_token(
+        request.POST.get("token", ""),
+        user_id=request.person.user_id,
+        verb=decision,
+        subject=of,
+        state="",
+        fence=None,
+    )
+    request_id = _uuid(of)
+    if request_id is None:
+        return missing(request)
+    answer = approvals.decide(request_id, decision, reason=texts["reason"], token=token)
+    if answer.because == "no_such_request":
+        return missing(request)
+    if answer.outcome == "applied":
+        wake_on_commit(using="default")
+        ask_on_commit()
+        return SeeOther(f"{reverse('requests')}?did={token}")
+    context, _ = _context(request, tried=(of, decision), answer=answer, given=texts)
+    forms = [form for part in ("yours", "asked") for card in context[part] for form in card.forms]
+    context |= {"answer": answer, "because": refusal_message(answer.because), "tried": VERBS[decision].button}
+    context |= {"typed": lost_texts(texts, forms), "live_url": reverse("requests")}
+    return page(request, "requests", context, status=status_of(answer))
+
+
+def _uuid(text: str) -> UUID | None:
+    try:
+        return UUID(text)
+    except ValueError:
+        return None
+
+
+def _context(
+    request: PersonRequest,
+    *,
+    tried: tuple[str, str] | None = None,
+    answer: ActionResult | None = None,
+    given: dict[str, str] | None = None,
+) -> tuple[dict[str, Any], str]:
+    found = read_requests(request.person.scope)
+    digests = [bytes.fromhex(waiting.full) for waiting in found.waiting]
+    items = {row.full: row for row in rows_of(digests, at=found.at)}
+    answers = answers_to(found.waiting)
+
+    def form(card_id: str, decision: str) -> ActForm:
+        is_tried = tried == (card_id, decision)
+        return ActForm(
+            verb=VERBS[decision],
+            token=token_for(request.person.user_id, decision, card_id, "", None),
+            reasons=VERBS[decision].reasons,
+            is_open=is_tried,
+            fault=refusal_message(answer.because) if answer and is_tried else "",
+            wrong=wrong_field(answer.because) if answer else "",
+            given=(given or {}) if is_tried else {},
+            url=address_in(shards.shown_name(), "decide", decision),
+        )
+
+    def card(of: Request) -> Card:
+        decisions: Sequence[str] = ("agree", "decline") if of.is_yours_to_decide else ()
+        if of.waits and of.refusal == "own_request":
+            decisions = ("withdraw",)
+        return Card(
+            request=of,
+            item=items.get(of.full),
+            answers=answers[of.request_id],
+            verb=VERBS[of.verb],
+            why_not=refusal_message(of.refusal),
+            forms=tuple(form(str(of.request_id), decision) for decision in decisions),
+        )
+
+    did = form_done(request, verb__in=approvals.DECISIONS)
+    did_item = next(iter(rows_of([bytes(did.op_digest)], at=found.at)), None) if did and did.op_digest else None
+    people = [did_item.facts.held_by if did_item else None]
+    people += [person for each in (*found.waiting, *found.decided) for person in (each.requested_by, each.ended_by)]
+    batches = asked()
+    erasures = erasures_asked()
+    people += [batch.made_by for batch in batches] + [erasure.made_by for erasure in erasures]
+    labels = request.person.labels(erasure.tenant_digest for erasure in erasures)
+    context = {
+        "requests": found,
+        "batches": batches,
+        "erasures": [(erasure, labels.get(bytes(erasure.tenant_digest), "a tenant")) for erasure in erasures],
+        "at": found.at,
+        "yours": [card(of) for of in found.yours],
+        "asked": [card(of) for of in found.asked],
+        "others": [card(of) for of in found.others],
+        "decided": found.decided,
+        "names": names_of(people),
+        "did": did,
+        "did_item": did_item,
+    }
+    return context, stamp_of(
+        found.at, found.stamp, [batch.batch_id for batch in batches], [one.erasure_id for one in erasures]
+    )
+
+
+@require_safe
+@fans_out(_context)
+@accepts_filters("did")
+def requests(request: PersonRequest, parts: Parts[tuple[dict[str, Any], str]]) -> HttpResponse:
+    """All requests that wait."""
+    contexts, stamps = zip(*parts.values(), strict=True)
+    context = _merged(contexts)
+    return live(request, "requests", context, stamp=stamp_of(context["at"], stamps))
+
+
+def _merged(contexts: Sequence[dict[str, Any]]) -> dict[str, Any]:
+    def of_all(name: str) -> list[Any]:
+        return [line for one in contexts for line in one[name]]
+
+    found = [one["requests"] for one in contexts]
+    waiting = tuple(request for one in found for request in one.waiting)
+    cards = ("yours", "asked", "others")
+    return next((one for one in contexts if one["did"]), contexts[0]) | {
+        **{name: sorted(of_all(name), key=lambda card: card.request.requested_at) for name in cards},
+        "requests": replace(found[0], waiting=waiting, cut=any(one.cut for one in found)),
+        "batches": sorted(of_all("batches"), key=lambda batch: batch.started_at),
+        "erasures": of_all("erasures"),
+        "decided": sorted(of_all("decided"), key=lambda one: one.ended_at or one.requested_at, reverse=True),
+        "names": {number: name for one in contexts for number, name in one["names"].items()},
+        "at": max(one.at for one in found),
+    }

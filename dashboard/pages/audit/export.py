@@ -1,0 +1,209 @@
+"""An export of the audit log, as a streamed ZIP file: entries, seals, a manifest, and the script that checks them.
+
+Only one part is in memory at a time. Each part is read in its own signed context, because a context lasts only 30
+seconds. The manifest comes last, because it contains the hashes of the files.
+"""
+
+import hashlib
+import json
+import threading
+import zipfile
+from collections.abc import Generator, Iterator
+from contextlib import closing, contextmanager
+from typing import Any
+
+from django.conf import settings
+
+from fencewatch.dashboard.people.access import operator_context
+from fencewatch.dashboard.people.names import names_of
+from fencewatch.workitems.audit import exports
+from fencewatch.workitems.audit.entries import EntryFilters, keys, position_of, rows_of
+from fencewatch.workitems.audit.exports import Export
+from fencewatch.workitems.audit.proofs import restores, sealed
+from fencewatch.workitems.db import shards
+
+ENTRIES_AT_A_TIME = 500
+SEALS_AT_A_TIME = 5_000
+CHECKER = "check_audit.py"
+EXPORTS_AT_ONCE = 2  # in each process, because each export occupies a thread until it is sent
+
+_slots = threading.BoundedSemaphore(EXPORTS_AT_ONCE)
+
+
+class Slot:
+    """The right to run one of the exports at once. It ends when this object is deleted, however the export ended."""
+
+    def __del__(self) -> None:
+        _slots.release()
+
+
+def take_slot() -> Slot | None:
+    """A slot for one more export, or None if too many run."""
+    return Slot() if _slots.acquire(blocking=False) else None
+
+
+class ExportFile:
+    """One export. Iterate over it once to get its bytes. `close` ends it early, which is logged, too."""
+
+    def __init__(
+        self,
+        export: Export,
+        filters: EntryFilters,
+        *,
+        form: str,
+        reason: str,
+        user_id: int,
+        username: str,
+        slot: Slot,
+    ) -> None:
+        self._slot: Slot | None = slot
+        self._export, self._filters, self._form, self._reason = export, filters, form, reason
+        self._user_id, self._username = user_id, username
+        self._database = shards.current_shard()  # for `close`, which comes after the request has left it
+        self._rows = 0
+        self._first_seal: int | None = None
+        self._files: dict[str, dict[str, Any]] = {}
+        self._sink = _Sink()
+        self._zip = zipfile.ZipFile(self._sink, "w", zipfile.ZIP_DEFLATED)  # type: ignore[call-overload]
+        self._digest = hashlib.sha256()
+        self._is_ended = False
+        self._stream = self._bytes()
+
+    def __iter__(self) -> Iterator[bytes]:
+        return self._stream
+
+    def close(self) -> None:
+        """The server calls this at the end, even if nothing was sent."""
+        self._stream.close()
+        self._end(whole=False)
+
+    def _bytes(self) -> Generator[bytes]:
+        """The bytes of the ZIP file. Its end is always logged: as complete only after the last byte was read."""
+        whole = False
+        try:
+            with closing(self._zip):
+                yield from self._write(f"entries.{self._form}", self._entries(), self._digest)
+                with self._context():
+                    published, note = exports.covering_checkpoint(self._export.up_to_seal)
+                    last = max(self._export.up_to_seal, published or 0)
+                    restored = [line for line in restores(using="default") if line["seal"] <= last]
+                first = min(last, published or last, self._first_seal or last, *(line["seal"] for line in restored))
+                previous: list[str] = []
+                yield from self._write("seals.jsonl", self._seals(first, last, previous), hashlib.sha256())
+                self._add("manifest.json", self._manifest(previous=previous[0], note=note, restored=restored))
+                self._add(CHECKER, (settings.ROOT / "workitems/audit" / CHECKER).read_bytes())
+            yield self._sink.take()
+            whole = True
+        finally:
+            self._end(whole=whole)
+
+    def _end(self, *, whole: bool) -> None:
+        self._slot = None
+        if self._is_ended:
+            return
+        with self._context(writes=True):
+            exports.end(self._export, rows=self._rows, sha256=self._digest.digest(), whole=whole)
+        self._is_ended = True
+
+    def _write(self, name: str, parts: Iterator[str], digest: Any) -> Iterator[bytes]:
+        size = 0
+        with self._zip.open(self._named(name), "w", force_zip64=True) as file:
+            for part in parts:
+                data = part.encode()
+                digest.update(data)
+                size += len(data)
+                file.write(data)
+                yield self._sink.take()
+        self._files[name] = {"sha256": digest.hexdigest(), "bytes": size}
+
+    def _entries(self) -> Iterator[str]:
+        if self._form == "csv":
+            yield exports.csv_headings()
+        position = None
+        while True:
+            with self._context():
+                exports.require_rights(self._export)
+                found = keys(
+                    self._export.scope,
+                    self._filters,
+                    position,
+                    take=ENTRIES_AT_A_TIME,
+                    ascending=True,
+                    up_to_seal=self._export.up_to_seal,
+                )
+                numbers = [number for _, number in found]
+                rows = rows_of(numbers) if self._form == "csv" else ()
+                names = names_of(row.actor for row in rows)
+                lines = sealed(numbers, using="default") if self._form == "jsonl" else []
+            seals = [*(row.seal_id for row in rows if row.seal_id), *(line["seal"] for line in lines)]
+            self._first_seal = min((*seals, *([self._first_seal] if self._first_seal else [])), default=None)
+            self._rows += len(found)
+            if found:
+                yield exports.as_csv(rows, names) if rows else exports.as_jsonl(lines)
+            if len(found) < ENTRIES_AT_A_TIME:
+                return
+            position = position_of(found[-1])
+
+    def _seals(self, first: int, last: int, previous: list[str]) -> Iterator[str]:
+        while True:
+            with self._context():
+                found = exports.seals(first, last, take=SEALS_AT_A_TIME)
+            if found and not previous:
+                previous.append(found[0][1])
+            yield "".join(json.dumps(row) + "\n" for row, _ in found)
+            if len(found) < SEALS_AT_A_TIME:
+                return
+            first = found[-1][0][0] + 1
+
+    def _manifest(self, *, previous: str, note: str | None, restored: list[dict[str, Any]]) -> bytes:
+        scope = self._export.scope
+        manifest = {
+            "format": exports.MANIFEST,
+            "export": str(self._export.export_id),
+            "by": {"user": self._user_id, "name": self._username},
+            "reason": self._reason,
+            "began": self._export.at.isoformat(),
+            "filter": self._filters.text,
+            "tenants": "every" if scope.sees_all else [tenant.hex() for tenant in scope.tenants],
+            "rows": self._rows,
+            "files": self._files,
+            "newest_seal": self._export.up_to_seal,
+            "previous": previous,
+            "note": note,
+            **({"restores": restored} if restored else {}),
+            "at": "times in entries.jsonl are microseconds since 1970, UTC",
+            "check": f"python3 {CHECKER} THIS.zip --key PUBLIC-LINE",
+        }
+        return (json.dumps(manifest, indent=1, ensure_ascii=False) + "\n").encode()
+
+    def _add(self, name: str, data: bytes) -> None:
+        self._zip.writestr(self._named(name), data)
+
+    def _named(self, name: str) -> zipfile.ZipInfo:
+        info = zipfile.ZipInfo(name, date_time=self._export.at.timetuple()[:6])
+        info.compress_type = zipfile.ZIP_DEFLATED
+        info.external_attr = 0o644 << 16
+        return info
+
+    @contextmanager
+    def _context(self, *, writes: bool = False) -> Iterator[None]:
+        with shards.on_shard(self._database), operator_context(self._user_id, username=self._username, writes=writes):
+            yield
+
+
+class _Sink:
+    """A write-only file for the ZIP module. `take` returns the bytes written since the last call."""
+
+    def __init__(self) -> None:
+        self._parts: list[bytes] = []
+
+    def write(self, data: bytes) -> int:
+        self._parts.append(bytes(data))
+        return len(data)
+
+    def flush(self) -> None:
+        """Do nothing, because nothing is buffered."""
+
+    def take(self) -> bytes:
+        data, self._parts = b"".join(self._parts), []
+        return data

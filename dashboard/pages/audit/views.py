@@ -1,0 +1,204 @@
+"""The pages of the audit log. An export is logged when it begins and when it ends."""
+
+from dataclasses import dataclass
+from typing import Any
+
+from django.http import HttpRequest, HttpResponse, HttpResponseBase, JsonResponse, StreamingHttpResponse
+from django.views.decorators.http import require_safe
+
+from fencewatch.dashboard.pages.audit.export import ExportFile, take_slot
+from fencewatch.dashboard.pages.audit.forms import FIELDS, SUGGESTED, EntryFilterForm, kept, query
+from fencewatch.dashboard.pages.common.known_filters import accepts_filters
+from fencewatch.dashboard.pages.common.rendering import missing, page
+from fencewatch.dashboard.people.access import Person, PersonRequest, Tenant, operator_context, operator_view
+from fencewatch.dashboard.people.names import names_of
+from fencewatch.dashboard.people.sign_in_limits import latest_failures
+from fencewatch.dashboard.people.signed_out import signed_out
+from fencewatch.dashboard.routing.actions import post_only
+from fencewatch.dashboard.sharding.fan_out import Parts, fans_out
+from fencewatch.workitems.audit import exports
+from fencewatch.workitems.audit.entries import Entry, EntryPage, audit_scope, entries, entry, position_of
+from fencewatch.workitems.audit.proofs import TooFar, prove
+from fencewatch.workitems.audit.restores import REDO
+from fencewatch.workitems.audit.seal_status import SealStatus, seal_status
+from fencewatch.workitems.db import shards
+from fencewatch.workitems.queries import merging
+from fencewatch.workitems.queries.cursors import BadCursor
+from fencewatch.workitems.queries.reading import database_clock
+from fencewatch.workitems.queries.scope import BadFilter, Scope
+
+FAILURES_SHOWN = 20
+_EXPORT_FIELDS = {"form": "format", "reason": "reason"}
+# why an export did not begin: the HTTP status and the text
+NOT_EXPORTED = {
+    "not_permitted": (403, "You may not export these entries. This needs the right export_audit."),
+    "not_understood": (400, "The format is not known. Go back and choose it again."),
+    "no_reason": (400, "Enter a reason. It is logged with your name."),
+    "reason_too_long": (400, "The reason is longer than 2,000 characters. Shorten it."),
+    "nothing_sealed": (409, "There are no sealed entries yet. Try again in some seconds."),
+    "one_at_a_time": (409, "Your previous export is still starting. Try again."),
+    "no_slot": (503, "Too many exports are running. Try again later."),
+    "too_many": (429, "You started ten exports within a minute. Try again in a minute."),
+}
+
+
+@dataclass(frozen=True, kw_only=True)
+class _Read:
+    """What the page shows of one database."""
+
+    scope: Scope
+    form: EntryFilterForm
+    status: SealStatus
+    found: EntryPage | BadFilter | BadCursor
+
+
+def _read(request: PersonRequest) -> _Read | None:
+    scope = audit_scope()
+    if scope.is_empty:
+        return None
+    form = EntryFilterForm(request.GET, tenants=_tenants(request.person, scope))
+    status = seal_status()
+    try:
+        found = entries(scope, form.filters(), request.GET.get("cursor") or None)
+    except (BadFilter, BadCursor) as error:
+        return _Read(scope=scope, form=form, status=status, found=error)
+    return _Read(scope=scope, form=form, status=status, found=found)
+
+
+@require_safe
+@fans_out(_read)
+@accepts_filters(*FIELDS, "cursor")
+def log(request: PersonRequest, parts: Parts[_Read | None]) -> HttpResponse:
+    """The list of entries, newest first."""
+    read = {name: part for name, part in parts.items() if part}
+    if not read:
+        return _forbidden(request, "read_audit")
+    first = next(iter(read.values()))
+    scope, form = first.scope, first.form
+    # Sign-ins belong to no tenant, so only people who see all tenants may see them.
+    failed = latest_failures(most=FAILURES_SHOWN) if scope.sees_all else []
+    context = {
+        "form": form,
+        "verbs": SUGGESTED,
+        "filtered": bool(query(request.GET)),
+        "statuses": {name: part.status for name, part in read.items()},
+        "at": first.status.at,
+        "sees_all": scope.sees_all,
+        "redo": REDO,
+    }
+    context |= {"failed": failed, "failed_names": names_of(failure.user_id for failure in failed)}
+    pages = [part.found for part in read.values() if isinstance(part.found, EntryPage)]
+    if not pages:
+        return page(request, "audit", context | {"refused": first.found}, status=400)
+    found = pages[0] if len(pages) == 1 else _merged(pages, request.GET.get("cursor") or None, form.filters().name)
+    context |= {
+        "page": found,
+        "at": found.at,
+        "names": _names(*found.rows),
+        "kept": kept(request.GET),
+        "onward": query(request.GET, cursor=found.older) if found.older else "",
+        "backward": query(request.GET, cursor=found.newer) if found.newer else "",
+        "every": scope.sees_all,
+        "scope": _tenants(request.person, scope),
+    }
+    return page(request, "audit", context)
+
+
+@require_safe
+@operator_view
+def entry_page(request: PersonRequest, entry_id: int) -> HttpResponse:
+    """One entry. A hidden entry and a missing one get the same answer."""
+    scope = audit_scope()
+    if scope.is_empty:
+        return _forbidden(request, "read_audit")
+    found = entry(scope, entry_id)
+    if found is None:
+        return missing(request)
+    status = seal_status()
+    context = {"entry": found, "names": _names(found), "status": status, "at": status.at, "redo": REDO}
+    return page(request, "entry", context)
+
+
+@require_safe
+@operator_view
+def proof(request: PersonRequest, entry_id: int) -> HttpResponse:
+    """A file that proves an entry offline."""
+    scope = audit_scope()
+    if scope.is_empty:
+        return _forbidden(request, "read_audit")
+    if entry(scope, entry_id) is None:
+        return missing(request)
+    try:
+        document = prove(entry_id, using="default")
+    except TooFar as error:
+        return _refused(request, 409, str(error), back=f"{entry_id}/")
+    if document is None:
+        return _refused(request, 409, "This entry is not sealed yet. Try again in some seconds.", back=f"{entry_id}/")
+    answer = JsonResponse(document, json_dumps_params={"indent": 1, "ensure_ascii": False})
+    answer["Content-Disposition"] = f'attachment; filename="audit-entry-{entry_id}.json"'
+    return answer
+
+
+@post_only
+def export(request: HttpRequest) -> HttpResponseBase:
+    """Send the filtered entries as a ZIP file. The export is logged before the first byte is sent."""
+    user = request.user
+    if not user.is_authenticated or user.pk is None:
+        return signed_out(request)
+    with operator_context(user.pk, username=user.get_username(), writes=True) as person:
+        request.person = person  # type: ignore[attr-defined]
+        scope = audit_scope()
+        if scope.is_empty:
+            return _forbidden(request, "read_audit")
+        try:
+            filters = EntryFilterForm(request.POST, tenants=_tenants(person, scope)).filters()
+        except BadFilter as error:
+            return _refused(request, 400, str(error), back="")
+        asked = {name: request.POST.get(field, "").replace("\x00", "\ufffd") for name, field in _EXPORT_FIELDS.items()}
+        slot = take_slot()
+        if slot is None:
+            return _not_exported(request, "no_slot", asked)
+        begun = exports.begin(filters, **asked)
+        if begun.outcome != "applied":
+            return _not_exported(request, begun.because or "", asked)
+    export_file = ExportFile(begun, filters, **asked, user_id=user.pk, username=user.get_username(), slot=slot)
+    answer = StreamingHttpResponse(export_file, content_type="application/zip")
+    name = "-".join(filter(None, ["audit", shards.shown_name(), f"{begun.at:%Y%m%d-%H%M%S}", asked["form"]]))
+    answer["Content-Disposition"] = f'attachment; filename="{name}.zip"'
+    return answer
+
+
+def _merged(pages: list[EntryPage], cursor: str | None, of_list: str) -> EntryPage:
+    rows, older, newer = merging.one_page(
+        [row for one in pages for row in one.rows],
+        [(one.older, one.newer) for one in pages],
+        place=lambda row: position_of((row.at, row.entry_id)),
+        newest_first=True,
+        cursor=cursor,
+        of_list=of_list,
+    )
+    return EntryPage(rows=rows, at=max(one.at for one in pages), older=older, newer=newer)
+
+
+def _tenants(person: Person, scope: Scope) -> tuple[Tenant, ...]:
+    return tuple(tenant for tenant in person.tenants if scope.sees_all or tenant.digest in scope.tenants)
+
+
+def _names(*rows: Entry) -> dict[int, str]:
+    return dict(names_of([person for row in rows for person in (row.actor, row.second_person, row.about_person)]))
+
+
+def _forbidden(request: HttpRequest, right: str) -> HttpResponse:
+    return page(request, "forbidden", {"right": right, "at": database_clock()}, status=403)
+
+
+def _refused(request: HttpRequest, status: int, sentence: str, *, back: str, **more: Any) -> HttpResponse:
+    context = {"sentence": sentence, "back": back, "at": database_clock(), **more}
+    return page(request, "audit_refused", context, status=status)
+
+
+def _not_exported(request: HttpRequest, because: str, asked: dict[str, str]) -> HttpResponse:
+    """Say why the export did not begin, and show its form again with the typed reason."""
+    status, sentence = NOT_EXPORTED[because]
+    again = {"kept": kept(request.POST), "filtered": bool(query(request.POST)), "asked_export": asked}
+    return _refused(request, status, sentence, back=f"?{query(request.POST)}", **again)

@@ -1,0 +1,128 @@
+"""Begins a batch: from items that were ticked, from a filter of the list, or from what an earlier batch left."""
+
+import re
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+from itertools import batched, chain
+from typing import Any
+from urllib.parse import urlencode
+from uuid import UUID
+
+from django.contrib import messages
+from django.http import HttpResponse, QueryDict
+from django.urls import reverse
+
+from fencewatch.dashboard.pages.common.rendering import missing, page
+from fencewatch.dashboard.pages.inbox.views import group_in
+from fencewatch.dashboard.pages.work.actions import SeeOther
+from fencewatch.dashboard.pages.work.filters import FIELDS, FilterBar, FilterForm, chips
+from fencewatch.dashboard.people.access import CONTEXT_SECONDS, Person, PersonRequest
+from fencewatch.dashboard.routing.actions import post_only
+from fencewatch.dashboard.sharding.fan_out import Parts, fans_out
+from fencewatch.dashboard.sharding.request_state import shard_state_of
+from fencewatch.workitems.models import Batch
+from fencewatch.workitems.operations import batches
+from fencewatch.workitems.operations.messages import refusal_message
+from fencewatch.workitems.queries import inbox as inboxes
+from fencewatch.workitems.queries import lists, overview
+from fencewatch.workitems.queries.batches import digests_left
+from fencewatch.workitems.queries.overview import CAP, BadFilter
+from fencewatch.workitems.states import State
+from fencewatch.workitems.verbs import FOR_MANY, ON_ITEMS, Verb
+
+
+@dataclass(frozen=True, kw_only=True)
+class _Frozen:
+    """The batch that one database made, or why it made none."""
+
+    batch: UUID | None = None
+    because: str = ""
+    error: BadFilter | None = None
+    query: str = ""
+
+
+def _freeze(request: PersonRequest) -> _Frozen:
+    verb = request.POST.get("verb", "")
+    if verb not in FOR_MANY:
+        return _Frozen(because="missing")
+    try:
+        chosen_by, found = _chosen(request.person, request.POST)
+    except BadFilter as error:
+        return _Frozen(error=error)
+    first = next(found, None)
+    if first is None:
+        return _Frozen(query=chosen_by.get("query", ""))
+    batch = batches.open_batch(verb, chosen_by=chosen_by)
+    if batch is None:
+        return _Frozen(because="not_permitted")
+    return _Frozen(batch=batch) if batches.fill(batch, chain([first], found)) else _Frozen(because="missing")
+
+
+@post_only
+@fans_out(_freeze, seconds=CONTEXT_SECONDS)
+def new(request: PersonRequest, parts: Parts[_Frozen]) -> HttpResponse:
+    """Freeze the chosen items and lead to the preview. No item changes. Each database makes a batch of its own."""
+    made, visit = {name: part.batch for name, part in parts.items() if part.batch}, shard_state_of(request)
+    first, reasons = next(iter(parts.values())), {part.because for part in parts.values()}
+    if first.error:
+        return page(request, "work", _list_context(request, first.error), status=400)
+    if len(made) > 1 or (visit and visit.lacks):
+        return page(request, "several_batches", {"made": made})
+    if made:
+        return SeeOther(reverse("batch", args=list(made.values())))
+    if "not_permitted" in reasons:
+        return page(request, "batch_refused", {"why": refusal_message("not_permitted")}, status=403)
+    if "missing" in reasons:
+        return missing(request)
+    messages.warning(request, "There are no such items any more, so nothing was begun.")
+    return SeeOther(f"{reverse('work')}?{first.query}".rstrip("?"))
+
+
+def verbs_for_many(states: Sequence[State]) -> list[Verb]:
+    """The verbs that this person can use for many items in these states."""
+    fitting = [
+        verb
+        for verb in ON_ITEMS
+        if verb.for_many and (set(verb.states) & set(states) or (verb.before_first_run and State.QUEUED in states))
+    ]
+    refused = inboxes.refusals([verb.code for verb in fitting], job_type="")
+    allowed = [verb for verb in fitting if refused[verb.code] is None]
+    return sorted(allowed, key=lambda verb: verb.code != "redrive")  # it asks first, so it clears most
+
+
+def _chosen(person: Person, data: QueryDict) -> tuple[dict[str, Any], Iterator[list[bytes]]]:
+    """How the items were chosen, for the page of the batch, and their digests in steps.
+
+    If items are ticked, only these are meant, and otherwise the whole list or group. Raises: BadFilter for a filter that
+    is not valid or that would mean all unfinished work.
+    """
+    ticked = [text.partition(":")[0] for text in data.getlist("item")[:CAP]]
+    if ticked:
+        return {"by": "ticks"}, iter([[bytes.fromhex(text) for text in ticked if re.fullmatch("[0-9a-f]{64}", text)]])
+    if data.get("again"):
+        earlier = _earlier(data.get("again", ""))
+        left = digests_left(earlier.batch_id, step=batches.STEP) if earlier else iter(())
+        return {"by": "batch", "batch": data.get("again", "")[:36]}, left
+    if data.get("of") == "group":
+        found = inboxes.digests(person.scope, group_in(data), take=batches.MOST)
+        return {"by": "group", "type": data.get("type", "")[:200]}, (
+            list(step) for step in batched(found, batches.STEP)
+        )
+    filters = FilterForm(data).filters()
+    if filters.is_empty:
+        raise BadFilter("without a filter, this would mean all unfinished work. Select items, or choose a state first.")
+    named = [(name, value) for name in FIELDS for value in data.getlist(name) if value and name != "order"]
+    steps = lists.digests(person.scope, replace(filters, order="oldest"), most=batches.MOST, step=batches.STEP)
+    return {"by": "filter", "query": urlencode(named)}, steps
+
+
+def _earlier(text: str) -> Batch | None:
+    try:
+        return Batch.objects.filter(batch_id=UUID(text)).first()
+    except ValueError:
+        return None
+
+
+def _list_context(request: PersonRequest, error: BadFilter) -> dict[str, Any]:
+    form = FilterBar(request.POST, person=request.person, job_types=overview.job_types())
+    return {"form": form, "chips": chips(request.POST), "filtered": True, "refused": error}

@@ -1,0 +1,207 @@
+"""The page of a batch: its preview, its progress and its result. And the list of batches."""
+
+from collections.abc import Iterator
+from typing import Any
+from uuid import UUID
+
+from django.http import HttpRequest, HttpResponse, HttpResponseBase, StreamingHttpResponse
+from django.urls import reverse
+from django.views.decorators.http import require_safe
+
+from fencewatch.dashboard.pages.batches.create import verbs_for_many
+from fencewatch.dashboard.pages.common.action_forms import (
+    ActForm,
+    form_done,
+    given_to,
+    read_token,
+    texts_of,
+    token_for,
+    wrong_field,
+)
+from fencewatch.dashboard.pages.common.known_filters import accepts_filters
+from fencewatch.dashboard.pages.common.rendering import live, missing, page
+from fencewatch.dashboard.pages.work.actions import SeeOther, status_of
+from fencewatch.dashboard.people.access import PersonRequest, operator_context, operator_view
+from fencewatch.dashboard.people.names import names_of
+from fencewatch.dashboard.people.signed_out import is_htmx, signed_out
+from fencewatch.dashboard.routing.actions import post_only
+from fencewatch.dashboard.sharding.fan_out import Parts, fans_out
+from fencewatch.dashboard.templatetags.batches import became, kind_word, will_be
+from fencewatch.workitems.models import Batch
+from fencewatch.workitems.operations import batches as deciding
+from fencewatch.workitems.operations.actions import ActionResult
+from fencewatch.workitems.operations.messages import refusal_message
+from fencewatch.workitems.queries import batches as reading
+from fencewatch.workitems.queries.batches import Progress, kind_of
+from fencewatch.workitems.queries.reading import database_clock, stamp_of
+from fencewatch.workitems.states import State
+from fencewatch.workitems.text.spreadsheets import csv_lines
+from fencewatch.workitems.verbs import ON_BATCHES, VERBS
+
+SPEEDS = ((1, "1 a second"), (20, "20 a second"), (100, "100 a second"), (10_000, "as fast as possible"))
+FIRST = (1, 3, 10, 50)
+EXPORTED_AT_A_TIME = 2_000
+# Which buttons a batch has at each stage.
+BUTTONS = {
+    "preview": ("start_batch",),
+    "asked": ("agree_to_batch", "cancel_batch"),
+    "running": ("pause_batch", "cancel_batch"),
+    "paused": ("resume_batch", "cancel_batch"),
+    "stopped": ("resume_batch", "cancel_batch"),
+}
+HEADINGS = ("item", "tenant", "job_type", "state", "fence", "verdict", "forecast", "result", "reason", "at")
+
+
+@require_safe
+@fans_out(lambda _: reading.batches())
+@accepts_filters()
+def batches(request: PersonRequest, parts: Parts[tuple[Batch, ...]]) -> HttpResponse:
+    """The batches of the last month."""
+    at = database_clock()
+    found = sorted((one for part in parts.values() for one in part), key=lambda one: one.started_at or at, reverse=True)
+    context = {"batches": found, "at": at, "names": names_of(batch.made_by for batch in found)}
+    stamp = stamp_of(at, [(batch.batch_id, batch.stage, batch.ended_as) for batch in found])
+    return live(request, "batches", context, stamp=stamp)
+
+
+@require_safe
+@operator_view
+@accepts_filters("show", "after", "did")
+def batch(request: PersonRequest, batch_id: UUID) -> HttpResponse:
+    """One batch. A hidden batch and a missing one get the same answer."""
+    found = reading.progress(batch_id)
+    if found is None:
+        return missing(request)
+    context = _context(request, found)
+    if found.batch.stage == "ended" or (found.batch.stage == "preview" and not found.unexamined):
+        if is_htmx(request):  # a poll of the page as it was before: more than its region has changed
+            return HttpResponse(headers={"HX-Refresh": "true"})
+        return page(request, "batch", context)
+    return live(request, "batch", context, stamp=found.stamp)
+
+
+@post_only
+@operator_view
+def decide(request: PersonRequest, batch_id: UUID, verb: str) -> HttpResponse:
+    """Start the batch, agree to it, pause, resume or cancel it."""
+    texts = texts_of(request.POST)
+    shown = request.POST.get("hash", "")[:64]
+    token = read_token(
+        request.POST.get("token", ""),
+        user_id=request.person.user_id,
+        verb=verb,
+        subject=f"{batch_id}/{shown}",
+        state="",
+        fence=None,
+    )
+    of = Batch.objects.filter(batch_id=batch_id).first()
+    inputs: dict[str, Any] = dict(given_to(VERBS[of.verb], texts)) if of and verb == "start_batch" else {}
+    for name in ("first", "speed"):
+        if request.POST.get(name, "") in {str(number) for number, *_ in (*SPEEDS, *((n,) for n in FIRST))}:
+            inputs[name] = int(request.POST[name])
+    answer = deciding.decide(
+        verb, batch_id, reason=texts["reason"], token=token, items_hash=shown if token else "", given=inputs
+    )
+    if answer.outcome == "applied":
+        return SeeOther(f"{reverse('batch', args=[batch_id])}?did={token}")
+    found = reading.progress(batch_id)
+    if found is None or answer.because == "no_such_batch":
+        return missing(request)
+    context = _context(request, found, tried=verb, answer=answer, given=texts)
+    return page(request, "batch", context, status=status_of(answer))
+
+
+@require_safe
+def export(request: HttpRequest, batch_id: UUID) -> HttpResponseBase:
+    """All items of a batch for a spreadsheet, with digests only."""
+    user = request.user
+    if not user.is_authenticated or user.pk is None:
+        return signed_out(request)
+    number, name = user.pk, user.get_username()
+    with operator_context(number, username=name) as person:
+        with_person: Any = request
+        with_person.person = person
+        if not Batch.objects.filter(batch_id=batch_id).exists():
+            return missing(request)
+
+    def lines() -> Iterator[str]:
+        yield csv_lines([HEADINGS])
+        after = 0
+        while True:
+            with operator_context(number, username=name):  # a context lasts 30 seconds
+                of = Batch.objects.filter(batch_id=batch_id).first()
+                found = reading.members(of, after=after, take=EXPORTED_AT_A_TIME) if of else ()
+            if of is None or not found:
+                return
+            after = found[-1].place
+            yield csv_lines(_cells(member, of) for member in found)
+
+    response = StreamingHttpResponse(lines(), content_type="text/csv; charset=utf-8")
+    response["Content-Disposition"] = f'attachment; filename="batch-{str(batch_id)[:8]}.csv"'
+    return response
+
+
+def _cells(member: reading.Member, of: Batch) -> tuple[Any, ...]:
+    return (
+        member.full,
+        member.tenant,
+        member.job_type,
+        member.state,
+        member.fence,
+        member.verdict,
+        will_be(member.forecast or "", of, "short"),
+        "" if of.stage == "preview" else kind_word(kind_of(member.result)),
+        "" if of.stage == "preview" else became(member, of),
+        member.acted_at and member.acted_at.isoformat(timespec="seconds"),
+    )
+
+
+def _context(
+    request: PersonRequest,
+    found: Progress,
+    *,
+    tried: str = "",
+    answer: ActionResult | None = None,
+    given: dict[str, str] | None = None,
+) -> dict[str, Any]:
+    of = found.batch
+    show_only, after = request.GET.get("show", "")[:60], request.GET.get("after", "")
+    members = reading.members(of, show_only=show_only, after=int(after) if after.isdecimal() and len(after) < 9 else 0)
+    items_hash = bytes(of.items_hash).hex()
+
+    def form(verb: str) -> ActForm:
+        is_tried = verb == tried
+        reasons = VERBS[of.verb].reasons if verb == "start_batch" else VERBS[verb].reasons
+        return ActForm(
+            verb=VERBS[verb],
+            token=token_for(request.person.user_id, verb, f"{of.batch_id}/{items_hash}", "", None),
+            reasons=reasons,
+            fault=refusal_message(answer.because) if answer and is_tried else "",
+            wrong=wrong_field(answer.because) if answer else "",
+            given=(given or {}) if is_tried else {},
+            url=reverse("batch-decide", args=[of.batch_id, verb]),
+        )
+
+    return {
+        "batch": of,
+        "did": form_done(request, verb__in=[verb.code for verb in ON_BATCHES]),
+        "progress": found,
+        "at": found.at,
+        "verb": VERBS[of.verb],
+        "forms": {verb: form(verb) for verb in BUTTONS.get(of.stage, ())},
+        "hash": items_hash,
+        "names": names_of((of.made_by, of.agreed_by)),
+        "is_mine": of.made_by == request.person.user_id,
+        "many_tenants": request.person.sees_all or len(request.person.tenants) > 1,
+        "members": members,
+        "others": [verb for verb in verbs_for_many(list(State)) if verb.code != of.verb],
+        "show": show_only,
+        "next": members[-1].place if len(members) == reading.SHOWN else None,
+        "speeds": SPEEDS,
+        "first": FIRST,
+        "answer": answer,
+        "tried": VERBS[tried].button if tried else "",
+        "because": refusal_message(answer.because) if answer else "",
+        "live_url": reverse("batch", args=[of.batch_id]) if answer else request.get_full_path(),
+        "poll_seconds": 2,
+    }

@@ -1,0 +1,81 @@
+"""Marks refused messages and conflicts in the inbox as seen."""
+
+import re
+from collections.abc import Sequence
+from typing import Any
+from urllib.parse import urlencode
+
+from django.contrib import messages
+from django.http import HttpResponse
+from django.urls import reverse
+from django.utils.dateparse import parse_datetime
+
+from fencewatch.dashboard.pages.common.action_forms import read_token, token_for
+from fencewatch.dashboard.pages.common.rendering import page
+from fencewatch.dashboard.pages.work.actions import SeeOther, status_of
+from fencewatch.dashboard.people.access import PersonRequest, operator_view
+from fencewatch.dashboard.routing.actions import post_only
+from fencewatch.workitems.operations.messages import refusal_message
+from fencewatch.workitems.operations.refusals import see_to as mark_as_seen
+from fencewatch.workitems.queries import inbox as inboxes
+from fencewatch.workitems.queries.inbox import Inbox
+from fencewatch.workitems.queries.refusals import Refused
+
+FIELDS = ("tenant", "type", "source", "because", "shown", "until")
+
+
+@post_only
+@operator_view
+def see_to(request: PersonRequest) -> HttpResponse:
+    """Mark everything that one line of the inbox showed as seen."""
+    named = {name: request.POST.get(name, "").replace("\x00", "\ufffd")[:200] for name in FIELDS}
+    # The token was made for exactly these fields, so a valid token proves that the page made them.
+    token = read_token(
+        request.POST.get("token", ""),
+        user_id=request.person.user_id,
+        verb="see_to",
+        subject=urlencode(named),
+        state="",
+        fence=None,
+    )
+    answer = mark_as_seen(
+        bytes.fromhex(named["tenant"]) if re.fullmatch("[0-9a-f]{64}", named["tenant"]) else None,
+        job_type=named["type"],
+        source=named["source"] or None,
+        reason=named["because"],
+        shown=int(named["shown"]) if token else 0,
+        shown_until=parse_datetime(named["until"]) if token else None,
+        token=token,
+    )
+    if answer.outcome == "applied":
+        about = named["source"] or named["type"]
+        messages.success(request, f"Marked as seen: {about}.")
+        return SeeOther(reverse("inbox"))
+    found = inboxes.inbox(request.person.scope, request.person.teams)
+    shown = {"answer": answer, "because": refusal_message(answer.because), "live_url": reverse("inbox"), "polls": True}
+    return page(request, "inbox", inbox_context(request, found) | shown, status=status_of(answer))
+
+
+def inbox_context(request: PersonRequest, found: Inbox) -> dict[str, Any]:
+    """The inbox, with a form for each line of refusals."""
+    names = {tenant.full: tenant.label for tenant in request.person.tenants}
+
+    def lines(refusals: Sequence[Refused[Any]]) -> list[tuple[Refused[Any], dict[str, str], str]]:
+        return [(line, _form(request, line), names.get(line.tenant, "no tenant")) for line in refusals]
+
+    return {
+        "inbox": found,
+        "at": found.at,
+        "may_see_to": inboxes.may_see_to(),
+        "many_tenants": len(names) > 1,
+        "conflicts": lines(found.conflicts),
+        "rejected": lines(found.rejected),
+    }
+
+
+def _form(request: PersonRequest, line: Refused[Any]) -> dict[str, str]:
+    """The hidden fields of a line's form: what the page shows about it."""
+    shown = (line.tenant, line.job_type, line.source, line.reason, str(line.count), line.newest_at.isoformat())
+    named = dict(zip(FIELDS, shown, strict=True))
+    token = token_for(request.person.user_id, "see_to", urlencode(named), "", None)
+    return named | {"token": token}

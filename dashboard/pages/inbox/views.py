@@ -1,0 +1,73 @@
+"""The inbox of producer teams: items with invalid payloads, grouped by fault. Batches decide about a whole group."""
+
+from typing import Any
+from urllib.parse import urlencode
+
+from django.http import HttpResponse, QueryDict
+from django.views.decorators.http import require_safe
+
+from fencewatch.dashboard.pages.common.cache import shared
+from fencewatch.dashboard.pages.common.known_filters import accepts_filters
+from fencewatch.dashboard.pages.common.rendering import is_unchanged, live, not_modified, page
+from fencewatch.dashboard.pages.inbox.refusals import inbox_context
+from fencewatch.dashboard.people.access import PersonRequest, operator_view
+from fencewatch.dashboard.sharding.fan_out import Parts, fans_out
+from fencewatch.workitems.operations.messages import refusal_message
+from fencewatch.workitems.queries import inbox as inboxes
+from fencewatch.workitems.queries import merging
+from fencewatch.workitems.queries.inbox import GroupName
+from fencewatch.workitems.verbs import VERBS
+from fencewatch.workitems.verbs.payloads import ON_PAYLOADS
+
+GROUP_VERBS = tuple(verb.code for verb in ON_PAYLOADS if verb.for_many)
+
+
+def _read(request: PersonRequest) -> inboxes.Inbox:
+    teams = request.person.teams
+    return shared(request, ("inbox", teams), lambda: inboxes.inbox(request.person.scope, teams))
+
+
+@require_safe
+@fans_out(_read)
+@accepts_filters()
+def inbox(request: PersonRequest, parts: Parts[inboxes.Inbox]) -> HttpResponse:
+    """Everything that waits for producer teams, oldest first."""
+    found = merging.inboxes(list(parts.values()))
+    if is_unchanged(request, found.stamp):
+        return not_modified(request, found.stamp, at=found.at)
+    return live(request, "inbox", inbox_context(request, found), stamp=found.stamp)
+
+
+@require_safe
+@operator_view
+@accepts_filters("type", "because", "fault", "first")
+def group(request: PersonRequest) -> HttpResponse:
+    """The items with one fault, with the newest payload check of each."""
+    named = group_in(request.GET)
+    found = inboxes.members(request.person.scope, named)
+    not_theirs = dict(inboxes.refusals(GROUP_VERBS, job_type=named.job_type))
+    if found.facts.has_unread_payloads:
+        not_theirs["check"] = "payload_unread"
+    context: dict[str, Any] = {
+        "group": found,
+        "at": found.at,
+        "named": named,
+        "query": _query(named),
+        "verbs": [(VERBS[verb], refusal_message(not_theirs[verb])) for verb in GROUP_VERBS],
+        "many_tenants": request.person.sees_all or len(request.person.tenants) > 1,
+    }
+    return page(request, "group", context)
+
+
+def group_in(data: QueryDict) -> GroupName:
+    """The group that an address or a form names, without NUL, which PostgreSQL cannot store."""
+    job_type, reason, fault = (
+        data.get(name, "").replace("\x00", "\ufffd")[:200] for name in ("type", "because", "fault")
+    )
+    return GroupName(job_type=job_type, reason=reason, fault=fault, first_run=data.get("first", "") == "yes")
+
+
+def _query(named: GroupName) -> str:
+    first = "yes" if named.first_run else ""
+    parts = {"type": named.job_type, "because": named.reason, "fault": named.fault, "first": first}
+    return urlencode({name: text for name, text in parts.items() if text})

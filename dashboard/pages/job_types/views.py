@@ -1,0 +1,147 @@
+"""The page of job types, with the forms that put one on hold or end the hold."""
+
+import datetime
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from django.contrib import messages
+from django.http import HttpResponse
+from django.urls import reverse
+from django.views.decorators.http import require_safe
+
+from fencewatch.dashboard.pages.common.action_forms import (
+    ActForm,
+    about_job_type,
+    given_to,
+    lost_texts,
+    token_for,
+    wrong_field,
+)
+from fencewatch.dashboard.pages.common.cross_shard import carried
+from fencewatch.dashboard.pages.common.rendering import page
+from fencewatch.dashboard.pages.work.actions import SeeOther, status_of
+from fencewatch.dashboard.people.access import PersonRequest, operator_view
+from fencewatch.dashboard.people.names import names_of
+from fencewatch.dashboard.routing.actions import post_only
+from fencewatch.workitems.operations import actions
+from fencewatch.workitems.operations.actions import ActionResult
+from fencewatch.workitems.operations.messages import refusal_message
+from fencewatch.workitems.queries import overview
+from fencewatch.workitems.queries.overview import JobFacts
+from fencewatch.workitems.queries.reading import database_clock
+from fencewatch.workitems.readiness.board import Readiness
+from fencewatch.workitems.readiness.inventory import LastDrill, as_csv, inventory
+from fencewatch.workitems.verbs import VERBS
+
+
+@dataclass(frozen=True, kw_only=True)
+class Entry:
+    """A job type on the page, with the form that starts or ends its hold."""
+
+    facts: JobFacts
+    readiness: Readiness | None
+    drill: LastDrill | None
+    is_held: bool
+    pause: tuple[datetime.datetime, datetime.datetime] | None  # which its provider has asked for: since, until
+    form: ActForm
+
+
+@require_safe
+@operator_view
+def job_types(request: PersonRequest) -> HttpResponse:
+    """All job types."""
+    return _page(request, {})
+
+
+@require_safe
+@operator_view
+def export(request: PersonRequest) -> HttpResponse:
+    """The inventory as a file, for an auditor or another person without an account."""
+    at = database_clock()
+    response = HttpResponse(as_csv(inventory(), at=at), content_type="text/csv; charset=utf-8")
+    response["Content-Disposition"] = f'attachment; filename="job-types-{at:%Y-%m-%d}.csv"'
+    return response
+
+
+@post_only
+@carried
+@operator_view
+def hold(request: PersonRequest) -> HttpResponse:
+    """Put a job type on hold for some hours."""
+    return _act(request, "hold")
+
+
+@post_only
+@carried
+@operator_view
+def release_hold(request: PersonRequest) -> HttpResponse:
+    """End a hold."""
+    return _act(request, "release_hold")
+
+
+def _act(request: PersonRequest, verb: str) -> HttpResponse:
+    sent = about_job_type(request.POST, user_id=request.person.user_id, verb=verb)
+    seen_until, reason = sent.seen_at, sent.texts["reason"]
+    if verb == "hold":
+        hours = int(given_to(VERBS[verb], sent.texts)["hours"])
+        answer = actions.hold(sent.name, seen_until=seen_until, hours=hours, reason=reason, token=sent.token)
+    else:
+        answer = actions.release_hold(sent.name, seen_until=seen_until, reason=reason, token=sent.token)
+    if answer.outcome == "applied":
+        messages.success(request, f"{VERBS[verb].done}: {sent.name}.")
+        return SeeOther(f"{reverse('job-types')}#t-{sent.name}")
+    context = {
+        "answer": answer,
+        "because": refusal_message(answer.because),
+        "verb": verb,
+        "tried": VERBS[verb].button,
+        "about": sent.name,
+    }
+    return _page(request, context, texts=sent.texts, status=status_of(answer), answer=answer)
+
+
+def _page(
+    request: PersonRequest,
+    context: dict[str, Any],
+    *,
+    texts: Mapping[str, str] | None = None,
+    answer: ActionResult | None = None,
+    status: int = 200,
+) -> HttpResponse:
+    at, may = overview.may_hold()
+    about = context.get("about", "")
+    listed, pauses = [], overview.pauses()
+    for one in inventory():
+        facts = one.facts
+        is_held = facts.held_until is not None and facts.held_until > at
+        verb = "release_hold" if is_held else "hold"
+        state = facts.held_until.isoformat() if facts.held_until else ""
+        # If another person set a hold in the meantime, the form that ends it stays closed.
+        is_tried = facts.name == about and verb == context["verb"]
+        form = ActForm(
+            verb=VERBS[verb],
+            why_not="" if may[verb] else refusal_message("not_permitted"),
+            token=token_for(request.person.user_id, verb, facts.name, state, None),
+            state=state,
+            reasons=(*facts.reasons, *VERBS[verb].reasons),
+            is_open=is_tried,
+            fault=refusal_message(answer.because) if answer and is_tried else "",
+            wrong=wrong_field(answer.because) if answer else "",
+            given=(texts or {}) if is_tried else {},
+            url=reverse(verb),
+        )
+        listed.append(
+            Entry(
+                facts=facts,
+                readiness=one.readiness,
+                drill=one.drill,
+                is_held=is_held,
+                pause=pauses.get(facts.name),
+                form=form,
+            )
+        )
+    names = names_of(entry.facts.held_by for entry in listed if entry.is_held)
+    shown = {"listed": listed, "names": names, "at": at, "may_hold": any(may.values())}
+    shown["typed"] = lost_texts(texts, [entry.form for entry in listed]) if texts else ()
+    return page(request, "job_types", context | shown, status=status)

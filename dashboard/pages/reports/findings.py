@@ -1,0 +1,101 @@
+"""What a provider's file proves about unknown items, in words, and as a list to download."""
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from uuid import UUID
+
+from fencewatch.dashboard.people.access import operator_context
+from fencewatch.workitems.identifiers import full
+from fencewatch.workitems.operations.reports import comparison
+from fencewatch.workitems.text.spreadsheets import csv_lines
+
+ITEMS_AT_A_TIME = 5_000
+
+
+@dataclass(frozen=True, kw_only=True)
+class Finding:
+    """A group of items about which the file says the same."""
+
+    code: str
+    title: str
+    meaning: str
+    colour: str  # the state whose colour it has
+    count: int = 0
+
+    @property
+    def proven(self) -> int:
+        """How many of them get a verdict."""
+        return self.count if self.code in comparison.VERDICTS else 0
+
+
+FINDINGS = (
+    Finding(
+        code="twice",
+        title="Perhaps done twice",
+        meaning="The file lists each of them on several lines. Ask the provider about them. They get no verdict here.",
+        colour="failed_terminal",
+    ),
+    Finding(code="happened", title="Happened", meaning="They will succeed.", colour="succeeded"),
+    Finding(
+        code="did_not_happen",
+        title="Did not happen, by their status",
+        meaning="They can then run again, or be abandoned.",
+        colour="claimed",
+    ),
+    Finding(
+        code="absent",
+        title="Did not happen, because they are not in the file",
+        meaning="This verdict rests on absence: the file is complete for their time, and lists no payment for them."
+        " They can then run again, or be abandoned.",
+        colour="claimed",
+    ),
+    Finding(
+        code="contradictory",
+        title="Lines that do not agree",
+        meaning="Such as a payment and its refund. No verdict.",
+        colour="unknown",
+    ),
+    Finding(
+        code="negative",
+        title="Only refunds or reversals",
+        meaning="No verdict. If these lines are the payments, change what their sign or their type means.",
+        colour="unknown",
+    ),
+    Finding(
+        code="no_meaning",
+        title="A status that proves nothing",
+        meaning="Such as “pending”, a fee, or a status that is new in this file. No verdict.",
+        colour="unknown",
+    ),
+    Finding(
+        code="not_covered",
+        title="The file proves nothing about them",
+        meaning="It has no line about their last try, and absence does not count for them. No verdict.",
+        colour="unknown",
+    ),
+)
+
+
+def findings_of(report: UUID) -> tuple[Finding, ...]:
+    """The groups of a file that have items. What may have been done twice comes first."""
+    counts = comparison.findings(report)
+    return tuple(
+        Finding(code=one.code, title=one.title, meaning=one.meaning, colour=one.colour, count=counts[one.code])
+        for one in FINDINGS
+        if one.code in counts
+    )
+
+
+def list_of(report: UUID, finding: str, *, user_id: int) -> Iterator[str]:
+    """A group as CSV, with digests only. Each part is read in a context of its own."""
+    yield csv_lines([("item", "tenant", "lines", "finding")])
+    after = b""
+    while True:
+        with operator_context(user_id):
+            items = comparison.items(report, finding, after=after, take=ITEMS_AT_A_TIME)
+        yield csv_lines(
+            [(full(bytes(one.op_digest)), full(bytes(one.tenant_digest)), one.lines, one.finding) for one in items]
+        )
+        if len(items) < ITEMS_AT_A_TIME:
+            return
+        after = bytes(items[-1].op_digest)

@@ -1,0 +1,207 @@
+"""The forms of "Verdicts from a file": the file, and what its columns mean."""
+
+import math
+from collections.abc import Mapping
+from typing import Any
+
+from django import forms
+from django.http import QueryDict
+
+from fencewatch.dashboard.pages.audit.forms import MomentField
+from fencewatch.dashboard.pages.reports.preview import KIND_WORDS, MEANING_WORDS
+from fencewatch.dashboard.people.access import Tenant
+from fencewatch.workitems.operations.reports.columns import Columns, guessed, guessed_kinds, hash_of_value
+from fencewatch.workitems.operations.reports.lines import Covered
+from fencewatch.workitems.operations.reports.provider_file import ENCODINGS, Described
+from fencewatch.workitems.operations.reports.timestamps import YEARS, moment_of
+from fencewatch.workitems.operations.reports.words import meaning_of
+
+NUMBERED = ("key", "status", "kind", "amount", "side", "time")
+NOT_CHOSEN = "-1"  # the status, until the person has chosen a column or "none"
+ORDER_NEEDED = "Day and month could be swapped in this file. Say which comes first."
+
+
+class FileForm(forms.Form):
+    """A provider's file, and whose effects it lists."""
+
+    type = forms.ChoiceField(label="Job type")
+    tenant = forms.ChoiceField(label="Tenant", required=False)
+    encoding = forms.ChoiceField(label="Characters", choices=list(ENCODINGS.items()), required=False)
+    file = forms.FileField(
+        label="File",
+        widget=forms.FileInput(attrs={"accept": ".csv,.tsv,.tab,.txt,.xlsx,.xml,.json,.jsonl,.ndjson,text/csv"}),
+        error_messages={"required": "Choose a file.", "empty": "The file is empty. Download it again."},
+    )
+    # A browser sends it after the file. Without it, the connection has ended before the whole file was here.
+    end = forms.CharField(
+        widget=forms.HiddenInput,
+        initial="yes",
+        error_messages={"required": "The file did not arrive completely. Send it again."},
+    )
+
+    def __init__(self, *args: Any, job_types: tuple[str, ...], tenants: tuple[Tenant, ...], **more: Any) -> None:
+        super().__init__(*args, **more)
+        fields: dict[str, Any] = self.fields
+        fields["type"].choices = [("", "Choose …"), *((name, name) for name in job_types)]
+        fields["tenant"].choices = [("", "All tenants"), *((one.full, one.label) for one in tenants)]
+        self.many_tenants = len(tenants) > 1
+
+
+def _column(label: str) -> forms.TypedChoiceField:
+    return forms.TypedChoiceField(label=label, coerce=int, required=False, empty_value=None)
+
+
+class ColumnsForm(forms.Form):
+    """The form that maps a report's columns, and each value of its status and type columns, to a meaning."""
+
+    key = forms.TypedChoiceField(label="Idempotency key, or the provider’s reference", coerce=int)
+    status = _column("Status")
+    kind = _column("Type of line")
+    amount = _column("Amount")
+    side = _column("Debit or credit, or the debits alone")
+    sign = forms.ChoiceField(
+        label="A payment of this job type has",
+        required=False,
+        choices=[
+            ("", "The sign of the items that succeeded"),
+            ("plus", "No minus, or is a credit"),
+            ("minus", "A minus, or is a debit"),
+        ],
+    )
+    time = _column("Time of the payment")
+    date_order = forms.ChoiceField(
+        label="Order of day and month",
+        required=False,
+        choices=[
+            ("", "Choose …"),
+            ("day-first", "Day first: 03/04 is 3 April"),
+            ("month-first", "Month first: 03/04 is March 4"),
+        ],
+    )
+    since = MomentField(label="From (UTC)", max_length=40, required=False)
+    until = MomentField(label="Until (UTC)", max_length=40, required=False)
+    complete = forms.BooleanField(label="This export is complete, and includes pending payments", required=False)
+
+    def __init__(
+        self,
+        described: Described,
+        columns: Columns,
+        data: QueryDict | None = None,
+        *,
+        typed: Mapping[str, Any] | None = None,
+        is_guess: bool = False,
+    ) -> None:
+        """`typed`: what the person had entered besides the columns. `is_guess`: nobody has chosen these columns."""
+        self.described, self.columns = described, columns
+        first = {name: getattr(columns, name) for name in (*NUMBERED, "sign", "date_order")}
+        first |= {name: (typed or {}).get(name) for name in ("since", "until", "complete")}
+        is_open = is_guess and columns.status is None
+        super().__init__(data, initial=first | ({"status": NOT_CHOSEN} if is_open else {}))
+        numbers = [(str(number), text or f"Column {number + 1}") for number, text in enumerate(described.headings)]
+        fields: dict[str, Any] = self.fields
+        for name in NUMBERED:
+            fields[name].choices = numbers if name == "key" else [("", "None"), *numbers]
+        unchosen = [(NOT_CHOSEN, "Choose …")] if is_open or self.data.get("status") == NOT_CHOSEN else []
+        fields["status"].choices = [*unchosen, ("", "None: each line happened"), *numbers]
+        for name, value in self._statuses.items():
+            first_choice = columns.meanings.get(hash_of_value(value)) or meaning_of(value, self.status_name)
+            self._ask(name, value, {"": "Choose …", **MEANING_WORDS}, first_choice)
+        kinds = {} if columns.kind is None else {**guessed_kinds(described, columns.kind), **columns.kinds}
+        for name, value in self._kinds.items():
+            self._ask(name, value, KIND_WORDS, kinds[hash_of_value(value)])
+
+    @property
+    def status_name(self) -> str:
+        """The heading of the status."""
+        return "" if self.columns.status is None else self.described.headings[self.columns.status]
+
+    @property
+    def kind_name(self) -> str:
+        """The heading of the type."""
+        return "" if self.columns.kind is None else self.described.headings[self.columns.kind]
+
+    @property
+    def meanings(self) -> list[forms.BoundField]:
+        """A field for each value of the status."""
+        return [self[name] for name in self._statuses]
+
+    @property
+    def kinds(self) -> list[forms.BoundField]:
+        """A field for each value of the type."""
+        return [self[name] for name in self._kinds]
+
+    @property
+    def asks_order(self) -> bool:
+        """True if day and month of a date may be swapped."""
+        times = (moment_of(text) for _, fields in self.described.first_rows for text in fields if not text.isdigit())
+        pairs = (found[:2] for found in times)
+        return bool(self["date_order"].errors or self["date_order"].value()) or any(
+            math.isfinite(one + other) and one != other for one, other in pairs
+        )
+
+    def clean(self) -> dict[str, Any]:
+        """Raises: ValidationError."""
+        found = super().clean() or {}
+        if self.data.get("status", NOT_CHOSEN) == NOT_CHOSEN:
+            raise forms.ValidationError(
+                {
+                    "status": "Choose the column that says how a payment ended. Choose “None” only if no line can have failed."
+                }
+            )
+        for name, what in (("status", "a status"), ("kind", "a type")):
+            if found.get(name) is not None and self.described.values[found[name]] is None:
+                raise forms.ValidationError({name: f"This column has too many different values for {what}."})
+        times = [at for at in (found.get("since"), found.get("until")) if at is not None]
+        if len(times) == 1 or times != sorted(set(times)) or any(at.year not in YEARS for at in times):
+            raise forms.ValidationError({"until": "Enter both times, the earlier one first, or none."})
+        return found
+
+    @property
+    def chosen(self) -> Columns:
+        """The columns of a valid form."""
+        found, guess = self.cleaned_data, guessed(self.described)
+        return Columns(
+            **{name: found[name] for name in (*NUMBERED, "sign", "date_order")},
+            meanings={hash_of_value(value): found[name] for name, value in self._statuses.items()},
+            kinds={hash_of_value(value): found[name] for name, value in self._kinds.items()},
+            proposed=[guess.status, guess.kind],
+        )
+
+    @property
+    def covers(self) -> Covered | None:
+        """The time that the file covers, if the person entered it."""
+        found = self.cleaned_data
+        return (found["since"], found["until"]) if found["since"] else None
+
+    @property
+    def _statuses(self) -> dict[str, str]:
+        return self._values(self.columns.status, "value")
+
+    @property
+    def _kinds(self) -> dict[str, str]:
+        return self._values(self.columns.kind, f"kind-{self.columns.kind}")
+
+    def _values(self, column: int | None, prefix: str) -> dict[str, str]:
+        """The values of a column, by the names of their fields. Those that differ only in capitals are one."""
+        values = () if column is None else self.described.values[column] or ()
+        once = {hash_of_value(value): value for value in values}
+        return {f"{prefix}-{place}": value for place, value in enumerate(once.values())}
+
+    def _ask(self, name: str, value: str, words: Mapping[str, str], first: str) -> None:
+        self.fields[name] = forms.ChoiceField(label=value or "(empty)", choices=list(words.items()), initial=first)
+
+
+def sent_form(described: Described, data: QueryDict) -> ColumnsForm:
+    """The form as it was sent. It is not bound if another status or type was chosen, whose values need a meaning first."""
+    first = ColumnsForm(described, Columns(key=0), data)
+    first.is_valid()
+    asked = {name: first.cleaned_data.get(name) for name in (*NUMBERED, "sign", "date_order")}
+    columns = Columns(**{"key": 0, **{name: value for name, value in asked.items() if value not in (None, -1)}})
+    form = ColumnsForm(described, columns, data)
+    has_statuses = data.get("values_of", "") == data.get("status", "") or columns.status is None
+    if first.errors or (has_statuses and all(field.name in data for field in form.kinds)):
+        return form
+    again = ColumnsForm(described, columns, typed=data)
+    for field in (*(again.meanings if has_statuses else ()), *again.kinds):
+        field.field.initial = data.get(field.name) or field.field.initial
+    return again

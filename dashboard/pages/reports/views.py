@@ -1,0 +1,223 @@
+"""Verdicts from a file: a person sends a provider's report, says what its columns mean, and sees what it proves.
+
+Files are read outside of transactions. What was found is written in one, so that nothing is ever half compared.
+"""
+
+import threading
+from collections.abc import Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager
+from tempfile import TemporaryFile
+from typing import Any
+from uuid import UUID
+
+from django.contrib import messages
+from django.http import HttpRequest, HttpResponse, HttpResponseBase, StreamingHttpResponse
+from django.urls import reverse
+from django.views.decorators.http import require_http_methods, require_safe
+
+from fencewatch.dashboard.pages.common.rendering import missing, page
+from fencewatch.dashboard.pages.reports.findings import FINDINGS, findings_of, list_of
+from fencewatch.dashboard.pages.reports.forms import ORDER_NEEDED, ColumnsForm, FileForm, sent_form
+from fencewatch.dashboard.pages.reports.preview import first_lines, reading_of, skipped_of, why_not_absent
+from fencewatch.dashboard.pages.work.actions import SeeOther
+from fencewatch.dashboard.people.access import Person, PersonRequest, operator_context, operator_view
+from fencewatch.dashboard.people.signed_out import signed_out
+from fencewatch.dashboard.processes.request_buffer import MAX_FILE_BYTES
+from fencewatch.dashboard.routing.actions import post_only
+from fencewatch.workitems.db import shards
+from fencewatch.workitems.models import Report, Tenant
+from fencewatch.workitems.operations.reports import comparison
+from fencewatch.workitems.operations.reports.columns import guessed, lines_of, read
+from fencewatch.workitems.operations.reports.provider_file import describe, spooled
+from fencewatch.workitems.operations.reports.table import BadFile
+from fencewatch.workitems.queries import overview
+from fencewatch.workitems.queries.overview import Filters, JobFacts
+from fencewatch.workitems.queries.reading import database_clock
+from fencewatch.workitems.states import State
+
+TARGETS = ("C", "D")  # only outside systems write such files
+WAIT_SECONDS = 20
+BUSY = "Another file is being read. Wait a moment, then send yours again."
+NOT_PERMITTED = "You may not record verdicts about this job type. This needs the right “verdict”."
+TOO_LARGE = "It is larger than 64 MB. Choose a shorter time at the provider, or leave columns out."
+GONE = "This file is no longer kept. Send it again."
+
+_turn = threading.Lock()  # of each process, because a large file keeps a processor busy for seconds
+
+
+def file_for(filters: Filters, job_types: Sequence[JobFacts]) -> str:
+    """The job type of a list of unknown items, if its provider may have a file about them; else empty."""
+    named = filters.job_types if filters.wanted == (State.UNKNOWN,) else ()
+    return next((facts.name for facts in job_types if (facts.name,) == named and facts.target in TARGETS), "")
+
+
+def is_too_large(request: HttpRequest) -> bool:
+    """Whether this is a file of which the server has read only the beginning."""
+    length = request.META.get("CONTENT_LENGTH") or ""
+    return request.path == reverse("reports") and length.isdecimal() and int(length) > MAX_FILE_BYTES
+
+
+def refuse_large(request: HttpRequest) -> HttpResponseBase:
+    """The form again, which says that the file is too large."""
+    return _files(request, fault=TOO_LARGE, status=413)
+
+
+@require_http_methods(["GET", "HEAD", "POST"])
+def files(request: HttpRequest) -> HttpResponseBase:
+    """The form for a file, and one's files of the last day. A POST sends a file."""
+    return _send(request) if request.method == "POST" else _files(request)
+
+
+@require_http_methods(["GET", "HEAD", "POST"])
+def file(request: HttpRequest, report: UUID) -> HttpResponseBase:
+    """What a file proves, or first the question what its columns mean. A POST answers that question."""
+    return _choose(request, report) if request.method == "POST" else _file(request, report)
+
+
+@require_safe
+def listing(request: HttpRequest, report: UUID, finding: str) -> HttpResponseBase:
+    """One group of items as a CSV file."""
+    if not request.user.is_authenticated:
+        return signed_out(request)
+    with _context(request):
+        found = comparison.find(report)
+    if found is None or finding not in {one.code for one in FINDINGS}:
+        return _missing(request)
+    response = StreamingHttpResponse(
+        list_of(report, finding, user_id=request.user.pk), content_type="text/csv; charset=utf-8"
+    )
+    response["Content-Disposition"] = f'attachment; filename="{finding}.csv"'
+    return response
+
+
+@post_only
+def verdicts(request: HttpRequest, report: UUID) -> HttpResponseBase:
+    """Make a batch of the proven verdicts. Its page asks for the reason."""
+    if not request.user.is_authenticated:
+        return signed_out(request)
+    try:
+        with _context(request, writes=True):
+            found = comparison.find(report)
+            batch = None if found is None else comparison.make_batch(found)
+    except comparison.NoBatch as refused:
+        messages.error(request, f"Nothing was done: {refused}")
+        return SeeOther(reverse("report", args=[report]))
+    return _missing(request) if batch is None else SeeOther(reverse("batch", args=[batch]))
+
+
+def _send(request: HttpRequest) -> HttpResponseBase:
+    if not request.user.is_authenticated:
+        return signed_out(request)
+    if is_too_large(request):
+        return refuse_large(request)
+    with _context(request) as person:
+        form = _file_form(person, request.POST, request.FILES)
+    if not form.is_valid():
+        return _files(request, form, status=422)
+    asked, sent = form.cleaned_data, form.cleaned_data["file"].file
+    tenant = bytes.fromhex(asked["tenant"]) if asked["tenant"] else None
+    with _one_at_a_time() as has_turn, TemporaryFile() as spool:
+        if not has_turn:
+            return _files(request, form, BUSY, status=503)
+        try:
+            described = describe(sent, encoding=asked["encoding"], spool=spool)
+        except BadFile as refused:
+            return _files(request, form, str(refused), status=422)
+        with _context(request, writes=True):
+            report = comparison.keep(sent, described, job_type=asked["type"], tenant=tenant, rows=spooled(spool))
+            columns = comparison.remembered(asked["type"], described)
+        if report is None:
+            return _files(request, form, NOT_PERMITTED, status=403)
+        if columns is not None and len((lines := lines_of(spooled(spool), described, columns)).date_orders) < 2:
+            with _context(request, writes=True):
+                comparison.compare(report, lines, columns)
+    return SeeOther(reverse("report", args=[report]))
+
+
+def _choose(request: HttpRequest, report: UUID) -> HttpResponseBase:
+    if not request.user.is_authenticated:
+        return signed_out(request)
+    with _context(request):
+        described = comparison.description_of(report)
+    if described is None:
+        return _missing(request)
+    form = sent_form(described, request.POST)
+    if not form.is_valid():
+        return _file(request, report, form=form, status=422 if form.is_bound else 200)
+    with _one_at_a_time() as has_turn, TemporaryFile() as copy:
+        if not has_turn:
+            return _file(request, report, form=form, fault=BUSY, status=503)
+        with _context(request):
+            comparison.copy_to(copy, report)
+        try:
+            lines = read(copy, described, form.chosen)
+        except BadFile:  # its day ended while it was copied
+            return _file(request, report, form=form, fault=GONE, status=409)
+        if len(lines.date_orders) > 1:
+            form.add_error("date_order", ORDER_NEEDED)
+            return _file(request, report, form=form, status=422)
+        with _context(request, writes=True):
+            is_kept = comparison.compare(
+                report, lines, form.chosen, form.covers, complete=form.cleaned_data["complete"]
+            )
+    return SeeOther(reverse("report", args=[report])) if is_kept else _missing(request)
+
+
+@operator_view
+def _files(request: PersonRequest, form: FileForm | None = None, fault: str = "", status: int = 200) -> HttpResponse:
+    if form is None:
+        form = _file_form(request.person, None, None, initial=request.GET.dict())
+    kept = Report.objects.order_by("-sent_at")
+    context = {"form": form, "fault": fault, "kept": kept, "at": database_clock()}
+    return page(request, "reports", context, status=status)
+
+
+@operator_view
+def _file(
+    request: PersonRequest, report: UUID, form: ColumnsForm | None = None, fault: str = "", status: int = 200
+) -> HttpResponse:
+    found = comparison.find(report)
+    described = None if found is None else comparison.description_of(report)
+    if found is None or described is None:
+        return missing(request)
+    context = {"report": found, "described": described, "fault": fault, "at": database_clock()}
+    context["skipped"] = skipped_of(described)
+    if form is None and found.basis is not None and "columns" not in request.GET:
+        found_so = findings_of(report)
+        context |= {"findings": found_so, "proven": sum(one.proven for one in found_so)}
+        context |= {"reading": reading_of(found, described), "first_lines": first_lines(found, described)}
+        return page(request, "report", context | {"doubts": why_not_absent(found, described)}, status=status)
+    if form is None:
+        columns = comparison.remembered(found.job_type, described)
+        form = ColumnsForm(described, columns or guessed(described), is_guess=columns is None)
+    return page(request, "report_columns", context | {"form": form}, status=status)
+
+
+@operator_view
+def _missing(request: PersonRequest) -> HttpResponse:
+    return missing(request)
+
+
+def _file_form(person: Person, *data: Any, **more: Any) -> FileForm:
+    job_types = tuple(facts.name for facts in overview.job_types() if facts.target in TARGETS)
+    tenants = person.tenants
+    if shards.is_sharded():
+        elsewhere = {bytes(row.tenant_digest) for row in Tenant.objects.filter(lives_in__isnull=False)}
+        tenants = tuple(one for one in tenants if one.digest not in elsewhere)
+    return FileForm(*data, job_types=job_types, tenants=tenants, **more)
+
+
+def _context(request: HttpRequest, *, writes: bool = False) -> AbstractContextManager[Person]:
+    user: Any = request.user
+    return operator_context(user.pk, username=user.get_username(), writes=writes)
+
+
+@contextmanager
+def _one_at_a_time() -> Iterator[bool]:
+    """Wait for this process's turn to read a file. False: it did not come."""
+    has_turn = _turn.acquire(timeout=WAIT_SECONDS)
+    try:
+        yield has_turn
+    finally:
+        if has_turn:
+            _turn.release()

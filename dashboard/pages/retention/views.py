@@ -1,0 +1,206 @@
+"""The page about data: what is kept for how long, what nobody may remove, and what people erase."""
+
+import uuid
+from collections.abc import Buffer, Callable
+from typing import Any
+
+from django.conf import settings
+from django.contrib import messages
+from django.http import HttpResponse, HttpResponseRedirect
+from django.urls import reverse
+from django.views.decorators.http import require_http_methods, require_safe
+
+from fencewatch.dashboard.pages.common.action_forms import texts_of
+from fencewatch.dashboard.pages.common.rendering import live, missing, page
+from fencewatch.dashboard.pages.work.actions import SeeOther
+from fencewatch.dashboard.people.access import PersonRequest, Tenant, operator_view
+from fencewatch.dashboard.people.names import names_of
+from fencewatch.dashboard.routing.actions import post_only
+from fencewatch.workitems.errors import BadIdentifier
+from fencewatch.workitems.models import Erasure, LegalHold
+from fencewatch.workitems.queries.reading import database_clock, stamp_of
+from fencewatch.workitems.retention import erasures, id_list, record
+from fencewatch.workitems.retention.erasures import ErasureResult
+from fencewatch.workitems.retention.kept import kept, may
+from fencewatch.workitems.text.invisible import plain
+
+LISTED = 50
+ERASED = "an erased tenant"
+STATUSES = {"applied": 200, "changed": 409, "refused": 422}
+
+
+@require_safe
+@operator_view
+def data(request: PersonRequest) -> HttpResponse:
+    """What is kept, for how long and by whom."""
+    return _data(request, {})
+
+
+@post_only
+@operator_view
+def preview(request: PersonRequest) -> HttpResponse:
+    """Look at what an erasure would reach. Nothing changes."""
+    tenant = _tenant(request)
+    try:
+        operations = None if request.POST.get("whole") else id_list.ids_in(request.POST.get("ids", ""))
+    except BadIdentifier as error:
+        return _data(request, {"fault": str(error), "of": "erase"}, status=422)
+    if tenant is None or operations == [] or (operations is None and request.POST.get("ids", "").strip()):
+        which = "Enter operation ids, or choose everything of the tenant; not both."
+        fault = "Choose a tenant." if tenant is None else which
+        return _data(request, {"fault": fault, "of": "erase"}, status=422)
+    answer = erasures.preview(tenant.digest, operations, key=settings.CONTEXT_KEY or b"")
+    if answer.erasure_id is None:
+        return _data(request, {"fault": answer.sentence, "of": "erase"}, status=STATUSES[answer.outcome])
+    address = reverse("erasure", args=[answer.erasure_id])
+    if operations and id_list.remarks(operations, Erasure.objects.get(pk=answer.erasure_id).unknown_lines):
+        # The browser sends the list again. So the next page can name ids, although nothing has stored them.
+        return HttpResponseRedirect(address, preserve_request=True)
+    return SeeOther(address)
+
+
+@post_only
+@operator_view
+def place_hold(request: PersonRequest) -> HttpResponse:
+    """Place a legal hold on a tenant, or on one of its operations."""
+    tenant, digest = _tenant(request), request.POST.get("digest", "").strip()
+    digest = plain(digest).lower() or digest  # only an empty field means the whole tenant
+    if tenant is None or (digest and not _is_digest(digest)):
+        fault = "Choose a tenant." if tenant is None else "Enter the full digest: 64 characters from the item's page."
+        return _data(request, {"fault": fault, "of": "hold"}, status=422)
+    item = bytes.fromhex(digest) if digest else None
+    answer = erasures.place_hold(tenant.digest, item, reason=texts_of(request.POST)["reason"])
+    return _answered(request, answer, "hold", "On legal hold.")
+
+
+@post_only
+@operator_view
+def lift_hold(request: PersonRequest, hold: int) -> HttpResponse:
+    """End a legal hold."""
+    answer = erasures.lift_hold(hold, reason=texts_of(request.POST)["reason"])
+    return _answered(request, answer, f"lift-{hold}", "The legal hold has ended.")
+
+
+@require_http_methods(["GET", "HEAD", "POST"])
+@operator_view
+def erasure(request: PersonRequest, erasure_id: uuid.UUID) -> HttpResponse:
+    """One erasure: what it reaches, how far it is, and the form for the next step.
+
+    A POST changes nothing. It brings the list of the preview, so that the page can name the ids that were not found.
+    """
+    return _erasure(request, erasure_id, {})
+
+
+@require_safe
+@operator_view
+def record_file(request: PersonRequest, erasure_id: uuid.UUID) -> HttpResponse:
+    """The record of an erasure as a text file."""
+    found = Erasure.objects.filter(erasure_id=erasure_id).first()
+    if found is None:
+        return missing(request)
+    text = record.text_of(
+        found, names_of([found.made_by, found.agreed_by]), tenant=_label(request, found.tenant_digest)
+    )
+    response = HttpResponse(text, content_type="text/plain; charset=utf-8")
+    response["Content-Disposition"] = f'attachment; filename="erasure-{erasure_id}.txt"'
+    return response
+
+
+@post_only
+@operator_view
+def start(request: PersonRequest, erasure_id: uuid.UUID) -> HttpResponse:
+    """Start an erasure, or request a second person for a whole tenant."""
+    return _decided(request, erasure_id, lambda: erasures.start(erasure_id, reason=texts_of(request.POST)["reason"]))
+
+
+@post_only
+@operator_view
+def agree(request: PersonRequest, erasure_id: uuid.UUID) -> HttpResponse:
+    """Agree to another person's erasure of a tenant."""
+    return _decided(request, erasure_id, lambda: erasures.agree(erasure_id, reason=texts_of(request.POST)["reason"]))
+
+
+@post_only
+@operator_view
+def cancel(request: PersonRequest, erasure_id: uuid.UUID) -> HttpResponse:
+    """Take back an erasure that has not begun."""
+    return _decided(request, erasure_id, lambda: erasures.cancel(erasure_id))
+
+
+def _decided(request: PersonRequest, erasure_id: uuid.UUID, decide: Callable[[], ErasureResult]) -> HttpResponse:
+    answer = decide()
+    if answer.because is None:
+        return SeeOther(reverse("erasure", args=[erasure_id]))
+    if answer.because == "no_such_erasure":
+        return missing(request)
+    return _erasure(request, erasure_id, {"fault": answer.sentence}, status=STATUSES[answer.outcome])
+
+
+def _answered(request: PersonRequest, answer: ErasureResult, of: str, done: str) -> HttpResponse:
+    if answer.because is None:
+        messages.success(request, done)
+        return SeeOther(reverse("data"))
+    return _data(request, {"fault": answer.sentence, "of": of}, status=STATUSES[answer.outcome])
+
+
+def _data(request: PersonRequest, context: dict[str, Any], status: int = 200) -> HttpResponse:
+    found = kept()
+    holds = list(LegalHold.objects.filter(lifted_at=None).order_by("-hold_id")[:LISTED])
+    made = list(Erasure.objects.exclude(stage="preview").order_by("-made_at")[:LISTED])
+    labels = request.person.labels([*(hold.tenant_digest for hold in holds), *(one.tenant_digest for one in made)])
+    shown = {
+        "kept": found,
+        "at": found.at,
+        "holds": [(hold, labels.get(bytes(hold.tenant_digest), ERASED)) for hold in holds],
+        "erasures": [(one, labels.get(bytes(one.tenant_digest), ERASED)) for one in made],
+        "names": names_of([*(hold.placed_by for hold in holds), *(one.made_by for one in made)]),
+        "may_erase": may("erase"),
+        "may_hold": may("legal_hold"),
+        "tenants": request.person.tenants,
+        "typed": request.POST,
+        "most_ids": id_list.MAX_IDS,
+    }
+    return page(request, "data", shown | context, status=status)
+
+
+def _erasure(request: PersonRequest, erasure_id: uuid.UUID, context: dict[str, Any], status: int = 200) -> HttpResponse:
+    found = Erasure.objects.filter(erasure_id=erasure_id).first()
+    if found is None:
+        return missing(request)
+    at = database_clock()
+    shown: dict[str, Any] = {
+        "erasure": found,
+        "tenant": _label(request, found.tenant_digest),
+        "found": [*record.found_by(found), *record.unknown_ids(found)],
+        "remarks": _remarks(request, found),
+        "erased": record.lines_of(found.erased, record.ERASED),
+        "remains": record.remains(found),
+        "names": names_of([found.made_by, found.agreed_by]),
+        "is_mine": found.made_by == request.person.user_id,
+        "may_erase": may("erase"),
+        "at": at,
+        "typed": request.POST,
+        **context,
+    }
+    if found.standing not in ("running", "owed") or status != 200:
+        return page(request, "erasure", shown, status=status)
+    return live(request, "erasure", shown, stamp=stamp_of(at, found.erased, found.stage, found.elsewhere))
+
+
+def _remarks(request: PersonRequest, of: Erasure) -> list[id_list.Remark]:
+    try:
+        return id_list.remarks(id_list.ids_in(request.POST.get("ids", "")), of.unknown_lines)
+    except BadIdentifier:  # not the list of the preview
+        return []
+
+
+def _tenant(request: PersonRequest) -> Tenant | None:
+    return request.person.find_tenant(request.POST.get("tenant", "").strip())
+
+
+def _label(request: PersonRequest, digest: Buffer) -> str:
+    return request.person.labels([digest]).get(bytes(digest), ERASED)
+
+
+def _is_digest(text: str) -> bool:
+    return len(text) == 64 and not set(text) - set("0123456789abcdef")

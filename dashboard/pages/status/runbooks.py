@@ -1,0 +1,71 @@
+"""The runbooks as pages: what an alert means, and what to do."""
+
+import re
+from functools import cache
+from itertools import pairwise
+
+from django.http import Http404, HttpResponse
+from django.urls import get_script_prefix, reverse
+from django.utils.safestring import SafeString, mark_safe
+from django.views.decorators.http import require_safe
+from markdown_it import MarkdownIt
+
+from fencewatch.dashboard.pages.common.rendering import page
+from fencewatch.dashboard.people.access import PersonRequest, operator_view
+from fencewatch.workitems.alerting.runbooks import INDEX, runbooks, title_of
+from fencewatch.workitems.models import JobType
+
+# The runbooks write the names of pages in italics. Here they are links.
+_PAGES = {
+    "Overview": "overview",
+    "Work": "work",
+    "Inbox": "inbox",
+    "Requests": "requests",
+    "Batches": "batches",
+    "Reports": "reports",
+    "Job types": "job-types",
+    "Workers": "workers",
+    "Audit": "audit",
+}
+_PAGE_NAME = re.compile(rf"(?<!\*)\*({'|'.join(_PAGES)})\*(?!\*)")
+_OTHER_RUNBOOK = re.compile(r"\]\(([\w-]+)\.md(#[\w-]+)?\)")
+
+
+@require_safe
+@operator_view
+def index(request: PersonRequest) -> HttpResponse:
+    """All alerts, and how to connect them."""
+    return _page(request, INDEX)
+
+
+@require_safe
+@operator_view
+def runbook(request: PersonRequest, name: str) -> HttpResponse:
+    """One runbook. `type` in the address names the job type of an alert, which may have a runbook of its own."""
+    if name not in runbooks() or name == INDEX:
+        raise Http404
+    return _page(request, name)
+
+
+def _page(request: PersonRequest, name: str) -> HttpResponse:
+    about = JobType.objects.filter(name=request.GET.get("type", "").replace("\x00", "")).first()
+    context = {"title": title_of(name), "text": _as_html(name, get_script_prefix()), "about": about}
+    return page(request, "runbook", context | {"is_index": name == INDEX})
+
+
+@cache
+def _as_html(name: str, prefix: str) -> SafeString:
+    """The runbook as HTML, for pages below this path. The parser escapes any HTML in the text."""
+    text = _PAGE_NAME.sub(lambda found: f"[{found[1]}]({reverse(_PAGES[found[1]])})", runbooks()[name])
+    text = _OTHER_RUNBOOK.sub(lambda found: f"]({_address(found[1])}{found[2] or ''})", text)
+    parser = MarkdownIt("js-default")
+    tokens = parser.parse(text)
+    for opening, content in pairwise(tokens):
+        if opening.type == "heading_open":
+            opening.attrSet("id", re.sub(r"[^\w\- ]", "", content.content.lower()).replace(" ", "-"))
+    html = str(parser.renderer.render(tokens, parser.options, {}))
+    return mark_safe(html)  # noqa: S308 - our own text, escaped
+
+
+def _address(name: str) -> str:
+    return reverse("runbooks") if name == INDEX else reverse("runbook", args=[name])

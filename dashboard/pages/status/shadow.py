@@ -1,0 +1,21 @@
+"""The page about Celery applications that `fencewatch shadow` watches."""
+
+from django.http import HttpResponse
+from django.views.decorators.http import require_safe
+
+from fencewatch.dashboard.pages.common.rendering import live
+from fencewatch.dashboard.people.access import PersonRequest, operator_view
+from fencewatch.workitems.onboarding.shadow.overview import applications
+from fencewatch.workitems.queries.reading import database_clock, stamp_of
+
+
+@require_safe
+@operator_view
+def shadow(request: PersonRequest) -> HttpResponse:
+    """Which tasks are clean, and what happened to the others."""
+    at = database_clock()
+    seen = applications(at=at)
+    stamp = stamp_of(
+        at, [(one.name, one.watched_since, one.facts, [task.seen.runs for task in one.tasks]) for one in seen]
+    )
+    return live(request, "shadow", {"applications": seen, "at": at}, stamp=stamp)

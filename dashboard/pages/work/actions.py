@@ -1,0 +1,162 @@
+"""What happens when a person presses the button of a verb on an item's page."""
+
+from typing import Any
+
+from django.http import HttpRequest, HttpResponse, HttpResponseBase, HttpResponseRedirect
+from django.urls import reverse
+
+from fencewatch.dashboard.pages.common.action_forms import (
+    given_to,
+    lost_texts,
+    request_subject,
+    seen_by,
+    texts_of,
+    wrong_field,
+)
+from fencewatch.dashboard.pages.common.rendering import missing, page
+from fencewatch.dashboard.pages.work.item_page import item_context
+from fencewatch.dashboard.people.access import PersonRequest, operator_context, operator_view
+from fencewatch.dashboard.people.signed_out import signed_out
+from fencewatch.dashboard.routing.actions import post_only
+from fencewatch.workitems.jobs.stores import PostgresPayloads, StoreUnreachable, payload_store
+from fencewatch.workitems.operations import actions
+from fencewatch.workitems.operations.actions import ActionResult, ExpectedState, RevealedPayload
+from fencewatch.workitems.operations.messages import locked_by_worker
+from fencewatch.workitems.operations.perform import because_of, perform_action, request_agreement, wake_for
+from fencewatch.workitems.queries import find as finding
+from fencewatch.workitems.queries import overview
+from fencewatch.workitems.states import State, Target
+from fencewatch.workitems.verbs import VERBS
+
+PAYLOAD_SHOWN = 100_000  # bytes
+
+
+class SeeOther(HttpResponseRedirect):
+    """A redirect after a form was sent, so that a reload does not send it again."""
+
+    status_code = 303
+
+
+@post_only
+def act(request: HttpRequest, digest: bytes, verb: str) -> HttpResponseBase:
+    """Use a verb on an item."""
+    return reveal(request, digest) if verb == "reveal" else decide(request, digest, verb)
+
+
+@operator_view
+def decide(request: PersonRequest, digest: bytes, verb: str) -> HttpResponse:
+    """Use a verb that changes the item. If nothing was done, answer with the current page and the typed text."""
+    texts = texts_of(request.POST)
+    seen = seen_by(request.POST, user_id=request.person.user_id, verb=verb, subject=digest.hex())
+    # the digest may have changed since the page was made, by a key rotation
+    now = finding.current(request.person.scope, digest) or digest
+    answer = perform_action(verb, now, seen, given_to(VERBS[verb], texts))
+    if answer.outcome == "applied":
+        wake_for(verb)
+        return SeeOther(f"{reverse('item', args=[digest.hex()])}?did={seen.token}")
+    return not_applied(request, digest, verb, answer, seen=seen, texts=texts)
+
+
+@post_only
+@operator_view
+def send_request(request: PersonRequest, digest: bytes, verb: str) -> HttpResponse:
+    """Send a request to a second person, for a verb that needs one."""
+    texts = texts_of(request.POST)
+    seen = seen_by(
+        request.POST, user_id=request.person.user_id, verb="request", subject=request_subject(digest.hex(), verb)
+    )
+    now = finding.current(request.person.scope, digest) or digest
+    answer = request_agreement(verb, now, seen, given_to(VERBS[verb], texts))
+    if answer.outcome == "applied":
+        return SeeOther(f"{reverse('item', args=[digest.hex()])}?did={seen.token}")
+    return not_applied(request, digest, verb, answer, seen=seen, texts=texts)
+
+
+def reveal(request: HttpRequest, digest: bytes) -> HttpResponseBase:
+    """Show one real identifier or the payload. The audit entry is committed before the value is read."""
+    user = request.user
+    if not user.is_authenticated or user.pk is None:
+        return signed_out(request)
+    texts = texts_of(request.POST)
+    shown: dict[str, Any] = {"revealed_field": texts["field"]}
+    with operator_context(user.pk, username=user.get_username(), writes=True) as person:
+        seen = seen_by(request.POST, user_id=user.pk, verb="reveal", subject=digest.hex())
+        now = finding.current(person.scope, digest) or digest
+        answer = actions.reveal(now, field=texts["field"], reason=seen.reason, token=seen.token)
+    if answer.outcome == "applied" and seen.token is not None and texts["field"] == "payload":
+        with operator_context(user.pk, username=user.get_username()):
+            found = actions.revealed_payload(seen.token)
+        shown |= _payload_shown(found)  # no transaction stays open while a bucket answers
+    with operator_context(user.pk, username=user.get_username()) as person:
+        with_person: Any = request
+        with_person.person = person
+        if answer.outcome != "applied" or seen.token is None:
+            return not_applied(with_person, digest, "reveal", answer, seen=seen, texts=texts)
+        item = overview.item(person.scope, now)
+        if item is None:
+            return missing(request)
+        if texts["field"] != "payload":
+            shown["revealed"] = actions.revealed(seen.token)
+        return page(request, "item", item_context(with_person, item) | shown)
+
+
+def _payload_shown(found: RevealedPayload | None) -> dict[str, Any]:
+    """The payload as text for the page. Long payloads are cut."""
+    if found is None:
+        return {"revealed": None}
+    body, store = found.body, payload_store("default")
+    if body is None and not isinstance(store, PostgresPayloads):
+        try:
+            body = store.get(tenant_id=found.tenant_id, payload_ref=found.payload_ref)
+        except StoreUnreachable:
+            return {"revealed": None, "unreachable": True}
+    if body is None:
+        return {"revealed": None, "absent": True}
+    return {
+        "revealed": body[:PAYLOAD_SHOWN].decode(errors="replace"),
+        "size": len(body),
+        "cut": len(body) > PAYLOAD_SHOWN,
+    }
+
+
+def not_applied(
+    request: PersonRequest,
+    digest: bytes,
+    verb: str,
+    answer: ActionResult,
+    *,
+    seen: ExpectedState,
+    texts: dict[str, str],
+) -> HttpResponse:
+    """The item's page, with why a form did nothing and with the typed text."""
+    now = None if answer.because == "no_such_item" else finding.current(request.person.scope, digest)
+    item = None if now is None else overview.item(request.person.scope, now)
+    if item is None:
+        return missing(request)
+    because = because_of(answer, now or digest, given_to(VERBS[verb], texts))
+    if answer.because == "locked" and item.state is State.CLAIMED and item.facts.target == Target.A:
+        because = locked_by_worker(is_stalled=item.stalled)
+    wrong = wrong_field(answer.because)
+    context = item_context(request, item, tried=verb, fault=because, wrong=wrong, given=texts)
+    newer = item.since_seen(state=seen.state, fence=seen.fence) if answer.outcome == "changed" else ()
+    if answer.because == "not_seen":  # state and fence are the same
+        newer = tuple(item.events[:3])
+    context |= {
+        "answer": answer,
+        "tried": VERBS[verb].button,
+        "because": because,
+        "seen": seen,
+        "newer": newer,
+        "typed": lost_texts(texts, [*context["forms"], *filter(None, [context["close_double"]])]),
+    }
+    response = page(request, "item", context, status=status_of(answer))
+    if answer.outcome == "busy":
+        response["Retry-After"] = "2"
+    return response
+
+
+def status_of(answer: ActionResult) -> int:
+    """The HTTP status of an answer that changed nothing."""
+    if answer.outcome == "refused":
+        return {"not_permitted": 403, "token_reused": 409}.get(answer.because or "", 422)
+    return {"changed": 409, "busy": 503}[answer.outcome]

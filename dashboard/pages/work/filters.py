@@ -1,0 +1,201 @@
+"""The filters of the list of work, and the links that change one of them."""
+
+from dataclasses import dataclass
+from html import escape
+from typing import Any
+from urllib.parse import urlencode
+
+from django import forms
+from django.contrib.auth.forms import AuthenticationForm
+from django.http import HttpRequest, QueryDict
+from django.utils.safestring import SafeString
+
+from fencewatch.dashboard.people.access import Person
+from fencewatch.workitems.queries.lists import spell_window
+from fencewatch.workitems.queries.overview import UNREGISTERED, WINDOWS, BadFilter, Filters, JobFacts
+from fencewatch.workitems.states import TARGET_NAME, State, Target
+from fencewatch.workitems.text.invisible import hidden_in
+
+CAUSE = ("because", "fault")
+FIELDS = (
+    "state",
+    "stalled",
+    "without_progress",
+    "pending",
+    "closed",
+    "begun",
+    "type",
+    *CAUSE,
+    "target",
+    "tenant",
+    "hours",
+    "order",
+)
+CHIPS = (
+    "stalled",
+    "without_progress",
+    "unknown",
+    "quarantined",
+    "failed_terminal",
+    "claimed",
+    "queued",
+    "pending",
+    "succeeded",
+    "closed",
+)
+CONDITIONS = ("stalled", "without_progress", "pending", "closed")
+
+
+class SignInForm(AuthenticationForm):
+    """The sign-in form. It has one message for all failures, so that it does not reveal which accounts exist."""
+
+    error_messages = {
+        "invalid_login": "Wrong name or password. Upper and lower case matter.",
+        "inactive": "Wrong name or password. Upper and lower case matter.",
+    }
+
+    def __init__(self, request: HttpRequest | None = None, *args: Any, **kwargs: Any) -> None:
+        super().__init__(request, *args, **kwargs)
+        self.fields["username"].label = "Name"
+        self.fields["username"].widget.attrs["autocapitalize"] = "off"
+
+    def get_invalid_login_error(self) -> forms.ValidationError:
+        """The message also names an invisible character in the name, which says nothing about any account."""
+        if hidden := hidden_in(self.cleaned_data.get("username", "")):
+            return forms.ValidationError(f"Wrong name or password. The name has {hidden}.", code="invalid_login")
+        return super().get_invalid_login_error()
+
+
+class FilterForm(forms.Form):
+    """The query string of the list. An invalid value is an error, and never a longer list."""
+
+    state = forms.MultipleChoiceField(choices=[(state.value, state.value) for state in State], required=False)
+    stalled = forms.ChoiceField(choices=[("yes", "yes")], required=False)
+    without_progress = forms.ChoiceField(choices=[("yes", "yes")], required=False)
+    pending = forms.ChoiceField(choices=[("yes", "yes")], required=False)
+    closed = forms.ChoiceField(choices=[("yes", "yes")], required=False)
+    begun = forms.ChoiceField(
+        label="Effect", choices=[("", "Any"), ("yes", "May have acted"), ("no", "Has not acted")], required=False
+    )
+    type = forms.CharField(label="Job type", max_length=100, required=False)
+    because = forms.CharField(max_length=100, required=False, strip=False)
+    fault = forms.CharField(max_length=200, required=False, strip=False)
+    target = forms.ChoiceField(
+        label="Target",
+        choices=[
+            ("", "Any"),
+            *((target.value, f"{target.value} · {TARGET_NAME[target]}") for target in Target),
+            (UNREGISTERED, "Unregistered"),
+        ],
+        required=False,
+    )
+    tenant = forms.RegexField(label="Tenant", regex=r"\A[0-9a-f]{64}\Z", required=False)
+    hours = forms.TypedChoiceField(
+        label="Finished within",
+        choices=[(str(hours), spell_window(hours)) for hours in WINDOWS],
+        coerce=int,
+        empty_value=str(WINDOWS[0]),
+        required=False,
+    )
+    order = forms.ChoiceField(
+        label="Order",
+        choices=[("", "Newest first"), ("oldest", "Oldest first"), ("newest", "Newest first")],
+        required=False,
+    )
+
+    def filters(self) -> Filters:
+        """The filters that the address names.
+
+        Raises: BadFilter, which names the invalid ones.
+        """
+        if not self.is_valid():
+            parts = ", ".join(f"“{name}”" for name in self.errors)
+            raise BadFilter(f"the value of the filter {parts} is not valid. Choose it again.")
+        asked = self.cleaned_data
+        return Filters(
+            states=tuple(State(value) for value in asked["state"]),
+            stalled=bool(asked["stalled"]),
+            without_progress=bool(asked["without_progress"]),
+            pending=bool(asked["pending"]),
+            closed=bool(asked["closed"]),
+            begun={"yes": True, "no": False}.get(asked["begun"]),
+            job_types=(asked["type"],) if asked["type"] else (),
+            because=asked["because"] or None,
+            fault=asked["fault"] or None,
+            targets=(asked["target"],) if asked["target"] else (),
+            tenant=bytes.fromhex(asked["tenant"]) if asked["tenant"] else None,
+            window_hours=int(asked["hours"]),
+            order="oldest" if asked["order"] == "oldest" else "newest",
+        )
+
+
+class FilterBar:
+    """The fields above the list. Django's widgets call two templates for each option, and there may be 500 tenants."""
+
+    def __init__(self, query: QueryDict, *, person: Person, job_types: tuple[JobFacts, ...]) -> None:
+        self.query, self.job_types = query, job_types
+        self.many_tenants = len(person.tenants) > 1
+        names = dict.fromkeys([*(facts.name for facts in job_types), query.get("type", "")])
+        self._choices = {
+            "type": [("", "Any"), *((name, name) for name in names if name)],
+            "tenant": [("", "All"), *((tenant.full, tenant.label) for tenant in person.tenants)],
+            "order": [("", "Newest first"), ("oldest", "Oldest first")],
+        }
+
+    @property
+    def kept(self) -> list[tuple[str, str]]:
+        """The chosen states, conditions and cause, as hidden fields of the form."""
+        return [(name, value) for name in ("state", *CONDITIONS, *CAUSE) for value in self.query.getlist(name)]
+
+    @property
+    def selects(self) -> list[dict[str, str]]:
+        """Each field with its name, its label, what is chosen, and the HTML of its options."""
+        names = ["begun", "type", "target", "tenant" if self.many_tenants else "", "order"]
+        if State.SUCCEEDED.value in self.query.getlist("state"):
+            names.append("hours")
+        return [self._select(name) for name in names if name]
+
+    def _select(self, name: str) -> dict[str, str]:
+        field: Any = FilterForm.base_fields[name]
+        chosen = self.query.get(name, "")
+        options = "".join(
+            f'<option value="{escape(value)}"{" selected" if value == chosen else ""}>{escape(text)}</option>'
+            for value, text in self._choices.get(name) or field.choices
+        )
+        return {"name": name, "label": field.label, "chosen": chosen, "options": SafeString(options)}
+
+
+@dataclass(frozen=True, kw_only=True)
+class Chip:
+    """A link that selects a state or condition, or removes it."""
+
+    key: str
+    query: str
+    chosen: bool
+
+
+def chips(data: QueryDict) -> list[Chip]:
+    """A chip for each state and condition. States can be combined. A condition replaces the chosen states.
+
+    A cause belongs to one state, so another state has none.
+    """
+    states = data.getlist("state")
+    others = {name: values for name, values in _first_page(data).items() if name not in (*CAUSE, *CONDITIONS)}
+    found = []
+    for key in CHIPS:
+        chosen = data.get(key) == "yes" if key in CONDITIONS else key in states
+        if key in CONDITIONS:
+            own = {"state": [], key: [] if chosen else ["yes"]}
+        else:
+            own = {"state": [state for state in states if state != key] if chosen else [*states, key]}
+        found.append(Chip(key=key, query=urlencode(others | own, doseq=True), chosen=chosen))
+    return found
+
+
+def with_cursor(data: QueryDict, cursor: str) -> str:
+    """The query string for another page of the same list."""
+    return urlencode(_first_page(data) | {"cursor": [cursor]}, doseq=True)
+
+
+def _first_page(data: QueryDict) -> dict[str, list[str]]:
+    return {name: [value for value in data.getlist(name) if value] for name in FIELDS if any(data.getlist(name))}

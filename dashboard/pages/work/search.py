@@ -1,0 +1,96 @@
+"""The search for items, by a digest or by an operation id."""
+
+from dataclasses import dataclass
+
+from django.conf import settings
+from django.http import HttpResponse
+from django.shortcuts import redirect
+from django.urls import reverse
+from django.views.decorators.http import require_http_methods
+
+from fencewatch.dashboard.pages.common.rendering import page
+from fencewatch.dashboard.people.access import PersonRequest
+from fencewatch.dashboard.sharding.fan_out import Parts, fans_out
+from fencewatch.dashboard.sharding.request_state import shard_state_of
+from fencewatch.workitems.errors import BadIdentifier
+from fencewatch.workitems.identifiers import full
+from fencewatch.workitems.operations.search import Searched, search
+from fencewatch.workitems.queries import find as finding
+from fencewatch.workitems.queries import merging
+
+NO_DIGEST = "This is not a digest. Search for four characters or more of a digest (op_…), or for a whole operation id."
+# why a search was refused: the HTTP status and the text
+NOT_SEARCHED = {
+    "too_many": (429, "You searched thirty times within a minute. Try again in a minute."),
+    "one_at_a_time": (409, "Your previous search is still running. Try again."),
+    "not_permitted": (403, "You may not search by operation id. Enter a digest (op_…), or ask an administrator."),
+    "not_understood": (400, "This is not a valid search. Enter one digest or one operation id."),
+}
+
+
+@dataclass(frozen=True, kw_only=True)
+class _Read:
+    """What one database has: the item with this whole digest, those with this beginning, those with this operation id."""
+
+    known: bytes | None = None
+    begins: finding.Found | None = None
+    searched: Searched | None = None
+    named: finding.Found | None = None
+    refused: tuple[int, str] | None = None
+
+
+def _asked(request: PersonRequest) -> str:
+    return (request.POST if request.method == "POST" else request.GET).get("q", "")
+
+
+def _read(request: PersonRequest) -> _Read:
+    scope, wanted = request.person.scope, finding.read(_asked(request))
+    begins = finding.find(scope, wanted) if wanted and wanted.short else None
+    if request.method != "POST" or (wanted and wanted.has_prefix and begins and begins.rows):
+        return _Read(begins=begins)
+    if wanted and wanted.full and (known := finding.current(scope, bytes.fromhex(wanted.full))):
+        return _Read(known=known)
+    try:
+        answer = search(_asked(request), key=settings.CONTEXT_KEY or b"")
+    except BadIdentifier as error:
+        return _Read(refused=(400, f"This is not a digest or an operation id: {error}"))
+    if answer.outcome != "applied":
+        return _Read(refused=NOT_SEARCHED[answer.because or ""])
+    named = finding.listed(answer.digests, more=answer.more) if answer.digests else None
+    return _Read(begins=begins, searched=answer, named=named)
+
+
+@require_http_methods(["GET", "HEAD", "POST"])
+@fans_out(_read)
+def find(request: PersonRequest, parts: Parts[_Read]) -> HttpResponse:
+    """Find items by a digest, or by an operation id.
+
+    The search box uses POST, because an operation id must not appear in logs.
+    """
+    read, wanted = list(parts.values()), finding.read(_asked(request))
+    begins = _together([one.begins for one in read])
+    if request.method != "POST":
+        if begins is None or wanted is None:
+            return page(request, "find", {"refused": NO_DIGEST}, status=400)
+        return page(request, "find", {"asked": wanted.short, "found": begins, "at": begins.at})
+    if known := next((one.known for one in read if one.known), None):
+        return redirect("item", digest=full(known))
+    if wanted and wanted.has_prefix and begins and begins.rows:
+        return redirect(f"{reverse('find')}?q={wanted.short}")
+    return _by_operation_id(request, read, begins)
+
+
+def _by_operation_id(request: PersonRequest, read: list[_Read], begins: finding.Found | None) -> HttpResponse:
+    if refused := next((one.refused for one in read if one.refused), None):
+        return page(request, "find", {"refused": refused[1]}, status=refused[0])
+    named, visit = _together([one.named for one in read]), shard_state_of(request)
+    if named and len(named.rows) == 1 and not (visit and visit.lacks):  # a missing tenant may have the same id
+        return redirect("item", digest=named.rows[0].full)
+    if (found := named or begins) and found.rows:
+        return page(request, "find", {"found": found, "at": found.at})
+    ended = next((one.searched for one in read if one.searched and one.searched.ended_state), None)
+    return page(request, "find", {"ended_state": ended.ended_state, "ended_at": ended.ended_at} if ended else {})
+
+
+def _together(found: list[finding.Found | None]) -> finding.Found | None:
+    return merging.findings([one for one in found if one]) if any(found) else None

@@ -1,0 +1,82 @@
+"""Import hook for modules that have moved: an old path below `fencewatch` gives the same module as the new one."""
+
+import sys
+from collections.abc import Sequence
+from importlib import import_module
+from importlib.abc import Loader, MetaPathFinder
+from importlib.machinery import ModuleSpec
+from importlib.util import find_spec
+from types import ModuleType
+
+
+def table(old: str, new: str, same: str = "", **renamed: str) -> dict[str, str]:
+    """Map modules of the package `old` to those of `new`. `same` lists the ones that keep their name."""
+    pairs = {name: name for name in same.split()} | renamed
+    return {f"{old}.{name}": f"{new}.{now}" for name, now in pairs.items()}
+
+
+def _work(old: str, new: str, same: str = "", **renamed: str) -> dict[str, str]:
+    return table(f"fencewatch.workitems.{old}".rstrip("."), f"fencewatch.workitems.{new}".rstrip("."), same, **renamed)
+
+
+MOVED = {
+    **_work("", "accounts", "passwords", host_people="host_users"),
+    **_work("", "alerting", "metrics monitoring runbooks", notices="notifications"),
+    **_work("", "cluster", placement="sharding", replica="replicas"),
+    **_work("", "conf", "brokers databases environment no_database options private_file wake_ups work_settings"),
+    **_work("", "db", "audit_context guards restore tenancy"),
+    **_work("", "onboarding", "adoption foreign project shadow upgrades watch"),
+    **_work("", "operations", "reports", twins="duplicates"),
+    **_work("", "", drill="readiness.drill", faults="jobs.payloads.explanations", querysets="models.querysets"),
+    **_work("", "telemetry", "traces", trace_export="export"),
+    **_work("jobs", "jobs.payloads", "schemas structure validator"),
+    **_work("jobs", "jobs.providers", "api"),
+    **_work("jobs", "worker", "attempt engine reconciler tasks", worker="runner", checker="payload_checker"),
+    **_work("jobs", "worker", lookout="claim_cursor"),
+    **_work("jobs.providers", "jobs.classification", "classifier outcome"),
+    **_work("adoption", "onboarding.adoption", flip="switchover"),
+    **_work("protocol", "db", "statements"),
+}
+"""The new path by the old one. A package's entry also covers its modules."""
+
+
+def current(name: str) -> str:
+    """Return the present path of a module."""
+    parent, _, child = name.rpartition(".")
+    return MOVED.get(name) or (f"{current(parent)}.{child}" if parent else name)
+
+
+# `from old_package import child` asks for the child under the package's new name.
+_UNDER_NEW_PARENT = {f"{current(old.rpartition('.')[0])}.{old.rpartition('.')[2]}": new for old, new in MOVED.items()}
+
+
+def register(old: str, new: str) -> None:
+    """Import the module `new`, and enter it and its loaded submodules into `sys.modules` under the old name."""
+    sys.modules[old] = import_module(new)
+    new = sys.modules[old].__name__
+    # Importing a submodule again would bind it in its package, and so replace the function `protocol.enqueue`.
+    for name in [name for name in tuple(sys.modules) if name.startswith(f"{new}.")]:
+        sys.modules.setdefault(old + name.removeprefix(new), sys.modules[name])
+
+
+class AliasLoader(Loader):
+    """A loader that resolves an import to another module."""
+
+    def __init__(self, new: str) -> None:
+        self._new = new
+
+    def exec_module(self, module: ModuleType) -> None:
+        register(module.__name__, self._new)  # an import returns what it finds in sys.modules afterwards
+
+
+class _Finder(MetaPathFinder):
+    def find_spec(self, name: str, path: Sequence[str] | None, target: ModuleType | None = None) -> ModuleSpec | None:
+        if not name.startswith("fencewatch.workitems."):
+            return None
+        new = _UNDER_NEW_PARENT.get(name) or current(name)
+        return ModuleSpec(name, AliasLoader(new)) if new != name and find_spec(new) else None
+
+
+def install() -> None:
+    """Install the hook. It precedes Python's own finder, which would load a moved package's module a second time."""
+    sys.meta_path.insert(0, _Finder())

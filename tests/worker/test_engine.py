@@ -1,0 +1,354 @@
+"""Handlers run side by side in one process, in threads or in an event loop. One clerk writes for all of them."""
+
+import asyncio
+import hashlib
+import threading
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import Any
+
+import pytest
+from django.db import connections
+
+from fencewatch.workitems import protocol
+from fencewatch.workitems.errors import InputRefused, OwnershipLost, Terminal
+from fencewatch.workitems.jobs import Answer, AsyncWork, JobType, Target, Work, happened
+from fencewatch.workitems.jobs.stores import store
+from fencewatch.workitems.protocol import Verb, Write
+from fencewatch.workitems.worker.batch_writer import BatchWriter
+from fencewatch.workitems.worker.engine import Engine
+from fencewatch.workitems.worker.presence import Presence
+from fencewatch.workitems.worker.runner import ClaimOutcome, work_until_idle
+from tests.factories.items import row
+from tests.factories.jobs import BODY, define_and_sync, enqueue, run_once, state_and_outcome
+from tests.fixtures.processes import wait_until
+
+MANY = 8
+TARGETS = [Target.B, Target.C, Target.D]
+
+
+def fill(tenant: str, job: JobType, number: int = MANY) -> None:
+    for place in range(number):
+        enqueue(tenant, f"op-{place}", job=job)
+
+
+def states(tenant: str, number: int = MANY) -> set[tuple[str, str | None]]:
+    return {state_and_outcome(tenant, f"op-{place}") for place in range(number)}
+
+
+@pytest.mark.parametrize("target", TARGETS)
+@pytest.mark.parametrize("is_async", [False, True])
+def test_handlers_run_at_the_same_time_and_share_their_commits(
+    tenants: tuple[str, str], superuser: Any, target: Target, is_async: bool
+) -> None:
+    together, async_together = threading.Barrier(MANY), asyncio.Barrier(MANY)
+
+    def waits_for_all(work: Work) -> str:
+        with work.effect():
+            together.wait(30)
+        return "done"
+
+    async def awaits_all(work: AsyncWork) -> str:
+        async with work.effect(), asyncio.timeout(30):
+            await async_together.wait()
+        return "done"
+
+    job = define_and_sync(target, awaits_all if is_async else waits_for_all)
+    fill(tenants[0], job)
+    assert work_until_idle([job], seconds=60, concurrency=MANY) == {ClaimOutcome.COMPLETED: MANY}
+    assert states(tenants[0]) == {("succeeded", "done")}
+    ((commits,),) = superuser.execute("SELECT count(DISTINCT xmin::text) FROM work_event WHERE verb = 'complete'")
+    assert commits < MANY
+
+
+def test_type_a_handlers_have_transactions_of_their_own(tenants: tuple[str, str]) -> None:
+    together = threading.Barrier(MANY, timeout=30)
+
+    def fails_if_odd(work: Work) -> str:
+        with connections["default"].cursor() as cursor:
+            cursor.execute("SELECT pg_current_xact_id()")
+        together.wait()
+        if int(work.operation_id[-1]) % 2:
+            raise ValueError
+        return "done"
+
+    job = define_and_sync(Target.A, fails_if_odd, backoff=3600)
+    fill(tenants[0], job)
+    ended = work_until_idle([job], seconds=60, concurrency=MANY)
+    assert ended == {ClaimOutcome.COMPLETED: MANY // 2, ClaimOutcome.RELEASED: MANY // 2}
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_every_kind_of_ending_reaches_its_own_item(tenants: tuple[str, str], is_async: bool) -> None:
+    raises = {"op-1": ValueError(), "op-2": Terminal("refused"), "op-3": InputRefused("odd"), "op-4": SystemExit()}
+
+    def handler(work: Work) -> str:
+        if work.operation_id in raises:
+            raise raises[work.operation_id]
+        return "done"
+
+    async def async_handler(work: AsyncWork) -> str:
+        if work.operation_id in raises:
+            raise raises[work.operation_id]
+        return "done"
+
+    job = define_and_sync(Target.C, async_handler if is_async else handler, backoff=3600)
+    fill(tenants[0], job, 6)
+    ended = work_until_idle([job], seconds=60, concurrency=3)
+    assert ended == {
+        ClaimOutcome.COMPLETED: 2,
+        ClaimOutcome.RELEASED: 1,
+        ClaimOutcome.FAILED: 1,
+        ClaimOutcome.QUARANTINED: 1,
+        ClaimOutcome.LEFT: 1,
+    }
+    found = [row(tenants[0], f"op-{number}")["state"] for number in range(6)]
+    assert found == ["succeeded", "queued", "failed_terminal", "quarantined", "claimed", "succeeded"]
+
+
+def test_the_outcome_of_an_async_handler_outlives_its_connection(tenants: tuple[str, str], superuser: Any) -> None:
+    def end_connection() -> None:
+        wait_until(lambda: row(tenants[0], "op-0")["state"] == "succeeded", what="an outcome was written before")
+        ended = superuser.execute(
+            "SELECT pg_terminate_backend(pid, 30000) FROM pg_stat_activity WHERE query LIKE '-- End claims%'"
+        ).fetchall()
+        assert ended == [(True,)]
+        connections["worker"].close()  # this thread serves later tests too
+
+    async def handler(work: AsyncWork) -> str:
+        if work.operation_id == "op-1":
+            await asyncio.to_thread(end_connection)
+        return "done"
+
+    job = define_and_sync(Target.C, handler, max_attempts=1)
+    fill(tenants[0], job, 2)
+    assert work_until_idle([job], seconds=60, concurrency=2) == {ClaimOutcome.COMPLETED: 2}
+    assert states(tenants[0], 2) == {("succeeded", "done")}
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_a_handler_that_hangs_keeps_its_slot_and_stops_nobody(
+    tenants: tuple[str, str], monkeypatch: pytest.MonkeyPatch, is_async: bool
+) -> None:
+    monkeypatch.setattr("fencewatch.workitems.worker.claims.SPARE_SECONDS", 0.0)
+    monkeypatch.setattr("fencewatch.workitems.worker.engine.WATCH_SECONDS", 0.05)
+    released = threading.Event()
+
+    def hangs(work: Work) -> str:
+        work.begin()
+        if work.operation_id == "op-0":
+            released.wait()
+        return "done"
+
+    async def async_hangs(work: AsyncWork) -> str:
+        await work.begin()
+        if work.operation_id == "op-0":
+            await asyncio.Event().wait()
+        return "done"
+
+    job = define_and_sync(
+        Target.C, async_hangs if is_async else hangs, lease=1, reconcile=lambda work: happened("broken_off")
+    )
+    fill(tenants[0], job)
+    try:
+        assert work_until_idle([job], seconds=60, concurrency=2) == {ClaimOutcome.COMPLETED: MANY}
+    finally:
+        released.set()
+    assert state_and_outcome(tenants[0], "op-0") == ("succeeded", "broken_off")
+    assert states(tenants[0]) == {("succeeded", "broken_off"), ("succeeded", "done")}
+
+
+def test_items_that_have_not_started_are_given_back_at_the_end(tenants: tuple[str, str]) -> None:
+    started: list[str] = []
+
+    def handler(work: Work) -> str:
+        started.append(work.operation_id)
+        return "done"
+
+    job = define_and_sync(Target.C, handler, max_attempts=1, attempts_ceiling=1)
+    fill(tenants[0], job, 200)
+    ended = work_until_idle([job], seconds=60, concurrency=2, stop=lambda: len(started) > 50)
+    assert ended[ClaimOutcome.COMPLETED] == len(started) < 200
+    assert work_until_idle([job], seconds=60, concurrency=2) == {
+        ClaimOutcome.COMPLETED: 200 - ended[ClaimOutcome.COMPLETED]
+    }
+
+
+def test_slow_handlers_of_one_job_type_leave_a_slot_for_others(tenants: tuple[str, str]) -> None:
+    urgent_is_done = threading.Event()
+
+    def slow(work: Work) -> str:
+        return "done" if urgent_is_done.wait(30) else "too_late"
+
+    def urgent(work: Work) -> str:
+        urgent_is_done.set()
+        return "done"
+
+    first = define_and_sync(Target.C, slow, name="job.slow")
+    second = define_and_sync(Target.C, urgent, name="job.urgent")
+    fill(tenants[0], first)
+    enqueue(tenants[0], "urgent", job=second)
+    work_until_idle([first, second], seconds=60, concurrency=3)
+    assert states(tenants[0]) == {("succeeded", "done")}
+
+
+def test_the_question_about_a_hung_handler_is_asked_once(
+    tenants: tuple[str, str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("fencewatch.workitems.worker.claims.SPARE_SECONDS", 0.0)
+    monkeypatch.setattr("fencewatch.workitems.worker.engine.WATCH_SECONDS", 0.02)
+    released, asked = threading.Event(), []
+
+    def hangs(work: Work) -> str:
+        work.begin()
+        released.wait()
+        return "done"
+
+    def answers_slowly(work: Work) -> Answer:
+        asked.append(work.fence)
+        released.wait(0.5)  # many times as long as the pause between two looks at late handlers
+        return happened("broken_off")
+
+    job = define_and_sync(Target.C, hangs, lease=1, reconcile=answers_slowly)
+    enqueue(tenants[0], "op-0", job=job)
+    try:
+        assert work_until_idle([job], seconds=60, concurrency=2) == {ClaimOutcome.COMPLETED: 1}
+    finally:
+        released.set()
+    assert len(asked) == 1
+
+
+def test_a_long_backlog_of_quick_items_does_not_hide_other_job_types(tenants: tuple[str, str]) -> None:
+    ran: list[str] = []
+
+    def quick(work: Work) -> str:
+        ran.append(work.job.name)
+        if len(ran) == 300:
+            enqueue(tenants[0], "urgent", job=urgent)
+        return "done"
+
+    backlog = define_and_sync(Target.C, quick, name="job.quick")
+    urgent = define_and_sync(Target.C, quick, name="job.urgent")
+    protocol.enqueue_many(
+        [
+            protocol.NewItem(
+                tenant_id=tenants[0],
+                operation_id=f"op-{place}",
+                payload_hash=hashlib.sha256(BODY).digest(),
+                payload_ref="p",
+                job_type=backlog.name,
+            )
+            for place in range(20_000)
+        ]
+    )
+    store(tenant_id=tenants[0], payload_ref="p", body=BODY)
+    work_until_idle([backlog, urgent], seconds=120, concurrency=20, stop=lambda: urgent.name in ran)
+    assert urgent.name in ran
+    assert len(ran) < 20_000
+
+
+def test_a_worker_with_one_slot_claims_one_item_at_a_time(tenants: tuple[str, str], superuser: Any) -> None:
+    """Each of its claims counts as an attempt if the process ends."""
+    claimed: set[int] = set()
+
+    def handler(work: Work) -> str:
+        ((number,),) = superuser.execute("SELECT count(*) FROM work_item WHERE state = 'claimed'").fetchall()
+        claimed.add(number)
+        return "done"
+
+    job = define_and_sync(Target.C, handler)
+    fill(tenants[0], job, 100)
+    assert work_until_idle([job], seconds=60) == {ClaimOutcome.COMPLETED: 100}
+    assert claimed == {1}
+
+
+def test_async_handlers_share_one_event_loop_for_as_long_as_the_process_lives(tenants: tuple[str, str]) -> None:
+    """The connections of a client that they share belong to it."""
+    loops: set[int] = set()
+
+    async def handler(work: AsyncWork) -> str:
+        loops.add(id(asyncio.get_running_loop()))
+        return "done"
+
+    job = define_and_sync(Target.C, handler)
+    for concurrency in (1, 5, 5):
+        fill(tenants[0], job, 3)
+        work_until_idle([job], seconds=60, concurrency=concurrency)
+    enqueue(tenants[0], "alone", job=job)
+    assert run_once(job) == ClaimOutcome.COMPLETED
+    assert len(loops) == 1
+
+
+@pytest.fixture
+def sleeping(monkeypatch: pytest.MonkeyPatch, superuser: Any) -> Iterator[Callable[[JobType], None]]:
+    """``sleeping(job)``: start a worker that has nothing to do, and looks for work only once a minute."""
+    monkeypatch.setattr("fencewatch.workitems.worker.engine.LOOK_SECONDS", (0.04, 60.0))
+    stopped = threading.Event()
+    workers: list[tuple[Engine, threading.Thread]] = []
+
+    def start(job: JobType) -> None:
+        engine = Engine(
+            [job], concurrency=2, worker="host/1/a", overdue=lambda: None, presence=Presence("host/1/a", [job], slots=2)
+        )
+
+        def run() -> None:
+            engine.run(seconds=600, stop=stopped.is_set, until_idle=False)
+            connections.close_all()
+
+        workers.append((engine, threading.Thread(target=run)))
+        workers[-1][1].start()
+        wait_until(
+            lambda: superuser.execute("SELECT sleeps FROM worker_presence").fetchone() == (True,), what="it sleeps"
+        )
+
+    yield start
+    stopped.set()
+    for engine, thread in workers:
+        engine.wake()
+        thread.join(30)
+
+
+def test_an_enqueue_wakes_a_worker_that_sleeps(tenants: tuple[str, str], sleeping: Callable[[JobType], None]) -> None:
+    job = define_and_sync(Target.C)
+    sleeping(job)
+    for number in range(3):
+        enqueue(tenants[0], f"op-{number}", job=job)
+        wait_until(lambda: row(tenants[0], f"op-{number}")["state"] == "succeeded", what="it ran")  # noqa: B023
+
+
+def test_the_clerk_answers_each_of_many_writes(tenants: tuple[str, str], superuser: Any) -> None:
+    job = define_and_sync(Target.C)
+    fill(tenants[0], job)
+    claims = protocol.claim(job_type=job.name, worker="w", limit=MANY)
+    superuser.execute(
+        "UPDATE work_item SET lease_expires_at = clock_timestamp() - interval '1 second' WHERE operation_id = 'op-3'"
+    )
+    protocol.claim(job_type=job.name, worker="other")
+    clerk, answers = BatchWriter(using="worker"), {}
+    with superuser.transaction():
+        locked = {f"op-{number}" for number in range(4, MANY)}
+        superuser.execute("SELECT FROM work_item WHERE operation_id = ANY (%s) FOR UPDATE", [list(locked)])
+        for claim in claims:
+            clerk.ask(Write(Verb.BEGIN, claim), partial(answers.__setitem__, claim.operation_id))
+        wait_until(lambda: len(answers) == MANY - len(locked), what="all but the locked ones have answers")
+        assert not locked & answers.keys()
+    clerk.close()
+    assert isinstance(answers.pop("op-3"), OwnershipLost)
+    assert set(answers.values()) == {"claimed"}
+
+
+def test_an_outcome_is_written_although_the_row_changed_while_it_waited(
+    tenants: tuple[str, str], superuser: Any
+) -> None:
+    """For example because a heartbeat of the same claim was under way."""
+    job = define_and_sync(Target.C)
+    enqueue(tenants[0], job=job)
+    (claim,) = protocol.claim(job_type=job.name, worker="w")
+    clerk, answers = BatchWriter(using="worker"), []
+    with superuser.transaction():
+        superuser.execute("UPDATE work_item SET progress = 5")
+        clerk.ask(Write(Verb.COMPLETE, claim, "done"), answers.append)
+        waits = "SELECT FROM pg_locks l WHERE NOT l.granted AND pg_backend_pid() = ANY (pg_blocking_pids(l.pid))"
+        wait_until(lambda: superuser.execute(waits).fetchone() is not None, what="the outcome waits for the row")
+    clerk.close()
+    assert answers == ["succeeded"]

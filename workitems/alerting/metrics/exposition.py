@@ -1,0 +1,203 @@
+"""The metrics: their names, their meanings, and the text that Prometheus reads.
+
+gauges.sql gives the numbers. docs/reference/metrics.md is made from the table below.
+"""
+
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from itertools import product
+
+from django.db import connections, transaction
+
+from fencewatch.version import __version__
+from fencewatch.workitems.alerting.notifications.descriptions import EVERYWHERE, ONE_JOB_TYPE
+
+UNREGISTERED = "unregistered"
+TIMEOUT_MILLISECONDS = 2_000
+# The type and the version of the format, as Prometheus asks for it.
+CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
+
+type Labels = tuple[str, str]  # the job type and the value of the other label, each of them possibly empty
+type Numbers = dict[Labels, float]
+
+
+@dataclass(frozen=True, kw_only=True)
+class Metric:
+    """One metric. `label`: its label beside the job type. Of these `values` it always shows each one, if need be as 0."""
+
+    name: str
+    about: str
+    kind: str = "gauge"
+    by_job_type: bool = True
+    label: str = ""
+    values: tuple[str, ...] = ("",)
+
+    @property
+    def labels(self) -> tuple[str, ...]:
+        """The names of its labels."""
+        return (*(("job_type",) if self.by_job_type else ()), *((self.label,) if self.label else ()))
+
+
+def _of_all(name: str, about: str, label: str = "", values: tuple[str, ...] = ()) -> Metric:
+    return Metric(name=name, about=about, by_job_type=False, label=label, values=values)
+
+
+# A rate misses the first event of a counter that was not there before. So these verbs are shown before they happen.
+_VERBS = (
+    *("enqueue", "claim", "takeover", "begin", "complete", "fail", "release", "park", "quarantine", "sweep"),
+    *("error", "late_outcome", "rejected", "reconcile", "redrive", "webhook"),
+)
+_TROUBLES_OF_JOBS = tuple(kind for kind in ONE_JOB_TYPE if kind not in ("held", UNREGISTERED))
+METRICS = (
+    Metric(name="queued_items", about="Items that are due and wait for a worker, counted up to 10,000."),
+    Metric(
+        name="queue_age_seconds",
+        about="How long the oldest due item has waited for a worker, without the last pause of its provider.",
+    ),
+    Metric(
+        name="pending_items",
+        about="Queued items that are pending at their provider, counted up to 10,000 of all job types.",
+    ),
+    Metric(name="claimed_items", about="Items that workers have, counted up to 50,000 of all job types."),
+    Metric(
+        name="stalled_items",
+        about="Claimed items whose lease ran out, or that made no progress for longer than their job type allows.",
+        label="why",
+        values=("lease_over", "no_progress"),
+    ),
+    Metric(
+        name="stalled_age_seconds",
+        about="How long the oldest of them has been stalled.",
+        label="why",
+        values=("lease_over", "no_progress"),
+    ),
+    Metric(
+        name="unknown_items",
+        about="Items with an unknown outcome that nobody has closed, counted up to 30,000 of all job types.",
+    ),
+    Metric(name="unknown_age_seconds", about="How long the outcome of the oldest of them has been unknown."),
+    Metric(
+        name="quarantined_items",
+        about="Items whose payload a producer team must look at, counted up to 30,000 of all job types.",
+    ),
+    Metric(name="quarantined_age_seconds", about="How long the oldest of them has been in quarantine."),
+    _of_all(
+        "waiting_for_people",
+        "First runs that wait for an approval, and verbs that wait for a second person, each counted up to 10,000.",
+        "kind",
+        ("first_run", "second_person"),
+    ),
+    Metric(
+        name="twins",
+        about="Items of the last hour that were probably sent twice, counted up to 10,000 of all job types.",
+    ),
+    Metric(
+        name="double_effects",
+        about="Items that are known to have happened twice and that nobody has closed, counted up to about 10,000.",
+    ),
+    Metric(name="held", about="1 while a person has put the job type on hold."),
+    Metric(
+        name="paused_seconds",
+        about="For how long the provider has kept asking for a pause. It is 0 a minute after the last one has ended.",
+    ),
+    _of_all("workers", "Workers that report, and those that fell silent.", "condition", ("running", "silent")),
+    _of_all("worker_slots", "How many handlers the running workers can run at once."),
+    _of_all("worker_slots_held", "How many items the running workers have. It is missing under Celery."),
+    _of_all("trouble", "1 while this affects all work: see the overview.", "kind", tuple(EVERYWHERE)),
+    Metric(
+        name="job_trouble",
+        about="1 while this affects the job type: see the overview.",
+        label="kind",
+        values=_TROUBLES_OF_JOBS,
+    ),
+    _of_all(
+        "suspended",
+        "1 while the database is suspended for this reason, so that nothing acts.",
+        "why",
+        ("other_database", "went_back", "published_seal", "by_hand", "awaits_confirmation"),
+    ),
+    _of_all("sweep_lag_seconds", "How long the oldest item waits that the sweep should have moved on."),
+    _of_all("seal_lag_seconds", "The age of the oldest audit entry without a seal."),
+    _of_all("publication_lag_seconds", "The age of the oldest unpublished seal. It is missing until one is published."),
+    _of_all(
+        "retention_overdue_seconds",
+        "For how long the oldest finished item should have been removed. Up to three hours are usual.",
+        "kind",
+        ("work",),
+    ),
+    _of_all("outbox_items", "Outcomes that other systems have not been told yet, counted up to 10,000."),
+    _of_all("outbox_age_seconds", "The age of the oldest of them."),
+    _of_all(
+        "notices_failing_seconds", "For how long the messages of a channel have failed; 0: they arrive.", "channel"
+    ),
+    _of_all("counted_until_timestamp_seconds", "Up to when the counters and histograms have counted."),
+    _of_all("build_info", "The version of these pages; always 1.", "version"),
+    Metric(
+        name="events_total",
+        about="Changes and reports of items, by verb as in their history.",
+        kind="counter",
+        label="verb",
+        values=_VERBS,
+    ),
+    Metric(
+        name="waited_seconds", about="How long items waited from when they were due to their claim.", kind="histogram"
+    ),
+    Metric(name="ran_seconds", about="How long claims ran that their worker ended.", kind="histogram"),
+)
+
+
+def exposition() -> str:
+    """Read every number, and write it as text. Raises: DatabaseError or InterfaceError; then there is no text at all."""
+    found: dict[str, Numbers] = {metric.name: {} for metric in METRICS}
+    for name, job_type, label, number in _read():
+        found.setdefault(name, {})[job_type, label] = number
+    found["build_info"] = {("", __version__): 1}
+    job_types = [job_type for job_type, _ in found["held"]]
+    return "".join(f"{line}\n" for metric in METRICS for line in _lines(metric, found, job_types))
+
+
+def _read() -> list[tuple[str, str, str, float]]:
+    """One statement, so that all numbers are of the same moment, and a timeout leaves none."""
+    with transaction.atomic(using="default", durable=True), connections["default"].cursor() as cursor:
+        cursor.execute("SELECT set_config('statement_timeout', %s, true)", [str(TIMEOUT_MILLISECONDS)])
+        cursor.execute("SELECT metric, job_type, label, number FROM fencewatch.metrics() ORDER BY job_type, label")
+        return list(cursor.fetchall())
+
+
+def _lines(metric: Metric, found: Mapping[str, Numbers], job_types: Iterable[str]) -> Iterator[str]:
+    name, numbers = f"fencewatch_{metric.name}", found[metric.name]
+    yield f"# HELP {name} {metric.about}"
+    yield f"# TYPE {name} {metric.kind}"
+    if metric.kind == "histogram":
+        yield from _buckets(name, numbers, sums=found.get(f"{metric.name}_sum", {}))
+        return
+    if metric.by_job_type:
+        numbers = dict.fromkeys(product(job_types, metric.values), 0.0) | numbers
+    elif metric.label:
+        numbers = {("", value): 0.0 for value in metric.values} | numbers
+    for labels, number in numbers.items():
+        values = labels if metric.by_job_type else labels[1:]
+        yield _line(name, dict(zip(metric.labels, values, strict=False)), number)
+
+
+def _buckets(name: str, numbers: Numbers, *, sums: Numbers) -> Iterator[str]:
+    """A histogram of each job type. Each bucket also counts what is in the smaller ones."""
+    for job_type, _ in sums:
+        items = 0.0
+        for limit, more in sorted(
+            (float(up_to), more) for (of_type, up_to), more in numbers.items() if of_type == job_type
+        ):
+            items += more
+            yield _line(f"{name}_bucket", {"job_type": job_type, "le": _number(limit)}, items)
+        yield _line(f"{name}_sum", {"job_type": job_type}, sums[job_type, ""])
+        yield _line(f"{name}_count", {"job_type": job_type}, items)
+
+
+def _line(name: str, labels: Mapping[str, str], number: float) -> str:
+    escaped = str.maketrans({"\\": r"\\", '"': r"\"", "\n": r"\n"})
+    inside = ",".join(f'{label}="{value.translate(escaped)}"' for label, value in labels.items())
+    return f"{name}{{{inside}}} {_number(number)}" if inside else f"{name} {_number(number)}"
+
+
+def _number(number: float) -> str:
+    return "+Inf" if number == float("inf") else repr(float(number))

@@ -1,0 +1,264 @@
+"""Channels: who gets which notices, read from a file, and how a message is sent, through apprise.
+
+The addresses hold secrets. They stay in the file and in the memory of this process. No error message, log line or row
+repeats them. Apprise's own log does, so it is cut off here.
+"""
+
+import contextvars
+import logging
+import queue
+import re
+import sys
+import threading
+import time
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from fnmatch import fnmatchcase
+from pathlib import Path
+from typing import Any
+
+import apprise
+
+from fencewatch.workitems.conf.private_file import BadFile, named_entries, read_toml
+from fencewatch.workitems.states import State
+from fencewatch.workitems.text.invisible import visible
+
+KEY_RECORD = "key_record"  # a key record will expire soon; after that no item of its job type is claimed
+STATEMENT = "statement"  # what people stated about a job type ends soon
+STATES = (
+    *(State.UNKNOWN.value, State.QUARANTINED.value, State.FAILED_TERMINAL.value),
+    *("stalled", "first_run", "second_person", KEY_RECORD, STATEMENT),
+)
+CONNECT_SECONDS, READ_SECONDS = 4.0, 8.0
+DEADLINE_SECONDS = 20.0  # for all messages of a run together, because they are sent at the same time
+MAX_CHANNELS, MAX_URLS, MAX_WORDS = 50, 10, 100
+_NAME = re.compile(r"[a-z0-9-]{1,40}")
+BATCH = "batch"  # a batch has ended, or stopped by itself
+TROUBLE = "trouble"  # for example, no worker runs. Every channel is told, unless its entry has trouble = false.
+_KEYS = {"name", "urls", "states", "trouble", "job_types", "tenants", "remind_hours", "quiet_minutes"}
+
+
+class BadNotices(BadFile):
+    """The file of channels cannot be understood; the message names the entry and the fault, never an address."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class Channel:
+    """A recipient: the states, job types and tenants that it gets notices about (no tenants: all), and how often.
+
+    With `trouble` it is also told about problems of workers, broker or beat, about late work, and about key records and
+    statements that end soon.
+    """
+
+    name: str
+    urls: tuple[str, ...] = field(repr=False)
+    states: tuple[str, ...]
+    trouble: bool = False
+    job_types: tuple[str, ...] = ("*",)
+    tenants: tuple[bytes, ...] = ()
+    remind_hours: int = 24
+    quiet_minutes: int = 5
+
+    @property
+    def hears_of(self) -> tuple[str, ...]:
+        """What the channel is told about: states of work, and with `trouble` also key records, statements and batches."""
+        return (*self.states, KEY_RECORD, STATEMENT, BATCH) if self.trouble else self.states
+
+    def covers(self, *, state: str, job_type: str) -> bool:
+        """Whether the channel is told about such work. A problem without a job type concerns every channel."""
+        hears = self.trouble if state == TROUBLE else state in self.hears_of
+        return hears and (not job_type or any(fnmatchcase(job_type, pattern) for pattern in self.job_types))
+
+    @property
+    def schemes(self) -> dict[str, int]:
+        """How many addresses there are of each kind."""
+        kinds = [_scheme(url) for url in self.urls]
+        return {kind: kinds.count(kind) for kind in sorted(set(kinds))}
+
+
+@dataclass(frozen=True, kw_only=True)
+class Message:
+    """A message to a channel."""
+
+    channel: Channel
+    title: str
+    body: str
+
+
+@dataclass(frozen=True, kw_only=True)
+class Sent:
+    """The result of a message: how many addresses accepted it, and the kinds of failure at the others."""
+
+    took: int
+    failures: tuple[str, ...]
+
+    @property
+    def failure(self) -> str | None:
+        """The kinds of failure in one line; None when every address accepted the message."""
+        return ", ".join(dict.fromkeys(self.failures))[:200] or None
+
+
+# ---------------------------------------------------------------------------------------------------------------------
+# The file
+# ---------------------------------------------------------------------------------------------------------------------
+def read(path: Path) -> tuple[Channel, ...]:
+    """Read the channels from a TOML file that only its owner may read.
+
+    Raises: BadNotices with one sentence that names the file, the entry and the fault.
+    """
+    try:
+        return _channels(read_toml(path))
+    except BadFile as error:
+        raise BadNotices(f"FENCEWATCH_NOTICES: the file {path.name} {error}") from None
+
+
+def _channels(found: Mapping[str, Any]) -> tuple[Channel, ...]:
+    entries = found.get("channel")
+    if set(found) - {"channel"} or not isinstance(entries, list) or not all(isinstance(e, dict) for e in entries):
+        raise BadFile("must hold [[channel]] entries and nothing else.")
+    return named_entries(entries, _channel, kind="channel", name_is=_NAME, most=MAX_CHANNELS)
+
+
+def _channel(entry: Mapping[str, Any]) -> Channel:
+    if set(entry) - _KEYS:
+        raise BadFile(f"has a key that is none of {', '.join(sorted(_KEYS))}.")
+    urls = _words(entry, "urls", most=MAX_URLS)
+    for place, url in enumerate(urls, start=1):
+        if _scheme(url) == "?" or apprise.Apprise.instantiate(url, asset=_ASSET) is None:
+            raise BadFile(f"has an address, number {place} of its urls, that apprise does not accept.")
+    states = _words(entry, "states", most=len(STATES))
+    if set(states) - set(STATES):
+        raise BadFile(f"has a state that is none of {', '.join(STATES)}.")
+    if not isinstance(entry.get("trouble", True), bool):
+        raise BadFile("needs trouble: true or false.")
+    tenants = _words(entry, "tenants", most=MAX_WORDS, default=())
+    if any(re.fullmatch(r"[0-9a-f]{64}", digest) is None for digest in tenants):
+        raise BadFile("has a tenant that is no digest of 64 hexadecimal digits.")
+    return Channel(
+        name=entry["name"],
+        urls=urls,
+        states=states,
+        trouble=entry.get("trouble", True),
+        job_types=_words(entry, "job_types", most=MAX_WORDS, default=("*",)),
+        tenants=tuple(sorted(bytes.fromhex(digest) for digest in tenants)),
+        remind_hours=_number(entry, "remind_hours", default=24, most=7 * 24),
+        quiet_minutes=_number(entry, "quiet_minutes", default=5, most=24 * 60),
+    )
+
+
+def _words(entry: Mapping[str, Any], key: str, *, most: int, default: tuple[str, ...] | None = None) -> tuple[str, ...]:
+    if key not in entry and default is not None:
+        return default
+    given = entry.get(key)
+    if not isinstance(given, list) or not 1 <= len(given) <= most or not all(isinstance(v, str) and v for v in given):
+        raise BadFile(f"needs {key}: a list of 1 to {most} texts.")
+    if key == "job_types" and any(word != visible(word) for word in given):  # it would silently match nothing
+        raise BadFile("has a job type with an invisible character, or a space around it. Type it again.")
+    return tuple(dict.fromkeys(given))
+
+
+def _number(entry: Mapping[str, Any], key: str, *, default: int, most: int) -> int:
+    given = entry.get(key, default)
+    if isinstance(given, bool) or not isinstance(given, int) or not 1 <= given <= most:
+        raise BadFile(f"needs {key}: a whole number from 1 to {most}, without quotes.")
+    return given
+
+
+def _scheme(url: str) -> str:
+    found = re.match(r"([a-z0-9]{1,20})://", url.lower())
+    return found[1] if found else "?"
+
+
+# ---------------------------------------------------------------------------------------------------------------------
+# Sending
+# ---------------------------------------------------------------------------------------------------------------------
+_ASSET = apprise.AppriseAsset(app_id="Fencewatch", app_desc="Fencewatch", storage_mode="memory")
+_failures: contextvars.ContextVar[list[str] | None] = contextvars.ContextVar("failures", default=None)
+
+
+class _Kinds(logging.Handler):
+    """Receives apprise's log.
+
+    Its lines quote addresses, so only the kind of each failure is kept, for the sending thread.
+    """
+
+    def emit(self, record: logging.LogRecord) -> None:
+        kinds = _failures.get()
+        if kinds is None:
+            return
+        error = sys.exc_info()[1]  # apprise logs an error while it handles it
+        answered = re.search(r"error=(\d{3})\b", record.getMessage())
+        if error is not None:
+            kinds.append(type(error).__name__)
+        elif answered is not None:
+            kinds.append(f"answered {answered[1]}")
+
+
+_LOGGER = logging.getLogger("apprise")
+_LOGGER.addHandler(_Kinds())
+_LOGGER.setLevel(logging.WARNING)
+_LOGGER.propagate = False
+
+
+def send(messages: Sequence[Message], *, seconds: float = DEADLINE_SECONDS) -> list[Sent]:
+    """Send each message to each address of its channel, all at the same time, and return the results. Never raises.
+
+    An address that has not answered after `seconds` counts as failed. Its thread is not waited for; it ends by its own
+    time limits or with this process.
+    """
+    # This loads all services. On a busy machine that takes long, so it comes before the time counts.
+    apprise.Apprise.instantiate("json://localhost")
+    answers: queue.Queue[tuple[int, int, str | None]] = queue.Queue()
+    waiting = {
+        (number, place) for number, message in enumerate(messages) for place, _ in enumerate(message.channel.urls)
+    }
+
+    def deliver(number: int, place: int) -> None:
+        message = messages[number]
+        answers.put((number, place, _deliver(message.channel.urls[place], message)))
+
+    for number, place in sorted(waiting):
+        threading.Thread(target=deliver, args=(number, place), daemon=True).start()
+    failed: dict[int, list[str]] = {number: [] for number, _ in enumerate(messages)}
+    end = time.monotonic() + seconds
+    while waiting:
+        try:
+            number, place, failure = answers.get(timeout=max(0.0, end - time.monotonic()))
+        except queue.Empty:
+            break
+        waiting.discard((number, place))
+        if failure is not None:
+            failed[number].append(f"{_scheme(messages[number].channel.urls[place])}: {failure}")
+    for number, place in sorted(waiting):
+        failed[number].append(f"{_scheme(messages[number].channel.urls[place])}: no answer in {seconds:g} s")
+    return [
+        Sent(took=len(message.channel.urls) - len(failed[number]), failures=tuple(sorted(failed[number])))
+        for number, message in enumerate(messages)
+    ]
+
+
+def _deliver(url: str, message: Message) -> str | None:
+    """Send a message to one address; returns None, or the kind of failure."""
+    kinds: list[str] = []
+    _failures.set(kinds)  # for this thread only
+    try:
+        service: Any = apprise.Apprise.instantiate(url, asset=_ASSET)
+        service.socket_connect_timeout = min(service.socket_connect_timeout, CONNECT_SECONDS)
+        service.socket_read_timeout = min(service.socket_read_timeout, READ_SECONDS)
+        service.notify_format = apprise.NotifyFormat.TEXT
+        # A service that allows only short messages must get the beginning of the text.
+        if service.overflow_mode == apprise.OverflowMode.UPSTREAM:
+            service.overflow_mode = apprise.OverflowMode.TRUNCATE
+        accepted = service.notify(
+            body=message.body,
+            title=message.title,
+            notify_type=apprise.NotifyType.WARNING,
+            body_format=apprise.NotifyFormat.TEXT,
+        )
+    except Exception as error:  # noqa: BLE001 - an error in one service's plugin must not stop the others
+        return type(error).__name__
+    return None if accepted else _first_kind(kinds)
+
+
+def _first_kind(kinds: Iterable[str]) -> str:
+    return next((kind for kind in kinds if re.fullmatch(r"[\w ]{1,60}", kind)), "not accepted")

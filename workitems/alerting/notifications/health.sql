@@ -1,0 +1,293 @@
+-- What is wrong, by name: whether workers run and wake-ups reach them, whether the audit log is sealed, and which due
+-- work nobody takes. Workers belong to no tenant. Due work is counted for the tenants that a person sees.
+
+-- The main process of a worker reports every few seconds that it runs: with the job types that its code defines (name
+-- and fingerprint), with the seconds since beat last woke it, with whether the broker answered (null: not asked, since
+-- wake-ups arrive), with how many handlers its processes can run at once, and with how many items end in a second.
+CREATE OR REPLACE FUNCTION fencewatch.report_worker(
+    of_worker text, with_types jsonb, silent_seconds float8, broker_answered boolean, has_slots int,
+    ends_a_second float8)
+RETURNS void
+LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    INSERT INTO fencewatch.worker_presence (worker, job_types, woken_at, broker_answers, slots, rate)
+    VALUES (of_worker, with_types, clock_timestamp() - make_interval(secs => silent_seconds), broker_answered,
+            has_slots, ends_a_second)
+    ON CONFLICT (worker) DO UPDATE
+       SET seen_at = clock_timestamp(),
+           job_types = excluded.job_types,
+           woken_at = excluded.woken_at,
+           broker_answers = excluded.broker_answers,
+           slots = excluded.slots,
+           rate = excluded.rate;
+    SELECT fencewatch.keep_presence(with_types)
+$$;
+
+-- The workers that run. Zero rows: none has reported for a minute.
+CREATE OR REPLACE FUNCTION fencewatch.present_workers() RETURNS SETOF fencewatch.worker_presence
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT p.*
+      FROM fencewatch.worker_presence p
+     WHERE p.seen_at > (SELECT fencewatch.page_clock()) - interval '1 minute'
+$$;
+
+-- When the adoption of the work table was undone (db/guards/placeholder.py). Zero rows: it was not, or another one followed.
+CREATE OR REPLACE FUNCTION fencewatch.undone_at() RETURNS SETOF timestamptz
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT (SELECT e.at FROM fencewatch.audit_entry e WHERE e.verb = 'adopt_undo' ORDER BY e.entry_id DESC LIMIT 1)
+      FROM pg_constraint k
+     WHERE k.conrelid = 'fencewatch.work_item'::regclass AND k.conname = 'adoption_was_undone'
+$$;
+GRANT EXECUTE ON FUNCTION fencewatch.undone_at() TO fencewatch_web;
+
+-- Whether workers of other programs do all the work here, so that none of ours is missed.
+CREATE OR REPLACE FUNCTION fencewatch.has_only_foreign_workers() RETURNS boolean
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT NOT EXISTS (SELECT FROM fencewatch.worker_presence)
+           AND NOT EXISTS (SELECT FROM fencewatch.job_type j WHERE NOT j.foreign_claims AND j.name NOT LIKE '% (drill)')
+           AND (EXISTS (SELECT FROM fencewatch.adoption)
+                OR EXISTS (SELECT FROM fencewatch.job_type j WHERE j.declared_at IS NOT NULL)
+                OR EXISTS (SELECT FROM fencewatch.event_total t WHERE t.verb = 'claim'))
+$$;
+
+-- Workers of other programs report nothing, so they are known by their claims: those that run, and those of the last
+-- 15 minutes. Under load it reads only a part of each period of the history.
+CREATE OR REPLACE FUNCTION fencewatch.foreign_workers() RETURNS TABLE (worker text, seen_at timestamptz)
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
+    WITH types AS MATERIALIZED (
+        SELECT ARRAY(SELECT j.name FROM fencewatch.job_type j
+                      WHERE j.name = 'legacy' OR j.declared_at IS NOT NULL) AS names,
+               fencewatch.page_clock() AS clock),
+    seen AS (
+        SELECT e.worker, e.at
+          FROM types t
+         CROSS JOIN unnest('{10 seconds, 2 minutes, 15 minutes}'::interval[]) p (period)
+         CROSS JOIN LATERAL (SELECT i.worker, i.at, i.verb, i.job_type FROM fencewatch.work_event i
+                              WHERE i.at > t.clock - p.period
+                              LIMIT 2000) e
+         WHERE e.verb IN ('claim', 'takeover', 'complete') AND e.job_type = ANY (t.names)
+         UNION ALL
+        SELECT w.lease_owner, w.updated_at
+          FROM types t
+         CROSS JOIN LATERAL (SELECT i.lease_owner, i.updated_at, i.lease_expires_at FROM fencewatch.work_item i
+                              WHERE i.state = 'claimed' AND i.attempts > 0 AND i.job_type = ANY (t.names)
+                              LIMIT 10000) w
+         WHERE w.lease_expires_at > t.clock)
+    SELECT s.worker, max(s.at) FROM seen s GROUP BY s.worker ORDER BY max(s.at) DESC LIMIT 200
+$$;
+
+-- A keeper reports twice a minute for which job types of its file it does the look-ups and payload checks.
+CREATE OR REPLACE FUNCTION fencewatch.report_job_types(names text[]) RETURNS void
+LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    INSERT INTO fencewatch.job_type_presence (job_type)
+    SELECT j.name FROM fencewatch.job_type j WHERE j.name = ANY (names) AND j.declared_at IS NOT NULL ORDER BY j.name
+    ON CONFLICT (job_type) DO UPDATE SET seen_at = clock_timestamp()
+$$;
+
+-- Since when no keeper has done so for a job type that needs it. Zero rows: each one has a keeper. This is no part of
+-- common_troubles, since earlier releases have no words for it.
+CREATE OR REPLACE FUNCTION fencewatch.without_keeper_since() RETURNS SETOF timestamptz
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT min(s.seen_at)
+      FROM fencewatch.job_type j
+      JOIN fencewatch.job_type_presence s ON s.job_type = j.name
+     WHERE j.declared_at IS NOT NULL AND (j.reconciles OR j.reads_payloads)
+    HAVING min(s.seen_at) < fencewatch.page_clock() - interval '2 minutes'
+$$;
+
+-- What is wrong with workers, broker, beat or seals, and since when (null: it has never worked). A wake-up reaches only
+-- one worker, so wake-ups are missing only if every worker misses them. Zero rows: nothing is wrong.
+CREATE OR REPLACE FUNCTION fencewatch.common_troubles() RETURNS TABLE (kind text, since timestamptz)
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    WITH there AS MATERIALIZED (
+        SELECT * FROM fencewatch.present_workers())
+    SELECT 'no_worker', (SELECT max(p.seen_at) FROM fencewatch.worker_presence p)
+     WHERE NOT EXISTS (SELECT FROM there) AND NOT fencewatch.has_only_foreign_workers()
+       AND NOT EXISTS (SELECT FROM fencewatch.undone_at())
+    UNION ALL
+    SELECT CASE WHEN bool_or(t.broker_answers) THEN 'no_beat' ELSE 'no_broker' END, max(t.woken_at)
+      FROM there t
+     WHERE t.woken_at IS NOT NULL
+    HAVING bool_and(t.broker_answers IS NOT NULL)
+       -- a worker that needs no wake-ups may run all of it
+       AND NOT bool_and(EXISTS (SELECT FROM there d WHERE d.woken_at IS NULL AND d.job_types @> t.job_types))
+    UNION ALL
+    SELECT 'no_seal', e.at
+      FROM (SELECT u.entry_id FROM fencewatch.audit_unsealed u ORDER BY u.entry_id LIMIT 1) oldest
+      JOIN fencewatch.audit_entry e USING (entry_id)
+     WHERE e.at < (SELECT fencewatch.page_clock()) - interval '5 minutes'
+       AND (EXISTS (SELECT FROM there t WHERE t.broker_answers IS NULL) OR fencewatch.has_only_foreign_workers())
+    UNION ALL
+    -- This database has given a tenant up, and has not heard that the other one took it. No page shows its items.
+    SELECT 'half_moved', min(m.rests_until)
+      FROM fencewatch.tenant_move m
+      JOIN fencewatch.tenant t USING (tenant_digest, moves)
+     WHERE t.lives_in IS NOT NULL AND m.rests_until < (SELECT fencewatch.page_clock())
+    HAVING count(*) > 0
+$$;
+
+-- Why due work of a registered job type waits. `no_code`: no running worker has its code. `differs`: each one has
+-- another definition than the table. `late`: workers could take it but have not, or no worker runs.
+CREATE OR REPLACE FUNCTION fencewatch.why_late(of_type text, of_fingerprint text) RETURNS text
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT CASE WHEN count(*) = 0 OR bool_or(p.job_types -> of_type ? of_fingerprint) THEN 'late'
+                WHEN bool_or(p.job_types ? of_type) THEN 'differs' ELSE 'no_code' END
+      FROM fencewatch.present_workers() p
+$$;
+
+-- The job types that no worker has had for 5 minutes, although workers run. After a week they count as retired. Workers
+-- of other programs report nothing, so their job types are left out.
+CREATE OR REPLACE FUNCTION fencewatch.unserved_types() RETURNS SETOF fencewatch.job_type_presence
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT s.*
+      FROM fencewatch.job_type_presence s
+      JOIN fencewatch.job_type j ON j.name = s.job_type
+     WHERE s.seen_at < (SELECT fencewatch.page_clock()) - interval '5 minutes'
+       AND s.seen_at > (SELECT clock_timestamp()) - interval '7 days'
+       AND NOT j.foreign_claims
+       AND EXISTS (SELECT FROM fencewatch.present_workers())
+$$;
+
+-- Each job type that has queued items, and since when the first of them is due. This goes along the index from one job
+-- type to the next and reads only the oldest item of each, so that a backlog costs nothing.
+CREATE OR REPLACE FUNCTION fencewatch.queue_heads() RETURNS TABLE (kind text, since timestamptz)
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    WITH RECURSIVE walk (kind, since) AS (
+        (SELECT i.job_type, i.available_at FROM fencewatch.work_item i
+          WHERE i.state = 'queued'
+          ORDER BY i.job_type, i.available_at
+          LIMIT 1)
+        UNION ALL
+        SELECT n.job_type, n.available_at
+          FROM walk w
+         CROSS JOIN LATERAL (SELECT i.job_type, i.available_at FROM fencewatch.work_item i
+                              WHERE i.state = 'queued' AND i.job_type > w.kind
+                              ORDER BY i.job_type, i.available_at
+                              LIMIT 1) n)
+    SELECT * FROM walk LIMIT 1000
+$$;
+
+-- How many seconds an item that was due at `due` has waited for a worker. The last pause that its provider has asked
+-- for does not count.
+CREATE OR REPLACE FUNCTION fencewatch.seconds_waited(of_type text, due timestamptz, clock timestamptz) RETURNS float8
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT date_part('epoch', clock - due)
+           - greatest(0, (SELECT date_part('epoch', least(r.until, clock) - greatest(r.since, due))
+                            FROM fencewatch.rate_limit r
+                           WHERE r.job_type = of_type))
+$$;
+
+-- The job types whose provider has asked for a pause, unless they are on hold. After half an hour a pause is long, and
+-- lasts through the short gaps in which workers try again. This is no part of work_troubles, since earlier releases
+-- have no words for these kinds. Like holds, pauses belong to no tenant.
+CREATE OR REPLACE FUNCTION fencewatch.pauses()
+RETURNS TABLE (kind text, since timestamptz, job_type text, held_until timestamptz)
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT CASE WHEN p.is_long THEN 'long_pause' ELSE 'paused' END, r.since, r.job_type, r.until
+      FROM fencewatch.page_clock() clock
+     CROSS JOIN fencewatch.rate_limit r
+      JOIN fencewatch.job_type j ON j.name = r.job_type
+     CROSS JOIN LATERAL (SELECT least(r.until, clock) - r.since > interval '30 minutes' AS is_long) p
+     WHERE (r.until > clock OR p.is_long AND r.until > clock - interval '1 minute')
+       AND (j.held_until > clock) IS NOT TRUE
+       AND j.name NOT LIKE '% (drill)'
+$$;
+
+-- Due work by job type, of some tenants or of all (null): how many items (`most`: as many or more) and since when the
+-- oldest is due. It lists the twenty job types that have waited longest, and those on hold or paused. It runs with its
+-- caller's rights, so that row security binds pages.
+CREATE OR REPLACE FUNCTION fencewatch.due_work(of_tenants bytea[], most int DEFAULT 10001)
+RETURNS TABLE (kind text, waiting int, since timestamptz)
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    clock timestamptz := fencewatch.page_clock();
+    held text[] := ARRAY(SELECT j.name FROM fencewatch.job_type j WHERE j.held_until > clock
+                         UNION
+                         SELECT p.job_type FROM fencewatch.pauses() p);
+BEGIN
+    IF of_tenants IS NULL THEN
+        RETURN QUERY
+        WITH late AS (
+            SELECT w.kind, w.since
+              FROM fencewatch.queue_heads() w
+             WHERE w.since < clock - interval '5 minutes' OR w.since <= clock AND w.kind = ANY (held)
+             ORDER BY w.kind = ANY (held) DESC, w.since
+             LIMIT 20 + cardinality(held))
+        SELECT l.kind,
+               (SELECT count(*)::int
+                  FROM (SELECT FROM fencewatch.work_item i
+                         WHERE i.state = 'queued'
+                           AND i.job_type = l.kind
+                           AND i.available_at <= clock
+                         ORDER BY i.available_at   -- so that it reads no more of the index than it counts
+                         LIMIT most) c),
+               l.since
+          FROM late l;
+    ELSE
+        RETURN QUERY
+        SELECT d.job_type, least(count(*), most)::int, min(d.available_at)
+          FROM unnest(of_tenants) t (digest)
+         CROSS JOIN LATERAL (SELECT i.job_type, i.available_at FROM fencewatch.work_item i
+                              WHERE i.tenant_digest = t.digest
+                                AND i.state = 'queued'
+                                AND i.available_at <= clock
+                              ORDER BY i.available_at, i.op_digest
+                              LIMIT 10001) d
+         GROUP BY d.job_type
+        HAVING min(d.available_at) < clock - interval '5 minutes' OR d.job_type = ANY (held)
+         ORDER BY d.job_type = ANY (held) DESC, min(d.available_at)
+         LIMIT 20 + cardinality(held);
+    END IF;
+END $$;
+
+-- Each job type on hold, each one whose due work has waited for more than 5 minutes, with the reason, and each one that
+-- no worker has. Key records that ran out are reported apart (queries/key_records.py), and so are pauses.
+CREATE OR REPLACE FUNCTION fencewatch.work_troubles(of_tenants bytea[], most int DEFAULT 10001)
+RETURNS TABLE (kind text, since timestamptz, job_type text, waiting int, held_until timestamptz, held_reason text)
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT CASE WHEN j.name IS NULL THEN 'unregistered'
+                WHEN j.held_until > (SELECT clock_timestamp())
+                THEN CASE WHEN starts_with(j.held_reason, 'A check failed: ') THEN 'check_failed' ELSE 'held' END
+                WHEN d.kind IS NULL THEN 'unserved'
+                WHEN fencewatch.is_foreign(j.name) THEN 'late'
+                ELSE fencewatch.why_late(j.name, j.fingerprint) END,
+           coalesce(d.since, s.seen_at), coalesce(j.name, d.kind), coalesce(d.waiting, 0), j.held_until, j.held_reason
+      FROM (SELECT w.*
+              FROM fencewatch.due_work(of_tenants, most) w
+             WHERE w.kind NOT IN (SELECT p.job_type FROM fencewatch.pauses() p)
+               AND fencewatch.seconds_waited(w.kind, w.since, fencewatch.page_clock()) >= 300
+                OR w.kind IN (SELECT h.name FROM fencewatch.job_type h WHERE h.held_until > clock_timestamp())) d
+      FULL JOIN fencewatch.job_type j ON j.name = d.kind
+      LEFT JOIN fencewatch.unserved_types() s ON s.job_type = j.name
+     WHERE j.held_until > (SELECT clock_timestamp())
+           OR (d.kind IS NOT NULL OR s.job_type IS NOT NULL)
+              AND coalesce(j.name, d.kind) NOT LIKE '% (drill)'   -- the keeper removes what a killed drill left
+              AND (j.key_expires_on <= ((SELECT clock_timestamp()) AT TIME ZONE 'UTC')::date) IS NOT TRUE
+$$;
+
+-- The same for notices, whose role reads no table.
+CREATE OR REPLACE FUNCTION fencewatch.troubles_to_tell(of_tenants bytea[])
+RETURNS TABLE (kind text, since timestamptz, job_type text, waiting int, held_until timestamptz, held_reason text)
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT * FROM fencewatch.work_troubles(of_tenants)
+$$;
+
+ALTER TABLE worker_presence ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
+ALTER TABLE job_type_presence ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
+CREATE POLICY owner_all ON worker_presence TO fencewatch_owner USING (true) WITH CHECK (true);
+CREATE POLICY owner_all ON job_type_presence TO fencewatch_owner USING (true) WITH CHECK (true);
+CREATE POLICY actions_all ON job_type_presence TO fencewatch_actions USING (true) WITH CHECK (true);
+CREATE POLICY web_read ON worker_presence FOR SELECT TO fencewatch_web USING (true);  -- workers belong to no tenant
+GRANT EXECUTE ON FUNCTION fencewatch.common_troubles(), fencewatch.troubles_to_tell(bytea[]), fencewatch.pauses(),
+    fencewatch.report_worker(text, jsonb, float8, boolean, int, float8) TO fencewatch_keeper;
+GRANT EXECUTE ON FUNCTION fencewatch.common_troubles(), fencewatch.has_only_foreign_workers() TO fencewatch_web;
+GRANT EXECUTE ON FUNCTION fencewatch.without_keeper_since() TO fencewatch_web;
+GRANT EXECUTE ON FUNCTION fencewatch.report_job_types(text[]) TO fencewatch_reconciler;
+GRANT EXECUTE ON FUNCTION fencewatch.foreign_workers() TO fencewatch_web, fencewatch_keeper;
+GRANT EXECUTE ON FUNCTION
+    fencewatch.why_late(text, text), fencewatch.unserved_types(), fencewatch.queue_heads(),
+    fencewatch.due_work(bytea[], int), fencewatch.work_troubles(bytea[], int), fencewatch.pauses(),
+    fencewatch.seconds_waited(text, timestamptz, timestamptz)
+    TO fencewatch_web, fencewatch_keeping;
+GRANT CREATE ON SCHEMA fencewatch TO fencewatch_keeping;
+ALTER FUNCTION fencewatch.troubles_to_tell(bytea[]) OWNER TO fencewatch_keeping;
+REVOKE CREATE ON SCHEMA fencewatch FROM fencewatch_keeping;

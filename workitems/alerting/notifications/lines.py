@@ -1,0 +1,236 @@
+"""The lines of notices: work that waits, troubles, and batches that have ended."""
+
+from dataclasses import dataclass, replace
+from datetime import datetime
+from typing import Any
+from urllib.parse import urlencode
+from uuid import UUID
+
+from fencewatch.workitems.alerting.notifications.channels import BATCH, STATEMENT, TROUBLE
+from fencewatch.workitems.alerting.notifications.descriptions import AWAY
+from fencewatch.workitems.alerting.notifications.double_effects import DoubleLine
+from fencewatch.workitems.alerting.notifications.health import HealthProblem, title_of
+from fencewatch.workitems.alerting.notifications.plain_text import plain_words, printable
+from fencewatch.workitems.alerting.runbooks import address_of, site
+from fencewatch.workitems.db import shards
+from fencewatch.workitems.identifiers import show
+from fencewatch.workitems.queries.rows import spell
+from fencewatch.workitems.queries.scope import CAP
+from fencewatch.workitems.states import State
+from fencewatch.workitems.verbs import VERBS
+
+WORDS = {
+    "unknown": "unknown",
+    "quarantined": "quarantined",
+    "failed_terminal": "failed",
+    "stalled": "stalled",
+    "second_person": "waiting for a second person",
+    "first_run": "waiting for approval",
+    "key_record": "with an old key record",
+    "statement": "to confirm again",
+}
+# for what the list of work does not show
+_PAGE = {"second_person": "requests/", "first_run": "inbox/", "key_record": "job-types/", "statement": "readiness/"}
+NAMED = 5  # job types in one line
+_ENDED = (State.FAILED_TERMINAL.value,)  # these stay in the list, so there are no reminders
+
+
+@dataclass(frozen=True, kw_only=True)
+class Line:
+    """The items of one job type that wait in one state. Times are the database's."""
+
+    state: str
+    job_type: str
+    waiting: int
+    is_cut: bool
+    oldest_at: datetime
+    newest_at: datetime
+    oldest: tuple[bytes, ...]
+    causes: tuple[tuple[str, int], ...]  # the two most frequent, in words, each with its number
+    owner: str
+    checked_at: datetime
+    runbook: str = ""  # its address
+    is_reminder: bool = False
+
+    @property
+    def key(self) -> tuple[str, str]:
+        """The key of what the database remembers."""
+        return self.job_type, self.state
+
+    @property
+    def count(self) -> str:
+        """`12`, or `12+` if there may be more; `10,000+` at most."""
+        return f"{min(self.waiting, CAP):,}{'+' if self.waiting > CAP or self.is_cut else ''}"
+
+    @property
+    def facts(self) -> dict[str, Any]:
+        """What the database compares with the last notice. A capped count is not exact, so it is a constant here."""
+        return {
+            "job_type": self.job_type,
+            "state": self.state,
+            "waiting": CAP + 1 if self.is_cut else self.waiting,
+            "newest": self.newest_at.isoformat(),
+        }
+
+    @property
+    def text(self) -> str:
+        """The line of a message."""
+        if self.state == "key_record":
+            return self._of_key_record
+        if self.state == STATEMENT:
+            return Statements(lines=(self,)).text
+        age = spell((self.checked_at - self.oldest_at).total_seconds())
+        when = f"in the last day, the first {age} ago" if self.state in _ENDED else f"waiting, the oldest for {age}"
+        causes = ", ".join(f"{words} ({count:,})" for words, count in self.causes)
+        digests = ", ".join(show(digest) for digest in self.oldest)
+        reminder = "Reminder: " if self.is_reminder else ""
+        what = f"{reminder}{WORDS[self.state]}, {printable(self.job_type)}: {self.count} {when}"
+        return f"{what}{f': {causes}' if causes else ''}. Oldest: {digests}. Next: {plain_words(self.owner)}."
+
+    @property
+    def _of_key_record(self) -> str:
+        tense = "expired on {}, so" if self.oldest_at <= self.checked_at else "expires on {}. After that,"
+        when = tense.format(f"{self.oldest_at:%Y-%m-%d}")
+        what = f"key record, {printable(self.job_type)}: {when} no worker claims its items"
+        return f"{what}. Next: {plain_words(self.owner)} must check the provider's promise and renew the record."
+
+    @property
+    def link(self) -> str:
+        """The address of these items; empty if FENCEWATCH_URL is not set."""
+        at = _pages()
+        if not at:
+            return ""
+        if self.state in _PAGE:
+            return at + _PAGE[self.state]
+        kind = {"stalled": "yes"} if self.state == "stalled" else {"state": self.state}
+        order = {} if self.state in _ENDED else {"order": "oldest"}
+        query = urlencode(kind | {"type": self.job_type} | order)
+        return f"{at}work/?{query}"
+
+
+@dataclass(frozen=True, kw_only=True)
+class Statements:
+    """The lines about statements that end, as one line of a message, however many job types they are about."""
+
+    lines: tuple[Line, ...]
+    runbook: str = ""
+
+    @property
+    def text(self) -> str:
+        """The line of a message."""
+        names = [printable(line.job_type) for line in self.lines]
+        more = f" and {len(names) - NAMED} more job types" if len(names) > NAMED else ""
+        first = min(self.lines, key=lambda line: line.oldest_at)
+        ends = "ended" if first.oldest_at <= first.checked_at else "ends"
+        owners = ", ".join(dict.fromkeys(plain_words(line.owner) for line in self.lines))
+        number = sum(line.waiting for line in self.lines)
+        return (
+            f"statements, {', '.join(names[:NAMED])}{more}: {number:,} to confirm again, the first {ends} on"
+            f" {first.oldest_at:%Y-%m-%d}. Next: {owners}."
+        )
+
+    @property
+    def link(self) -> str:
+        """The address of the page where people confirm them."""
+        return self.lines[0].link
+
+
+@dataclass(frozen=True, kw_only=True)
+class TroubleLine:
+    """A trouble, or the end of one. ``trouble`` is None if it affected all work and is over."""
+
+    name: str  # the kind of a trouble that affects all work, or the job type
+    trouble: HealthProblem | None
+    is_reminder: bool = False
+
+    @property
+    def key(self) -> tuple[str, str]:
+        """The key of what the database remembers."""
+        return self.name, TROUBLE
+
+    @property
+    def job_type(self) -> str:
+        """The job type whose work waits; empty if all work is affected."""
+        return self.trouble.job_type if self.trouble else ""
+
+    @property
+    def facts(self) -> dict[str, Any]:
+        """Always the same, so that a trouble is reported once, however much work waits."""
+        waiting = int(self.trouble is not None)
+        return {"job_type": self.name, "state": TROUBLE, "waiting": waiting, "newest": "2000-01-01T00:00:00Z"}
+
+    @property
+    def title(self) -> str:
+        """The text for the subject of a message."""
+        if self.trouble is None:
+            return f"solved: {title_of(self.name)}"
+        return replace(self.trouble, job_type=printable(self.job_type)).title
+
+    @property
+    def text(self) -> str:
+        """The line of a message."""
+        if self.trouble is None:
+            return f"Solved: {title_of(self.name)}."
+        reminder = "Reminder: " if self.is_reminder else ""
+        since = f" since {self.trouble.since:%d %b %H:%M} UTC" if self.trouble.since else ""
+        return f"{reminder}{self.title}{since}. {self.trouble.meanwhile} Next: {self.trouble.next_step}"
+
+    @property
+    def runbook(self) -> str:
+        """The address of the runbook; empty if the trouble is over."""
+        return address_of(self.trouble.runbook) if self.trouble else ""
+
+    @property
+    def link(self) -> str:
+        """The address of the overview."""
+        return site() if self.name.startswith(AWAY) else _pages()
+
+
+@dataclass(frozen=True, kw_only=True)
+class BatchLine:
+    """A batch that has ended, or that stopped by itself."""
+
+    batch_id: UUID
+    verb: str
+    job_type: str  # of its first item
+    items: int
+    done: int
+    is_stopped: bool
+    at: datetime
+    is_reminder: bool = False
+    runbook: str = ""  # its page says what to do
+
+    @property
+    def key(self) -> tuple[str, str]:
+        """The key of what the database remembers."""
+        return str(self.batch_id), BATCH
+
+    @property
+    def facts(self) -> dict[str, Any]:
+        """What the database compares with the last notice: a batch that went on may end or stop again."""
+        return {"job_type": self.key[0], "state": BATCH, "waiting": 1, "newest": self.at.isoformat()}
+
+    @property
+    def title(self) -> str:
+        """The text for the subject of a message."""
+        end, plural = "stopped" if self.is_stopped else "ended", "" if self.items == 1 else "s"
+        return f"a batch {end}: {VERBS[self.verb].button}, {self.items:,} item{plural}"
+
+    @property
+    def text(self) -> str:
+        """The line of a message."""
+        next_step = " Next: look at the failed items, then resume or cancel it." if self.is_stopped else ""
+        return f"{self.title[:1].upper()}{self.title[1:]} ({printable(self.job_type)}). {self.done:,} done.{next_step}"
+
+    @property
+    def link(self) -> str:
+        """The address of its page; empty if FENCEWATCH_URL is not set."""
+        return f"{_pages()}batches/{self.batch_id}/" if _pages() else ""
+
+
+type AnyLine = Line | TroubleLine | BatchLine | DoubleLine
+
+
+def _pages() -> str:
+    """The address of the pages for the database that this notice is about."""
+    return f"{site()}in/{shards.current_shard()}/" if site() and shards.is_sharded() else site()

@@ -1,0 +1,213 @@
+"""Notices: messages to the owner of the next step about work that waits, once, and again after a day.
+
+The database remembers what was sent, so that two notifiers do not send it twice (notifier.sql). A message is recorded
+after it was sent. If the notifier dies in between, the message is sent again.
+"""
+
+import json
+import logging
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
+from datetime import datetime
+from functools import cache
+
+from django.db import connections
+
+from fencewatch.workitems.alerting.notifications.channels import BATCH, STATEMENT, Channel, Message, Sent, send
+from fencewatch.workitems.alerting.notifications.descriptions import AWAY, EVERYWHERE
+from fencewatch.workitems.alerting.notifications.double_effects import DoubleLine
+from fencewatch.workitems.alerting.notifications.health import HealthProblem, troubles_for_notices
+from fencewatch.workitems.alerting.notifications.lines import WORDS, AnyLine, BatchLine, Line, Statements, TroubleLine
+from fencewatch.workitems.alerting.notifications.plain_text import plain_address, plain_cause
+from fencewatch.workitems.alerting.runbooks import address_of, for_waiting
+from fencewatch.workitems.db import shards
+from fencewatch.workitems.queries.cause_labels import went_wrong
+from fencewatch.workitems.queries.double_effects import open_doubles
+from fencewatch.workitems.queries.scope import CAP
+from fencewatch.workitems.states import State, Target, next_owner
+
+log = logging.getLogger(__name__)
+
+ANSWER_SECONDS = 10.0
+LINES = 20
+TROUBLES_IN_SUBJECT = 2
+_ORDER = ("unknown", "stalled", "second_person", "quarantined", "first_run", "key_record", STATEMENT, "failed_terminal")
+_NO_OWNER = "On-call: this job type is not registered"
+
+
+def notify(channels: Sequence[Channel], *, using: str = "keeper", sending: Callable[..., list[Sent]] = send) -> int:
+    """Send each channel one message with its news. Returns how many messages reached somebody.
+
+    If a channel fails, this is recorded, and a later run tries again. Raises the database's errors.
+    """
+    with connections[using].cursor() as cursor:
+        names = [channel.name for channel in channels]
+        cursor.execute("SELECT fencewatch.keep_channels(%s::text[]), clock_timestamp()", [names])
+        _, at = cursor.fetchone()
+    away, back = _other_databases()
+
+    @cache
+    def waiting(tenants: tuple[bytes, ...]) -> list[AnyLine]:
+        states = sorted({state for channel in channels if channel.tenants == tenants for state in channel.hears_of})
+        wrong = troubles_for_notices(tenants, using=using) if any(channel.trouble for channel in channels) else ()
+        lines = (TroubleLine(name=trouble.job_type or trouble.kind, trouble=trouble) for trouble in (*away, *wrong))
+        ended = ended_batches(tenants, using=using) if BATCH in states else []
+        doubles = open_doubles(list(tenants) or None, using=using) if any(one.trouble for one in channels) else ()
+        return [*lines, *(DoubleLine(doubles=one) for one in doubles), *ended, *waiting_work(states, tenants)]
+
+    taken = [
+        (fence, lines, message_of(channel, lines))
+        for channel in channels
+        for fence, lines in [_open(channel, waiting(channel.tenants), at=at, solved=back, using=using)]
+        if lines
+    ]
+    results = sending([message for _, _, message in taken]) if taken else []
+    for (fence, lines, message), sent in zip(taken, results, strict=True):
+        _close(message.channel, fence, lines, sent, using=using)
+    return sum(bool(sent.took) for sent in results)
+
+
+def _other_databases() -> tuple[list[HealthProblem], list[str]]:
+    """The databases that are away, as troubles, and the kinds of such troubles that are over.
+
+    Such a database cannot say so itself. Of those that answer, only the first one does.
+    """
+    if not shards.is_sharded():
+        return [], []
+    answers = shards.query_each(lambda: connections["keeper"].cursor().execute("SELECT"), seconds=ANSWER_SECONDS)
+    told = answers.missing if next(iter(answers.found), None) == shards.current_shard() else {}
+    return [HealthProblem(kind=AWAY + name, since=None) for name in told], [AWAY + name for name in answers.found]
+
+
+def unreadable(*, using: str = "keeper") -> None:
+    """Show on the overview that no notices are sent, because the file of channels is invalid."""
+    with connections[using].cursor() as cursor:
+        cursor.execute("SELECT fencewatch.keep_channels(NULL)")
+
+
+def waiting_work(states: Sequence[str], tenants: Sequence[bytes] = (), *, using: str = "keeper") -> list[Line]:
+    """What waits in these states, for all tenants or for some, the worst first."""
+    with connections[using].cursor() as cursor:
+        cursor.execute(
+            "SELECT * FROM fencewatch.waiting_work(%s::text[], %s::bytea[])",
+            [list(states), list(tenants) or None],
+        )
+        rows = cursor.fetchall()
+    lines = [
+        Line(
+            state=state,
+            job_type=name,
+            waiting=waiting,
+            is_cut=is_cut,
+            oldest_at=oldest_at,
+            newest_at=newest_at,
+            oldest=tuple(bytes(digest) for digest in oldest),
+            causes=_causes(state, causes, target=target),
+            owner=_owner(state, *people),
+            checked_at=at,
+            runbook=runbook
+            or address_of(for_waiting(state, can_ask=target not in (Target.D, Target.F)), job_type=name),
+        )
+        for state, name, waiting, is_cut, oldest_at, newest_at, oldest, causes, target, runbook, *people, at in rows
+    ]
+    return sorted(lines, key=lambda line: (_ORDER.index(line.state), -line.waiting, line.job_type))
+
+
+def ended_batches(tenants: Sequence[bytes] = (), *, using: str = "keeper") -> list[BatchLine]:
+    """The batches that ended or stopped within the last hour."""
+    with connections[using].cursor() as cursor:
+        cursor.execute("SELECT * FROM fencewatch.ended_batches(%s::bytea[])", [list(tenants) or None])
+        names = [column.name for column in cursor.description or ()]
+        return [BatchLine(**dict(zip(names, row, strict=True))) for row in cursor.fetchall()]
+
+
+def _causes(state: str, stored: str | None, *, target: str | None) -> tuple[tuple[str, int], ...]:
+    """Causes in words, each with its number."""
+    found = [
+        (went_wrong(state, code, fault, target=target or ""), count)
+        for code, fault, count in json.loads(stored or "[]")
+    ]
+    return tuple((plain_cause(words), count) for words, count in found)
+
+
+def message_of(channel: Channel, lines: Sequence[AnyLine]) -> Message:
+    """One message: troubles before waiting work, and news before reminders."""
+    first = sorted(lines, key=lambda line: (line.is_reminder, isinstance(line, Line)))
+    work = [line for line in lines if isinstance(line, Line)]
+    sums = {state: sum(line.waiting for line in work if line.state == state) for state in _ORDER}
+    counted = [f"{min(n, CAP):,}{'+' * (n > CAP)} {WORDS[state]}" for state, n in sums.items() if n]
+    wrong = [line.title for line in first if not isinstance(line, Line)]
+    named = [
+        *wrong[:TROUBLES_IN_SUBJECT],
+        *([f"{len(wrong) - TROUBLES_IN_SUBJECT} more troubles"] if len(wrong) > TROUBLES_IN_SUBJECT else []),
+        *counted,
+    ]
+    origin = f" from {shards.current_shard()}" if shards.is_sharded() else ""
+    title = f"Fencewatch{' reminder' if all(line.is_reminder for line in lines) else ''}{origin}: {', '.join(named)}"
+    shown = _together(first)
+    texts = ["\n".join(_texts(line)) for line in shown[:LINES]]
+    more = [f"and {len(shown) - LINES} more job types and states"] if len(shown) > LINES else []
+    return Message(channel=channel, title=title, body="\n".join([*texts, *more]))
+
+
+def _together(lines: Sequence[AnyLine]) -> list[AnyLine | Statements]:
+    """The lines, with everything about statements as one line at the end."""
+    stated = tuple(line for line in lines if isinstance(line, Line) and line.state == STATEMENT)
+    return [*(line for line in lines if line not in stated), *([Statements(lines=stated)] if stated else [])]
+
+
+def _texts(line: AnyLine | Statements) -> Iterator[str]:
+    yield line.text
+    if line.link:
+        yield plain_address(line.link)
+    if line.runbook:
+        yield f"What to do: {plain_address(line.runbook)}"
+
+
+def _open(
+    channel: Channel, waiting: Sequence[AnyLine], *, at: datetime, solved: list[str], using: str
+) -> tuple[int, list[AnyLine]]:
+    """Take the channel if it has news, and return its fence and the lines. Without lines, the channel is not taken."""
+    covered = {line.key: line for line in waiting if channel.covers(state=line.key[1], job_type=line.job_type)}
+    # while one trouble affects all work, it is not known whether another one is over
+    is_well = channel.trouble and not any(name in EVERYWHERE for name, _ in covered)
+    with connections[using].cursor() as cursor:
+        cursor.execute(
+            "SELECT * FROM fencewatch.open_notice(%s, %s::jsonb, %s, %s, %s, %s::text[])",
+            [
+                channel.name,
+                json.dumps([line.facts for line in covered.values()]),
+                at,
+                channel.remind_hours,
+                channel.quiet_minutes,
+                [*(EVERYWHERE if is_well else ()), *solved],
+            ],
+        )
+        due = {(job_type, state): (fence, reminder) for fence, job_type, state, reminder in cursor.fetchall()}
+    lines: list[AnyLine] = [replace(covered[key], is_reminder=due[key][1]) for key in covered if key in due]
+    lines += [TroubleLine(name=name, trouble=None) for name, state in due if (name, state) not in covered]
+    return next(iter(due.values()))[0] if due else 0, lines
+
+
+def _close(channel: Channel, fence: int, lines: Sequence[AnyLine], sent: Sent, *, using: str) -> None:
+    if sent.failure is not None:
+        log.warning("notices by %s did not reach everybody (%s)", channel.name, sent.failure)
+    with connections[using].cursor() as cursor:
+        cursor.execute(
+            "SELECT fencewatch.close_notice(%s, %s, %s, %s, %s::jsonb)",
+            [channel.name, fence, sent.took > 0, sent.failure, json.dumps([line.facts for line in lines])],
+        )
+
+
+def _owner(state: str, owner: str | None, producer_team: str | None, system_owner: str | None) -> str:
+    if owner is None or producer_team is None or system_owner is None:
+        return _NO_OWNER
+    if state == "stalled":
+        return "On-call: a worker does not make progress"
+    if state == "second_person":
+        return "Another person with this right"
+    if state == "first_run":
+        return f"{producer_team} (producer team)"
+    if state in ("key_record", STATEMENT):
+        return owner
+    return next_owner(State(state), owner=owner, producer_team=producer_team, system_owner=system_owner)

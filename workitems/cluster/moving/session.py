@@ -1,0 +1,189 @@
+"""A session of the owner in one database, for the move of one tenant.
+
+It never connects again by itself. So whoever gets the lock of moves knows that no earlier mover can still commit.
+"""
+
+import time
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
+from dataclasses import dataclass
+from typing import Any
+
+import psycopg
+from django.db import connections
+from psycopg.errors import LockNotAvailable
+from psycopg.types.json import Jsonb
+
+from fencewatch.workitems.cluster.moving.tables import BY_ID, DIGEST
+from fencewatch.workitems.db import shards
+from fencewatch.workitems.db.audit_context import system_user
+from fencewatch.workitems.errors import FencewatchError
+
+LOCK = "hashtextextended('fencewatch.move', 0)"
+LOCK_WAIT = "10s"
+_SETTINGS = {
+    "role": "fencewatch_owner",
+    "search_path": "fencewatch",
+    "application_name": "fencewatch move",
+    "statement_timeout": "0",
+    "idle_session_timeout": "0",
+    "idle_in_transaction_session_timeout": "0",
+    "jit": "off",
+    "work_mem": "64MB",
+    # Values travel as text.
+    "DateStyle": "ISO",
+    "IntervalStyle": "postgres",
+    "extra_float_digits": "3",
+    # The server frees the locks of a mover whose machine has died, within half a minute.
+    "tcp_keepalives_idle": "10",
+    "tcp_keepalives_interval": "5",
+    "tcp_keepalives_count": "3",
+}
+# A transaction without a snapshot and without a write has read nothing yet. Autovacuum has no user.
+_OPEN = """
+SELECT l.virtualxid, 'process ' || a.pid
+  FROM pg_stat_activity a JOIN pg_locks l ON l.pid = a.pid AND l.locktype = 'virtualxid' AND l.granted
+ WHERE a.datname = current_database() AND a.pid <> pg_backend_pid() AND a.usesysid IS NOT NULL
+   AND coalesce(a.backend_xid, a.backend_xmin) IS NOT NULL
+"""
+_OWN_DIGEST = f"coalesce((SELECT encode(tenant_digest, 'hex') FROM tenant WHERE {BY_ID}), '')"
+_PREPARED = "SELECT transaction::text, 'prepared' FROM pg_prepared_xacts WHERE database = current_database()"
+_BEHIND = """
+SELECT EXISTS (SELECT FROM pg_replication_slots WHERE slot_type = 'physical' AND active AND restart_lsn < %s::pg_lsn)
+"""
+
+
+class NotMoved(FencewatchError):
+    """The move cannot go on. The message says why, and what to do."""
+
+
+@dataclass(frozen=True)
+class Session:
+    """`name` is that of the database."""
+
+    name: str
+    connection: psycopg.Connection[Any]
+
+    def run(self, statement: str, *values: Any) -> psycopg.Cursor[Any]:
+        """Run a statement."""
+        return self.connection.execute(statement.encode(), values or None)
+
+    def value(self, statement: str, *values: Any) -> Any:
+        """The first value of the answer; None without a row."""
+        return (self.run(statement, *values).fetchone() or [None])[0]
+
+    def about(self, tenant_id: str) -> "Session":
+        """Let the statements be about this tenant, until the transaction ends."""
+        self.run("SELECT set_config('fencewatch.moves', %s, true)", tenant_id)
+        self.run(f"SELECT set_config('fencewatch.moves_digest', {_OWN_DIGEST}, true)")
+        return self
+
+    def columns(self, table: str) -> dict[str, str]:
+        """The columns that can be written, as SQL writes them, with their types."""
+        found = self.run(
+            "SELECT quote_ident(attname), format_type(atttypid, -1) FROM pg_attribute"
+            " WHERE attrelid = to_regclass(%s) AND attnum > 0 AND NOT attisdropped AND attgenerated = '' ORDER BY attnum",
+            table,
+        )
+        return dict(found.fetchall())
+
+    def send(self, query: str, *, to: "Session", into: str) -> int:
+        """Copy the rows of a query into a table of another database, and return their number."""
+        reads, writes = self.connection.cursor(), to.connection.cursor()
+        with (
+            reads.copy(f"COPY ({query}) TO STDOUT".encode()) as rows,
+            writes.copy(f"COPY {into} FROM STDIN".encode()) as copy,
+        ):
+            block = bytearray()
+            for row in rows:
+                block += row
+                if len(block) > 65_536:
+                    copy.write(bytes(block))
+                    block.clear()
+            copy.write(bytes(block))
+        return writes.rowcount
+
+    def enter(self, verb: str, **subject: Any) -> None:
+        """Write an audit entry about the tenant."""
+        self.run(
+            f"SELECT enter(%s, 'applied', of_tenant => {DIGEST}, of_subject => %s, why => reason_given())",
+            verb,
+            Jsonb(subject),
+        )
+
+    def lock_out_other_movers(self) -> None:
+        """Until the end of this session. Raises: NotMoved."""
+        try:
+            self.run(f"SELECT pg_advisory_lock({LOCK})")
+        except LockNotAvailable:
+            raise NotMoved(f"another move from or to {self.name} is under way. Try again when it has ended.") from None
+
+    def await_older_transactions(self, *, seconds: float) -> None:
+        """Wait for the transactions that are open now. Nobody waits for this. Raises: NotMoved."""
+        self._await_end(_OPEN, seconds)
+        self._await_end(_PREPARED, seconds)
+
+    def _await_end(self, listing: str, seconds: float) -> None:
+        older = set(self.run(listing))
+
+        def have_ended() -> bool:
+            older.intersection_update(self.run(listing))
+            return not older
+
+        if not comes_true(have_ended, seconds=seconds):
+            raise NotMoved(
+                f"a transaction in {self.name} is older than this move ({min(older)[1]}). Try again when it has ended,"
+                " or with a longer --patience."
+            )
+
+    def await_standbys(self, *, seconds: float) -> None:
+        """Wait until each connected standby with a slot has all commits so far. Raises: NotMoved."""
+        position = self.value("SELECT pg_current_wal_flush_lsn()::text")
+        if not comes_true(lambda: not self.value(_BEHIND, position), seconds=seconds):
+            raise NotMoved(f"a standby of {self.name} is behind, so a failover could lose the move. Let it catch up.")
+
+
+def comes_true(condition: Callable[[], bool], *, seconds: float) -> bool:
+    """Ask again and again, for at most so long."""
+    until = time.monotonic() + seconds
+    while not condition():
+        if time.monotonic() > until:
+            return False
+        time.sleep(0.05)
+    return True
+
+
+@contextmanager
+def session(name: str, *, tenant_id: str = "", reason: str = "") -> Iterator[Session]:
+    """A new session in autocommit. Its end rolls back what is open. Raises: NotMoved; psycopg.Error."""
+    with shards.on_shard(name):
+        given = connections["owner"].get_connection_params()
+    given |= {"context": None, "cursor_factory": None, "prepare_threshold": None, "autocommit": True}
+    settings = _SETTINGS | {
+        "lock_timeout": LOCK_WAIT,
+        "fencewatch.moves": tenant_id,
+        "fencewatch.reason": reason,
+        "fencewatch.os_user": system_user(),
+    }
+    with closing(psycopg.connect(**given)) as connection:
+        made = Session(name, connection)
+        made.run("SELECT set_config(key, value, false) FROM jsonb_each_text(%s)", Jsonb(settings))
+        made.run(
+            "SELECT set_config('synchronous_commit', 'on', false)"
+            " WHERE current_setting('synchronous_commit') IN ('off', 'local')"
+        )
+        made.run(f"SELECT set_config('fencewatch.moves_digest', {_OWN_DIGEST}, false)")
+        if (called := made.value("SELECT name FROM this_database")) != name:
+            raise NotMoved(f"the address of {name} leads to {called}. Correct FENCEWATCH_OTHER_DATABASES.")
+        yield made
+
+
+@contextmanager
+def session_of(using: str) -> Iterator[Session]:
+    """The open transaction of an alias of the owner, as such a session. Raises: psycopg.Error."""
+    connection = connections[using].connection
+    made = Session(connection.execute("SELECT name FROM fencewatch.this_database").fetchone()[0], connection)
+    reason = made.value("SELECT current_setting('fencewatch.reason', true)")
+    made.run("SELECT set_config(key, value, true) FROM jsonb_each_text(%s)", Jsonb(_SETTINGS))
+    yield made
+    made.about("").run("SELECT set_config('fencewatch.reason', %s, true)", reason)

@@ -1,0 +1,137 @@
+"""How far a primary and its replica have got, and why pages may not be read from a replica."""
+
+import contextlib
+import datetime
+import enum
+import os
+import socket
+import threading
+import time
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from typing import Any
+
+import psycopg
+from django.db import connections
+from django.db.backends.base.base import BaseDatabaseWrapper as Connection
+
+from fencewatch.workitems.conf.databases import REPLICA
+
+SILENT_SECONDS = 2.0  # for a question that takes a millisecond
+
+# The time is taken first, then the snapshot, then the position. A replica at this position has all of the snapshot.
+_OF_PRIMARY = """
+SELECT fencewatch.origin(), fencewatch.rights_hash(%s), fencewatch.timeline(),
+       (pg_current_wal_flush_lsn() - '0/0')::bigint, pg_current_snapshot()::text, transaction_timestamp(),
+       fencewatch.suspension() IS NOT NULL
+"""
+# Only privileged roles learn which timeline a replica receives. Its control file knows it at the next restart point.
+_OF_REPLICA = """
+SELECT fencewatch.origin(), fencewatch.rights_hash(%s),
+       greatest(c.timeline_id, r.min_recovery_end_timeline) + (fencewatch.epoch_base() >> 32),
+       (pg_last_wal_replay_lsn() - '0/0')::bigint, pg_is_in_recovery(), EXISTS (SELECT FROM pg_stat_wal_receiver)
+  FROM pg_control_checkpoint() c, pg_control_recovery() r
+"""
+
+
+class Unfit(enum.StrEnum):
+    """Why a page is not read from the replica. Each goes on after "The replica"."""
+
+    AWAY = "does not answer"
+    FOREIGN = "is a copy of another database"
+    PROMOTED = "is not a standby"
+    CUT_OFF = "has no connection to the primary"
+    OTHER_TIMELINE = "has not followed the last failover"
+    SUSPENDED = "is not read while the database is suspended"
+    BEHIND = "is behind"
+    FAILED = "could not finish this page"
+    LACKS_RIGHTS = "does not have the newest rights or tenants yet"
+    LACKS_ACTION = "may not have your last action yet"
+    LACKS_PAGE = "does not have this page"
+
+
+@dataclass(frozen=True, kw_only=True)
+class Position:
+    """A place in the log of a database. Up to it lie all commits of `snapshot`, which the primary took at `at`."""
+
+    database: str
+    timeline: int
+    lsn: int
+    snapshot: str  # a replica cannot tell its own: it leaves out the transactions that are still open
+    at: datetime.datetime
+
+
+@dataclass(frozen=True, kw_only=True)
+class Primary:
+    """What a primary says about itself, and about the rights of one person."""
+
+    origin: str
+    rights: bytes
+    position: Position
+    is_suspended: bool = False
+
+
+@dataclass(frozen=True)
+class Replica:
+    """What a replica says about itself, and about the rights of one person."""
+
+    origin: str
+    rights: bytes
+    timeline: int
+    lsn: int
+    is_standby: bool
+    receives: bool
+
+    def fault(self, primary: Primary) -> Unfit | None:
+        """Why it does not follow this primary. None: it does, so that their positions can be compared."""
+        if self.origin != primary.origin:
+            return Unfit.FOREIGN
+        if not self.is_standby:
+            return Unfit.PROMOTED
+        if self.timeline != primary.position.timeline:
+            return Unfit.OTHER_TIMELINE
+        return None if self.receives else Unfit.CUT_OFF
+
+
+def with_replica() -> list[str]:
+    """The names of the databases that have a replica."""
+    return [alias.removeprefix(REPLICA) for alias in connections.settings if alias.startswith(REPLICA)]
+
+
+def ask_primary(connection: Connection, database: str, *, user_id: int = 0) -> Primary:
+    """Where the primary stands now. Call it outside a transaction."""
+    origin, rights, timeline, lsn, snapshot, at, is_suspended = _row(connection, _OF_PRIMARY, user_id)
+    position = Position(database=database, timeline=timeline, lsn=lsn, snapshot=snapshot, at=at)
+    return Primary(origin=origin, rights=rights, position=position, is_suspended=is_suspended)
+
+
+def ask_replica(connection: Connection, *, user_id: int = 0) -> Replica:
+    """Where the replica stands now. Each later snapshot there has at least as much."""
+    with limited(connection, SILENT_SECONDS):
+        return Replica(*_row(connection, _OF_REPLICA, user_id))
+
+
+def _row(connection: Connection, sql: str, user_id: int) -> Any:
+    with connection.cursor() as cursor:
+        cursor.execute(sql, [user_id])
+        return cursor.fetchone()
+
+
+@contextlib.contextmanager
+def limited(connection: Connection, seconds: float, *, or_until: Callable[[], bool] = bool) -> Iterator[None]:
+    """Break the connection after some seconds. A server that hangs or is cut off keeps no statement timeout."""
+    done, until = threading.Event(), time.monotonic() + seconds
+
+    def guard() -> None:
+        while not done.wait(0.1):
+            if (time.monotonic() > until or or_until()) and (session := connection.connection):
+                with contextlib.suppress(psycopg.Error, OSError), socket.socket(fileno=os.dup(session.fileno())) as end:
+                    end.shutdown(socket.SHUT_RDWR)
+
+    thread = threading.Thread(target=guard, name="limits a connection", daemon=True)
+    thread.start()
+    try:
+        yield
+    finally:
+        done.set()
+        thread.join()  # before a pool gives the connection to somebody else

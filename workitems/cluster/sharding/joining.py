@@ -1,0 +1,129 @@
+"""How a database joins an installation, and how a new tenant gets its place. All of it runs as the owner."""
+
+import secrets
+from collections import defaultdict
+from typing import Any
+
+from django.db import connections, transaction
+
+from fencewatch.workitems.cluster.sharding import metadata_sync
+from fencewatch.workitems.db import shards, tenancy
+from fencewatch.workitems.db.shards import MAIN
+from fencewatch.workitems.errors import FencewatchError, UnknownTenant
+from fencewatch.workitems.identifiers import check_tenant_id, pads, show
+
+_IS_USED = "EXISTS (SELECT FROM fencewatch.tenant) OR EXISTS (SELECT FROM fencewatch.auth_user)"
+
+
+def require_free(name: str) -> None:
+    """Check that the database at this name's address may join, or has joined under this name. Raises: FencewatchError."""
+    with shards.on_shard(MAIN):
+        _rows("SELECT fencewatch.begin_sharing(%s, %s)", *pads(secrets.token_bytes(32)))  # from now on main is known
+        ours = metadata_sync.state()
+    if ours.is_suspended:
+        raise FencewatchError(metadata_sync.about({MAIN: "suspended"}))
+    with shards.on_shard(name):
+        found = metadata_sync.state()
+        if found.installation == ours.installation:
+            if found.name != name:
+                raise FencewatchError(f"this is the database {found.name}, or a copy of it. Name an empty database.")
+        elif found.installation or (
+            _rows("SELECT to_regclass('fencewatch.tenant')")[0][0] and _rows(f"SELECT {_IS_USED}")[0][0]
+        ):
+            raise FencewatchError("this database has tenants or people of its own. Name an empty database.")
+        elif _has_tenants(name):
+            raise FencewatchError(
+                f"tenants live in {name}, but this database is empty. Restore the backup of {name}, or take another name."
+            )
+
+
+def _has_tenants(name: str) -> bool:
+    with shards.on_shard(MAIN):
+        return bool(_rows("SELECT FROM fencewatch.tenant WHERE lives_in = %s LIMIT 1", name))
+
+
+def join(name: str) -> None:
+    """Give a migrated database its name, the key of the parcels, and all that main has decided.
+
+    To repeat it does no harm. Raises: FencewatchError.
+    """
+    require_free(name)
+    with shards.on_shard(MAIN):
+        (key,) = _rows("SELECT inner_pad, outer_pad FROM fencewatch.parcel_key")
+    with shards.on_shard(name), transaction.atomic(using="owner"):
+        naming = (
+            f"UPDATE fencewatch.this_database SET name = %s WHERE name = 'main' AND NOT ({_IS_USED}) RETURNING name"  # noqa: S608
+        )
+        if _rows(naming, name):
+            _rows("SELECT fencewatch.begin_sharing(%s, %s)", *key)
+    metadata_sync.carry(MAIN, name, role="owner")
+
+
+def renew() -> dict[str, str]:
+    """As `courier.sync`, but each database compares all its rows with main's, whatever its version says."""
+    shards.query_each(lambda: _rows("SELECT fencewatch.raise_version()"), seconds=metadata_sync.SECONDS, among=[MAIN])
+    return metadata_sync.sync()
+
+
+def add_tenant(*, tenant_id: str, label: str = "", to: str = MAIN) -> bytes:
+    """Add a tenant that lives in this database, and return its digest. `courier.sync` then tells the others.
+
+    Raises: FencewatchError; django.db.IntegrityError if the tenant exists.
+    """
+    if to not in shards.names():
+        raise FencewatchError(f"there is no such database. There are: {', '.join(shards.names())}.")
+    check_tenant_id(tenant_id)
+    # First main learns of tenants that it has missed.
+    if faults := {name: fault for name, fault in metadata_sync.sync().items() if name in (MAIN, to)}:
+        raise FencewatchError(f"nothing was changed. {metadata_sync.about(faults)}")
+    with shards.on_shard(MAIN), transaction.atomic(using="owner"):
+        if to == MAIN:
+            return tenancy.add_tenant(tenant_id=tenant_id, label=label)
+        # Main's row keeps others from adding the same id elsewhere. It commits last: if it is lost, a courier brings it.
+        _rows(
+            "INSERT INTO fencewatch.tenant (tenant_id, tenant_digest, label, lives_in) VALUES (%s, %s, %s, %s)",
+            *(tenant_id, secrets.token_bytes(32), label, to),
+        )
+        with shards.on_shard(to):
+            digest = tenancy.add_tenant(tenant_id=tenant_id, label=label)
+        _rows("UPDATE fencewatch.tenant SET tenant_digest = %s WHERE tenant_id = %s", digest, tenant_id)
+    return digest
+
+
+def home_of(tenant_id: str) -> str:
+    """The database that says that this tenant lives in it. With one database, that one. Raises: FencewatchError."""
+    if not shards.is_sharded():
+        return MAIN
+    check_tenant_id(tenant_id)
+    asked = "SELECT lives_in FROM fencewatch.tenant WHERE tenant_id = %s"
+    answers = shards.query_each(lambda: _rows(asked, tenant_id), seconds=metadata_sync.SECONDS)
+    for name, found in answers.found.items():
+        if found == [(None,)]:
+            return name
+    if answers.missing:
+        raise FencewatchError(f"the tenant was not found. {metadata_sync.about(answers.missing)}")
+    if any(found == [(name,)] for name, found in answers.found.items()):
+        raise FencewatchError("a restore has lost the tenant. See `fencewatch tenant recover --help`.")
+    if any(answers.found.values()):
+        raise FencewatchError("the tenant is moving to another database. Try again when the move has ended.")
+    raise UnknownTenant
+
+
+def misplaced(among: list[str]) -> dict[str, list[str]]:
+    """The tenants that do not live in exactly one database, by their short digests, with the databases that claim them."""
+    asked = "SELECT tenant_id, tenant_digest, t.lives_in FROM fencewatch.known_tenants() JOIN fencewatch.tenant t"
+    asked += " USING (tenant_id, tenant_digest)"
+    answers = shards.query_each(lambda: _rows(asked), seconds=metadata_sync.SECONDS, among=among)
+    homes, shown = defaultdict[str, list[str]](list), {}
+    for name, tenants in answers.found.items():
+        for tenant_id, digest, lives_in in tenants:
+            shown[tenant_id] = show(bytes(digest), prefix="tn")
+            homes[tenant_id] += [name] if lives_in is None else []
+    all_answered = len(answers.found) == len(shards.names())
+    return {shown[tenant]: found for tenant, found in homes.items() if len(found) > 1 or (all_answered and not found)}
+
+
+def _rows(statement: str, *parameters: Any) -> list[Any]:
+    with connections["owner"].cursor() as cursor:
+        cursor.execute(statement, parameters)
+        return list(cursor.fetchall()) if cursor.description is not None else []

@@ -1,0 +1,199 @@
+"""The courier keeps people, rights, job types and the list of tenants the same in all databases.
+
+It carries parcels that it can neither read nor change (metadata_sync.sql). The roles owner, accounts and keeper can do so.
+"""
+
+import logging
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Any
+
+from django.db import DatabaseError, ProgrammingError, connections
+
+from fencewatch.workitems.db import shards
+from fencewatch.workitems.db.restore import marks
+from fencewatch.workitems.db.shards import MAIN
+
+log = logging.getLogger(__name__)
+
+SECONDS = 10.0  # for each step
+# Why a database cannot be used: what is said about it, and the next step.
+FAULTS = {
+    "away": ("does not answer", "Check its server and its address."),
+    "slow": ("does not answer in time", "Check its server and the network."),
+    "not_added": ("was not added to this installation", "Correct its address, or run `fencewatch database add`."),
+    "misnamed": ("has another name", "Correct its address in FENCEWATCH_OTHER_DATABASES."),
+    "behind": ("differs from the others", "Run `fencewatch database sync`."),
+    "refuses": ("refuses what the others send", "Run `fencewatch migrate`."),
+    "suspended": ("is suspended, and tells the others nothing", "`fencewatch doctor` says why."),
+    "expired": (
+        "has not heard from main for too long, and refuses all people, since a right may have been withdrawn",
+        (
+            "Its workers go on. Check that a keeper reaches both, and that their clocks agree. If main stays away, raise"
+            " the limit: `fencewatch database limit --minutes N --reason WHY`."
+        ),
+    ),
+}
+
+
+@dataclass(frozen=True, slots=True)
+class State:
+    """What a database says about itself: see fencewatch.common_state. Without our tables it says nothing."""
+
+    name: str = ""
+    installation: str | None = None
+    version: int = 0
+    news: str | None = None
+
+    @property
+    def is_suspended(self) -> bool:
+        """True if it was restored or copied, and sends no parcels."""
+        return self.news == "suspended"
+
+    def agrees_with(self, other: "State") -> bool:
+        """Whether the two databases have nothing to tell each other."""
+        return (self.version, self.news) == (other.version, other.news)
+
+
+def state(role: str = "owner", *, with_news: bool = True) -> State:
+    """The state of the database to which this role's alias leads."""
+    if role != "accounts":
+        with suppress(ProgrammingError):  # so that a restore is noticed before the database tells anything
+            marks.check_in(using=role, advance=False)
+    try:
+        return State(*_call("SELECT * FROM fencewatch.common_state(%s)", with_news, role=role))
+    except ProgrammingError:
+        return State()
+
+
+def survey(
+    *,
+    role: str = "owner",
+    seconds: float = SECONDS,
+    among: Iterable[str] | None = None,
+    grace: float | None = None,
+    with_news: bool = True,
+) -> tuple[dict[str, State], dict[str, str]]:
+    """The states of the databases that can be used, and one of the FAULTS for each of the others."""
+    answers = shards.query_each(lambda: state(role, with_news=with_news), seconds=seconds, among=among, grace=grace)
+    ours = (
+        answers.found.get(MAIN)
+        or answers.found.get(shards.current_shard())
+        or next(iter(answers.found.values()), State())
+    )
+    faults: dict[str, str] = dict(answers.missing)
+    for name, found in answers.found.items():
+        if name != MAIN and (found.installation is None or found.installation != ours.installation):
+            faults[name] = "not_added"
+        elif found.name not in (name, ""):
+            faults[name] = "misnamed"
+    return {name: found for name, found in answers.found.items() if name not in faults}, faults
+
+
+def differing(states: Mapping[str, State]) -> dict[str, str]:
+    """The fault of each of these databases that is suspended, or does not agree with the first one that is not."""
+    first = next((found for found in states.values() if not found.is_suspended), State())
+    faults = {name: "behind" for name, found in states.items() if not found.agrees_with(first)}
+    return faults | {name: "suspended" for name, found in states.items() if found.is_suspended}
+
+
+def carry(source: str, target: str, *, role: str = "accounts") -> None:
+    """Tell one database what another one knows, in this thread. Raises: django.db.DatabaseError."""
+    with shards.watched(source):
+        parcel = _pack(role)
+    with shards.watched(target):
+        if parcel:
+            _call("SELECT fencewatch.take_parcel(%s)", parcel, role=role)
+
+
+def sync(*, role: str = "owner", seconds: float = SECONDS) -> dict[str, str]:
+    """Tell every database what any of them has committed. Returns one of the FAULTS for each that was left out."""
+    if not shards.is_sharded():
+        return {}
+    states, faults = survey(role=role, seconds=seconds)
+    suspended = {name: states.pop(name) for name, found in list(states.items()) if found.is_suspended}
+    faults |= dict.fromkeys(suspended, "suspended")
+    hub, *others = states or [MAIN]  # main, unless it is away or suspended
+    if stale := [name for name, found in suspended.items() if found.version < states.get(hub, State()).version]:
+        _deliver([hub], stale, role=role, seconds=seconds)  # people read these too, so a withdrawn right must end
+    if with_news := list(differing(states)):
+        faults |= _deliver(with_news, [hub], role=role, seconds=seconds)
+        faults |= _deliver([hub], [name for name in others if name not in faults], role=role, seconds=seconds)
+        if hub in faults:  # all news goes through it
+            return dict.fromkeys(others, "behind") | faults
+    return faults
+
+
+def carry_traces() -> None:
+    """Let the legal holds and erasures of this database count where their tenants were before (unfinished.sql)."""
+    packed = _call(
+        "SELECT array_agg(fencewatch.pack_traces(name) ORDER BY n) FROM unnest(%s::text[]) WITH ORDINALITY d (name, n)",
+        list(shards.names()),
+        role="keeper",
+    )[0]
+    parcels = {name: parcel for name, parcel in zip(shards.names(), packed, strict=True) if parcel}
+    receipts = shards.query_each(lambda: _take_traces(parcels[shards.current_shard()]), seconds=SECONDS, among=parcels)
+    for receipt in filter(None, receipts.found.values()):
+        _call("SELECT fencewatch.take_receipt(%s)", receipt, role="keeper")
+
+
+def _take_traces(parcel: bytes) -> bytes | None:
+    try:
+        receipt: bytes | None = _call("SELECT fencewatch.take_traces(%s)", parcel, role="keeper")[0]
+    except DatabaseError as error:
+        _log_refusal(error)
+        return None
+    return receipt
+
+
+def _deliver(sources: list[str], targets: list[str], *, role: str, seconds: float) -> dict[str, str]:
+    parcels = shards.query_each(lambda: _pack(role), seconds=seconds, among=sources)
+    taken = shards.query_each(lambda: _take(parcels.found.values(), role), seconds=seconds, among=targets)
+    refusing = {name: "refuses" for name, is_taken in taken.found.items() if not is_taken}
+    return {**parcels.missing, **taken.missing, **refusing}
+
+
+def _pack(role: str) -> bytes | None:
+    parcel: bytes | None = _call("SELECT fencewatch.pack_parcel()", role=role)[0]
+    return parcel
+
+
+def _take(parcels: Iterable[bytes | None], role: str) -> bool:
+    try:
+        for parcel in filter(None, parcels):
+            _call("SELECT fencewatch.take_parcel(%s)", parcel, role=role)
+    except DatabaseError as error:
+        _log_refusal(error)
+        return False
+    return True
+
+
+def _log_refusal(error: DatabaseError) -> None:
+    code = getattr(error.__cause__, "sqlstate", None) or ""
+    if not code.startswith(("FW", "25", "42")):  # ours; it is a standby; its functions are of another version
+        raise error
+    log.error("the database %s refused a parcel (%s)", shards.current_shard(), code)
+
+
+def _call(statement: str, *parameters: Any, role: str) -> Any:
+    with connections[role].cursor() as cursor:
+        cursor.execute(statement, parameters)
+        return cursor.fetchone()
+
+
+def about(faults: Mapping[str, str]) -> str:
+    """Sentences that name each of these databases, what is wrong with it, and the next step."""
+    return " ".join(f"The database {name} {FAULTS[fault][0]}. {FAULTS[fault][1]}" for name, fault in faults.items())
+
+
+def not_yet(faults: Mapping[str, str]) -> str:
+    """What to tell somebody whose change has not reached these databases; empty if there are none."""
+    if not faults:
+        return ""
+    if faults.get(MAIN) == "suspended":
+        return (
+            "The database main is suspended. A change there reaches no other database, and may be undone by what they"
+            " know. Repeat it after `fencewatch --in main restored`."
+        )
+    return f"This has not reached {', '.join(faults)} yet. {about(faults)} Then the change arrives by itself."

@@ -1,0 +1,70 @@
+"""The time for which a database honours people's rights without hearing from main (permission_expiry.sql). As the owner."""
+
+import datetime
+from dataclasses import dataclass
+
+from django.db import connections
+
+from fencewatch.workitems.cluster.sharding import metadata_sync
+from fencewatch.workitems.db import shards
+from fencewatch.workitems.db.audit_context import audit_context
+from fencewatch.workitems.db.shards import MAIN
+from fencewatch.workitems.errors import FencewatchError
+
+LEAST_MINUTES, MAX_MINUTES = 5, 30 * 24 * 60
+LATE = datetime.timedelta(minutes=3)  # a running keeper renews the lease once a minute
+
+
+@dataclass(frozen=True)
+class Lease:
+    """`age`: the time since main confirmed this database's rights; None in main."""
+
+    limit: datetime.timedelta
+    age: datetime.timedelta | None
+
+    @property
+    def is_expired(self) -> bool:
+        """True if the database refuses all people."""
+        return self.age is not None and self.age > self.limit
+
+    @property
+    def is_late(self) -> bool:
+        """True if a renewal is overdue."""
+        return self.age is not None and self.age > LATE
+
+    def __str__(self) -> str:
+        limit = f"the limit is {self.limit.total_seconds() // 60:,.0f} min"
+        if self.age is None:
+            return limit
+        return f"main confirmed its rights {self.age.total_seconds() // 60:,.0f} min ago, and {limit}"
+
+
+def leases(among: list[str]) -> dict[str, Lease]:
+    """The lease of each of these databases that answers, and whose tables have one."""
+    found = shards.query_each(_lease, seconds=metadata_sync.SECONDS, among=among).found
+    return {name: lease for name, lease in found.items() if lease}
+
+
+def _lease() -> Lease | None:
+    with connections["owner"].cursor() as cursor:
+        # By name, since the doctor also asks databases that are not migrated yet.
+        cursor.execute(
+            "SELECT (r ->> 'rights_limit')::interval, clock_timestamp() - (r ->> 'confirmed_at')::timestamptz"
+            " FROM fencewatch.decided d, to_jsonb(d) r WHERE r ? 'rights_limit'"
+        )
+        found = cursor.fetchone()
+    return found and Lease(*found)
+
+
+def set_limit(minutes: int, *, reason: str, among: list[str]) -> None:
+    """Set it in main, or without main in each of these databases. `courier.sync` then tells the others.
+
+    Raises: FencewatchError.
+    """
+    if not LEAST_MINUTES <= minutes <= MAX_MINUTES:
+        raise FencewatchError(f"--minutes must be from {LEAST_MINUTES} to {MAX_MINUTES:,}, which is 30 days.")
+    if not reason.strip():
+        raise FencewatchError("--reason must say why, for the audit log.")
+    for name in [MAIN] if MAIN in among else among:
+        with shards.on_shard(name), audit_context(reason=reason), connections["owner"].cursor() as cursor:
+            cursor.execute("SELECT fencewatch.limit_rights(%s)", [minutes])

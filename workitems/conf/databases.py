@@ -1,0 +1,233 @@
+"""Databases: Django's settings for a connection of each role."""
+
+import re
+from typing import Any
+
+from django.core.exceptions import ImproperlyConfigured
+from psycopg import IsolationLevel, ProgrammingError
+from psycopg.conninfo import conninfo_to_dict
+
+from fencewatch.version import __version__
+from fencewatch.workitems.conf import environment
+
+DASHBOARD = "default"  # the alias of the dashboard's connection, with the role `fencewatch_web`
+MAIN = "main"  # the database that the URLs of the roles name
+NAME_KEY = "fencewatch_database"  # in Django's settings of an alias: which of our databases it leads to
+REPLICA = "replica of "  # with the name of a database, the alias of its replica
+NAME_PATTERN = "[a-z][a-z0-9-]{0,29}"
+
+# Workers need direct connections. `fencewatch.worker` tells the guard that this worker stamps `begin`.
+_OF_WORKERS: dict[str, Any] = {
+    "session": {
+        "plan_cache_mode": "force_generic_plan",
+        "fencewatch.worker": "stamps",
+        "idle_in_transaction_session_timeout": "60s",
+    },
+    "prepare_threshold": 1,
+}
+
+
+def of_workers() -> dict[str, dict[str, Any]]:
+    """The databases of a worker, by alias. Without its variable, an alias is empty."""
+    return {
+        "worker": database(
+            "FENCEWATCH_WORKER_DATABASE_URL",
+            "workers, producers: role `fencewatch_worker`",
+            application="worker",
+            **_OF_WORKERS,
+        ),
+        "reconciler": database(
+            "FENCEWATCH_RECONCILER_DATABASE_URL",
+            "workers: role `fencewatch_reconciler`",
+            application="reconciler",
+            **_OF_WORKERS,
+        ),
+        "keeper": database(
+            "FENCEWATCH_KEEPER_DATABASE_URL",
+            "workers: role `fencewatch_keeper`",
+            application="keeper",
+            **_OF_WORKERS,
+        ),
+    }
+
+
+def of_owner() -> dict[str, Any]:
+    """The database for migrations and administration; empty without its variable."""
+    return database(
+        "FENCEWATCH_OWNER_DATABASE_URL",
+        "administration: role `fencewatch_migrator`",
+        application="owner",
+        session={},
+        assume_role="fencewatch_owner",
+    )
+
+
+def of_all(*, pool: int = 0) -> dict[str, dict[str, Any]]:
+    """The databases of all roles that have a variable, by alias. `pool`: see `database`."""
+    by_alias = {
+        "default": database(
+            "FENCEWATCH_WEB_DATABASE_URL", "pages: role `fencewatch_web`", application="web", session=None, pool=pool
+        ),
+        "accounts": database(
+            "FENCEWATCH_ACCOUNTS_DATABASE_URL",
+            "pages: role `fencewatch_accounts`",
+            application="accounts",
+            session=None,
+            pool=pool,
+        ),
+        **of_workers(),
+        "intake": database(
+            "FENCEWATCH_INTAKE_DATABASE_URL", "intakes: role `fencewatch_intake`", application="intake", session={}
+        ),
+        "owner": of_owner(),
+    }
+    primaries = with_others(by_alias)
+    # Django requires the alias `default`. Without a URL, using it raises an error that names the variable.
+    return {"default": {"ENGINE": "fencewatch.workitems.conf.no_database"}} | primaries | replicas_of(primaries)
+
+
+def replicas_of(primaries: dict[str, dict[str, Any]]) -> dict[str, dict[str, Any]]:
+    """An alias for each read replica, with the role of the pages. A process without that role has none."""
+    given = addresses("FENCEWATCH_REPLICAS", "pages: read replicas, as `main=host:5432/name`, with spaces between")
+    of_pages = {one[NAME_KEY]: one for alias, one in primaries.items() if alias.partition("@")[0] == "default"}
+    if of_pages and given.keys() - of_pages.keys():
+        raise ImproperlyConfigured(f"FENCEWATCH_REPLICAS may name only these databases: {', '.join(of_pages)}.")
+    found = {}
+    for name in sorted(given.keys() & of_pages.keys()):
+        # Short waits, since the primary can answer instead.
+        replica = at(of_pages[name], {"target_session_attrs": "any", "connect_timeout": 2} | given[name])
+        if "," in replica["HOST"]:
+            raise ImproperlyConfigured("FENCEWATCH_REPLICAS must name one server for each database.")
+        if pool := replica["OPTIONS"].get("pool"):
+            replica["OPTIONS"]["pool"] = pool | {"timeout": 2}
+        del replica[NAME_KEY]
+        found[REPLICA + name] = replica
+    return found
+
+
+def replica_lag_seconds() -> int:
+    """How far a replica may be behind."""
+    return environment.number(
+        "FENCEWATCH_REPLICA_LAG_SECONDS", "pages: a replica that is further behind is not read", 10, most=300
+    )
+
+
+def with_others(of_main: dict[str, dict[str, Any]]) -> dict[str, dict[str, Any]]:
+    """These aliases for the process's own database, and aliases such as `worker@east` for each other one.
+
+    Empty ones are left out.
+    """
+    others = addresses(
+        "FENCEWATCH_OTHER_DATABASES", "all: more databases, as `east=host:5432/name`, with spaces between"
+    )
+    if MAIN in others:
+        raise ImproperlyConfigured("FENCEWATCH_OTHER_DATABASES must give each database a name, and none may be main.")
+    own = environment.text("FENCEWATCH_IN", "workers, administration: the only database to work in") or MAIN
+    if own not in (MAIN, *others):
+        raise ImproperlyConfigured(f"FENCEWATCH_IN must name one of the databases: {', '.join([MAIN, *others])}.")
+    return {
+        alias if name == own else f"{alias}@{name}": at(found, others[name]) | {NAME_KEY: name}
+        if name != MAIN
+        else found
+        for name in (MAIN, *others)
+        for alias, found in of_main.items()
+        if found
+    }
+
+
+def addresses(variable: str, about: str) -> dict[str, dict[str, Any]]:
+    """The addresses in a list such as `east=host:5432/name west=…`, by name. One without a name is that of `main`."""
+    found: dict[str, dict[str, Any]] = {}
+    for word in environment.text(variable, about).strip('"').split():  # Docker keeps the quotes of a file
+        match = re.fullmatch(rf"(?:({NAME_PATTERN})=)?([^=/@]+/[^/?]+(\?.*)?)", word)
+        try:
+            parts = conninfo_to_dict(f"postgresql://{match[2]}") if match else {}
+        except ProgrammingError:
+            parts = {}
+        is_valid = parts and re.fullmatch(r"[0-9,]*", str(parts.get("port", "")))
+        if not match or not is_valid or parts.keys() & {"user", "password", "options"}:
+            raise ImproperlyConfigured(
+                f"{variable} must have the form east=host:5432/database, with spaces between several. Write names in"
+                " small letters, and no role or password."
+            )
+        if (name := match[1] or MAIN) in found:
+            raise ImproperlyConfigured(f"{variable} has {name} twice. Remove one.")
+        found[name] = parts
+    return found
+
+
+def at(database: dict[str, Any], address: dict[str, Any]) -> dict[str, Any]:
+    """Django's settings for the same role at one of the `addresses`."""
+    parts = dict(address)
+    place = {"NAME": parts.pop("dbname"), "HOST": parts.pop("host", ""), "PORT": str(parts.pop("port", ""))}
+    options = {name: value for name, value in database["OPTIONS"].items() if name != "hostaddr"}
+    return database | place | {"OPTIONS": options | parts}
+
+
+def database(
+    variable: str, about: str, *, application: str, session: dict[str, str] | None, pool: int = 0, **options: Any
+) -> dict[str, Any]:
+    """Django's settings for the database in a PostgreSQL URL; empty if the variable is missing.
+
+    `session` are PostgreSQL settings for each session. None means that the connection can go through a pooler in
+    transaction mode. `pool` is the largest number of connections in one process; 0 means no pool. Parameters in the
+    URL, such as sslmode, are passed on.
+    """
+    value = environment.text(variable, about)
+    if not value:
+        return {}
+    if not re.match(r"postgres(ql)?://", value):
+        raise ImproperlyConfigured(f"{variable} must have the form postgresql://role:password@host:port/database.")
+    try:
+        parts = conninfo_to_dict(value)
+    except ProgrammingError:
+        # libpq's own message contains the URL with the password
+        raise ImproperlyConfigured(f"{variable} is not a valid PostgreSQL URL.") from None
+    absent = [part for part in ("user", "dbname") if not parts.get(part)]
+    if absent:
+        raise ImproperlyConfigured(f"{variable} must contain {' and '.join(absent)}.")
+    if not re.fullmatch(r"[0-9,]*", str(parts.get("port", ""))):
+        raise ImproperlyConfigured(f"{variable} has an invalid port.")
+    named = {part: parts.pop(part, "") for part in ("dbname", "user", "password", "host", "port", "options")}
+    words = str(named["options"] or "")
+    if session is not None:
+        # The driver's isolation level applies only to explicit transactions. Single statements use the session's
+        # default.
+        pinned = {
+            "default_transaction_isolation": r"read\ committed",
+            "fencewatch.software_version": __version__,  # for the audit log
+            **session,
+        }
+        words = " ".join([words, *(f"-c {name}={setting}" for name, setting in pinned.items())]).strip()
+    return {
+        "ENGINE": "django.db.backends.postgresql",
+        NAME_KEY: MAIN,
+        "NAME": named["dbname"],
+        "USER": named["user"],
+        "PASSWORD": named["password"],
+        "HOST": named["host"],
+        "PORT": str(named["port"] or ""),
+        "TIME_ZONE": "UTC",
+        "ATOMIC_REQUESTS": False,
+        # Django does not allow persistent connections together with a pool.
+        "CONN_MAX_AGE": 0 if pool else 60,
+        "CONN_HEALTH_CHECKS": not pool,
+        "DISABLE_SERVER_SIDE_CURSORS": session is None,
+        "OPTIONS": {
+            "application_name": f"fencewatch {application}",
+            "connect_timeout": 5,
+            # Notice a dead server within a minute. The first two are in seconds, the last one in milliseconds.
+            "keepalives_idle": 30,
+            "keepalives_interval": 10,
+            "keepalives_count": 3,
+            "tcp_user_timeout": 60_000,
+            **({"options": words} if words else {}),
+            # Keeps parameters out of pg_stat_activity, where other sessions of the role could read them.
+            "server_side_binding": True,
+            "isolation_level": IsolationLevel.READ_COMMITTED,
+            # Without a pooler in between, a connection can keep the plans of its statements.
+            **({"pool": {"min_size": 0, "max_size": pool, "timeout": 5}, "prepare_threshold": 2} if pool else {}),
+            **parts,
+            **options,
+        },
+    }

@@ -1,0 +1,71 @@
+"""Private files: they hold secrets, and only their owner may read them. No message repeats their content."""
+
+import re
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import Any
+
+from fencewatch.workitems.errors import FencewatchError
+from fencewatch.workitems.text import toml as toml_text
+from fencewatch.workitems.text.files import BadText, read_path
+
+MAX_BYTES = 1 << 20
+
+
+class BadFile(FencewatchError):
+    """A private file cannot be understood; the message names the entry and the fault, never an address."""
+
+
+def read_private(path: Path, *, most_bytes: int = MAX_BYTES) -> str:
+    """The text of a private file. Raises: BadFile, as `read_toml`."""
+    try:
+        text = read_path(path, most_bytes=most_bytes)
+    except BadText as error:
+        raise BadFile(str(error)) from None
+    if path.stat().st_mode & 0o077:
+        raise BadFile("holds secrets and is open to others: `chmod 600` it.")
+    return text
+
+
+def read_toml(path: Path) -> dict[str, Any]:
+    """The content of a TOML file.
+
+    Raises: BadFile, whose message continues a sentence that begins with the file's name.
+    """
+    try:
+        return toml_text.parse(read_private(path))
+    except toml_text.BadToml as error:
+        place = f"line {error.line}, column {error.column}" if error.line else "end of document"
+        raise BadFile(f"is no TOML at {place}. {error}") from None
+
+
+def named_entries[T](
+    entries: list[Mapping[str, Any]],
+    make: Callable[[Mapping[str, Any]], T],
+    *,
+    kind: str,
+    name_is: re.Pattern[str],
+    most: int,
+) -> tuple[T, ...]:
+    """What `make` reads from each entry of a kind. Each entry has a name of its own.
+
+    Raises: BadFile for an entry without a name and for more entries than `most`. What `make` raises gets the place of
+    its entry.
+    """
+    if len(entries) > most:
+        raise BadFile(f"has more than {most} {kind}s.")
+    names: list[str] = []
+    made: list[T] = []
+    for number, entry in enumerate(entries, start=1):
+        name = entry.get("name")
+        known = isinstance(name, str) and name_is.fullmatch(name) is not None
+        try:
+            if not known:
+                raise BadFile("needs a name of 1 to 40 small letters, digits and hyphens.")
+            if name in names:
+                raise BadFile("has the name of an earlier one.")
+            names.append(str(name))
+            made.append(make(entry))
+        except BadFile as error:
+            raise BadFile(f"is wrong in {kind} {number}{f' ({name})' if known else ''}: it {error}") from None
+    return tuple(made)

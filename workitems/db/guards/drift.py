@@ -1,0 +1,126 @@
+"""Drift: whether the database still has the rules of this version. It compares the live catalog with manifest.txt."""
+
+import re
+from dataclasses import dataclass
+from typing import Any
+
+from django.db import connections, transaction
+
+from fencewatch.workitems.db.guards import PACKAGE, backup, sql
+
+MANIFEST = PACKAGE / "db/guards/manifest.txt"
+SEPARATOR = " :: "
+HEAD = """\
+# The catalog of a fresh database on PostgreSQL {server}
+# Written by `fencewatch drift --write`. Its difference shows which rules a change moves: read it before you commit it.
+"""
+# The parts of db/guards/roles.sql that need a superuser.
+_OF_SERVER = (
+    "rights of fencewatch_owner on what the server brings",
+    "rights of fencewatch_actions on what the server brings",
+)
+_OF_LOG = re.compile(r"setting (log_\w+) of fencewatch_\w+")
+_HAS_PLAIN_ADMINISTRATOR = """
+SELECT EXISTS (SELECT FROM pg_auth_members m JOIN pg_roles r ON r.oid = m.member
+                WHERE m.roleid = 'fencewatch_owner'::regrole AND m.admin_option AND NOT r.rolsuper)
+"""
+OPEN_TO_ALL = (
+    "no superuser made the roles, so each may take advisory locks and the like, and fill the disk with temporary files"
+    " unless the server sets temp_file_limit. Tenants stay apart, but whoever can run SQL here can stop all others."
+)
+
+
+@dataclass(frozen=True, kw_only=True)
+class Difference:
+    """One object that differs from the repository. `live` or `wanted` is None if it is missing there."""
+
+    object: str
+    live: str | None
+    wanted: str | None
+
+    @property
+    def sentence(self) -> str:
+        """The difference, for a person who knows the database but not this project."""
+        if self.live is None:
+            return f"{self.object}: missing. The repository says: {self.wanted}"
+        if self.wanted is None:
+            return f"{self.object}: nothing of the repository's. The database says: {self.live}"
+        return f"{self.object}: changed. The database says: {self.live}. The repository says: {self.wanted}"
+
+
+@dataclass(frozen=True, kw_only=True)
+class Manifest:
+    """What the catalog of a fresh database says about each object, and the major version of its server."""
+
+    server: int
+    objects: dict[str, str]
+
+    @property
+    def text(self) -> str:
+        """The text of the manifest's file."""
+        return HEAD.format(server=self.server) + "".join(
+            f"{name}{SEPARATOR}{detail}\n" for name, detail in sorted(self.objects.items())
+        )
+
+
+def manifest() -> Manifest:
+    """The manifest of this version."""
+    head, *lines = MANIFEST.read_text(encoding="utf-8").splitlines()
+    parts = (line.partition(SEPARATOR) for line in lines if not line.startswith("#"))
+    return Manifest(server=int(head.rpartition(" ")[2]), objects={name: detail for name, _, detail in parts})
+
+
+def live(*, using: str = "owner") -> Manifest:
+    """What the catalog of this database says. This reads only system tables, so it locks nothing."""
+    with transaction.atomic(using=using), connections[using].cursor() as cursor:
+        # What expressions are worded by, whatever the role's own settings are.
+        cursor.execute("SET LOCAL search_path = fencewatch; SET LOCAL timezone = 'UTC'")
+        cursor.execute(sql("db/guards/catalog.sql"), {})
+        found = dict(cursor.fetchall())
+        cursor.execute("SHOW server_version_num")
+        return Manifest(server=int(cursor.fetchone()[0]) // 10_000, objects=found)
+
+
+def differences(*, using: str = "owner") -> tuple[Difference, ...]:
+    """Every object of this database that differs from the manifest, by name."""
+    return compare(using=using)[0]
+
+
+def compare(*, using: str = "owner") -> tuple[tuple[Difference, ...], list[str]]:
+    """The differences, and a sentence for each protection that is missing since it needs a superuser.
+
+    Neither those protections are differences, nor what came with an adopted table or with a role for backups.
+    """
+    wanted = manifest().objects
+    with transaction.atomic(using=using), connections[using].cursor() as cursor:
+        found = live(using=using).objects
+        cursor.execute(sql("db/guards/adopted_objects.sql"))  # with the same search path
+        for name in {name for (name,) in cursor.fetchall()} - wanted.keys():
+            found.pop(name, None)
+        found = {name: detail for name, detail in found.items() if not backup.is_given(name, detail)}
+        weaker = _pass_over_superuser(cursor, found, wanted)
+    differing = tuple(
+        Difference(object=name, live=found.get(name), wanted=wanted.get(name))
+        for name in sorted(found.keys() | wanted.keys())
+        if found.get(name) != wanted.get(name)
+    )
+    return differing, weaker
+
+
+def _pass_over_superuser(cursor: Any, found: dict[str, str], wanted: dict[str, str]) -> list[str]:
+    """If no superuser has run the script of the roles here, take the objects that only they can make as found."""
+    if any("()" in found.get(name, "") for name in _OF_SERVER):
+        return []
+    of_log = {name: match[1] for name in wanted if (match := _OF_LOG.fullmatch(name))}
+    unset = {name: setting for name, setting in of_log.items() if name not in found}
+    cursor.execute(_HAS_PLAIN_ADMINISTRATOR)
+    if not (unset or cursor.fetchone()[0]):  # a superuser made the roles, so somebody has undone their work here
+        return []
+    found |= {name: wanted[name] for name in (*_OF_SERVER, *unset)}
+    cursor.execute("SELECT name, boot_val, setting, source FROM pg_settings WHERE name = ANY (%s)", [[*unset.values()]])
+    of_server = {name: default if "user" in source else value for name, default, value, source in cursor.fetchall()}
+    to_set = sorted(
+        {f"{setting} = {wanted[name]}" for name, setting in unset.items() if of_server[setting] != wanted[name]}
+    )
+    in_log = f"the server's log may quote identifiers and payloads. Set in your service: {', '.join(to_set)}."
+    return [OPEN_TO_ALL, *([in_log] if to_set else [])]

@@ -1,0 +1,374 @@
+-- The guard: it checks each change of an item, and gives out the fences. Its triggers also run where
+-- session_replication_role is `replica` (ENABLE ALWAYS).
+
+-- What the present epoch adds to each fence: its upper half to the timeline, its lower half to the first fence on a
+-- timeline. It is a function and not a table, because the guard asks for it at each claim. db/restore/epochs.sql sets it.
+-- If it were IMMUTABLE, prepared statements would keep its former value.
+CREATE OR REPLACE FUNCTION fencewatch.epoch_base() RETURNS bigint
+LANGUAGE sql STABLE PARALLEL SAFE RETURN 0::bigint;
+
+-- The number of the timeline. It rises when a standby is promoted, and with each epoch. A standby cannot tell it, so
+-- the pages give it the number of its primary.
+CREATE OR REPLACE FUNCTION fencewatch.timeline() RETURNS bigint
+LANGUAGE sql VOLATILE PARALLEL SAFE
+RETURN CASE WHEN pg_is_in_recovery() AND current_setting('fencewatch.timeline', true) <> ''
+            THEN current_setting('fencewatch.timeline', true)::bigint
+            ELSE ('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::bigint
+                 + (fencewatch.epoch_base() >> 32) END;
+
+-- No new fence is at or below this number. A DBA may raise it, for a store that has seen higher fences.
+CREATE OR REPLACE FUNCTION fencewatch.fence_base() RETURNS bigint
+LANGUAGE sql IMMUTABLE PARALLEL SAFE RETURN 0::bigint;
+
+-- The fence after this one, on a timeline. Callers pass fence_base() in, so that their plans notice when it changes.
+CREATE OR REPLACE FUNCTION fencewatch.next_fence(fence bigint, timeline bigint, base bigint) RETURNS bigint
+LANGUAGE sql STABLE PARALLEL SAFE
+RETURN greatest(fence, (timeline << 32) + (fencewatch.epoch_base() & 4294967295), base) + 1;
+
+-- The job types of which nothing is claimed now: they are on hold, their key record ran out, their provider has asked
+-- for a pause, or the database is suspended.
+CREATE OR REPLACE FUNCTION fencewatch.held_types() RETURNS text[]
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT ARRAY(SELECT name FROM fencewatch.job_type
+                  WHERE held_until > clock_timestamp() OR key_expires_on <= (clock_timestamp() AT TIME ZONE 'UTC')::date
+                     OR (SELECT fencewatch.suspension()) IS NOT NULL
+                 UNION ALL
+                 SELECT job_type FROM fencewatch.rate_limit WHERE until > clock_timestamp())
+$$;
+
+-- The job types that workers may claim which stamp no effects. Both lists are small, and are read once for a statement.
+CREATE OR REPLACE FUNCTION fencewatch.foreign_types() RETURNS text[]
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT coalesce(array_agg(name), '{}') FROM fencewatch.job_type WHERE foreign_claims
+$$;
+
+-- Each change of an item is checked by one of the functions below; triggers.sql says which. They check each change of
+-- state and fill in what a statement may leave out. They run with the rights of the writer, so that current_user is the
+-- writer. Within the function of a verb, that is the owner of the function.
+
+-- The identity and the payload of an item never change. Only a rotation of keys (operations/rotation.sql) writes a new
+-- digest, and it changes nothing else. Only a row of foreign workers gets another job type (foreign.sql).
+CREATE OR REPLACE FUNCTION fencewatch.guard_identity() RETURNS trigger
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF current_user = 'fencewatch_owner' AND NEW.job_type <> OLD.job_type THEN
+        IF fencewatch.is_assignment(OLD, NEW) THEN
+            RETURN NEW;
+        END IF;
+    END IF;
+    IF NEW.tenant_id <> OLD.tenant_id OR NEW.operation_id <> OLD.operation_id
+       OR NEW.payload_hash <> OLD.payload_hash OR NEW.payload_ref <> OLD.payload_ref
+       OR NEW.job_type <> OLD.job_type OR NEW.enqueued_at <> OLD.enqueued_at THEN
+        RAISE EXCEPTION 'identity, payload and first-seen time of an item never change' USING ERRCODE = 'FW002';
+    END IF;
+    IF NEW.op_digest IS DISTINCT FROM OLD.op_digest
+       AND (current_user <> 'fencewatch_owner'
+            OR fencewatch.changes_more(OLD, NEW, '{op_digest,digest_key_version}')) THEN
+        RAISE EXCEPTION 'a digest changes by rotation only, and nothing with it' USING ERRCODE = 'FW002';
+    END IF;
+    RETURN NEW;
+END $$;
+
+-- A worker from before schema 3 does not say `knows_pending` in its claim. It sends keys of the old form, and takes a
+-- pending reply for a success. If nothing was sent yet, the item gets such a key. Otherwise the worker must not act.
+CREATE OR REPLACE FUNCTION fencewatch.for_old_worker(item fencewatch.work_item) RETURNS fencewatch.work_item
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF item.idempotency_key IS NULL AND item.pending_since IS NULL THEN
+        RETURN item;
+    END IF;
+    IF (item.effect_fence IS NOT NULL OR fencewatch.may_be_lost(item.enqueue_timeline, fencewatch.timeline()))
+       AND EXISTS (SELECT FROM fencewatch.job_type t WHERE t.name = item.job_type AND t.target IN ('B', 'C')) THEN
+        item.effect_system := '?';
+        item.cleared_for_attempt := NULL;
+    ELSE
+        item.idempotency_key := NULL;
+    END IF;
+    RETURN item;
+END $$;
+
+-- A claim of a queued item, or a takeover of a claimed item whose lease ran out. If nothing may be claimed, the row is
+-- left out without an error, because the statements of a foreign worker expect no other answer. An item that was
+-- enqueued before its job type was registered gets its max_attempts at the first claim.
+CREATE OR REPLACE FUNCTION fencewatch.guard_claim() RETURNS trigger
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    clock timestamptz := clock_timestamp();
+    timeline bigint := fencewatch.timeline();
+    -- The claim before this one did not end, and does not count: its handler never started, or it ran beside others.
+    unspent int := (OLD.state = 'claimed'
+                    AND (OLD.waiting_in_worker
+                         OR NOT OLD.runs_alone AND OLD.stamping_fence IS NOT DISTINCT FROM OLD.fence))::int;
+BEGIN
+    IF OLD.state = 'claimed' THEN
+        IF OLD.lease_expires_at >= clock THEN
+            RAISE EXCEPTION 'the lease of fence % still runs', OLD.fence USING ERRCODE = 'FW002';
+        END IF;
+        IF OLD.job_type = ANY (fencewatch.held_types()) THEN
+            RETURN NULL;
+        END IF;
+    ELSIF OLD.state <> 'queued' THEN
+        RAISE EXCEPTION 'no arrow from % to claimed', OLD.state USING ERRCODE = 'FW002';
+    END IF;
+    IF NEW.fence <> OLD.fence + 1
+       OR NEW.attempts <> OLD.attempts + 1
+       OR NEW.attempts > OLD.max_attempts + unspent
+       OR NEW.max_attempts NOT IN (OLD.max_attempts, NEW.attempts)
+       OR NEW.unspent_attempts <> OLD.unspent_attempts
+       OR NEW.lease_expires_at NOT BETWEEN clock - interval '24 hours' AND clock + interval '24 hours' THEN
+        RAISE EXCEPTION 'a claim takes one fence, one attempt that is left, and a lease of a day at most'
+            USING ERRCODE = 'FW002';
+    END IF;
+    IF NEW.effect_fence IS DISTINCT FROM OLD.effect_fence
+       OR NEW.effect_at IS DISTINCT FROM OLD.effect_at
+       OR NEW.effect_system <> OLD.effect_system THEN
+        RAISE EXCEPTION 'a claim leaves the stamps of earlier ones alone' USING ERRCODE = 'FW002';
+    END IF;
+    IF OLD.start_when_approved IS NOT NULL OR NEW.start_when_approved IS NOT NULL OR NEW.fault <> '' THEN
+        RAISE EXCEPTION 'its first run waits for a person to approve it' USING ERRCODE = 'FW002';
+    END IF;
+    -- A failover may lose a claim. A plain fence + 1 would then be given out twice; the timeline makes it new.
+    NEW.fence := fencewatch.next_fence(OLD.fence, timeline + OLD.timeline_shift, fencewatch.fence_base());
+    IF NEW.stamping_fence IS DISTINCT FROM OLD.stamping_fence THEN
+        NEW.stamping_fence := NEW.fence;   -- a worker that stamps its effects
+    ELSIF fencewatch.may_be_lost(OLD.enqueue_timeline, timeline) AND NOT fencewatch.is_foreign(OLD.job_type) THEN
+        RETURN NULL;   -- an earlier claim may have begun, and a failover may have lost its stamp
+    ELSE
+        NEW.foreign_claimed := true;   -- a worker that stamps nothing
+        NEW.waiting_in_worker := false;
+        IF NOT EXISTS (SELECT FROM fencewatch.job_type t
+                        WHERE t.name = OLD.job_type AND t.target IN ('A', 'E')) THEN
+            NEW.effect_system := '?';
+        END IF;
+    END IF;
+    IF unspent = 1 THEN
+        -- The item gets another attempt. An item of type D does not get it here, because nobody may take it over while
+        -- it is claimed.
+        NEW.unspent_attempts := OLD.unspent_attempts + 1;
+        NEW.max_attempts := NEW.max_attempts
+                            + (SELECT count(*) FROM fencewatch.job_type t
+                                WHERE t.name = OLD.job_type AND t.target <> 'D');
+    END IF;
+    IF OLD.waiting_in_worker THEN
+        NEW.cleared_for_attempt := fencewatch.still_cleared(OLD, timeline);   -- its handler never started
+    ELSIF OLD.cleared_for_attempt IS NOT NULL
+          AND (fencewatch.may_be_lost((OLD.fence >> 32) - OLD.timeline_shift, timeline)
+               OR fencewatch.moved_since(OLD, OLD.updated_at)) THEN
+        NEW.cleared_for_attempt := NULL;   -- the answer no longer counts: see fencewatch.still_cleared
+    END IF;
+    IF OLD.attempts = 0 AND OLD.effect_system = '' AND NOT fencewatch.is_foreign(OLD.job_type) THEN
+        NEW.max_attempts := greatest(1, (SELECT max_attempts FROM fencewatch.job_type WHERE name = OLD.job_type));
+    END IF;
+    IF NEW.outcome_code IS DISTINCT FROM 'knows_pending' AND NEW.stamping_fence = NEW.fence THEN
+        NEW := fencewatch.for_old_worker(NEW);
+    END IF;
+    NEW.lease_owner := left(coalesce(nullif(NEW.lease_owner, ''), '?'), 200);   -- foreign workers may have any name
+    NEW.claimed_at := clock;
+    NEW.progress := 0;
+    NEW.progress_at := clock;
+    NEW.outcome_code := NULL;
+    NEW.updated_at := clock;
+    RETURN NEW;
+END $$;
+
+-- A change that leaves state and fence as they are. If the item is claimed, this is a heartbeat or the stamp of an
+-- effect. If it is not, it can only begin later (fencewatch.hold_first_runs, fencewatch.put_off). A superuser, who
+-- could lift the guard as well, may change more. The programs of an adopted table may change max_attempts and their own
+-- columns.
+CREATE OR REPLACE FUNCTION fencewatch.guard_heartbeat() RETURNS trigger
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    clock timestamptz := clock_timestamp();
+BEGIN
+    IF OLD.state <> 'claimed' THEN
+        IF current_setting('is_superuser') = 'on'
+           OR NEW.job_type <> OLD.job_type   -- guard_identity judges this
+           OR current_user = 'fencewatch_owner' AND OLD.state = 'queued' AND NEW.available_at > OLD.available_at
+              AND (NEW.start_when_approved IS NOT DISTINCT FROM OLD.start_when_approved
+                   OR OLD.fence = 0 AND OLD.start_when_approved IS NULL AND NEW.start_when_approved = OLD.available_at)
+              AND NOT fencewatch.changes_more(OLD, NEW, '{available_at,start_when_approved}') THEN
+            RETURN NEW;
+        END IF;
+        IF fencewatch.is_adopted_type(OLD.job_type)
+           AND NOT fencewatch.changes_more(OLD, NEW, '{max_attempts,updated_at}') THEN
+            -- In the other states, look-ups and retention count from this time.
+            NEW.updated_at := CASE OLD.state WHEN 'queued' THEN fencewatch.queued_time(NEW.updated_at, clock)
+                                             ELSE OLD.updated_at END;
+            RETURN NEW;
+        END IF;
+        RAISE EXCEPTION 'an item that is % changes by a verb only', OLD.state USING ERRCODE = 'FW002';
+    END IF;
+    IF NEW.attempts <> OLD.attempts
+       OR NEW.lease_owner IS DISTINCT FROM OLD.lease_owner
+       OR NEW.max_attempts <> OLD.max_attempts AND NOT fencewatch.is_adopted_type(OLD.job_type)
+       OR NEW.unspent_attempts <> OLD.unspent_attempts
+       OR NEW.stamping_fence IS DISTINCT FROM OLD.stamping_fence
+       OR NEW.available_at <> OLD.available_at
+       OR NEW.outcome_code IS DISTINCT FROM OLD.outcome_code
+       OR NEW.fault <> ''
+       OR NEW.lease_expires_at <> OLD.lease_expires_at
+          AND NEW.lease_expires_at NOT BETWEEN clock - interval '24 hours' AND clock + interval '24 hours' THEN
+        RAISE EXCEPTION 'a claim''s holder moves its progress, its stamp, and its lease by a day at most'
+            USING ERRCODE = 'FW002';
+    END IF;
+    IF NEW.progress > OLD.progress THEN
+        NEW.progress_at := clock;
+    ELSIF NEW.progress < OLD.progress THEN
+        RAISE EXCEPTION 'progress never falls' USING ERRCODE = 'FW002';
+    END IF;
+    IF NEW.updated_at <> OLD.updated_at THEN
+        NEW.updated_at := clock;
+    END IF;
+    IF NEW.effect_fence IS DISTINCT FROM OLD.effect_fence OR NEW.effect_at IS DISTINCT FROM OLD.effect_at THEN
+        IF current_user = 'fencewatch_owner' AND OLD.effect_fence = OLD.fence
+           AND coalesce(NEW.effect_fence < OLD.fence, OLD.first_effect_at >= OLD.claimed_at) THEN
+            RETURN NEW;   -- fencewatch.withdraw_stamp
+        END IF;
+        IF NEW.effect_fence IS DISTINCT FROM NEW.fence THEN
+            RAISE EXCEPTION 'an effect is stamped with the fence of its claim' USING ERRCODE = 'FW002';
+        END IF;
+        NEW.effect_at := clock;
+        NEW.first_effect_at := coalesce(OLD.first_effect_at, clock);
+    ELSIF NEW.effect_system <> OLD.effect_system THEN
+        RAISE EXCEPTION 'a system is named by the stamp of an effect alone' USING ERRCODE = 'FW002';
+    END IF;
+    RETURN NEW;
+END $$;
+
+-- The end of a claim, by its worker or by the sweep. An item leaves no other state without a new fence.
+CREATE OR REPLACE FUNCTION fencewatch.guard_leave() RETURNS trigger
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF OLD.state <> 'claimed' THEN
+        RAISE EXCEPTION 'no arrow from % to %', OLD.state, NEW.state USING ERRCODE = 'FW002',
+            HINT = 'Only a claimed row changes its state by UPDATE. People redrive, approve and close the others on'
+                   ' the pages of Fencewatch.';
+    END IF;
+    IF NEW.state IN ('queued', 'quarantined') AND OLD.effect_fence = OLD.fence
+       AND (current_user = 'fencewatch_owner' AND NEW.outcome_code IN ('pending', 'away:rate_limited'))
+           IS NOT TRUE THEN   -- fencewatch.defer
+        RAISE EXCEPTION 'begun under this claim: neither released nor quarantined, the effect may have happened'
+            USING ERRCODE = 'FW002';
+    END IF;
+    IF NEW.state = 'queued' AND fencewatch.started_unstamped(OLD) THEN
+        RAISE EXCEPTION 'the handler of a type D has started: not released, it may have acted' USING ERRCODE = 'FW002';
+    END IF;
+    IF NEW.attempts <> OLD.attempts
+       OR NEW.effect_fence IS DISTINCT FROM OLD.effect_fence
+       OR NEW.effect_system <> OLD.effect_system
+       OR NEW.effect_at IS DISTINCT FROM OLD.effect_at
+       OR NEW.stamping_fence IS DISTINCT FROM OLD.stamping_fence THEN
+        RAISE EXCEPTION 'attempts are never reset and stamps never erased' USING ERRCODE = 'FW002';
+    END IF;
+    IF NEW.max_attempts - OLD.max_attempts NOT IN (0, 1) AND NOT fencewatch.is_adopted_type(OLD.job_type)
+       OR NEW.unspent_attempts NOT BETWEEN OLD.unspent_attempts AND OLD.unspent_attempts
+              + (NEW.state = 'queued')::int THEN
+        RAISE EXCEPTION 'room for one more attempt at a time, and one back at most to an item that is queued again'
+            USING ERRCODE = 'FW002';
+    END IF;
+
+    IF NEW.unspent_attempts > OLD.unspent_attempts AND OLD.effect_fence IS DISTINCT FROM OLD.fence THEN
+        NEW.cleared_for_attempt := fencewatch.still_cleared(OLD, fencewatch.timeline());
+    END IF;
+    IF NEW.state = 'unknown' AND fencewatch.started_unstamped(OLD) THEN
+        NEW := fencewatch.with_start_stamped(NEW, OLD);
+    END IF;
+    NEW.outcome_code := left(nullif(NEW.outcome_code, ''), 100);
+    NEW.fault := CASE NEW.state WHEN 'quarantined' THEN left(NEW.fault, 200) ELSE '' END;
+    NEW.lease_owner := NULL;
+    NEW.lease_expires_at := NULL;
+    NEW.waiting_in_worker := false;
+    IF NEW.state <> 'queued' OR NOT fencewatch.is_adopted_type(OLD.job_type) THEN
+        NEW.updated_at := clock_timestamp();
+    ELSIF NEW.attempts < NEW.max_attempts THEN
+        NEW.updated_at := greatest(fencewatch.queued_time(NEW.updated_at, clock_timestamp()), clock_timestamp());
+    ELSE   -- no worker would claim it again, and no page would show it
+        NEW.state := 'unknown';
+        NEW.updated_at := clock_timestamp();
+    END IF;
+    RETURN NEW;
+END $$;
+
+-- A verb of a person, a reconcile (operations/) or a webhook (jobs/webhooks.sql). It raises the fence, so that the
+-- former worker can no longer write. The guard checks the same rule as the verb's function, so that no other way to the
+-- table allows more.
+CREATE OR REPLACE FUNCTION fencewatch.guard_verb() RETURNS trigger
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    timeline bigint := fencewatch.timeline();
+    by_verb text := nullif(current_setting('fencewatch.action', true), '')::jsonb ->> 'verb';
+    changes text[] := ARRAY['state', 'fence', 'outcome_code']
+        || (SELECT v.changes FROM fencewatch.verbs() v WHERE v.verb = by_verb);
+    most_attempts int := CASE OLD.state WHEN 'unknown' THEN greatest(OLD.max_attempts, OLD.attempts + 1)
+                                        ELSE OLD.max_attempts + 1 END;
+    -- A claim that ended in quarantine did nothing, and neither did one that is revoked before it began.
+    did_nothing boolean := NEW.state = 'queued'
+    AND (OLD.state = 'claimed' OR OLD.state = 'quarantined' AND OLD.stamping_fence IS NOT DISTINCT FROM OLD.fence);
+BEGIN
+    IF by_verb = 'void' AND current_user = 'fencewatch_owner' THEN
+        RETURN fencewatch.guard_void(OLD, NEW);   -- protocol/late_outcomes.sql
+    ELSIF by_verb = 'webhook' AND current_user = 'fencewatch_owner' AND NEW.fence > OLD.fence THEN
+        IF OLD.state NOT IN ('queued', 'claimed', 'unknown') OR NEW.state NOT IN ('succeeded', 'failed_terminal') THEN
+            RAISE EXCEPTION 'no arrow from % to % by a webhook', OLD.state, NEW.state USING ERRCODE = 'FW002';
+        END IF;
+    ELSIF by_verb = 'sweep' AND current_user = 'fencewatch_owner' THEN
+        RETURN fencewatch.guard_restored(OLD, NEW);
+    ELSIF NEW.fence < OLD.fence
+       OR OLD.state = 'succeeded'
+       OR OLD.state = 'claimed' AND NEW.state NOT IN ('queued', 'unknown')
+       OR current_user <> 'fencewatch_actions'
+          AND (current_user <> 'fencewatch_reconciling' OR OLD.state <> 'unknown') THEN
+        RAISE EXCEPTION 'only a claim moves the fence' USING ERRCODE = 'FW002';
+    ELSIF NOT fencewatch.verb_may(by_verb, NEW.state, OLD.op_digest, OLD.fence) THEN
+        RAISE EXCEPTION 'no arrow from % to % by this verb, as the item stands', OLD.state, NEW.state
+            USING ERRCODE = 'FW002';
+    END IF;
+    IF OLD.state = 'claimed' AND NEW.state = 'queued' THEN
+        IF (OLD.effect_fence = OLD.fence
+            OR OLD.stamping_fence IS DISTINCT FROM OLD.fence
+            OR fencewatch.started_unstamped(OLD))
+           AND NOT EXISTS (SELECT FROM fencewatch.job_type t
+                            WHERE t.name = OLD.job_type AND t.target IN ('A', 'E')) THEN
+            RAISE EXCEPTION
+                'begun under this claim, or by a worker that does not stamp: not queued, the effect may have happened'
+                USING ERRCODE = 'FW002';
+        END IF;
+    END IF;
+    IF fencewatch.changes_more(OLD, NEW, changes)
+       OR NEW.max_attempts NOT BETWEEN OLD.max_attempts AND most_attempts
+       OR NEW.unspent_attempts NOT BETWEEN OLD.unspent_attempts AND OLD.unspent_attempts + did_nothing::int
+       OR NEW.cleared_for_attempt IS DISTINCT FROM OLD.cleared_for_attempt
+          AND NEW.cleared_for_attempt <> OLD.attempts + 1 THEN
+        RAISE EXCEPTION 'a verb changes its own columns, and leaves attempts, stamps and identity alone'
+            USING ERRCODE = 'FW002';
+    END IF;
+
+    NEW.fence := fencewatch.next_fence(OLD.fence, timeline + OLD.timeline_shift, fencewatch.fence_base());
+    IF OLD.state = 'claimed' THEN
+        IF fencewatch.started_unstamped(OLD) THEN
+            NEW := fencewatch.with_start_stamped(NEW, OLD);
+        END IF;
+        NEW.cleared_for_attempt := NULL;
+    ELSIF OLD.state = 'quarantined' AND fencewatch.may_have_run(OLD, fencewatch.restored_timeline()) THEN
+        NEW.cleared_for_attempt := NULL;
+    END IF;
+    -- An item of type A is queued again although its claim had begun. If its job type had another target at that time,
+    -- the effect may have happened.
+    IF NEW.unspent_attempts > OLD.unspent_attempts AND OLD.stamping_fence = OLD.fence
+       AND OLD.effect_fence IS DISTINCT FROM OLD.fence THEN
+        NEW.cleared_for_attempt := fencewatch.still_cleared(OLD, timeline);
+    END IF;
+    NEW.outcome_code := left(nullif(NEW.outcome_code, ''), 100);
+    NEW.closed := CASE NEW.state WHEN 'unknown' THEN OLD.state = 'unknown' AND NEW.closed
+                                 ELSE NEW.state = 'failed_terminal' AND by_verb NOT IN ('reconcile', 'webhook') END;
+    IF OLD.state = 'unknown' AND NEW.state = 'queued' THEN
+        NEW.pending_since := NULL;   -- it did not happen after all
+    END IF;
+    NEW.fault := '';
+    NEW.start_when_approved := NULL;
+    NEW.lease_owner := NULL;
+    NEW.lease_expires_at := NULL;
+    NEW.waiting_in_worker := false;
+    NEW.updated_at := CASE NEW.state WHEN OLD.state THEN OLD.updated_at ELSE clock_timestamp() END;
+    RETURN NEW;
+END $$;

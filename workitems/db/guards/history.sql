@@ -1,0 +1,136 @@
+-- The history of items: triggers write it, together with the audit entry and the message about an outcome.
+
+-- The part of the history that takes new events (retention/history_parts.sql).
+CREATE OR REPLACE FUNCTION fencewatch.open_part() RETURNS smallint
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    found_part smallint;
+BEGIN
+    SELECT p.part INTO found_part FROM fencewatch.history_part p WHERE p.opened_at IS NOT NULL AND p.closed_at IS NULL;
+    RETURN coalesce(found_part, 0);
+END $$;
+
+-- One event for each new item, and the row that leads from its digest to it. A replayed enqueue inserts no item, and so
+-- neither of them. Where a job type asks for it, twins wait for a person (operations/duplicates/duplicates.sql).
+CREATE OR REPLACE FUNCTION fencewatch.record_enqueued() RETURNS trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF fencewatch.is_mover() THEN   -- these items bring their history along
+        RETURN NULL;
+    END IF;
+    INSERT INTO fencewatch.work_event (item_id, tenant_digest, verb, state_after, fence, attempts, outcome_code,
+                                       job_type, part)
+    SELECT n.item_id, n.tenant_digest, CASE n.state WHEN 'queued' THEN 'enqueue' ELSE 'quarantine' END, n.state,
+           n.fence, n.attempts, n.outcome_code, n.job_type, (SELECT fencewatch.open_part())
+      FROM enqueued n;
+    INSERT INTO fencewatch.item_key (op_digest, tenant_digest, tenant_id, operation_id)
+    SELECT n.op_digest, n.tenant_digest, n.tenant_id, n.operation_id FROM enqueued n
+    ON CONFLICT DO NOTHING;
+    IF EXISTS (SELECT FROM fencewatch.adoption) THEN   -- retention/deletes.sql
+        PERFORM fencewatch.refuse_deleted(array_agg(fencewatch.key_hash(n.tenant_id, n.operation_id))) FROM enqueued n
+         HAVING count(*) > 0;
+    END IF;
+    IF EXISTS (SELECT FROM fencewatch.job_type t
+                WHERE t.hold_twins_seconds > 0
+                  AND t.name = ANY (ARRAY(SELECT n.job_type FROM enqueued n))) THEN
+        PERFORM fencewatch.hold_twins(array_agg(n.tenant_id), array_agg(n.operation_id)) FROM enqueued n;
+    END IF;
+    RETURN NULL;
+END $$;
+
+-- What an event tells about a person's or a reconcile's change. It is a function, so that the statement below stays
+-- small: PostgreSQL prepares all of it for each write, and most writes are those of workers.
+CREATE OR REPLACE FUNCTION fencewatch.event_detail(action jsonb, lease_until timestamptz) RETURNS jsonb
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT nullif(jsonb_strip_nulls(coalesce(action -> 'detail', '{}')
+                                    || jsonb_build_object('by', fencewatch.context_user(), 'lease_until', lease_until)),
+                  '{}')
+$$;
+
+-- One event for each row whose state, fence or effect stamp changed. A heartbeat and a withdrawn stamp leave none. A
+-- change by a person, a reconcile or a webhook also gets an audit entry: only such a change raises the fence of an item
+-- that is not claimed afterwards.
+--
+-- Without enable_nestloop = off, PostgreSQL would keep the plan that it made for a statement of one row. For a batch of
+-- 200 rows that plan compares 40,000 pairs.
+CREATE OR REPLACE FUNCTION fencewatch.record_changed() RETURNS trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_nestloop = off AS $$
+DECLARE
+    action jsonb := nullif(current_setting('fencewatch.action', true), '')::jsonb;
+BEGIN
+    INSERT INTO fencewatch.work_event (item_id, tenant_digest, verb, state_before, state_after, fence, attempts, worker,
+                                       outcome_code, detail, job_type, seconds, part)
+    SELECT n.item_id, n.tenant_digest,
+           CASE WHEN n.state <> 'claimed' AND n.fence > o.fence THEN action ->> 'verb'
+                WHEN o.state = 'queued' THEN 'claim'
+                WHEN n.fence > o.fence THEN 'takeover'
+                WHEN n.state = 'claimed' THEN 'begin'
+                WHEN session_user = 'fencewatch_keeper' THEN 'sweep'
+                -- a plain sweep names no outcome; a park always does
+                WHEN n.state = 'unknown' AND n.outcome_code IS NULL THEN 'sweep'
+                WHEN n.state = 'succeeded' THEN 'complete'
+                WHEN n.state = 'failed_terminal' THEN 'fail'
+                WHEN n.state = 'unknown' THEN 'park'
+                WHEN n.state = 'quarantined' THEN 'quarantine'
+                ELSE 'release' END,
+           o.state, n.state, n.fence, n.attempts, coalesce(n.lease_owner, o.lease_owner), n.outcome_code,
+           CASE WHEN n.state <> 'claimed' AND n.fence > o.fence
+                THEN fencewatch.event_detail(action, o.lease_expires_at) END,
+           n.job_type,
+           -- date_part is several times faster than extract, which computes with decimal digits
+           CASE WHEN n.state = o.state THEN NULL
+                WHEN o.state = 'queued' THEN date_part('epoch', n.updated_at - o.available_at)
+                WHEN o.state = 'claimed' THEN date_part('epoch', n.updated_at - o.claimed_at) END,
+           (SELECT fencewatch.open_part())
+      FROM changed n
+      JOIN former o ON o.item_id = n.item_id
+     WHERE n.state <> o.state OR n.fence <> o.fence
+        OR n.effect_at IS DISTINCT FROM o.effect_at AND n.effect_fence = n.fence;
+    IF NOT FOUND THEN
+        RETURN NULL;   -- heartbeats
+    END IF;
+    -- If the job type publishes its outcomes (messages/outbox.sql), the message is written in this transaction. This
+    -- cheap condition comes first, because most changes end nothing, and most job types publish nothing.
+    IF EXISTS (SELECT FROM fencewatch.job_type t
+                WHERE t.publish_outcomes
+                  AND t.name = ANY (ARRAY(SELECT n.job_type FROM changed n
+                                           WHERE n.state IN ('succeeded', 'failed_terminal')))) THEN
+        INSERT INTO fencewatch.outbox (tenant_id, operation_id, op_digest, tenant_digest, job_type, state, outcome_code,
+                                       fence)
+        SELECT n.tenant_id, n.operation_id, n.op_digest, n.tenant_digest, n.job_type, n.state, n.outcome_code, n.fence
+          FROM changed n
+          JOIN former o ON o.item_id = n.item_id
+          JOIN fencewatch.job_type t ON t.name = n.job_type AND t.publish_outcomes
+         WHERE n.state IN ('succeeded', 'failed_terminal')
+           AND (n.state <> o.state OR n.outcome_code IS DISTINCT FROM o.outcome_code);
+    END IF;
+    -- Only a later claim or a replacement can add a second effect.
+    PERFORM fencewatch.note_double_effects(n.op_digest)
+       FROM changed n
+      WHERE n.state = 'succeeded'
+        AND (n.attempts > 1 AND (n.effect_fence IS NOT NULL OR n.foreign_claimed)
+             OR n.cleared_for_attempt IS NOT NULL   -- the first claim may be lost
+             OR starts_with(n.payload_ref, 'replacement/'));
+    -- The guard demands this setting for each change by a person, so no such change is without its entry.
+    IF action IS NOT NULL THEN
+        PERFORM fencewatch.enter(action ->> 'verb', 'applied', NULL, n.tenant_digest, n.op_digest, o.state, n.state,
+                                 o.fence, n.fence, action -> 'subject', action ->> 'why',
+                                 coalesce(action ->> 'proof', ''), fencewatch.asked_by(action ->> 'verb', n.op_digest),
+                                 (action ->> 'batch')::uuid)
+          FROM changed n
+          JOIN former o ON o.item_id = n.item_id
+         WHERE n.state <> 'claimed' AND n.fence > o.fence;
+    END IF;
+    RETURN NULL;
+END $$;
+
+-- Refuse a change of rows that stay as they are. The trigger may name the one role that removes them, by the functions
+-- of retention.
+CREATE OR REPLACE FUNCTION fencewatch.refuse_removal() RETURNS trigger
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF TG_OP = 'DELETE' AND current_user = TG_ARGV[0] THEN
+        RETURN OLD;
+    END IF;
+    RAISE EXCEPTION '% rows are never removed by %', TG_TABLE_NAME, TG_OP USING ERRCODE = 'FW003';
+END $$;

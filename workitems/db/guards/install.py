@@ -1,0 +1,296 @@
+"""Install the SQL files: functions, triggers, policies and rights are all replaced, in one transaction."""
+
+import hashlib
+import re
+from typing import Any
+
+from django.db import connections, transaction
+from django.db.migrations.executor import MigrationExecutor
+from psycopg import ProgrammingError
+
+from fencewatch.workitems.db.guards import PACKAGE, backup, drift, locks, rights, sql, versions
+from fencewatch.workitems.db.guards.dashboard_grants import page_rights
+from fencewatch.workitems.verbs.rules import verb_functions_rights, verbs_function
+
+_CLEAR = "db/guards/clear.sql"
+# In this order; each leaves what it says, whatever an earlier version left. Tables are made by the migrations.
+FILES = (
+    _CLEAR,
+    "db/guards/identity.sql",
+    "db/guards/rights.sql",
+    "db/guards/worker_scope.sql",
+    "cluster/moving/gate.sql",
+    "db/guards/foreign.sql",
+    "db/guards/guard.sql",
+    "db/guards/history.sql",
+    "protocol/earlier_claims.sql",
+    "db/restore/epochs.sql",
+    "db/restore/marks.sql",
+    "db/restore/foreign_rows.sql",
+    "protocol/keys.sql",
+    "protocol/notes.sql",
+    "protocol/late_outcomes.sql",
+    "protocol/providers.sql",
+    "protocol/tombstones.sql",
+    "retention/archive.sql",
+    "protocol/sweep.sql",
+    "operations/duplicates/duplicates.sql",
+    "protocol/enqueue.sql",
+    "protocol/presence.sql",
+    "maintenance/leader_election.sql",
+    "cluster/sharding/lookup.sql",
+    "audit/entries.sql",
+    "audit/publication.sql",
+    "audit/restores.sql",
+    "audit/exports.sql",
+    "alerting/notifications/notifier.sql",
+    "alerting/notifications/health.sql",
+    "operations/administration.sql",
+    "retention/rounds.sql",
+    "operations/failovers.sql",
+    "operations/rotation.sql",
+    "operations/search.sql",
+    "operations/act.sql",
+    "cluster/replicas/replica.sql",
+    "operations/standing.sql",
+    "operations/actions.sql",
+    "operations/reconcile.sql",
+    "operations/reveal.sql",
+    "operations/holds.sql",
+    "operations/cut_over.sql",
+    "operations/causes.sql",
+    "operations/checks.sql",
+    "operations/approvals.sql",
+    "operations/second_person.sql",
+    "operations/batches.sql",
+    "operations/batch_runner.sql",
+    "operations/open_requests.sql",
+    "operations/refusals.sql",
+    "operations/double_effects.sql",
+    "operations/reports.sql",
+    "protocol/refusals.sql",
+    "messages/intake.sql",
+    "jobs/submit.sql",
+    "jobs/webhooks.sql",
+    "messages/outbox.sql",
+    "messages/http/producers.sql",
+    "retention/forgetting.sql",
+    "retention/deletes.sql",
+    "retention/snapshots.sql",
+    "retention/history_parts.sql",
+    "retention/erasures.sql",
+    "retention/erasing.sql",
+    "readiness/readiness.sql",
+    "readiness/attestations.sql",
+    "readiness/drill/drills.sql",
+    "cluster/sharding/decided.sql",
+    "cluster/sharding/permission_expiry.sql",
+    "cluster/sharding/set_back.sql",
+    "cluster/sharding/metadata_sync.sql",
+    "onboarding/shadow/shadow.sql",
+    "alerting/metrics/counting.sql",
+    "alerting/metrics/waiting.sql",
+    "alerting/metrics/gauges.sql",
+    "cluster/moving/move.sql",
+    "cluster/moving/unfinished.sql",
+    "db/guards/triggers.sql",
+    "db/guards/policies.sql",
+    "onboarding/adoption/adopted.sql",
+)
+
+
+def make_schema(*, using: str) -> None:
+    """Make the schema for all tables of Fencewatch and Django. The owner's search_path names no other schema."""
+    with connections[using].cursor() as cursor:
+        cursor.execute("CREATE SCHEMA IF NOT EXISTS fencewatch")
+
+
+def fingerprint() -> str:
+    """A hash that differs between versions of the files."""
+    # The manifest has the rights of the pages. They come from our models, which workers in other projects do not load.
+    manifest = drift.MANIFEST.read_text(encoding="utf-8")
+    # Each migration is followed by an install, which also removes what a backfill has set up.
+    migrations = sorted(path.name for path in (PACKAGE / "migrations").glob("0*.py"))
+    texts = [verbs_function(), *(sql(name) for name in FILES), verb_functions_rights(), manifest, *migrations]
+    return hashlib.sha256("\0".join(texts).encode()).hexdigest()
+
+
+def is_current(*, using: str = "owner") -> bool:
+    """Whether the database has exactly this version of the files. False if it was never migrated."""
+    with connections[using].cursor() as cursor:
+        return _is_migrated(cursor) and _installed_version(cursor) == fingerprint()
+
+
+def _is_migrated(cursor: Any) -> bool:
+    cursor.execute(
+        "SELECT EXISTS (SELECT FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace"
+        " WHERE n.nspname = 'fencewatch' AND c.relname = 'installed')"
+    )
+    return bool(cursor.fetchone()[0])
+
+
+def _installed_version(cursor: Any) -> str | None:
+    cursor.execute("SELECT fingerprint FROM fencewatch.installed")
+    found = cursor.fetchone()
+    return found and str(found[0])
+
+
+def install(*, using: str = "owner", again: bool = False) -> bool:
+    """Install functions, triggers, policies and rights, unless the database has this version or a newer one.
+
+    Returns whether it did so. `again` also installs them over the same version. This locks the tables for a moment.
+    While others use them, it tries again, for a minute.
+    Raises: CommandError if it then gives up. It has changed nothing.
+    """
+
+    def attempt(*, keeps_functions: bool) -> bool:
+        with transaction.atomic(using=using), connections[using].cursor() as cursor:
+            # Another version may install at this moment. Those who only read do not wait for this lock.
+            _run(cursor, "SET LOCAL lock_timeout = '3s'; LOCK TABLE fencewatch.installed IN EXCLUSIVE MODE")
+            if versions.is_newer(using=using):
+                return False
+            if not again and _installed_version(cursor) == fingerprint():
+                versions.write(cursor)
+                return False
+            raised = "" if again else _raised_fence_base(cursor)
+            install_files(cursor, keeps_functions=keeps_functions)
+            _run(cursor, raised)
+        return True
+
+    try:
+        return locks.retrying(lambda: attempt(keeps_functions=True), using=using)
+    except ProgrammingError:  # a function cannot be replaced, for example because somebody gave an argument a default
+        return locks.retrying(lambda: attempt(keeps_functions=False), using=using)
+
+
+def _raised_fence_base(cursor: Any) -> str:
+    """The statement that keeps the base of fences, if a DBA has raised it. The files would set it back to 0."""
+    cursor.execute("SELECT pg_get_functiondef(to_regprocedure('fencewatch.fence_base()'))")
+    (definition,) = cursor.fetchone()
+    if definition is None:
+        return ""
+    cursor.execute("SELECT fencewatch.fence_base()")
+    return str(definition) if cursor.fetchone()[0] else ""
+
+
+# Statements for which PostgreSQL locks the work table, or one that is read while a worker writes to it, so that nobody
+# else reads or writes it. They come last and lock the work table first. In another order, a worker that has locked the
+# work table would wait for us, and we for the worker.
+_ON_ITEMS = re.compile(
+    r"^(?:CREATE POLICY \w+ ON|CREATE TRIGGER \w+ [^;]*? ON|ALTER TABLE)"
+    r" (?:work_item|item_key|tenant|tenant_key)\b[^;]*;",
+    re.MULTILINE,
+)
+
+
+# The files replaced all other functions, which thereby lost this mark of db/guards/clear.sql.
+_DROP_FORMER = """
+DO $former$
+BEGIN
+    EXECUTE (SELECT coalesce('DROP FUNCTION ' || string_agg(p.oid::regprocedure::text, ', ') || ' CASCADE', 'SELECT')
+               FROM pg_proc p
+              WHERE p.pronamespace = 'fencewatch'::regnamespace AND 'application_name=former' = ANY (p.proconfig));
+END
+$former$
+"""
+
+
+# Functions that cannot be replaced, since this version has none with the same arguments and result.
+_DROP_CHANGED = """
+SELECT 'DROP FUNCTION ' || string_agg(p.oid::regprocedure::text, ', ') || ' CASCADE'
+  FROM pg_proc p
+ WHERE p.pronamespace = 'fencewatch'::regnamespace
+   AND replace(format('%%s(%%s) %%s', p.proname, pg_get_function_identity_arguments(p.oid),
+                      pg_get_function_result(p.oid)), 'fencewatch.', '') <> ALL (%s)
+"""
+_SIGNATURE = re.compile(r"^function (.*) :: .*?, returns (.*), body ", re.MULTILINE)
+
+
+def install_files(cursor: Any, *, keeps_functions: bool) -> None:
+    """Run every file on a cursor of the owner, within the caller's transaction.
+
+    `keeps_functions`: replace each function that keeps its signature, so that a session that calls it goes on.
+    """
+    known = rights.known_verbs(cursor)
+    cursor.execute("SELECT set_config('fencewatch.keeps_functions', %s, true)", ["on" if keeps_functions else ""])
+    _run(cursor, sql(_CLEAR))
+    signatures = _SIGNATURE.findall(drift.MANIFEST.read_text(encoding="utf-8"))
+    cursor.execute(_DROP_CHANGED, [[" ".join(signature) for signature in signatures]])
+    _run(cursor, cursor.fetchone()[0] or "")
+    install_while_written(cursor)
+    install_on_work_table(cursor)
+    _run(cursor, _DROP_FORMER)
+    rights.give_new(cursor, known=known)
+
+
+def install_while_written(cursor: Any) -> None:
+    """Install everything that can be installed while workers write to the work table."""
+    cursor.execute("SET LOCAL lock_timeout = '3s'")
+    cursor.execute("SET LOCAL check_function_bodies = off")  # functions of one file call those of another
+    if _installed_version(cursor) is None:
+        rights.give_first(cursor)
+    _run(cursor, verbs_function())
+    for name in FILES[1:]:
+        _run(cursor, _ON_ITEMS.sub("", sql(name)))
+    _run(cursor, verb_functions_rights())
+    _run(cursor, page_rights())
+
+
+def install_on_work_table(cursor: Any) -> None:
+    """Install the triggers and policies of the work table and of what its triggers read, after everything else."""
+    _run(cursor, "\n".join(found[0] for name in FILES[1:] for found in _ON_ITEMS.finditer(sql(name))))
+    _run(cursor, ";\n".join(backup.lacking(cursor)))
+    cursor.execute(
+        "INSERT INTO fencewatch.installed (fingerprint) VALUES (%s)"
+        " ON CONFLICT (only_row) DO UPDATE SET fingerprint = excluded.fingerprint, at = clock_timestamp()",
+        [fingerprint()],
+    )
+    versions.write(cursor)
+
+
+def _run(cursor: Any, text: str) -> None:
+    # The cursor of psycopg runs several statements at once, and takes % as it is.
+    cursor.connection.execute(text.encode())
+
+
+# Set by adopt on its own connection, for the migrations that it runs.
+ADOPTING = "fencewatch.adopting"
+UNADOPTED = (
+    "This database has a work table that is not Fencewatch's yet: `fencewatch adopt` takes it over with its rows, while"
+    " its workers go on. `fencewatch help adopt` says how."
+)
+# A table of another program that only has the same name is left alone: it lacks these columns.
+_ADOPTABLE = """
+SELECT EXISTS (
+    SELECT FROM pg_class c
+     WHERE c.oid = coalesce(to_regclass('fencewatch.work_item'), to_regclass('public.work_item'))
+       AND c.relkind IN ('r', 'p')
+       AND (SELECT count(*) FROM pg_attribute a
+             WHERE a.attrelid = c.oid AND a.attname IN ('operation_id', 'payload_hash', 'fence', 'lease_owner')) = 4
+       AND NOT EXISTS (SELECT FROM pg_attribute a
+                        WHERE a.attrelid = c.oid AND a.attname = 'item_id' AND a.attidentity = 'a'))
+"""
+
+
+def awaits_adoption(cursor: Any) -> bool:
+    """Whether there is a work table that adopt has not taken over yet, or not completely."""
+    cursor.execute(_ADOPTABLE)
+    return bool(cursor.fetchone()[0])
+
+
+def pending_migrations(*, using: str = "owner") -> list[str]:
+    """Return the names of our migrations that this database lacks, in their order."""
+    executor = MigrationExecutor(connections[using])
+    plan = executor.migration_plan(executor.loader.graph.leaf_nodes("workitems"))
+    return [migration.name for migration, _ in plan if migration.app_label == "workitems"]
+
+
+def after_migrate(*, using: str, **ignored: Any) -> None:
+    """Install the files after the last migration. Receiver of post_migrate."""
+    if using.partition("@")[0] != "owner":
+        return
+    with connections[using].cursor() as cursor:
+        if not _is_migrated(cursor) or awaits_adoption(cursor):
+            return
+    if not pending_migrations(using=using):  # the files name columns of the newest migration
+        install(using=using)

@@ -1,0 +1,83 @@
+"""What a migration needs. It is checked first, since a migration that stops half-way leaves an unusable database."""
+
+import re
+from contextlib import suppress
+from typing import Any
+
+import psycopg
+from django.core.management.base import CommandError
+from django.db import DatabaseError, OperationalError, connections
+
+from fencewatch.workitems.db.guards import formats, sql, versions
+from fencewatch.workitems.db.guards.install import ADOPTING, UNADOPTED, awaits_adoption
+
+OLDEST_SERVER = 16
+ROLES = tuple(re.findall(r"^ +\('(fencewatch_\w+)', (?:true|false)\)", sql("db/guards/roles.sql"), re.MULTILINE))
+(_FUNCTIONS,) = re.findall(r"DO \$functions\$.*?\$functions\$", sql("db/guards/roles.sql"), re.DOTALL)
+_ASK_DBA = "`fencewatch roles` prints a script: have a DBA run it in this database, then migrate again."
+
+# Each row is one thing that is missing. This comes after the check of the version, since an older server cannot answer.
+_MISSING = """
+SELECT 'the role ' || r FROM unnest(%(roles)s::text[]) r WHERE r NOT IN (SELECT rolname FROM pg_roles)
+UNION ALL
+SELECT 'the right to become ' || r.rolname FROM pg_roles r
+ WHERE r.rolname IN ('fencewatch_actions', 'fencewatch_keeping', 'fencewatch_reconciling')
+   AND NOT pg_has_role(r.oid, 'SET')
+UNION ALL
+SELECT 'the right to create schemas in this database' WHERE NOT has_database_privilege(current_database(), 'CREATE')
+"""
+
+
+def require(*, using: str) -> None:
+    """Refuse a migration that could not finish.
+
+    Raises: CommandError, with one sentence that names what is missing and what to do.
+    """
+    if using != "owner" or using not in connections.settings:
+        raise CommandError(
+            "Migrations run as the owner of the tables and under no other role: set FENCEWATCH_OWNER_DATABASE_URL, and"
+            " run `fencewatch migrate` without --database."
+        )
+    try:
+        connections[using].ensure_connection()
+    except OperationalError as error:
+        raise CommandError(
+            "FENCEWATCH_OWNER_DATABASE_URL leads to no database that accepts its role. Check that the server runs and"
+            f" the role exists: {_ASK_DBA}"
+        ) from error
+    except DatabaseError as error:  # it signed in, and SET ROLE failed
+        raise CommandError(
+            f"The role of FENCEWATCH_OWNER_DATABASE_URL cannot become fencewatch_owner. {_ASK_DBA}"
+        ) from error
+    with connections[using].cursor() as cursor:
+        why = _why_not(cursor)
+    if why is not None:
+        raise CommandError(why)
+
+
+def refused_function(connection: psycopg.Connection[Any]) -> str | None:
+    """A sentence about the first function of PostgreSQL that Fencewatch needs and this server refuses, or None."""
+    try:
+        # A role that may not use DO cannot ask, and its next step says so.
+        with suppress(psycopg.errors.InsufficientPrivilege), connection.transaction():
+            connection.execute(_FUNCTIONS.encode())
+    except psycopg.errors.RaiseException as error:
+        return f"{error.diag.message_primary}. {error.diag.message_hint}"
+    return None
+
+
+def _why_not(cursor: Any) -> str | None:
+    cursor.execute("SELECT current_setting('server_version_num')::int / 10000, current_setting(%s, true)", [ADOPTING])
+    server, adopting = cursor.fetchone()
+    if server < OLDEST_SERVER:
+        return (
+            f"This server is PostgreSQL {server}. Fencewatch needs {OLDEST_SERVER} or newer: upgrade the server first."
+        )
+    if wrong_format := formats.why_not_migrate(cursor):  # first: the script of the roles is no step for such a database
+        return wrong_format
+    cursor.execute(_MISSING, {"roles": list(ROLES)})
+    if missing := [what for (what,) in cursor.fetchall()]:
+        return f"Missing: {', '.join(missing)}. {_ASK_DBA}"
+    if refused := refused_function(cursor.connection):
+        return refused
+    return UNADOPTED if adopting != "on" and awaits_adoption(cursor) else versions.why_not_migrate(cursor)

@@ -1,0 +1,55 @@
+"""The script that makes the database roles, with their passwords as hashes."""
+
+import base64
+import hashlib
+import hmac
+import re
+import secrets
+from collections.abc import Mapping
+
+from fencewatch.workitems.db.guards import sql
+
+# Which alias holds the password of which role in roles.sql.
+ALIASES = {
+    "migrator": "owner",
+    "web": "default",
+    "accounts": "accounts",
+    "worker": "worker",
+    "reconciler": "reconciler",
+    "keeper": "keeper",
+    "intake": "intake",
+}
+ITERATIONS = 4096  # PostgreSQL's own default
+
+
+def verifier(password: str, *, iterations: int = ITERATIONS, salt: bytes | None = None) -> str:
+    """
+    The hash that PostgreSQL stores for a password (RFC 5803), so that no script and no log contains the password.
+
+    Raises ValueError for other than printable ASCII characters, which clients would have to normalise (RFC 4013).
+    """
+    if not re.fullmatch(r"[!-~]{1,200}", password):
+        raise ValueError("A role's password must be 1 to 200 printable ASCII characters without spaces.")
+    salt = salt or secrets.token_bytes(16)
+    salted = hashlib.pbkdf2_hmac("sha256", password.encode(), salt, iterations)
+    stored = hashlib.sha256(hmac.digest(salted, b"Client Key", "sha256")).digest()
+    server = hmac.digest(salted, b"Server Key", "sha256")
+    coded = [base64.b64encode(part).decode() for part in (salt, stored, server)]
+    return f"SCRAM-SHA-256${iterations}:{coded[0]}${coded[1]}:{coded[2]}"
+
+
+def script(*, passwords: Mapping[str, str | None], iterations: int = ITERATIONS) -> str:
+    """roles.sql with these passwords. The other roles keep theirs."""
+
+    def fill(found: re.Match[str]) -> str:
+        password = passwords.get(found[2])
+        if not password:
+            return f"-- fencewatch_{found[2]} keeps its password: none was given"
+        return f"{found[1]}'{verifier(password, iterations=iterations)}';"
+
+    return re.sub(r"(ALTER ROLE \w+ PASSWORD )'\{\{(\w+)_password\}\}';", fill, sql("db/guards/roles.sql"))
+
+
+def without_passwords(text: str) -> str:
+    """A script without the statements that set passwords."""
+    return re.sub(r"^ALTER ROLE \w+ PASSWORD '.*';$", "", text, flags=re.MULTILINE)

@@ -1,0 +1,126 @@
+"""Safe roles: a process must not use a database role that can bypass the database's rules, such as a superuser.
+
+The role is checked at the start (by Django's checks, gunicorn and Celery), and again at the first connection, because
+the database may have been down at the start.
+"""
+
+import logging
+import sys
+from contextlib import closing
+from typing import Any, NoReturn
+
+from django.core.exceptions import ImproperlyConfigured
+from django.db import OperationalError, connections
+from django.db.backends.base.base import BaseDatabaseWrapper
+from django.db.backends.signals import connection_created
+
+from fencewatch.workitems.db.guards import versions
+
+# The variable of each database alias. The owner's alias is missing, because migrations need more rights.
+VARIABLES = {
+    "default": "FENCEWATCH_WEB_DATABASE_URL",
+    "accounts": "FENCEWATCH_ACCOUNTS_DATABASE_URL",
+    "worker": "FENCEWATCH_WORKER_DATABASE_URL",
+    "reconciler": "FENCEWATCH_RECONCILER_DATABASE_URL",
+    "keeper": "FENCEWATCH_KEEPER_DATABASE_URL",
+    "intake": "FENCEWATCH_INTAKE_DATABASE_URL",
+}
+READERS = ("default", "accounts")  # roles that must not write the work table
+
+# A member of a role counts as that role, because SET ROLE is always possible. The most serious answer comes first.
+ROLE = """
+WITH me AS (SELECT * FROM pg_roles WHERE rolname = session_user),
+     work AS (SELECT c.* FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+               WHERE c.relname = 'work_item' AND n.nspname = 'fencewatch')
+SELECT me.rolname,
+       CASE WHEN me.rolsuper THEN 'is a superuser'
+            WHEN me.rolbypassrls THEN 'has BYPASSRLS'
+            WHEN me.rolcreaterole THEN 'has CREATEROLE'
+            WHEN me.rolreplication THEN 'has REPLICATION'
+            WHEN EXISTS (SELECT FROM work WHERE pg_has_role(me.oid, work.relowner, 'MEMBER')) THEN 'owns the work table'
+            WHEN EXISTS (SELECT FROM pg_database d
+                          WHERE d.datname = current_database() AND pg_has_role(me.oid, d.datdba, 'MEMBER'))
+            THEN 'owns the database'
+            WHEN near.name IS NOT NULL THEN 'is a member of ' || near.name
+            WHEN %s AND EXISTS (SELECT FROM work WHERE has_table_privilege(me.oid, work.oid, 'DELETE, TRUNCATE')
+                                   OR has_any_column_privilege(me.oid, work.oid, 'INSERT, UPDATE'))
+            THEN 'may write the work table'
+       END
+  FROM me
+  LEFT JOIN LATERAL (SELECT string_agg(r.rolname, ', ' ORDER BY r.rolname) AS name FROM pg_roles r
+                      WHERE r.oid <> me.oid AND pg_has_role(me.oid, r.oid, 'MEMBER')
+                        AND NOT (%s AND r.rolname = 'fencewatch_worker')  -- a worker for some tenants
+                        AND (r.rolname ~ '^(fencewatch|pg)_' OR r.rolsuper OR r.rolbypassrls)
+                    ) near ON true
+"""
+
+log = logging.getLogger(__name__)
+_passed: set[tuple[str, ...]] = set()  # roles and databases that passed the check
+
+
+def role_fault(alias: str) -> str | None:
+    """Why the role of an alias must not be used, or None if it is fine.
+
+    It connects without the connection pool. A pool starts threads, and the server forks later: a lock that such a
+    thread holds at that moment would stay locked forever in the new process.
+    """
+    connection = connections[alias].copy()
+    connection.settings_dict["OPTIONS"].pop("pool", None)
+    with closing(connection), connection.cursor() as cursor:
+        return _role_fault(alias, cursor)
+
+
+def _role_fault(alias: str, cursor: Any) -> str | None:
+    cursor.execute(ROLE, [alias in READERS, alias == "worker"])
+    role, why = cursor.fetchone()
+    if why is None:
+        return None
+    return (
+        f"the role {role} in {VARIABLES[alias]} {why}, so it could bypass the database's rules. Use the role that"
+        " `fencewatch roles` makes."
+    )
+
+
+def refuse_bad_role(connection: BaseDatabaseWrapper, **ignored: Any) -> None:
+    """Check the role at the first connection of an alias. Receiver of the signal `connection_created`.
+
+    Raises: ImproperlyConfigured.
+    """
+    alias = connection.alias
+    if alias not in VARIABLES:
+        return
+    asked = (alias, *(str(connection.settings_dict[part]) for part in ("HOST", "PORT", "NAME", "USER")))
+    if asked in _passed:
+        return
+    with connection.cursor() as cursor:
+        why = _role_fault(alias, cursor)
+    if why is not None:
+        connection.close()
+        raise ImproperlyConfigured(why)
+    _passed.add(asked)
+
+
+def listen() -> None:
+    """Connect the signal receiver."""
+    connection_created.connect(refuse_bad_role, dispatch_uid=__name__)
+
+
+def require_safe_roles(*aliases: str) -> None:
+    """End the process if the role of one of these aliases fails the check, or the schema does not fit this code.
+
+    If the database does not answer, the process continues, and the first connection checks the role.
+    """
+    for alias in aliases:
+        try:
+            why = role_fault(alias) or (versions.why_not_run(alias) if alias == aliases[0] else None)
+        except ImproperlyConfigured as error:
+            _stop(str(error))
+        except OperationalError:
+            log.warning("the database does not answer (%s)", alias)
+            continue
+        if why is not None:
+            _stop(why)
+
+
+def _stop(why: str) -> NoReturn:
+    sys.exit(f"Fencewatch cannot start: {why}")

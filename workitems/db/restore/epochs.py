@@ -1,0 +1,116 @@
+"""Start a new epoch after a restore, a copy or a move of the database (epochs.sql)."""
+
+import json
+from collections.abc import Sequence
+from dataclasses import dataclass, fields
+from datetime import datetime
+from typing import Literal
+
+from django.db import connections
+from django.utils.module_loading import import_string
+
+from fencewatch.workitems.db.audit_context import audit_context
+from fencewatch.workitems.db.restore import marks
+from fencewatch.workitems.db.restore.mark_file import MarkFile
+
+type Kind = Literal["first", "lossy", "proved", "claimed"]
+
+RESEND_HOURS = 24.0
+# Other packages mend their part in the transaction that starts an epoch, and so before any claim. Each function takes
+# `using` and `epoch`, and returns lines for the administrator. An error undoes everything.
+STEPS: tuple[str, ...] = (
+    # the import paths of functions
+    "fencewatch.workitems.audit.new_epoch.step",
+    "fencewatch.workitems.cluster.moving.restore.learn",
+    "fencewatch.workitems.db.restore.batches.pause",
+)
+_UNPROVED = {
+    "no_mark": "there is no high-water mark of this database here",
+    "copied": "the file of high-water marks is a copy, and may be as old as the backup",
+    "differs": "the high-water mark and the database are not at the same point",
+    "other_hosts": "workers on other hosts, with marks of their own, have run in the last day",
+    "foreign_workers": "work waits for foreign workers, which keep no high-water mark",
+}
+
+
+@dataclass(frozen=True, kw_only=True)
+class Epoch:
+    """One row of the table `epoch`."""
+
+    number: int
+    kind: Kind
+    started_at: datetime
+    from_timeline: int
+    first_timeline: int
+    lost_since: datetime | None
+    lost_until: datetime | None
+    resend_until: datetime | None
+
+
+def current(*, using: str = "owner") -> Epoch:
+    """The present epoch."""
+    names = [one.name for one in fields(Epoch)]
+    with connections[using].cursor() as cursor:
+        cursor.execute(f"SELECT {', '.join(names)} FROM fencewatch.epoch ORDER BY number DESC LIMIT 1")  # noqa: S608
+        return Epoch(**dict(zip(names, cursor.fetchone(), strict=True)))
+
+
+def began_on_this_server(*, using: str = "owner") -> bool:
+    """True if somebody has started an epoch since the server started."""
+    with connections[using].cursor() as cursor:
+        cursor.execute(
+            "SELECT EXISTS (SELECT FROM fencewatch.epoch WHERE number > 1 AND started_at > pg_postmaster_start_time())"
+        )
+        return bool(cursor.fetchone()[0])
+
+
+def why_unproved(*, using: str = "owner") -> str:
+    """Why the file of marks does not prove that the database has lost no work; empty if it does."""
+    with connections[using].cursor() as cursor:
+        cursor.execute("SELECT installation FROM fencewatch.this_run()")
+        file = MarkFile(cursor.fetchone()[0] or "", creates=False)
+        if not file.marks or not file.is_original:
+            return _UNPROVED["copied" if file.marks else "no_mark"]
+        newest = max(file.marks, key=lambda mark: mark.at)
+        cursor.execute("SELECT fencewatch.why_unproved(%s::jsonb, %s)", [json.dumps(newest._asdict()), file.host])
+        return _UNPROVED.get(cursor.fetchone()[0], "")
+
+
+def start(
+    *,
+    kind: Kind,
+    after: int | None = None,
+    resend_hours: float = RESEND_HOURS,
+    lost_since: datetime | None = None,
+    reason: str = "",
+    without: Sequence[str] = (),
+    using: str = "owner",
+) -> tuple[Epoch, list[str]]:
+    """Start the epoch after number `after`, or after the present one. Returns it, and what the steps have to say.
+
+    `without`: other databases of the installation that are not asked.
+    Raises: IntegrityError if that epoch has begun already.
+    """
+    with audit_context(reason=reason, using=using), connections[using].cursor() as cursor:
+        cursor.execute(
+            "SELECT fencewatch.start_epoch(%s, %s, make_interval(secs => %s), %s)",
+            [after or current(using=using).number, kind, resend_hours * 3600, lost_since],
+        )
+        cursor.execute("SELECT set_config('fencewatch.without', %s, true)", [" ".join(without)])
+        epoch = current(using=using)
+        lines = [line for step in STEPS for line in import_string(step)(using=using, epoch=epoch)]
+    marks.check_in(using=using, force=True)  # so that the next restore is noticed, even before a worker has run
+    return epoch, lines
+
+
+def suspend(*, reason: str = "", using: str = "owner") -> None:
+    """Let nothing act until a new epoch starts."""
+    with audit_context(reason=reason, using=using), connections[using].cursor() as cursor:
+        cursor.execute("SELECT fencewatch.suspend('by_hand')")
+
+
+def end_resend_period(*, reason: str = "", using: str = "owner") -> bool:
+    """Take new operations as new from now on. Returns False if no resend period runs."""
+    with audit_context(reason=reason, using=using), connections[using].cursor() as cursor:
+        cursor.execute("SELECT fencewatch.end_resend_period()")
+        return bool(cursor.fetchone()[0])

@@ -1,0 +1,134 @@
+"""The file of high-water marks: one line of fixed length for each database.
+
+The processes of a host share it without a lock, since a frozen process would keep a lock. Each replaces a line by one
+write, which costs a claim some microseconds.
+"""
+
+import hashlib
+import os
+import re
+import secrets
+import time
+from contextlib import suppress
+from pathlib import Path
+from typing import NamedTuple
+
+from fencewatch.workitems.conf import environment
+
+LINE_BYTES = 512  # a sector, which a disk writes whole
+MAX_BYTES = 4 * 2**20
+_LINE = re.compile(
+    rb"([0-9a-f-]{36}) (\d{1,18}) (\d{1,18}) (\d{1,18}) ([0-9a-f]{32}) (\d{1,20}) (\d{1,17})"
+    rb" ([0-9a-f]{64}|-) (\d{1,19}) (\d{1,12})( *\r?\n?)"
+)
+_BOOT = Path("/proc/sys/kernel/random/boot_id")
+_PROCESS = secrets.token_hex(16)
+
+
+class Mark(NamedTuple):
+    """How far a database has come (marks.sql). `item` and `fence` name the last claim."""
+
+    installation: str
+    timeline: int
+    run: int
+    serial: int
+    signature: str
+    lsn: int
+    at: int
+    item: str = ""
+    fence: int = 0
+
+
+def _mark_of(line: re.Match[bytes]) -> Mark:
+    name, timeline, run, serial, signature, lsn, at, item, fence, *_ = map(bytes.decode, line.groups())
+    return Mark(name, int(timeline), int(run), int(serial), signature, int(lsn), int(at), item.strip("-"), int(fence))
+
+
+def path() -> Path | None:
+    """The file that FENCEWATCH_MARK_FILE names, or one beside fencewatch.env. None if there is neither."""
+    if named := environment.text("FENCEWATCH_MARK_FILE"):
+        return None if named == "none" else Path(named)
+    beside = Path(os.environ.get("FENCEWATCH_ENV_FILE") or "fencewatch.env")
+    return beside.absolute().with_suffix(".mark") if beside.is_file() else None
+
+
+class MarkFile:
+    """The line of one installation. Without a file, or with one that cannot be used, it keeps nothing.
+
+    `marks`: what the file had when it was opened. `host`: a name for this very file on this machine.
+    `is_original`: nobody has copied or restored the file since its last mark. `fault`: why no mark is kept.
+    """
+
+    def __init__(self, installation: str, *, creates: bool) -> None:
+        self.marks: list[Mark] = []
+        self.host, self.is_original, self.fault = _PROCESS, False, ""
+        self._descriptor, self._offset = -1, -1
+        self._path = path()
+        if self._path is None:
+            self.fault = "FENCEWATCH_MARK_FILE names no file, and there is no fencewatch.env to keep one beside."
+            return
+        try:
+            self._open(self._path, creates=creates)
+            self._read(installation)
+        except OSError as error:
+            if creates or not isinstance(error, FileNotFoundError):
+                self._fail(error)
+
+    def __del__(self) -> None:
+        if self._descriptor >= 0:  # only now, since another thread may still write
+            os.close(self._descriptor)
+
+    def read(self) -> Mark | None:
+        """The line as it is now, since another process may have replaced it."""
+        with suppress(OSError):
+            if self._offset >= 0 and (line := _LINE.match(os.pread(self._descriptor, LINE_BYTES, self._offset))):
+                return _mark_of(line)
+        return None
+
+    def write(self, mark: Mark, *, syncs: bool = False) -> None:
+        """Replace the line. `syncs`: wait until the disk has it."""
+        if self.fault or self._descriptor < 0:
+            return
+        words = (*mark._replace(item=mark.item or "-"), int(time.time()))  # noqa: TID251 (the clock of files)
+        line = " ".join(map(str, words)).ljust(LINE_BYTES - 1).encode() + b"\n"
+        try:
+            if self._offset < 0:
+                self._offset = self._append(line)
+            else:
+                os.pwrite(self._descriptor, line, self._offset)
+            if syncs:
+                os.fsync(self._descriptor)
+        except OSError as error:
+            self._fail(error)
+
+    def _open(self, file: Path, *, creates: bool) -> None:
+        try:
+            self._descriptor = os.open(file, os.O_RDWR | (os.O_CREAT if creates else 0), 0o600)
+        except OSError as error:
+            self._descriptor = os.open(file, os.O_RDONLY) if file.is_file() else -1  # its marks still count
+            if self._descriptor < 0:
+                raise
+            self._fail(error)
+
+    def _read(self, installation: str) -> None:
+        found = os.fstat(self._descriptor)
+        boot = ""
+        with suppress(OSError):
+            boot = _BOOT.read_text(encoding="ascii")
+        self.host = hashlib.sha256(f"{boot} {found.st_dev} {found.st_ino}".encode()).hexdigest()
+        newest = 0
+        for line in _LINE.finditer(os.pread(self._descriptor, min(found.st_size, MAX_BYTES), 0)):
+            newest = max(newest, int(line[10]))
+            if line[1].decode() == installation:
+                self.marks.append(_mark_of(line))
+                self._offset = line.start() if len(line[0]) == LINE_BYTES else -1  # an editor may have cut it
+        self.is_original = abs(found.st_ctime - newest) < 2
+
+    def _append(self, line: bytes) -> int:
+        assert self._path is not None
+        with self._path.open("ab", buffering=0) as file:
+            file.write(line)
+            return file.tell() - LINE_BYTES
+
+    def _fail(self, error: OSError) -> None:
+        self.fault = f"{self._path} cannot be written: {error.strerror}."

@@ -1,0 +1,116 @@
+"""High-water marks: each process remembers how far its database has come, in memory and in a file.
+
+It shows these marks to the database on each new connection and every few seconds. A database that is behind a mark has
+gone back, and suspends itself (marks.sql).
+"""
+
+import json
+import logging
+import time
+from dataclasses import dataclass, field
+from typing import Any
+from weakref import WeakKeyDictionary
+
+from django.db import connections
+
+from fencewatch.workitems.db.restore import mark_file, status
+from fencewatch.workitems.db.restore.mark_file import Mark, MarkFile
+
+log = logging.getLogger(__name__)
+
+CHECK_IN_SECONDS = 5.0
+
+
+@dataclass(slots=True)
+class _Known:
+    """One database, as all threads of this process know it."""
+
+    mark: Mark | None = None
+    file: MarkFile | None = None
+    run: int = 0
+    suspension: str | None = None
+    checked_at: float = field(default=-CHECK_IN_SECONDS)
+    clock_offset: int = 0  # microseconds from the monotonic clock to that of the database
+
+    def is_due(self) -> bool:
+        return time.monotonic() - self.checked_at >= CHECK_IN_SECONDS
+
+
+_by_installation: dict[str, _Known] = {}
+_by_connection: WeakKeyDictionary[Any, tuple[_Known, int]] = WeakKeyDictionary()  # with the run of its server
+
+
+def check_in(*, using: str, advance: bool = True, force: bool = False, when_due: bool = True) -> str | None:
+    """Compare the marks with the database, and move them on. Returns why it is suspended, or None.
+
+    Without `force`, the answer may be five seconds old. Without `advance`, or inside a transaction, no mark moves.
+    Without `when_due`, it asks only on a new connection.
+    """
+    wrapper = connections[using]
+    wrapper.ensure_connection()
+    known, _ = _by_connection.get(wrapper.connection, (None, 0))
+    if known is not None and not (force or (when_due and known.is_due())):
+        return known.suspension
+    advance = advance and not wrapper.in_atomic_block
+    with wrapper.cursor() as cursor:
+        cursor.execute("SELECT * FROM fencewatch.this_run()")
+        installation, run, suspension = cursor.fetchone()
+        known = _by_installation.get(installation) or _Known()
+        if force or (when_due and known.is_due()) or (known.run, known.suspension) != (run, suspension):
+            file = MarkFile(installation or "", creates=advance)
+            shown = json.dumps([mark._asdict() for mark in (known.mark, *file.marks) if mark])
+            cursor.execute(
+                "SELECT suspension, mark::text FROM fencewatch.check_in(%s::jsonb, %s)",
+                [shown, file.host if advance else None],
+            )
+            suspension, given = cursor.fetchone()
+            if not advance:
+                return suspension  # type: ignore[no-any-return]
+            if given is not None:
+                _keep(known, Mark(**json.loads(given)), file)
+            if suspension not in (None, known.suspension):
+                log.error("nothing is claimed. %s", status.explain(suspension))
+            known.run, known.suspension, known.checked_at = run, suspension, time.monotonic()
+            if name := known.mark.installation if known.mark else installation:
+                _by_installation[name] = known
+    _by_connection[wrapper.connection] = known, run
+    return known.suspension
+
+
+def _keep(known: _Known, mark: Mark, file: MarkFile) -> None:
+    if last := max((one for one in (known.mark, *file.marks) if one), key=lambda one: one.at, default=None):
+        mark = mark._replace(item=last.item, fence=last.fence)
+    is_news = known.mark is None or known.mark.signature != mark.signature
+    file.write(mark, syncs=is_news)
+    if file.fault and mark_file.path() and file.fault != (known.file and known.file.fault):
+        log.warning("a restore may go unnoticed. %s", file.fault)
+    known.mark, known.file, known.clock_offset = mark, file, mark.at - time.monotonic_ns() // 1000
+
+
+def note(lsn: int, *, using: str, item: bytes = b"", fence: int = 0) -> None:
+    """Move the mark on to a committed claim or `begin`. Call this before the effect."""
+    known, run = _by_connection.get(connections[using].connection, (None, 0))
+    if known is None or known.mark is None or known.file is None or known.mark.run != run:
+        return
+    mark = known.mark._replace(lsn=max(lsn, known.mark.lsn), at=time.monotonic_ns() // 1000 + known.clock_offset)
+    known.mark = mark._replace(item=item.hex(), fence=fence) if item else mark
+    known.file.write(_merged(known.mark, known.file.read(), is_claim=bool(item)))
+
+
+def _merged(own: Mark, filed: Mark | None, *, is_claim: bool) -> Mark:
+    """Keep the newer check-in and the last claim of another process. Without them an older dump would seem whole."""
+    if filed is None or (filed.installation, filed.timeline, filed.run) != (own.installation, own.timeline, own.run):
+        return own
+    newest, claim = max(own, filed, key=lambda mark: mark.serial), own if is_claim else filed
+    return newest._replace(lsn=max(own.lsn, filed.lsn), at=own.at, item=claim.item, fence=claim.fence)
+
+
+def forget() -> None:
+    """Drop the marks in this process's memory."""
+    _by_installation.clear()
+    _by_connection.clear()
+
+
+def file_fault() -> str:
+    """Why this process cannot keep a file of marks; empty if it can. A missing file is created."""
+    return MarkFile("", creates=True).fault

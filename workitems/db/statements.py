@@ -1,0 +1,97 @@
+"""The SQL runner: executes statements on a Django connection, and loads named statements from .sql files."""
+
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from functools import cache
+from pathlib import Path
+from typing import Any
+
+import psycopg
+from django.db import InterfaceError, OperationalError, connections
+from django.db.backends.utils import CursorWrapper
+from psycopg.errors import Diagnostic
+
+_NAME = re.compile(r"^-- name: (\w+)$", re.MULTILINE)
+_BROKEN_CONNECTION = ("08", "57P0")  # the beginnings of such SQLSTATEs; errors of the client itself have none
+_UNREPLICATED = "01000"  # "canceling wait for synchronous replication": committed here, perhaps nowhere else
+
+
+type Parameters = Sequence[Any] | Mapping[str, Any] | None
+
+
+def execute(sql: str, parameters: Parameters = None, *, using: str) -> int:
+    """Execute a statement on the connection with the alias `using`, and return the number of affected rows."""
+    with connections[using].cursor() as cursor:
+        cursor.execute(sql, parameters)
+        return int(cursor.rowcount)
+
+
+def fetch_all(sql: str, parameters: Parameters = None, *, using: str) -> list[tuple[Any, ...]]:
+    """Execute a query and return its rows."""
+    with connections[using].cursor() as cursor:
+        cursor.execute(sql, parameters)
+        rows: list[tuple[Any, ...]] = cursor.fetchall()
+        return rows
+
+
+def fetch_row(sql: str, parameters: Parameters = None, *, using: str) -> Any:
+    """Execute a query and return its first row, or None if it has no rows."""
+    rows = fetch_all(sql, parameters, using=using)
+    return rows[0] if rows else None
+
+
+def fetch_value(sql: str, parameters: Parameters = None, *, using: str) -> Any:
+    """Execute a query and return the first column of its first row, or None if it has no rows."""
+    rows = fetch_all(sql, parameters, using=using)
+    return rows[0][0] if rows else None
+
+
+@cache
+def statements(path: Path) -> Mapping[str, str]:
+    """The statements of one file, by name. Each begins at its `-- name:` line."""
+    parts = _NAME.split(path.read_text(encoding="utf-8"))
+    return {name: body.strip().rstrip(";") for name, body in zip(parts[1::2], parts[2::2], strict=True)}
+
+
+PROTOCOL = Path(__file__).parents[1] / "protocol/protocol.sql"
+
+
+@contextmanager
+def run(name: str, parameters: Mapping[str, Any], *, using: str) -> Iterator[CursorWrapper]:
+    """Run a statement of protocol.sql. The cursor gives its rows."""
+    with connections[using].cursor() as cursor:
+        cursor.execute(statements(PROTOCOL)[name], parameters)
+        yield cursor
+
+
+class ReplicationWatch:
+    """Whether a commit was not replicated while this watched."""
+
+    def __init__(self) -> None:
+        self.unreplicated = False
+
+    def __call__(self, notice: Diagnostic) -> None:
+        if notice.sqlstate == _UNREPLICATED and "synchronous replication" in (notice.message_primary or ""):
+            self.unreplicated = True
+
+
+@contextmanager
+def watch_replication(using: str) -> Iterator[ReplicationWatch]:
+    """Notice if the wait for synchronous replication is cancelled: the server then reports success, with a warning."""
+    wrapper = connections[using]
+    wrapper.ensure_connection()
+    connection: psycopg.Connection[Any] = wrapper.connection
+    watch = ReplicationWatch()
+    connection.add_notice_handler(watch)
+    try:
+        yield watch
+    finally:
+        connection.remove_notice_handler(watch)
+
+
+def is_cut_off(error: BaseException) -> bool:
+    """Whether a statement has no answer because its connection broke. The server may have carried it out."""
+    if not isinstance(error, OperationalError | InterfaceError):
+        return False
+    return (getattr(error.__cause__, "sqlstate", None) or "08").startswith(_BROKEN_CONNECTION)

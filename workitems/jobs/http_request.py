@@ -1,0 +1,139 @@
+"""Replies: send one request with the operation's key, read its reply within a limit, and say what it means."""
+
+import logging
+import re
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
+from datetime import UTC, datetime
+from email.utils import parsedate_to_datetime
+from typing import Any
+
+import httpx
+
+from fencewatch.workitems.errors import BadHandler, InDoubt, Terminal
+from fencewatch.workitems.jobs.classification.outcome import Classifier, Outcome
+from fencewatch.workitems.jobs.targets.sent_once import Once
+from fencewatch.workitems.jobs.work import Work
+
+log = logging.getLogger(__name__)
+
+MAX_REPLY_BYTES = 1024 * 1024
+LONGEST_PAUSE = 3600.0  # seconds; the database allows no more either
+
+
+def request_of(client: httpx.Client | httpx.AsyncClient, method: str, url: str, **options: Any) -> httpx.Request:
+    """Build a request. The query of `url` is kept beside all `params`, which httpx would put in its place."""
+    if (query := httpx.URL(url).params) and (client.params or options.get("params")):
+        options["params"] = query.merge(options.get("params"))
+    request = client.build_request(method, url, **options)
+    for name, value in request.headers.items():
+        if value != value.strip() or "\n" in value or "\r" in value:  # httpx's error would quote a secret
+            raise BadHandler(f"the header {name} has a line end or a space at its end; strip its value.")
+    return request
+
+
+class Exchange:
+    """One request, which is sent once. Only after a 401 may an httpx.Auth send it again, with a new token."""
+
+    def __init__(self, request: httpx.Request, *, limit: int = MAX_REPLY_BYTES, auth: Any = httpx.USE_CLIENT_DEFAULT):
+        self._request, self._limit, self._auth = request, limit, auth
+        self._once = Once(again_after_401=True)
+        self._body = bytearray()
+
+    def send(self, client: httpx.Client) -> httpx.Response:
+        """Returns the reply. Raises: InDoubt if it is too large; httpx.HTTPError if there is none."""
+        self._request.extensions["trace"] = self._once
+        reply = client.send(self._request, auth=self._auth, stream=True)
+        try:
+            for part in reply.iter_bytes():
+                self._add(part)
+        finally:
+            reply.close()
+        return self._whole(reply)
+
+    async def send_async(self, client: httpx.AsyncClient) -> httpx.Response:
+        """As `send`."""
+        self._request.extensions["trace"] = self._once.of_async
+        reply = await client.send(self._request, auth=self._auth, stream=True)
+        try:
+            async for part in reply.aiter_bytes():
+                self._add(part)
+        finally:
+            await reply.aclose()
+        return self._whole(reply)
+
+    @contextmanager
+    def noting_unsent(self, work: Work) -> Iterator[None]:
+        """Run the block, which sends. If no connection was made, note that the provider has done nothing."""
+        work.call.outcome = None
+        try:
+            yield
+        except (httpx.ConnectError, httpx.ConnectTimeout) as error:
+            if self._once.never_connected:
+                work.call.outcome = Outcome.try_later(type(error).__name__, pauses=False)
+            raise
+
+    def _add(self, part: bytes) -> None:
+        if len(self._body) + len(part) > self._limit:
+            raise InDoubt("reply_too_large")
+        self._body += part
+
+    def _whole(self, reply: httpx.Response) -> httpx.Response:
+        reply._content = bytes(self._body)  # what `read` does; httpx has no way to read within a limit
+        return reply
+
+
+def judge(reply: httpx.Response, classify: Classifier, work: Work) -> Outcome:
+    """What the classifier says of a reply. If it fails, that is doubt. This also notes a pause that is asked for."""
+    try:
+        outcome: object = classify(reply)
+    except Exception as error:  # noqa: BLE001 - it is foreign code, and the reply may be anything
+        log.warning("the classifier of %s raised %s", work.job.name, type(error).__name__)
+        outcome = Outcome.doubt(f"classifier_{type(error).__name__}")
+    if not isinstance(outcome, Outcome):
+        outcome = Outcome.doubt("classifier_returned_no_outcome")
+    asked = None if reply.is_success or outcome.kind == "refused" else retry_after(reply.headers)
+    if asked is not None or outcome.pauses:
+        work.call.retry_after = min(max(work.job.backoff if asked is None else asked, 1), LONGEST_PAUSE)
+    return outcome
+
+
+def retry_after(headers: Mapping[str, str]) -> float | None:
+    """The seconds of the header Retry-After, which may be a date (RFC 9110). None: it is missing or unreadable."""
+    given = headers.get("Retry-After", "").strip()
+    if re.fullmatch(r"[0-9]+(\.[0-9]+)?", given):
+        return float(given)
+    with suppress(ValueError, TypeError, OverflowError):
+        now = parsedate_to_datetime(headers["Date"]) if "Date" in headers else datetime.now(UTC)  # the provider's clock
+        return (parsedate_to_datetime(given) - now).total_seconds()
+    return None
+
+
+def error_of(outcome: Outcome) -> Exception | None:
+    """What a call raises after this outcome. None: it is a success."""
+    if outcome.kind == "refused":
+        return Terminal(refusal_code(outcome))
+    return None if outcome.kind == "succeeded" else InDoubt(outcome.code or outcome.kind)
+
+
+def refusal_code(outcome: Outcome) -> str:
+    """The outcome code of an item that the provider has refused."""
+    return re.sub(r"[^A-Za-z0-9_.:-]", "_", f"refused_{outcome.code}")[:80]
+
+
+def is_plainly_no_success(reply: httpx.Response, outcome: Outcome) -> bool:
+    """Whether a reply speaks against a success. For replies that the job has read itself, and may know better."""
+    return (
+        outcome.kind in ("refused", "pending")
+        or outcome.code == "error_in_reply"
+        or (outcome.kind != "succeeded" and not reply.is_success)
+        or (outcome.kind != "succeeded" and "html" in reply.headers.get("Content-Type", ""))
+    )
+
+
+def with_key(headers: Any, name: str, key: str) -> httpx.Headers:
+    """The headers of a call, with the idempotency key. Raises: BadHandler if they have another one."""
+    all_of_them = httpx.Headers(headers)
+    if all_of_them.setdefault(name, key) != key:
+        raise BadHandler(f"the header {name} is set by the worker, with the same key for every attempt; leave it out.")
+    return all_of_them

@@ -1,0 +1,323 @@
+"""Payloads: a worker understands one completely, or refuses it. `jobs/stores.py` keeps their bytes."""
+
+import hashlib
+import hmac
+import json
+import math
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Set as AbstractSet
+from dataclasses import dataclass
+from decimal import Decimal
+from typing import Any, NoReturn
+
+import rfc8785
+from jsonschema.exceptions import ValidationError, best_match
+
+from fencewatch.workitems.errors import BadItem
+from fencewatch.workitems.jobs.definition import JsonSchema
+from fencewatch.workitems.jobs.payloads.validator import broken_rules
+from fencewatch.workitems.states import QuarantineReason
+
+LIMIT_BYTES = 1_048_576
+LIMIT_DEPTH = 64
+LIMIT_FAULTS = 20
+
+_BOM = b"\xef\xbb\xbf"
+# One match for each bracket. Strings are skipped as a whole, so that brackets in them do not count. The expression
+# never goes back in the text, so that no input makes it slow.
+_NESTING = re.compile(rb'(?:[^"\[\]{}]++|"(?:[^"\\]++|\\.)*+"?)*+([\[\]{}]|\Z)', re.DOTALL)
+_SURROGATE = re.compile(rb"\\u[dD][89a-fA-F]")
+_TOO_LARGE = "holds a whole number beyond 2^53 - 1, which not every reader keeps; send it as text"
+_SAFE = 2**53 - 1  # the largest whole number that every program keeps
+_EXACT_DIGITS = 800  # a double has at most 767 significant decimal digits
+_FAULT_DETAIL_CHARS = 200
+_WANTED_CHARS = 80  # of the schema's value, in what an item stores about its fault
+_LARGEST_SHOWN_VERSION = 999
+# Keywords whose value in the schema says what was expected. The values of others would be whole schemas.
+_SAYS_ITSELF = frozenset(
+    re.findall(
+        r"\w+",
+        "type const enum pattern format minimum maximum exclusiveMinimum exclusiveMaximum multipleOf"
+        " minLength maxLength minItems maxItems uniqueItems minProperties maxProperties minContains maxContains",
+    )
+)
+
+
+@dataclass(frozen=True, slots=True)
+class NotUnderstood:
+    """Why a payload was refused: the reason, and which rule is broken where. It holds no value of the payload."""
+
+    reason: QuarantineReason
+    detail: Mapping[str, Any]
+
+
+@dataclass(frozen=True, kw_only=True, slots=True, order=True)
+class Fault:
+    """One broken rule of a schema: where (`*` for undeclared keys), which rule, and what the schema expected there.
+
+    `detail` is text of the schema, never of the payload. It is empty if the name of the rule says enough.
+    """
+
+    path: str
+    rule: str
+    detail: str = ""
+
+
+class Unparseable(ValueError):
+    """These bytes are no strict JSON. `rule` is the broken rule, and `offset` the first wrong byte, if known."""
+
+    def __init__(self, rule: str, offset: int | None = None) -> None:
+        super().__init__(rule)
+        self.rule = rule
+        self.offset = offset
+
+
+def check(
+    *, body: bytes | None, payload_hash: bytes, schemas: Mapping[int, JsonSchema]
+) -> Mapping[str, Any] | NotUnderstood:
+    """Parse a payload, if its bytes are exactly the enqueued ones and follow a schema that the job type has.
+
+    The bytes have to hash to `payload_hash` and to be strict JSON: UTF-8 without a byte order mark, no duplicate keys,
+    no NaN, limited in size and depth. The value has to be an object whose `version` is a whole number that the job type
+    knows, and to follow the schema of that version.
+    """
+    if body is None:
+        return NotUnderstood(QuarantineReason.PAYLOAD_MISSING, {"rule": "exists"})
+    if len(body) > LIMIT_BYTES:
+        return NotUnderstood(QuarantineReason.UNPARSEABLE, {"rule": "size"})
+    if not hmac.compare_digest(hashlib.sha256(body).digest(), payload_hash):
+        return NotUnderstood(QuarantineReason.HASH_MISMATCH, {"rule": "sha256"})
+    try:
+        value = parse(body)
+    except Unparseable as refused:
+        return NotUnderstood(QuarantineReason.UNPARSEABLE, {"rule": refused.rule})
+    if not isinstance(value, dict):
+        return NotUnderstood(QuarantineReason.UNPARSEABLE, {"rule": "object"})
+    version = version_of(value, schemas)
+    if version is None:
+        detail = {"path": "/version", "rule": "known", "known": sorted(schemas), **_found_version(value)}
+        return NotUnderstood(QuarantineReason.UNKNOWN_VERSION, detail)
+    fault = _schema_fault(value, schemas[version])
+    if fault is not None:
+        return NotUnderstood(QuarantineReason.SCHEMA_INVALID, {**fault, "version": version})
+    return value
+
+
+def version_of(value: Mapping[str, Any], schemas: Mapping[int, JsonSchema]) -> int | None:
+    """The payload's `version`, if it is a whole number that the job type knows. Otherwise None."""
+    version = value.get("version")
+    return version if isinstance(version, int) and not isinstance(version, bool) and version in schemas else None
+
+
+def _found_version(value: Mapping[str, Any]) -> Mapping[str, Any]:
+    """The payload's own version, if it is a small whole number. Anything else may be data, and is not recorded."""
+    version = value.get("version")
+    return {"found": version} if type(version) is int and 0 <= version <= _LARGEST_SHOWN_VERSION else {}
+
+
+def parse(body: bytes) -> Any:
+    """Read strict JSON: RFC 8259, with unique keys and whole characters as in I-JSON (RFC 7493).
+
+    Whole numbers stay exact, however large. Numbers with a fraction or an exponent become doubles, and are refused if a
+    double cannot give the written digits back, so that nothing is rounded silently.
+    Raises: Unparseable, whose message is the name of the broken rule.
+    """
+    if body.startswith(_BOM):
+        raise Unparseable("no_byte_order_mark", 0)
+    if _too_deep(body):
+        raise Unparseable("depth")
+    try:
+        text = body.decode("utf-8")
+    except UnicodeDecodeError as error:
+        raise Unparseable("utf8", error.start) from None
+    try:
+        value = _STRICT.decode(text)
+    except Unparseable:
+        raise
+    except json.JSONDecodeError as error:
+        raise Unparseable("json", len(text[: error.pos].encode())) from None
+    except (ValueError, RecursionError):  # also raised for a number with thousands of digits
+        raise Unparseable("json") from None
+    if _SURROGATE.search(body):
+        _refuse_half_pairs(value)
+    return value
+
+
+def canonical(value: Any) -> bytes:
+    """The canonical body of a JSON value (RFC 8785). Equal values give equal bytes and one hash, in every language.
+
+    Raises: BadItem, whose message holds no value, for values without such a body: whole numbers beyond ±(2^53 - 1),
+    also as floats; NaN and infinities; halves of surrogate pairs; keys that are not text; and types that JSON does not
+    have. Also for bodies that no worker would read, beyond LIMIT_DEPTH or LIMIT_BYTES.
+    """
+    try:
+        body = rfc8785.dumps(value)
+        json.loads(body, parse_int=_safe)  # floats from 2^53 to 1e21 are written as whole numbers
+    except rfc8785.IntegerDomainError:
+        raise BadItem(f"the payload {_TOO_LARGE}.") from None
+    except rfc8785.FloatDomainError:
+        raise BadItem("the payload holds NaN or an infinity, which JSON has not; leave the member out.") from None
+    except RecursionError:
+        raise BadItem(f"the payload is nested deeper than {LIMIT_DEPTH} levels; flatten it.") from None
+    except (ValueError, TypeError, AttributeError) as error:
+        raise BadItem(f"the payload {_why_not_canonical(error)}.") from None
+    if len(body) > LIMIT_BYTES:
+        raise BadItem(f"the payload has {len(body):,} bytes; the limit is {LIMIT_BYTES:,}.")
+    if _too_deep(body):
+        raise BadItem(f"the payload is nested deeper than {LIMIT_DEPTH} levels; flatten it.")
+    return body
+
+
+def _safe(text: str) -> int:
+    number = int(text)
+    if abs(number) > _SAFE:
+        raise rfc8785.IntegerDomainError(number)
+    return number
+
+
+def _why_not_canonical(error: Exception) -> str:
+    message = str(error) if isinstance(error, rfc8785.CanonicalizationError) else ""
+    if "keys" in message:
+        return "has a key that is not text; make it a string"
+    if isinstance(error, UnicodeEncodeError) or "UTF-8" in message:
+        return "holds half of a surrogate pair, which is not text; mend it at the producer"
+    if "unsupported" in message:
+        return "holds a value that JSON has not; make it text or a number"
+    return _TOO_LARGE
+
+
+def _too_deep(body: bytes) -> bool:
+    """Whether brackets are nested deeper than LIMIT_DEPTH. It stops reading at the first one that is."""
+    if body.count(b"[") + body.count(b"{") <= LIMIT_DEPTH:
+        return False
+    depth = 0
+    for match in _NESTING.finditer(body):
+        match match[1]:
+            case b"[" | b"{":
+                depth += 1
+                if depth > LIMIT_DEPTH:
+                    return True
+            case b"]" | b"}":
+                depth -= 1
+    return False
+
+
+def _unique(pairs: Sequence[tuple[str, Any]]) -> dict[str, Any]:
+    members = dict(pairs)
+    if len(members) != len(pairs):
+        raise Unparseable("unique_keys")
+    return members
+
+
+def _no_constant(_: str) -> NoReturn:
+    raise Unparseable("finite_numbers")
+
+
+def _exact(text: str) -> float:
+    """The number as a double, if that gives the written digits back. Otherwise it is refused."""
+    number = float(text)
+    if repr(number) == text:
+        return number
+    if not math.isfinite(number):
+        raise Unparseable("finite_numbers")
+    if number == 0:
+        if text.lower().partition("e")[0].strip("-0."):
+            raise Unparseable("exact_numbers")
+        return number
+    written = Decimal(text)
+    digits = min(len(written.as_tuple().digits), _EXACT_DIGITS)
+    if written not in (Decimal(repr(number)), Decimal(f"{number:.{digits - 1}e}")):
+        raise Unparseable("exact_numbers")
+    return number
+
+
+def _refuse_half_pairs(value: Any) -> None:
+    try:
+        json.dumps(value, ensure_ascii=False).encode()
+    except UnicodeEncodeError:
+        raise Unparseable("whole_surrogate_pairs") from None
+
+
+_STRICT = json.JSONDecoder(object_pairs_hook=_unique, parse_constant=_no_constant, parse_float=_exact)
+
+
+def faults(value: Any, schema: JsonSchema) -> tuple[Fault, ...]:
+    """The rules of a schema that a value breaks, at most LIMIT_FAULTS, always in the same order."""
+    keys = declared(schema)
+    found = {_fault(error, keys) for error in broken_rules(value, schema)}
+    return tuple(sorted(found)[:LIMIT_FAULTS])
+
+
+def _schema_fault(value: Mapping[str, Any], schema: JsonSchema) -> Mapping[str, Any] | None:
+    """The most telling fault, and how many more there are. None: the value follows the schema."""
+    broken = broken_rules(value, schema)
+    if not broken:
+        return None
+    first = best_match(iter(broken))
+    keys = declared(schema)
+    detail = {"path": _path(first, keys), "rule": _rule(first)}
+    wanted = _fault(first, keys).detail
+    if 0 < len(wanted) <= _WANTED_CHARS:
+        detail["wanted"] = wanted.strip('"') if detail["rule"] == "type" else wanted
+    more = len({_fault(error, keys) for error in broken}) - 1
+    return {**detail, "more": more} if more else detail
+
+
+def _fault(error: ValidationError, keys: AbstractSet[str]) -> Fault:
+    rule = _rule(error)
+    detail = ""
+    if rule in _SAYS_ITSELF:
+        detail = json.dumps(error.validator_value, default=str)
+    elif rule == "required":
+        listed: Any = error.validator_value
+        names = [name for name in listed if error.message.startswith(f"{name!r} is a required")]
+        detail = ", ".join(json.dumps(name) for name in names)
+    return Fault(path=_path(error, keys), rule=rule, detail=detail[:_FAULT_DETAIL_CHARS])
+
+
+def _rule(error: ValidationError) -> str:
+    return str(error.validator or "false")  # the schema `false` forbids every value
+
+
+def _path(error: ValidationError, keys: AbstractSet[str]) -> str:
+    """Where in the payload a rule is broken. A key that the schema does not declare may be data, and becomes `*`."""
+    return "/" + "/".join(_step(step, keys) for step in error.absolute_path)
+
+
+def _step(step: str | int, keys: AbstractSet[str]) -> str:
+    if isinstance(step, int):
+        return str(step)
+    return step.replace("~", "~0").replace("/", "~1") if step in keys else "*"
+
+
+def masked(pointer: str, value: Any, schema: JsonSchema) -> str:
+    """A JSON pointer into a payload (RFC 6901) without data: positions and declared keys stay, others become `*`."""
+    keys, shown = declared(schema), []
+    for step in pointer.removeprefix("/").split("/") if pointer else []:
+        name = step.replace("~1", "/").replace("~0", "~")
+        if isinstance(value, list) and name.isascii() and name.isdigit() and len(name) < 8:
+            place = int(name)
+            shown.append(str(place))
+            value = value[place] if place < len(value) else None
+        else:
+            shown.append(_step(name, keys))
+            value = value.get(name) if isinstance(value, dict) else None
+    return "/" + "/".join(shown)
+
+
+def declared(schema: Any) -> frozenset[str]:
+    """Every key that a schema declares under `properties`, at any depth."""
+    return frozenset(_declared(schema))
+
+
+def _declared(schema: Any) -> Iterator[str]:
+    if isinstance(schema, Mapping):
+        properties = schema.get("properties")
+        if isinstance(properties, Mapping):
+            yield from (str(name) for name in properties)
+        for part in schema.values():
+            yield from _declared(part)
+    elif isinstance(schema, list | tuple):
+        for part in schema:
+            yield from _declared(part)

@@ -1,0 +1,83 @@
+"""Where JSON breaks a rule, by line and column. Nothing of its content is told."""
+
+import json
+import re
+from dataclasses import dataclass
+
+from fencewatch.workitems.jobs.payloads import LIMIT_DEPTH, Unparseable, parse
+from fencewatch.workitems.jobs.payloads.explanations import unreadable
+
+# A string, with the colon if it is a key; a bracket; or another value. The expression never goes back in the text.
+_TOKEN = re.compile(rb'("(?:[^"\\]++|\\.)*+"?)(\s*+:)?|[\[\]{}]|[^\s"\[\]{},:]++', re.DOTALL)
+_SURELY_VALID = re.compile(rb'"[^\\]*+|-?[0-9]{1,99}|true|false|null')
+
+
+@dataclass(frozen=True, slots=True)
+class Place:
+    """A place in a text as editors count it: from 1, and in characters."""
+
+    line: int
+    column: int
+
+    def __str__(self) -> str:
+        return f"line {self.line}, column {self.column}"
+
+
+def place_of(body: bytes, refused: Unparseable) -> Place | None:
+    """Where these bytes break the rule for which `parse` has refused them. None: that is not known."""
+    offset = _offset_of(body, refused.rule) if refused.offset is None else refused.offset
+    if offset is None:
+        return None
+    lines = body[:offset].replace(b"\r\n", b"\n").replace(b"\r", b"\n")
+    return Place(lines.count(b"\n") + 1, len(lines.rpartition(b"\n")[2].decode(errors="replace")) + 1)
+
+
+def why_unparseable(body: bytes, refused: Unparseable) -> str:
+    """Such as `Payload is not valid JSON at line 3, column 7`."""
+    place = place_of(body, refused)
+    return f"{unreadable(refused.rule)}{f' at {place}' if place else ''}"
+
+
+def first_fault(body: bytes) -> Place | None:
+    """Where bytes stop being strict JSON. None: nowhere."""
+    try:
+        parse(body)
+    except Unparseable as refused:
+        return place_of(body, refused)
+    return None
+
+
+def is_too_deep(body: bytes) -> bool:
+    """True if objects and arrays are nested deeper than LIMIT_DEPTH."""
+    return _offset_of(body, "depth") is not None
+
+
+def _offset_of(body: bytes, rule: str) -> int | None:
+    """Python's parser tells no place for the rules that strict JSON adds, so the tokens are read again one by one."""
+    keys: list[set[str]] = []  # of each open object or array
+    for token in _TOKEN.finditer(body):
+        broken = ""
+        if token[0] in b"[{":
+            keys.append(set())
+            broken = "depth" if len(keys) > LIMIT_DEPTH else ""
+        elif token[0] in b"]}":
+            del keys[-1:]
+        elif rule == "unique_keys":
+            if token[2] and keys:
+                key = json.loads(token[1])
+                broken = rule if key in keys[-1] else ""
+                keys[-1].add(key)
+        elif rule != "depth":
+            broken = _broken_by(token[1] or token[0])
+        if broken == rule:
+            return token.start()
+    return None
+
+
+def _broken_by(value: bytes) -> str:
+    try:
+        if not _SURELY_VALID.fullmatch(value):
+            parse(value)
+    except Unparseable as refused:
+        return refused.rule
+    return ""

@@ -1,0 +1,182 @@
+"""Structure: the keys, types and lengths of a payload, for people who may not see its values."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from fencewatch.workitems.jobs.definition import JsonSchema
+from fencewatch.workitems.jobs.payloads import LIMIT_BYTES, Fault, Unparseable, declared, faults, parse, version_of
+from fencewatch.workitems.jobs.payloads.json_errors import Place, place_of
+from fencewatch.workitems.states import QuarantineReason
+
+DEPTH = 8
+MEMBERS = 50  # of each object
+ELEMENTS = 3  # of each array: the first
+NODES = 500
+REGION = 64  # bytes; a region does not show which character is wrong
+
+# A part of a structure, as plain JSON: {"type": ..., "length" | "digits" | "count": ..., "members" | "elements": [...],
+# "cut": ...}
+type Node = Mapping[str, Any]
+
+_MARKS = ((b"\xef\xbb\xbf", "utf-8 with a byte order mark"), (b"\xff\xfe\0\0", "utf-32"), (b"\0\0\xfe\xff", "utf-32"))
+_WIDE_MARKS = (b"\xff\xfe", b"\xfe\xff")
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Preview:
+    """What people may see of a payload without a reveal.
+
+    `reason`: why it is not understood now; None if it is. Whether its bytes are the enqueued ones is another check.
+    `region`: the first and the last byte offset near the fault. `place`: its line and column.
+    `size`: in bytes. Of a payload over LIMIT_BYTES only the beginning was read, and `is_cut` is true.
+    """
+
+    size: int
+    is_cut: bool = False
+    encoding: str = ""
+    reason: QuarantineReason | None = None
+    rule: str = ""
+    region: tuple[int, int] | None = None
+    place: Place | None = None
+    version: int | None = None
+    faults: tuple[Fault, ...] = ()
+    structure: Node | None = None
+
+
+def preview(body: bytes | None, schemas: Mapping[int, JsonSchema]) -> Preview:
+    """The structure of a payload, and its faults by the schema of its version.
+
+    With an unknown version all keys are masked.
+    """
+    if body is None:
+        return Preview(size=0, reason=QuarantineReason.PAYLOAD_MISSING, rule="exists")
+    encoding = encoding_of(body)
+    if len(body) > LIMIT_BYTES:
+        return Preview(size=len(body), is_cut=True, encoding=encoding, reason=QuarantineReason.UNPARSEABLE, rule="size")
+    try:
+        value = parse(body)
+    except Unparseable as refused:
+        return Preview(
+            size=len(body),
+            encoding=encoding,
+            reason=QuarantineReason.UNPARSEABLE,
+            rule=refused.rule,
+            region=region_of(refused.offset, len(body)),
+            place=place_of(body, refused),
+        )
+    version = version_of(value, schemas) if isinstance(value, dict) else None
+    schema: JsonSchema = {"properties": {"version": True}} if version is None else schemas[version]
+    found = () if version is None else faults(value, schema)
+    reason, rule = _why_not(value, version, found)
+    return Preview(
+        size=len(body),
+        encoding=encoding,
+        reason=reason,
+        rule=rule,
+        version=version,
+        faults=found,
+        structure=structure(value, schema),
+    )
+
+
+def structure(value: Any, schema: JsonSchema) -> Node:
+    """Types, lengths and declared keys of a JSON value, as plain JSON. Of an undeclared key only the length is shown.
+
+    It shows at most DEPTH levels, MEMBERS of an object, ELEMENTS of an array and NODES in all. `cut` says what is
+    missing.
+    """
+    return _Walk(declared(schema)).node(value, depth=1)
+
+
+def encoding_of(body: bytes) -> str:
+    """A guess from the first bytes, for a producer who looks for the fault. Payloads are never read by it."""
+    for mark, name in _MARKS:
+        if body.startswith(mark):
+            return name
+    if body.startswith(_WIDE_MARKS):
+        return "utf-16"
+    head = body[:4_096]
+    zeros = head.count(0)
+    if zeros and len(head) > 3:
+        if zeros * 10 >= len(head) * 7:
+            return "utf-32"
+        return "utf-16" if zeros * 10 >= len(head) * 4 else "binary"
+    try:
+        body.decode("utf-8")
+    except UnicodeDecodeError as error:
+        cut_at_the_end = error.reason == "unexpected end of data"
+        if cut_at_the_end:
+            return "utf-8, cut inside a character"
+        control = sum(byte < 32 and byte not in b"\t\n\r" for byte in head)
+        return "binary" if control * 20 > len(head) else "a single-byte encoding, such as latin-1"
+    return "utf-8"
+
+
+def _why_not(value: Any, version: int | None, found: tuple[Fault, ...]) -> tuple[QuarantineReason | None, str]:
+    if not isinstance(value, dict):
+        return QuarantineReason.UNPARSEABLE, "object"
+    if version is None:
+        return QuarantineReason.UNKNOWN_VERSION, "known"
+    return (QuarantineReason.SCHEMA_INVALID, found[0].rule) if found else (None, "")
+
+
+def region_of(offset: int | None, size: int) -> tuple[int, int] | None:
+    """The first and the last offset of the bytes around a fault."""
+    if offset is None or not size:
+        return None
+    first = min(offset, size - 1) // REGION * REGION
+    return first, min(first + REGION, size) - 1
+
+
+class _Walk:
+    """One walk over a value. It counts the nodes that may still be shown."""
+
+    def __init__(self, keys: frozenset[str]) -> None:
+        self._keys = keys
+        self._left = NODES
+
+    def node(self, value: Any, *, depth: int) -> Node:
+        self._left -= 1
+        match value:
+            case None:
+                return {"type": "null"}
+            case bool():
+                return {"type": "boolean"}
+            case int():
+                return {"type": "integer", "digits": len(str(abs(value)))}
+            case float():
+                return {"type": "number", "digits": sum(sign.isdigit() for sign in repr(value).partition("e")[0])}
+            case str():
+                return {"type": "string", "length": len(value)}
+            case dict():
+                return self._object(value, depth)
+            case _:
+                return self._array(value, depth)
+
+    def _object(self, value: dict[str, Any], depth: int) -> Node:
+        members = []
+        if depth < DEPTH:
+            for key, member in list(value.items())[:MEMBERS]:
+                if not self._left:
+                    break
+                is_declared = key in self._keys
+                shown = key if is_declared else f"undeclared key of {len(key):,} characters"
+                members.append({"key": shown, "declared": is_declared, "value": self.node(member, depth=depth + 1)})
+        return {"type": "object", "count": len(value), "members": members, **self._cut(value, members, depth)}
+
+    def _array(self, value: list[Any], depth: int) -> Node:
+        elements = []
+        if depth < DEPTH:
+            for element in value[:ELEMENTS]:
+                if not self._left:
+                    break
+                elements.append(self.node(element, depth=depth + 1))
+        return {"type": "array", "count": len(value), "elements": elements, **self._cut(value, elements, depth)}
+
+    def _cut(self, whole: Any, shown: list[Any], depth: int) -> Mapping[str, str]:
+        missing = len(whole) - len(shown)
+        if not missing:
+            return {}
+        why = "too deep" if depth >= DEPTH else "too many"
+        return {"cut": f"{missing:,} of {len(whole):,} not shown: {why}"}

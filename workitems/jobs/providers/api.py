@@ -1,0 +1,307 @@
+"""Api: a provider that jobs call over HTTP, by `work.post` or by its SDK. See docs/guides/providers.md."""
+
+import inspect
+import re
+from collections.abc import Awaitable, Callable, Collection, Iterator
+from contextlib import contextmanager, suppress
+from datetime import timedelta
+from functools import cached_property, partial
+from typing import Any
+
+import httpx
+
+from fencewatch.workitems.errors import BadHandler, BadJobType, InDoubt
+from fencewatch.workitems.jobs.analysis.call_graph import ignores_key
+from fencewatch.workitems.jobs.classification import classifier
+from fencewatch.workitems.jobs.classification.outcome import Classifier, Outcome
+from fencewatch.workitems.jobs.classification.sdk import reply_of_error, reply_of_result
+from fencewatch.workitems.jobs.definition import PENDING_FOR, KeyRecord
+from fencewatch.workitems.jobs.http_request import MAX_REPLY_BYTES, Exchange, error_of, judge, request_of, with_key
+from fencewatch.workitems.jobs.providers.api_lookup import LookUp, Path, Reader, reference_of
+from fencewatch.workitems.jobs.targets.idempotent_api import FINAL, KEY_HEADER, async_http, http, refuse_final
+from fencewatch.workitems.jobs.targets.sent_once import refuse_repeats
+from fencewatch.workitems.jobs.work import Work
+
+type _Got = tuple[httpx.Response, Exception | None]  # a reply, and the error of an SDK that held it
+
+
+class Api:
+    """An API that jobs call with an idempotency key. `fencewatch.providers` has presets.
+
+    `remembers_keys`: for how long it drops repeats of a key. Without this or `checked`, no call is ever repeated.
+    `checked`: what the provider promises in detail, and who has read it.
+    `key_header`: None if the job puts `work.identity_key` into the request itself.
+    `classify`: turns a reply of the call or the look-up into an `Outcome`.
+    `look_up`: where the API says what became of an operation: a path with `{key}` or `{reference}`, or a function that
+    gets the `Work` and returns a path or None.
+    `pending_for`: after this time, a pending item becomes unknown.
+    `max_reply_bytes`: a larger reply is doubt.
+    `final`: the HTTP statuses that refuse for good, for the default classifier.
+    `read`: turns a successful reply of the look-up into `happened`, `did_not_happen` or `cannot_tell`.
+    All other options are those of httpx.Client, such as `headers` and `auth`.
+    """
+
+    system: str | None = None  # what pages call the provider; None: the host of its address, or of `checked.source`
+
+    def __init__(
+        self,
+        base_url: str,
+        *,
+        look_up: Path | None = None,
+        read: Reader | None = None,
+        classify: Classifier | None = None,
+        remembers_keys: timedelta | None = None,
+        checked: KeyRecord | None = None,
+        key_header: str | None = KEY_HEADER,
+        final: Collection[int] = FINAL,
+        pending_for: timedelta = PENDING_FOR,
+        max_reply_bytes: int = MAX_REPLY_BYTES,
+        timeout: float = 10.0,
+        **of_client: Any,
+    ) -> None:
+        _check(base_url, look_up=look_up, classify=classify, pending_for=pending_for, max_reply_bytes=max_reply_bytes)
+        self.drops_repeats = remembers_keys is not None or checked is not None
+        # Without a promise the window is never used. It is part of the fingerprint, and so it stays an hour.
+        window = timedelta(hours=1) if remembers_keys is None else remembers_keys
+        self.key = checked or KeyRecord(window=window, source=base_url)
+        refusals = classifier.REFUSALS if final is FINAL else {*final, 402}
+        self.classify: Classifier = classify or partial(classifier.classify, final=refusals)
+        self.pending_for = pending_for
+        # A part of the definition of its jobs. The address is left out, since staging may have another one.
+        self.usage = {"key_header": key_header, "look_up": _name(look_up), "final": sorted(final)}
+        if classify is not None:
+            self.usage["classify"] = _name(classify)
+        self.reconcile = None if look_up is None else LookUp(self, look_up, read)
+        self._key_header, self._final, self._limit = key_header, final, max_reply_bytes
+        self._of_client: dict[str, Any] = {"base_url": base_url, "timeout": timeout, **of_client}
+
+    @cached_property
+    def client(self) -> httpx.Client:
+        """For ordinary handlers."""
+        return http(**self._of_client)
+
+    @cached_property
+    def async_client(self) -> httpx.AsyncClient:
+        """For `async def` handlers."""
+        return async_http(**self._of_client)
+
+    def prepare(self, options: dict[str, Any], key: str) -> dict[str, Any]:
+        """The httpx options of a call as they are sent. A preset encodes the body here."""
+        return options
+
+    def get(self, url: str) -> httpx.Response:
+        """Read from the API once, within the size limit. Raises: InDoubt; httpx.HTTPError."""
+        refuse_repeats(self.client)
+        return Exchange(request_of(self.client, "GET", url), limit=self._limit).send(self.client)
+
+    def send(self, work: Work, method: str, url: str, json: Any, **options: Any) -> httpx.Response:
+        """Make the call of `work.post`.
+
+        If the effect happened already, this sends nothing and returns what the look-up has found. So the handler can
+        run again to its end.
+        """
+
+        def call() -> _Got:
+            exchange = self._exchange(work, self.client, method, url, {"json": json, **options})
+            with work.effect(), exchange.noting_unsent(work):
+                reply = exchange.send(self.client)
+            if created := self._judge(work, reply):
+                with suppress(httpx.HTTPError, InDoubt):
+                    reply = self._created(work, reply, self.get(created))
+            return reply, None
+
+        return _once(work, call)
+
+    async def send_async(self, work: Any, method: str, url: str, json: Any, **options: Any) -> httpx.Response:
+        """As `send`, for `async def` handlers."""
+
+        async def call() -> _Got:
+            client = self.async_client
+            exchange = self._exchange(work.sync, client, method, url, {"json": json, **options})
+            async with work.effect():
+                with exchange.noting_unsent(work.sync):
+                    reply = await exchange.send_async(client)
+            if created := self._judge(work.sync, reply):
+                with suppress(httpx.HTTPError, InDoubt):
+                    fetch = Exchange(request_of(client, "GET", created), limit=self._limit)
+                    reply = self._created(work.sync, reply, await fetch.send_async(client))
+            return reply, None
+
+        return await _once_async(work, call)
+
+    def call_sdk(self, work: Work, function: Callable[[str], Any]) -> httpx.Response:
+        """Make the call of `work.call_sdk`. See `send`."""
+
+        def call() -> _Got:
+            self._refuse_keyless(function)
+            with work.effect():
+                try:
+                    result = function(work.identity_key)
+                except Exception as error:  # noqa: BLE001 - it may hold the provider's reply
+                    return self._of_sdk(work, None, error), error
+                return self._of_sdk(work, result, None), None
+
+        return _once(work, call)
+
+    async def call_sdk_async(self, work: Any, function: Callable[[str], Any]) -> httpx.Response:
+        """As `call_sdk`, for `async def` handlers."""
+
+        async def call() -> _Got:
+            self._refuse_keyless(function)
+            async with work.effect():
+                try:
+                    result = function(work.identity_key)
+                    result = await result if inspect.isawaitable(result) else result
+                except Exception as error:  # noqa: BLE001 - it may hold the provider's reply
+                    return self._of_sdk(work.sync, None, error), error
+                return self._of_sdk(work.sync, result, None), None
+
+        return await _once_async(work, call)
+
+    def _exchange(self, work: Work, client: Any, method: str, url: str, options: dict[str, Any]) -> Exchange:
+        """The request. All that can be wrong with it shows here, before the stamp."""
+        refuse_repeats(client)
+        refuse_final(self._final)
+        key = work.identity_key
+        options = self.prepare({name: value for name, value in options.items() if value is not None}, key)
+        auth = options.pop("auth", httpx.USE_CLIENT_DEFAULT)
+        if options.pop("follow_redirects", False):
+            raise BadHandler("a call that follows redirects is sent again by itself; leave follow_redirects out.")
+        headers = httpx.Headers(options.pop("headers", None))
+        if "files" in options:  # httpx would choose another boundary for each attempt, and so another body
+            headers.setdefault("Content-Type", f"multipart/form-data; boundary={key}")
+        if self._key_header is not None:
+            headers = with_key(headers, self._key_header, key)
+        elif self.drops_repeats and key not in f"{url} {options} {list(headers.values())}":
+            raise BadHandler("this Api has no key_header, so the request itself must hold work.identity_key.")
+        return Exchange(request_of(client, method, url, headers=headers, **options), limit=self._limit, auth=auth)
+
+    def _refuse_keyless(self, call: Callable[[str], Any]) -> None:
+        if not callable(call):
+            raise BadHandler("call_sdk takes a function, as in work.call_sdk(lambda key: …).")
+        if self.drops_repeats and ignores_key(call):
+            raise BadHandler("the function of call_sdk must pass its argument to the SDK, as the idempotency key.")
+
+    def _of_sdk(self, work: Work, result: Any, raised: Exception | None) -> httpx.Response:
+        reply = reply_of_result(result) if raised is None else reply_of_error(raised)
+        if reply is None:
+            if raised is not None:
+                raise raised
+            work.call.outcome = Outcome.doubt("unreadable_sdk_result", repeat=False)
+            raise InDoubt(work.call.outcome.code)
+        self._judge(work, reply)
+        return reply
+
+    def _judge(self, work: Work, reply: httpx.Response) -> str | None:
+        """Note the outcome. If an error reply only names what an earlier call has created, returns its address."""
+        outcome = work.call.outcome = judge(reply, self.classify, work)
+        if reply.is_success or outcome.kind != "pending" or not re.fullmatch(r"[\w-]+", outcome.reference or ""):
+            return None
+        return str(reply.request.url.copy_with(query=None)).rstrip("/") + f"/{outcome.reference}"
+
+    def _created(self, work: Work, reply: httpx.Response, fetched: httpx.Response) -> httpx.Response:
+        outcome = judge(fetched, self.classify, work)
+        if not fetched.is_success or outcome.kind == "doubt" or outcome.reference != _reference(work, reply):
+            return reply
+        work.call.outcome = outcome
+        return fetched
+
+
+def _once(work: Work, call: Callable[[], _Got]) -> httpx.Response:
+    """Make the job's one call, unless its effect was found, and return the reply of a success."""
+    with _only_call(work) as reply:
+        if reply is None:
+            reply, cause = call()
+            if reference := _reference(work, reply):
+                work.refer_to(reference)
+            _raise_unless_success(work, reply, cause)
+        work.call.is_returned = True
+        if work.job.reach.clients:  # what follows may act under a key of its own
+            work.begin()
+        return reply
+
+
+async def _once_async(work: Any, call: Callable[[], Awaitable[_Got]]) -> httpx.Response:
+    with _only_call(work.sync) as reply:
+        if reply is None:
+            reply, cause = await call()
+            if reference := _reference(work.sync, reply):
+                await work.refer_to(reference)
+            _raise_unless_success(work.sync, reply, cause)
+        work.sync.call.is_returned = True
+        if work.sync.job.reach.clients:
+            await work.begin()
+        return reply
+
+
+def _raise_unless_success(work: Work, reply: httpx.Response, cause: Exception | None) -> None:
+    """A function that raises Terminal after its call reads the reply itself.
+
+    So it also gets one that says no with a 2xx, and the error is raised when it ends.
+    """
+    call = work.call
+    assert call.outcome is not None
+    if _knows_status(work, reply, call.outcome):
+        call.outcome = Outcome.succeeded(reference=call.outcome.reference)
+    call.error = error_of(call.outcome)
+    if call.error is None:
+        return
+    is_readable = reply.is_success and call.outcome.kind != "pending" and classifier.json_of(reply) is not None
+    if not (is_readable and work.job.reach.judges_reply):
+        raise call.error from cause
+
+
+def _knows_status(work: Work, reply: httpx.Response, outcome: Outcome) -> bool:
+    """True if the job's code names the reply's status and raises Terminal for others, so that it judges the reply."""
+    reach = work.job.reach
+    if not reach.judges_reply or "classify" in work.job.api.usage or outcome.kind in ("succeeded", "refused"):
+        return False
+    body = classifier.json_of(reply) if reply.is_success else None
+    word = str(classifier.at(body, "status") or classifier.at(body, "state")).lower()
+    return word in reach.words and (outcome.code == "unknown_status" or word in ("approved", "created", "open"))
+
+
+def _reference(work: Work, reply: httpx.Response) -> str | None:
+    named = work.call.outcome.reference if work.call.outcome else None
+    return reference_of(reply) if named is None else named  # an empty one says that none is to be noted
+
+
+def _check(base_url: str, *, look_up: object, classify: object, pending_for: object, max_reply_bytes: object) -> None:
+    if not re.match("https?://.", base_url):
+        raise BadJobType(f"Api: {base_url} is no address; write it as in https://payments.example.")
+    if not (look_up is None or callable(look_up) or re.search(r"\{(key|reference)\}", str(look_up))):
+        raise BadJobType("Api: look_up must contain {key} or {reference}, as in /refunds/by-key/{key}.")
+    if not (classify is None or callable(classify)):
+        raise BadJobType("Api: classify must be a function that gets the reply and returns an Outcome.")
+    if not isinstance(pending_for, timedelta) or pending_for < timedelta(0):
+        raise BadJobType("Api: pending_for must be a timedelta, such as timedelta(days=3).")
+    if not isinstance(max_reply_bytes, int) or max_reply_bytes < 1:
+        raise BadJobType("Api: max_reply_bytes must be a whole number above 0.")
+
+
+def _name(given: Any) -> str | None:
+    """A path as it is, and a function by its name."""
+    if given is None or isinstance(given, str):
+        return given
+    function = getattr(given, "func", given)
+    return str(getattr(function, "__name__", type(function).__name__))
+
+
+@contextmanager
+def _only_call(work: Work) -> Iterator[httpx.Response | None]:
+    """Run the block, which makes the call, and keep its error, so that a handler cannot hide it.
+
+    Gives what is known of the effect already. Raises: BadHandler for a second call.
+    """
+    call = work.call
+    try:
+        if call.is_made:
+            raise BadHandler(
+                "a job calls its API once, because the API would drop a second call with the same key. Enqueue another"
+                " job for it."
+            )
+        call.is_made = True
+        yield call.found
+    except Exception as error:
+        call.error = error
+        raise

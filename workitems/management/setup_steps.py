@@ -1,0 +1,126 @@
+"""The steps that `fencewatch setup` and `fencewatch adopt` share: roles, addresses, and the first people."""
+
+import getpass
+import os
+import secrets
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+import psycopg
+from django.conf import settings
+from django.contrib.auth import get_user_model
+from django.core.management.base import CommandError
+from django.db import DatabaseError, IntegrityError, connections
+from psycopg.conninfo import conninfo_to_dict
+
+from fencewatch.workitems.conf import databases
+from fencewatch.workitems.db.tenancy import add_membership
+from fencewatch.workitems.management.terminal import PlainCommand
+from fencewatch.workitems.onboarding.project import database_setup, environment_file
+from fencewatch.workitems.retention.rules import name_owner
+
+ALL_ROLES = ("operator", "approver", "auditor")
+# For the first look, on this machine only. docs/operate/running.md says what a server needs.
+LOCAL_HOSTS = {"FENCEWATCH_ALLOWED_HOSTS": "127.0.0.1,localhost"}
+ON_THIS_MACHINE = {
+    "FENCEWATCH_BIND": "127.0.0.1:8100",
+    "FENCEWATCH_URL": "http://127.0.0.1:8100",
+    "FENCEWATCH_INSECURE_HTTP": "1",
+}
+
+
+def place_of(admin_url: str, *, database: str | None = None, takes_postgres: bool = False) -> dict[str, str]:
+    """The parts of an administrator's address. `database` replaces the one that it names.
+
+    `takes_postgres`: the address may name the database `postgres`, which is otherwise taken for a slip.
+    """
+    try:
+        given = {name: str(value) for name, value in conninfo_to_dict(admin_url).items()}
+    except psycopg.ProgrammingError:
+        raise CommandError("--admin-url is no PostgreSQL address.") from None
+    if database is not None:
+        return given | {"dbname": database}
+    if not given.get("dbname") or (given["dbname"] == "postgres" and not takes_postgres):
+        raise CommandError("--admin-url has to name the database, as in postgresql://postgres:...@host/shop.")
+    return given
+
+
+def with_defaults(known: Mapping[str, str]) -> dict[str, str]:
+    """These variables, and new keys and local addresses for those that are missing."""
+    defaults = LOCAL_HOSTS | ({} if known else ON_THIS_MACHINE)  # an installation that has https keeps it
+    new = defaults | database_setup.new_secrets()
+    return {**known, **{name: value for name, value in new.items() if name not in known}}
+
+
+class SettingUp(PlainCommand):
+    """A command that starts without settings, and writes fencewatch.env."""
+
+    requires_system_checks: list[str] = []
+
+    def _prepare(
+        self, at: dict[str, str], scripts: list[str], *, knows_passwords: bool, variables: dict[str, str]
+    ) -> None:
+        with database_setup.administrator(at) as connection:
+            owner = database_setup.check(connection, knows_passwords=knows_passwords)
+            self.stdout.write(f"Making the roles, as {connection.info.user} ...")
+            try:
+                remarks = database_setup.commit(
+                    connection,
+                    scripts,
+                    as_member_of=owner,
+                    passwords=database_setup.passwords(variables),
+                    before_commit=lambda: environment_file.write(variables),  # so that no password is lost
+                )
+            except psycopg.Error as error:
+                raise CommandError(f"PostgreSQL refused, and nothing was changed: {error}") from None
+            except OSError as error:
+                raise CommandError(
+                    f"{environment_file.path()} cannot be written, and nothing was changed: {error.strerror}."
+                ) from None
+        for remark in remarks:
+            self.stdout.write(f"  note: {remark}")
+
+    def _connect(self, variables: dict[str, str]) -> None:
+        """Let this process use the new roles."""
+        os.environ.update(variables)
+        settings.PEOPLE_TABLE = variables.get("FENCEWATCH_PEOPLE_TABLE", "")
+        settings.PEOPLE_COLUMNS = variables.get("FENCEWATCH_PEOPLE_COLUMNS", "").split(",")
+        for alias, database in databases.of_all().items():
+            settings.DATABASES[alias] = database
+            connections.settings[alias] = connections.configure_settings({"default": {}, alias: database})[alias]
+        try:
+            connections["owner"].ensure_connection()
+        except DatabaseError as error:
+            raise CommandError(
+                "the new roles cannot sign in. Let pg_hba.conf accept passwords of the roles fencewatch_*"
+                f" (scram-sha-256): {' '.join(str(error).split())}"
+            ) from None
+
+    def _add_person(self, name: str | None) -> bool:
+        """Add the first person, or one whose name was given, with all roles. False: nobody was added."""
+        people: Any = get_user_model()
+        if name is None and people.objects.using("owner").exists():
+            return False
+        name = name or getpass.getuser()
+        password = "-".join(secrets.token_hex(3) for _ in range(4))  # easy to copy from a sentence
+        try:
+            person = people.objects.db_manager("accounts").create_user(name, password=password)
+        except IntegrityError:  # there is somebody with this name
+            return False
+        self._give_all_roles(person)
+        self.stdout.write(f"\nSign in as {name} with the password {password}. It is shown only now.")
+        return True
+
+    def _give_all_roles(self, person: Any) -> None:
+        for role in ALL_ROLES:
+            add_membership(user_id=person.pk, tenant_id=None, role=role, reason="added by set-up")
+        name_owner(person.get_username(), reason="added by set-up")
+
+    def _keep_out_of_git(self) -> None:
+        """Name our files in .gitignore, if there is one without them."""
+        ignored = Path(".gitignore")
+        for name, why in ((environment_file.NAME, "it holds passwords"), ("fencewatch.mark", "it is this machine's")):
+            if ignored.is_file() and name not in (text := ignored.read_text()):
+                ignored.write_text(f"{text.rstrip()}\n{name}\n")
+                self.stdout.write(f"Added {name} to {ignored}, because {why}.")

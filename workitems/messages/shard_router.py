@@ -1,0 +1,202 @@
+"""Sorter: with several databases, it brings each message of a queue to the database of its tenant.
+
+A message whose database is away or suspended, or whose tenant is being handed over, waits here without an
+acknowledgement. The others pass it. If this process dies, the broker delivers it again.
+"""
+
+import time
+from collections import defaultdict, deque
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
+from itertools import islice
+from threading import Timer
+from typing import Any
+
+from django.db import OperationalError, connections
+
+from fencewatch.workitems.db import availability, shards
+from fencewatch.workitems.messages.batching import AT_ONCE, portions, received_from
+from fencewatch.workitems.messages.configuration import Source
+from fencewatch.workitems.messages.intake import Moved, Received, Unavailable, read_ahead, store_messages
+from fencewatch.workitems.messages.sources import Delivery, Queue
+
+MAX_WAITING, MAX_WAITING_BYTES = 20_000, 128 * 1_048_576  # then the whole queue waits
+AGAIN_SECONDS = 0.5
+LONGEST_REST_SECONDS = 30.0
+SLOW_SECONDS = 1.0  # after which this process finds out whether a database is away
+
+
+@dataclass(frozen=True, slots=True)
+class _Waiting:
+    delivery: Delivery
+    received: Received
+    since: float
+
+
+class Sorter:
+    """For one open queue. `among`: only these databases. `suspension` is asked inside a database before each commit."""
+
+    def __init__(
+        self,
+        queue: Queue,
+        source: Source,
+        *,
+        using: str = "intake",
+        among: Sequence[str] = (),
+        suspension: Callable[[], str | None] = lambda: None,
+    ) -> None:
+        self._suspension, self._suspended = suspension, dict[str, str | None]()
+        self._using, self._names = using, among or shards.names()
+        self._queue, self._source = queue, source
+        self._unread: deque[Delivery] = deque()
+        self._waiting: dict[str | None, deque[_Waiting]] = defaultdict(deque)  # by tenant
+        self._count = self._bytes = 0
+        self._homes: dict[str | None, str] = {}
+        self._not_found: set[str | None] = set()
+        self._look_again_at = 0.0
+        self._rests_until: dict[str, float] = defaultdict(float)
+        self._is_behind = False
+
+    @property
+    def are_all_suspended(self) -> bool:
+        """True if each database was suspended when messages for it last came."""
+        return all(self._suspended.get(name) for name in self._names)
+
+    def step(self) -> None:
+        """Receive some messages, store some in each database, and acknowledge these. Raises: SourceUnreachable."""
+        seconds = 0.01 if self._is_behind else AGAIN_SECONDS
+        if self._unread or self._count >= MAX_WAITING or self._bytes >= MAX_WAITING_BYTES:
+            self._queue.keep_alive()
+            time.sleep(seconds)
+        else:
+            self._queue.make_room(held=self._count)
+            self._unread.extend(self._queue.receive(limit=AT_ONCE, seconds=seconds))
+        self._leave_to_broker()
+        self._read()
+        self._look_up()
+        self._is_behind = False
+        for name in self._usable():
+            self._store(name)
+        for tenant in [tenant for tenant, messages in self._waiting.items() if not messages]:
+            del self._waiting[tenant]
+
+    def _usable(self) -> list[str]:
+        now = time.monotonic()
+        return [name for name in self._names if self._rests_until[name] <= now and not availability.is_doubted(name)]
+
+    def _read(self) -> None:
+        for name in self._usable():
+            if self._unread:
+                with self._in(name):
+                    while self._unread:
+                        self._keep(self._unread[0])
+                        self._unread.popleft()
+
+    def _keep(self, delivery: Delivery) -> None:
+        received = received_from(self._source, delivery)
+        content = read_ahead(received, source=self._source.label, using=self._using)
+        waiting = _Waiting(delivery, replace(received, content=content), time.monotonic())
+        self._waiting[content.tenant_id].append(waiting)
+        self._count, self._bytes = self._count + 1, self._bytes + len(delivery.body)
+
+    def _let_go(self, tenant: str | None) -> None:
+        gone = self._waiting[tenant].popleft()
+        self._count, self._bytes = self._count - 1, self._bytes - len(gone.delivery.body)
+
+    def _leave_to_broker(self) -> None:
+        """Redis and SQS deliver a message again after a while, so it need not wait here any longer."""
+        if not self._source.scheme.startswith("amqp"):
+            before = time.monotonic() - self._source.redeliver_seconds
+            for tenant, messages in self._waiting.items():
+                while messages and messages[0].since < before:
+                    self._let_go(tenant)
+
+    def _look_up(self) -> None:
+        if time.monotonic() >= self._look_again_at:
+            self._not_found, self._look_again_at = set(), time.monotonic() + AGAIN_SECONDS
+        if len(self._homes) > MAX_WAITING:
+            self._homes.clear()
+        usable = self._usable()
+        # A tenant may have left a database before that went away.
+        asked = [one for one in self._waiting.keys() - self._not_found if one and self._homes.get(one) not in usable]
+        if asked:
+            self._homes.update(homes_of(asked, among=usable, using=self._using).items())
+            self._not_found.update(asked)
+        if usable:
+            self._homes[None] = usable[0]  # a message without a tenant may be kept anywhere
+
+    def _store(self, name: str) -> None:
+        tenants = [tenant for tenant in self._waiting if self._homes.get(tenant) == name]
+        next_ones = [(tenant, one) for tenant in tenants for one in islice(self._waiting[tenant], AT_ONCE)]
+        oldest = iter(due := sorted(next_ones, key=lambda pair: pair[1].since)[:AT_ONCE])
+        if not due:
+            return
+        with self._in(name):
+            self._suspended[name] = self._suspension()
+            if self._suspended[name]:
+                return
+            for portion in portions([one.delivery for _, one in due]):
+                stored = list(islice(oldest, len(portion)))
+                try:
+                    store_messages([one.received for _, one in stored], source=self._source.label, using=self._using)
+                except Moved:
+                    self._homes = {tenant: home for tenant, home in self._homes.items() if home != name}
+                    return
+                self._queue.acknowledge(portion)
+                for tenant, _ in stored:
+                    self._let_go(tenant)
+            self._is_behind |= len(due) == AT_ONCE
+
+    @contextmanager
+    def _in(self, name: str) -> Iterator[None]:
+        """Work in a database. If that fails, it rests: the longer it has held the others up, the longer."""
+        started = time.monotonic()
+        alarm = Timer(SLOW_SECONDS, availability.examine, [name], {"lost_connection": False})
+        alarm.start()
+        try:
+            with shards.watched(name), _not_again_while_away(name, connections[self._using]):
+                yield
+        except Unavailable:
+            lost = 0.0 if availability.is_away(name) else time.monotonic() - started
+            self._rests_until[name] = time.monotonic() + min(AGAIN_SECONDS + 4 * lost, LONGEST_REST_SECONDS)
+            availability.examine(name, lost_connection=True)
+        finally:
+            alarm.cancel()
+
+
+@contextmanager
+def _not_again_while_away(name: str, connection: Any) -> Iterator[None]:
+    """After a lost connection Django opens a new one by itself, and would wait for a silent database a second time."""
+    connect = connection.connect
+
+    def unless_away() -> None:
+        if availability.is_away(name):
+            raise OperationalError(f"the database {name} is away")
+        connect()
+
+    connection.connect = unless_away
+    try:
+        yield
+    finally:
+        del connection.connect
+
+
+def homes_of(tenants: Sequence[str], *, among: Sequence[str], using: str) -> dict[str, str]:
+    """The database that decides on the messages of each tenant. Tenants for which that is not certain are left out."""
+
+    def ask() -> dict[str, str | None]:
+        with connections[using].cursor() as cursor:
+            cursor.execute("SELECT t, fencewatch.database_of(t) FROM unnest(%s::text[]) t", [list(tenants)])
+            return dict(cursor.fetchall())
+
+    answers = shards.query_each(ask, seconds=2 * SLOW_SECONDS, among=among).found
+    homes = {}
+    for tenant in tenants:
+        said = {name: answer[tenant] for name, answer in answers.items()}
+        named = {home for home in said.values() if home} or {shards.MAIN}
+        if own := [name for name, home in said.items() if home == name]:
+            homes[tenant] = own[0]
+        elif all(name in said and said[name] is None for name in named):
+            homes[tenant] = min(named)  # it should know the tenant and does not, so it rejects the message
+    return homes

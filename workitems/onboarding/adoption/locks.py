@@ -1,0 +1,105 @@
+"""Locking the work table for a moment while workers use it.
+
+A lock request waits LOCK_MILLISECONDS at most, because later statements queue behind it. Then it is made again after a
+pause. If longer transactions overlap all the time, that never succeeds. So after GAP_SECONDS it waits until those that
+run now are over.
+"""
+
+import time
+from collections.abc import Callable
+from contextlib import AbstractContextManager
+from functools import cache
+from typing import Any
+
+from django.db import OperationalError, connections, transaction
+
+from fencewatch.workitems.db.guards.locks import LOCK_ERRORS, advisory_lock, is_lock_failure
+from fencewatch.workitems.onboarding.adoption.inspection import CannotAdopt
+
+LOCK_MILLISECONDS = 300
+GAP_SECONDS = 30.0
+LONG_LOCK_MILLISECONDS = 5_000
+PATIENCE_SECONDS = 600.0
+
+type Say = Callable[[str], None]
+
+
+def one_at_a_time(*, using: str, say: Say) -> AbstractContextManager[None]:
+    """Allow one adoption of a database at a time. The session of a killed run may still execute its last statement."""
+    deadline = time.monotonic() + PATIENCE_SECONDS
+    say_once = cache(say)
+
+    def wait() -> None:
+        if time.monotonic() > deadline:
+            raise CannotAdopt("Another run of `fencewatch adopt` is at work on this database: let it end.")
+        say_once("waiting for another run of adopt, or for the last statement of one that was stopped")
+
+    return advisory_lock("fencewatch.adopt", using=using, while_waiting=wait)
+
+
+def patiently(
+    step: Callable[[Any], None],
+    *,
+    using: str,
+    say: Say,
+    before: Callable[[Any], None] = lambda cursor: None,
+    table: str = "fencewatch.work_item",
+) -> None:
+    """Run a step in a transaction that locks the table. If others use the table, try again until the lock succeeds.
+
+    `before` runs in the same transaction before the table is locked. Raises CannotAdopt if the lock never succeeds; the
+    message names the sessions that use the table.
+    """
+    started = time.monotonic()
+    reported = False
+    while True:
+        milliseconds = milliseconds_after(time.monotonic() - started)
+        try:
+            with transaction.atomic(using=using), connections[using].cursor() as cursor:
+                before(cursor)
+                cursor.execute(f"SET LOCAL lock_timeout = {milliseconds}")
+                cursor.execute(f"LOCK TABLE {table} IN ACCESS EXCLUSIVE MODE")
+                step(cursor)
+                return
+        except (OperationalError, *LOCK_ERRORS) as error:
+            if not is_lock_failure(error):
+                raise
+        now = holders(using)
+        if time.monotonic() - started > PATIENCE_SECONDS:
+            raise never_free(now)
+        if not reported:
+            say(f"waiting for a moment without long transactions on the table (now: {now})")
+            reported = True
+        time.sleep(0.5)
+
+
+def milliseconds_after(seconds: float) -> int:
+    """The time that a lock request may wait, after so many seconds of failed ones."""
+    return LOCK_MILLISECONDS if seconds < GAP_SECONDS else LONG_LOCK_MILLISECONDS
+
+
+def never_free(holding: str) -> CannotAdopt:
+    """The error for a table that these sessions lock all the time."""
+    return CannotAdopt(
+        f"The table was never free within {PATIENCE_SECONDS:.0f} s: end the transactions that lock it (now: {holding})"
+        " and run `fencewatch adopt` again, it goes on from here."
+    )
+
+
+def holders(using: str) -> str:
+    """The sessions that lock the work table now, by pid and role."""
+    with connections[using].cursor() as cursor:
+        return holders_seen_by(cursor)
+
+
+def holders_seen_by(cursor: Any) -> str:
+    """The same, for any role."""
+    cursor.execute(
+        "SELECT string_agg(DISTINCT 'pid ' || l.pid || ' of ' || coalesce(a.usename, '?'), ', ')"
+        "  FROM pg_locks l"
+        "  JOIN pg_stat_activity a ON a.pid = l.pid AND a.datname = current_database()"
+        "  JOIN pg_class c ON c.oid = l.relation AND c.relname = 'work_item'"
+        " WHERE l.granted AND l.pid <> pg_backend_pid()"
+    )
+    (found,) = cursor.fetchone()
+    return str(found or "nobody")

@@ -1,0 +1,132 @@
+"""The plan of an adoption: all that it would change, read from a database that it has not touched."""
+
+import textwrap
+from collections import defaultdict
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from typing import Any
+
+import psycopg
+
+from fencewatch.workitems.db.guards import sql
+from fencewatch.workitems.db.guards.preconditions import ROLES
+from fencewatch.workitems.onboarding.adoption import inspection
+from fencewatch.workitems.onboarding.adoption.rows import NORMALISED
+
+ADDED_BYTES_A_ROW = 600  # new columns, index entries and the row in item_key
+OWN_BYTES = 10 * 2**20  # the empty tables of Fencewatch
+FAILING = r"on\s+conflict\s+on\s+constraint|\mctid\M|\mxmax\M|\mtruncate\M"  # words that the view does not accept
+
+
+def plan(cursor: Any, *, workers: Sequence[str]) -> str:
+    """The plan as a text for people. The table must have passed the checks. This reads every row."""
+    asked = {
+        "workers": list(workers),
+        "known": list(inspection.COLUMNS),
+        "checks": list(inspection.our_constraints().values()),
+        "failing": FAILING,
+    }
+    found: dict[str, list[str]] = defaultdict(list)
+    cursor.execute(sql("onboarding/adoption/plan.sql"), asked)
+    for part, sentence in cursor.fetchall():
+        found[part].append(sentence)
+    found["others"] += _recorded_statements(cursor)
+    rows, corrections = count_corrections(cursor)
+    parts = {
+        "The database": [*_database(workers), *found["database"]],
+        "The table public.work_item": [*found["table"], *_table(cursor, rows=rows)],
+        f"Its {rows:,} rows": [
+            "Each is written once, in small batches, while your workers go on.",
+            "Fencewatch deletes none until somebody sets a rule.",
+            *(f"{count:,} to correct: {what}" for what, count in corrections.items()),
+            *([] if corrections else ["None has to be corrected."]),
+        ],
+        "Other roles and objects": found["others"]
+        or ["No other role, view, foreign key or publication uses the table."],
+    }
+    return "\n".join([*(section(title, lines) for title, lines in parts.items()), sql("adoption/programs.txt")])
+
+
+def count_corrections(cursor: Any) -> tuple[int, dict[str, int]]:
+    """The number of rows, and how many of them need which correction now."""
+    counts = ", ".join(f"count(*) FILTER (WHERE {changed})" for changed in NORMALISED.values())
+    cursor.execute(f"SELECT count(*), {counts} FROM public.work_item b, LATERAL (SELECT {inspection.CORRECTED}) w")
+    rows, *changed = cursor.fetchone()
+    return rows, {what: count for what, count in zip(NORMALISED, changed, strict=True) if count}
+
+
+def _recorded_statements(cursor: Any) -> list[str]:
+    """The statements that will fail, as far as pg_stat_statements has them and shows them to this role."""
+    cursor.execute("SELECT extnamespace::regnamespace::text FROM pg_extension WHERE extname = 'pg_stat_statements'")
+    for (schema,) in cursor.fetchall():
+        # The extension may be there without its library.
+        with suppress(psycopg.errors.ObjectNotInPrerequisiteState), cursor.connection.transaction():
+            cursor.execute(
+                "SELECT userid::regrole::text, calls, left(query, 300)"
+                f"  FROM {schema.replace('%', '%%')}.pg_stat_statements"
+                " WHERE dbid = (SELECT oid FROM pg_database WHERE datname = current_database())"
+                r"  AND query ~* '\mwork_item\M' AND query ~* %s AND query !~ 'fencewatch'"
+                " ORDER BY calls DESC LIMIT 10",
+                [FAILING],
+            )
+            return [
+                f"This statement of {role} (calls: {calls:,}) may fail from now on: {' '.join(query.split())}"
+                for role, calls, query in cursor.fetchall()
+            ]
+    return []
+
+
+def _database(workers: Sequence[str]) -> list[str]:
+    return [
+        f"The server gets the roles beside_fencewatch and {len(ROLES)} named fencewatch_*, unless it has them.",
+        "The database gets the schema fencewatch with Fencewatch's tables, and fencewatch_original for an undo.",
+        (
+            f"The workers ({', '.join(workers)}) become members of fencewatch_worker: they may read, insert and"
+            " update the rows of all tenants. Their passwords, settings and other tables stay as they are."
+        ),
+        (
+            "PUBLIC loses TEMPORARY and CREATE on the database, CREATE on the schema public, DO blocks and new PL/pgSQL"
+            " functions, advisory locks, pg_notify, large objects, and a few more functions with which one role can"
+            " stop all others. Every role that exists now keeps them, and CONNECT stays. A later role needs:"
+            " GRANT beside_fencewatch TO its_name;"
+        ),
+    ]
+
+
+def _table(cursor: Any, *, rows: int) -> list[str]:
+    names = inspection.columns(cursor)
+    added = inspection.added_columns()
+    own = [name for name in names if name not in inspection.COLUMNS]
+    renamed = [inspection.hidden(name) for name in own if inspection.hidden(name) != name]
+    indexes = [name for name in inspection.names_of_ours("index") if name.endswith(" on work_item")]
+    cursor.execute(
+        "SELECT pg_size_pretty(size), pg_size_pretty(size + %s::bigint)"
+        "  FROM pg_total_relation_size('public.work_item') size",
+        [rows * ADDED_BYTES_A_ROW + OWN_BYTES],
+    )
+    size, needed = cursor.fetchone()
+    return [
+        (
+            "It moves to the schema fencewatch. A view keeps its name, its columns and their defaults, so your"
+            " statements still find it."
+        ),
+        f"It gets {len(added)} columns that the view does not show: {', '.join(added)}.",
+        *([f"Your own columns stay, and your programs write them as before: {', '.join(own)}."] if own else []),
+        *([f"Outside the view, also in error messages, these get new names: {', '.join(renamed)}."] if renamed else []),
+        (
+            f"It gets {len(indexes) - 1} indexes, {len(inspection.our_constraints()) - 1} constraints,"
+            " fillfactor 70, more frequent autovacuum, row security, and triggers that check each write"
+            " and record its history."
+        ),
+        f"It takes {size} of disk. The adoption needs about {needed} more, and writes at least as much WAL.",
+        "It is locked a few times for a moment. A statement waits a second at most, or five among long transactions.",
+    ]
+
+
+def section(title: str, lines: Iterable[str]) -> str:
+    """A heading with its list."""
+    wrapped = (
+        textwrap.fill(line, 116, initial_indent="  - ", subsequent_indent="    ", break_on_hyphens=False)
+        for line in lines
+    )
+    return "\n".join([f"{title}:", *wrapped, ""])

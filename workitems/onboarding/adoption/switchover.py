@@ -1,0 +1,116 @@
+"""The flip: one short transaction that locks the table. After it, the database enforces the rules of the protocol."""
+
+import json
+from collections.abc import Sequence
+from typing import Any
+
+from fencewatch.workitems.db.audit_context import audit_context
+from fencewatch.workitems.db.guards import install
+from fencewatch.workitems.migrating import backfill
+from fencewatch.workitems.migrating.tables import execute
+from fencewatch.workitems.onboarding.adoption.inspection import columns, quoted
+from fencewatch.workitems.onboarding.adoption.locks import Say, patiently
+from fencewatch.workitems.onboarding.adoption.rows import UNFILLED
+from fencewatch.workitems.onboarding.adoption.steps import UNNUMBERED, finish_rows, hide
+
+
+class _NotYet(Exception):
+    """A row of a new tenant was written just before the table was locked."""
+
+
+def flip(*, using: str, say: Say, workers: tuple[str, ...], others: tuple[str, ...]) -> None:
+    """Give the table its identity column, guard, policies and rights.
+
+    The old workers and the `others`, which may read the table, lose their rights on it. They get back what they need
+    for the view.
+    """
+
+    def step(cursor: Any) -> None:
+        cursor.execute(f"UPDATE fencewatch.work_item SET state = state WHERE {UNFILLED}")
+        cursor.execute(f"SELECT 1 FROM fencewatch.work_item WHERE {UNFILLED} LIMIT 1")
+        if cursor.fetchone():
+            raise _NotYet
+        _make_identity(cursor)
+        backfill.drop_triggers(cursor)
+        install.install_on_work_table(cursor)
+        for role in (*workers, *others):
+            whom = "PUBLIC" if role == "PUBLIC" else quoted(role)
+            cursor.execute(f"REVOKE ALL ON fencewatch.work_item FROM {whom} CASCADE")
+        _raise_ceiling(cursor, using=using)
+        # The old programs may read finished rows, and the archive has no place for columns of their own.
+        with audit_context(reason="adoption: finished rows stay where the table's programs read them", using=using):
+            cursor.execute("SELECT fencewatch.set_retention('work_table', '', '', NULL, '')")
+        with audit_context(reason="adoption: the table's workers see the tenants that they saw", using=using):
+            for worker in workers:
+                cursor.execute("SELECT fencewatch.allow_worker(%s, NULL)", [worker])
+        with audit_context(using=using):
+            cursor.execute(
+                "SELECT fencewatch.enter('adopt_again', 'applied')"
+                " WHERE EXISTS (SELECT FROM fencewatch.audit_entry WHERE verb = 'adopt_undo')"
+            )
+        cursor.execute("UPDATE fencewatch.adoption SET flipped_at = clock_timestamp()")
+        cursor.execute("SELECT fencewatch.keep_rights()")
+
+    while True:
+        try:
+            patiently(step, using=using, say=say, before=install.install_while_written)
+        except _NotYet:
+            finish_rows(using=using, say=say)
+        else:
+            return
+
+
+def catch_up(*, workers: Sequence[str], using: str = "owner", say: Say) -> None:
+    """Give an adopted table's rights to later workers and readers, and show later columns in its view."""
+
+    def step(cursor: Any) -> None:
+        cursor.execute(
+            "SELECT w FROM unnest(%s::text[]) w, fencewatch.adoption a WHERE w <> ALL (a.workers)", [list(workers)]
+        )
+        for (worker,) in cursor.fetchall():
+            with audit_context(reason="adoption: one more of the table's workers", using=using):
+                cursor.execute("SELECT fencewatch.allow_worker(%s, NULL)", [worker])
+            cursor.execute("UPDATE fencewatch.adoption SET workers = workers || %s::name", [worker])
+        cursor.execute("SELECT fencewatch.own_columns(), pg_get_viewdef('public.work_item')")
+        own, query = cursor.fetchone()
+        shown = columns(cursor)
+        if new := [name for name in own if name not in shown and name.removeprefix("own_") not in shown]:
+            listed, _, table = query.rpartition("FROM")
+            listed += "".join(f", {quoted(name)} " for name in new)
+            execute(
+                cursor, f"CREATE OR REPLACE VIEW public.work_item WITH (security_invoker = true) AS {listed}FROM{table}"
+            )
+            hide(cursor, new)
+            say(f"new columns of the view: {', '.join(new)}")
+        cursor.execute("SELECT fencewatch.keep_rights()")
+
+    patiently(step, using=using, say=say, table="public.work_item")  # this locks the view first, and then its table
+
+
+def _make_identity(cursor: Any) -> None:
+    """Let item_id number new rows by itself, in place of the adoption's trigger."""
+    cursor.execute("SELECT nextval('fencewatch.adopting_item')")
+    (next_item,) = cursor.fetchone()
+    # The validated constraint UNNUMBERED proves this, so PostgreSQL does not read the rows.
+    cursor.execute("ALTER TABLE fencewatch.work_item ALTER COLUMN item_id SET NOT NULL")
+    cursor.execute(f"ALTER TABLE fencewatch.work_item DROP CONSTRAINT {UNNUMBERED}")
+    cursor.execute(
+        "ALTER TABLE fencewatch.work_item"
+        f" ALTER COLUMN item_id ADD GENERATED ALWAYS AS IDENTITY (START WITH {next_item})"
+    )
+    cursor.execute("DROP FUNCTION fencewatch.adopting() CASCADE")  # also drops its trigger
+    cursor.execute("DROP SEQUENCE fencewatch.adopting_item")
+
+
+def _raise_ceiling(cursor: Any, *, using: str) -> None:
+    """Let the old producers grant as many attempts as before."""
+    cursor.execute("SELECT most_attempts FROM fencewatch.adoption")
+    (most,) = cursor.fetchone()
+    cursor.execute("SELECT max_attempts FROM fencewatch.job_type WHERE name = 'legacy'")
+    (allowed,) = cursor.fetchone()
+    if most > allowed:
+        with audit_context(reason="adoption: the attempts that the table's producers grant", using=using):
+            cursor.execute(
+                "SELECT fencewatch.put_job_type(%s::jsonb)",
+                [json.dumps({"name": "legacy", "max_attempts": most, "attempts_ceiling": most})],
+            )

@@ -1,0 +1,293 @@
+"""`fencewatch adopt --undo`: the table goes back to its owner, while its workers go on (docs/migrate/adopted-table.md).
+
+Rows come back from the archive. One short transaction then checks the rows again, takes off the rules, columns, indexes
+and constraints, and moves the table to its old place. An empty table takes its place in our schema. At last an
+administrator gives the table to its owner. The catalog shows how far this has come, so it can be stopped and run again.
+"""
+
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Any
+
+import psycopg
+from django.db import IntegrityError, connections, transaction
+
+from fencewatch.workitems.db.audit_context import audit_context
+from fencewatch.workitems.db.guards import formats, install, placeholder, versions
+from fencewatch.workitems.db.guards import locks as waiting
+from fencewatch.workitems.migrating.tables import create_index, execute
+from fencewatch.workitems.onboarding.adoption import (
+    hand_over,
+    locks,
+    undo_checks,
+    undo_grants,
+    undo_placeholder,
+    undo_table,
+)
+from fencewatch.workitems.onboarding.adoption import original as records
+from fencewatch.workitems.onboarding.adoption.inspection import CannotAdopt, quoted
+from fencewatch.workitems.onboarding.adoption.locks import Say, one_at_a_time, patiently
+from fencewatch.workitems.onboarding.adoption.original import OUR_OWNER, Original
+from fencewatch.workitems.onboarding.adoption.undo_plan import plan
+
+LONG_QUEUE = 20_000  # rows; reading more than these under the lock would take too long
+LEFT = "undoing_left"
+NOT_ADOPTED = "The work table of this database was not adopted: there is nothing to undo."
+_UNDONE = "The adoption is undone: public.work_item belongs to {} again."
+_RIGHTS_STAY = "Only an administrator can give PUBLIC its rights again, and end the memberships of your workers."
+_ONLY_BACK = (
+    "The table is back, and its programs go on. Only an administrator can restore its owner and the rights in the"
+    " database."
+)
+
+_PLACE = "SELECT current_database()::text, pg_postmaster_start_time()"
+_STAGE = f"""
+SELECT c.relkind = 'v', pg_get_userbyid(c.relowner) = '{OUR_OWNER}', clock_timestamp(),
+       to_regclass('fencewatch.work_item') IS NULL OR {placeholder.IS_THERE},
+       EXISTS (SELECT FROM pg_namespace n, aclexplode(n.nspacl) a
+                WHERE n.oid = c.relnamespace AND a.grantee = '{OUR_OWNER}'::regrole)
+  FROM pg_class c
+ WHERE c.oid = to_regclass('public.work_item')
+"""
+
+
+@dataclass(frozen=True, kw_only=True)
+class Found:
+    """The state of an adoption that can be undone."""
+
+    original: Original
+    at: datetime
+    is_ours: bool  # False: only the script of the roles has run
+    is_moved: bool  # the table is in our schema, behind its view
+    is_guarded: bool
+    keeps_log: bool  # False: the rules were never installed, so there is no audit log
+
+
+def undo(
+    *,
+    administrator: psycopg.Connection[Any] | None = None,
+    dry_run: bool = False,
+    using: str = "owner",
+    say: Say = print,
+) -> None:
+    """Give the table back, or go on with an undo that was stopped. `say` gets the plan, the progress and the result.
+
+    Without an `administrator`, the last lines are the statements that an administrator has to run.
+    Raises CannotAdopt with the reasons. Then the table is as it was, or everything done is kept for the next run.
+    """
+    with ExitStack() as stack:
+        if not dry_run:
+            stack.enter_context(one_at_a_time(using=using, say=say))
+        with _reading(using) as cursor:
+            found = _look(cursor, using=using)
+            if found is None:
+                say("The adoption is undone already: nothing is changed.")
+                return
+            if administrator is not None:
+                _require_able(administrator, cursor, found)
+            _refuse(cursor, found)
+            say(plan(cursor, found.original, is_moved=found.is_moved, keeps_log=found.keeps_log))
+        if dry_run:
+            say("Nothing was changed. To give the table back, run this command without --dry-run.")
+            return
+        _give_back(found, using=using, say=say)
+        is_ours = found.is_ours and (administrator is not None or not _return_to_owner(found, using=using, say=say))
+        with _reading(using) as cursor:
+            of_table = undo_grants.of_table(cursor, found.original) if is_ours else []
+            of_table += ["DROP SCHEMA fencewatch_original CASCADE"] if records.is_recorded(cursor) else []
+            of_database, _ = undo_grants.of_database(cursor, found.original, keeps_log=found.keeps_log)
+        if administrator is None:
+            say(
+                (_ONLY_BACK if is_ours else f"{_UNDONE.format(found.original['owner'])} {_RIGHTS_STAY}")
+                + " Run this command again with --admin-url, or let a DBA run this in the database:\n\n"
+                + ";\n".join(["BEGIN", "SET LOCAL lock_timeout = '1s'", *of_table, *of_database, "COMMIT;"])
+            )
+        else:
+            _hand_back(administrator, found, of_table=of_table, of_database=of_database, say=say)
+
+
+@contextmanager
+def _reading(using: str) -> Iterator[Any]:
+    """A cursor for the catalog. Without a search path, its expressions name their schemas as those of the record do."""
+    with transaction.atomic(using=using), connections[using].cursor() as cursor:
+        cursor.execute("SET LOCAL search_path = pg_catalog")
+        yield cursor
+
+
+def _look(cursor: Any, *, using: str) -> Found | None:
+    """None: there is nothing left to undo. Raises CannotAdopt if there never was anything, or this version cannot."""
+    if wrong_format := formats.why_not_migrate(cursor):
+        raise CannotAdopt(wrong_format)
+    cursor.execute(_STAGE)
+    if (stage := cursor.fetchone()) is None:
+        raise CannotAdopt(NOT_ADOPTED)
+    is_moved, is_ours, at, is_away, has_roles = stage
+    if not is_ours and not has_roles and placeholder.is_there(cursor):
+        return None
+    if is_moved == is_away or not (is_ours or (is_away and has_roles)):
+        raise CannotAdopt(NOT_ADOPTED)
+    if versions.is_newer(using=using):
+        raise CannotAdopt("A newer version has upgraded this database: undo the adoption with that version.")
+    is_guarded = is_moved and not install.awaits_adoption(cursor)
+    if is_guarded and not install.is_current(using=using):
+        raise CannotAdopt("The database belongs to another version: run `fencewatch migrate`, then this command again.")
+    return Found(
+        original=records.read(cursor, table=undo_table.TABLE if is_moved else "public.work_item"),
+        at=at,
+        is_ours=is_ours,
+        is_moved=is_moved,
+        is_guarded=is_guarded,
+        keeps_log=undo_placeholder.had_rules(cursor),
+    )
+
+
+def _refuse(cursor: Any, found: Found) -> None:
+    reasons = undo_checks.dependents(cursor, found.original) if found.is_moved else []
+    if found.is_guarded:
+        reasons += undo_checks.under_the_guard(cursor, since=found.at)
+    if reasons:
+        raise CannotAdopt("\n".join(["The adoption cannot be undone now, and the table stays adopted.", *reasons]))
+
+
+def _roles(found: Found) -> list[str]:
+    """The roles in whose names an administrator has to act."""
+    return sorted({found.original["owner"], *(grant["grantor"] for grant in found.original["grants"])})
+
+
+def _require_able(administrator: psycopg.Connection[Any], cursor: Any, found: Found) -> None:
+    """Raises CannotAdopt if this administrator could not finish the undo."""
+    cursor.execute(_PLACE)
+    if administrator.execute(_PLACE).fetchone() != (here := cursor.fetchone()):
+        raise CannotAdopt(f"--admin-url leads to another database than fencewatch.env, which names {here[0]}.")
+    with hand_over.with_rights_of_owners(administrator, keep=False, also=_roles(found)):
+        pass
+
+
+def _give_back(found: Found, *, using: str, say: Say) -> None:
+    """All that the owner of our schema can do."""
+    if found.is_moved:
+        _move_out(found, using=using, say=say)
+    elif found.is_ours:
+        with _reading(using) as cursor:
+            records.save(cursor, found.original)
+            execute(cursor, ";\n".join(undo_grants.for_now(cursor, found.original)))
+    with _reading(using) as cursor:
+        if names := undo_table.to_validate(cursor, found.original):  # as in steps.py, they become valid under a lock
+            validations = ", ".join(f"VALIDATE CONSTRAINT {quoted(name)}" for name in names)
+            execute(cursor, f"ALTER TABLE public.work_item {validations}")
+            patiently(lambda cursor: None, using=using, say=say, table="public.work_item")
+    if found.keeps_log:
+        undo_placeholder.put_in_place(using=using)
+    else:
+        with connections[using].cursor() as cursor:
+            cursor.execute("DROP SCHEMA IF EXISTS fencewatch CASCADE")
+            cursor.execute("ALTER DEFAULT PRIVILEGES GRANT EXECUTE ON FUNCTIONS TO PUBLIC")  # as before migration 0001
+
+
+def _return_to_owner(found: Found, *, using: str, say: Say) -> bool:
+    """Change the owner by the function that a superuser's adoption has left. False: that takes an administrator."""
+    answers: list[bool] = []
+
+    def step(cursor: Any) -> None:
+        answers[:] = cursor.connection.execute("SELECT fencewatch_original.give_back()").fetchone()
+
+    with _reading(using) as cursor:
+        cursor.execute("SELECT to_regprocedure('fencewatch_original.give_back()') IS NOT NULL")
+        is_possible = cursor.fetchone()[0] and _roles(found) == [found.original["owner"]]  # no other role had granted
+    if is_possible:
+        patiently(step, using=using, say=say, table="public.work_item")
+    return any(answers)
+
+
+def _move_out(found: Found, *, using: str, say: Say) -> None:
+    def step(cursor: Any) -> None:
+        cursor.execute("SET LOCAL search_path = pg_catalog")
+        cursor.execute(f"SET LOCAL lock_timeout = {locks.LOCK_MILLISECONDS}")  # for our other tables
+        _refuse(cursor, found)
+        if found.is_guarded:
+            undo_table.bring_back(cursor, most=None)
+            with audit_context(reason="the table goes back to its owner", using=using):
+                cursor.execute(
+                    "SELECT fencewatch.enter('adopt_undo', 'applied', why => fencewatch.reason_given(),"
+                    " of_subject => jsonb_build_object('of', 'public.work_item', 'owner', %s::text))",
+                    [found.original["owner"]],
+                )
+        records.save(cursor, found.original)
+        undo_table.give_back(cursor, found.original)
+        execute(cursor, ";\n".join(undo_grants.for_now(cursor, found.original)))
+        cursor.execute("SELECT to_regclass('fencewatch.adoption') IS NOT NULL")
+        if cursor.fetchone()[0]:
+            cursor.execute("DELETE FROM fencewatch.adoption")
+
+    try:
+        if found.is_guarded:
+            undo_table.empty_archive(using=using, say=say)
+            _index_suspects(found, using=using)
+        # The lock of the view takes that of the table too, in the order of the workers' statements.
+        patiently(step, using=using, say=say, table="public.work_item")
+    except IntegrityError as error:
+        _drop_index(using=using)
+        raise CannotAdopt(
+            "A constraint of your own refuses rows that come back from the archive, and the table stays adopted:"
+            f" {str(error).splitlines()[0]}. Drop it on fencewatch.work_item, and run this command again."
+        ) from None
+    except CannotAdopt:
+        _drop_index(using=using)
+        raise
+
+
+def _index_suspects(found: Found, *, using: str) -> None:
+    """If many rows are open, let the check under the lock read only those that could be kept back."""
+    _drop_index(using=using)
+    with connections[using].cursor() as cursor:
+        cursor.execute(
+            "SELECT FROM fencewatch.work_item WHERE state = 'queued' OR state = 'claimed' AND attempts > 0"
+            " OFFSET %s LIMIT 1",
+            [LONG_QUEUE],
+        )
+        if cursor.rowcount:
+            condition = undo_checks.suspects(cursor, since=found.at)
+            create_index(LEFT, f"CREATE INDEX {LEFT} ON fencewatch.work_item (state) WHERE {condition}", using=using)
+
+
+def _drop_index(*, using: str) -> None:
+    with waiting.timeout("0", using=using), connections[using].cursor() as cursor:
+        cursor.execute(f"DROP INDEX CONCURRENTLY IF EXISTS fencewatch.{LEFT}")
+
+
+def _hand_back(
+    connection: psycopg.Connection[Any], found: Found, *, of_table: list[str], of_database: list[str], say: Say
+) -> None:
+    """The administrator's part, in one transaction. A right of the database that it cannot change is only named."""
+    started = time.monotonic()
+    while True:
+        left = []
+        try:
+            with hand_over.with_rights_of_owners(connection, keep=True, also=_roles(found)):
+                connection.execute(
+                    f"SET LOCAL lock_timeout = {locks.milliseconds_after(time.monotonic() - started)}".encode()
+                )
+                for statement in of_table:
+                    connection.execute(statement.encode())
+                for statement in of_database:
+                    try:
+                        with connection.transaction():
+                            connection.execute(statement.encode())
+                    except (psycopg.errors.InsufficientPrivilege, psycopg.errors.DependentObjectsStillExist):
+                        left.append(f"{statement};")
+            break
+        except waiting.LOCK_ERRORS:
+            if time.monotonic() - started > locks.PATIENCE_SECONDS:
+                raise locks.never_free(locks.holders_seen_by(connection.cursor())) from None
+            time.sleep(0.5)
+        except psycopg.Error as error:
+            raise CannotAdopt(
+                f"The table is back, and its programs go on, but it still belongs to {OUR_OWNER}. PostgreSQL refused:"
+                f" {error.diag.message_primary or error}. Run this command again with a superuser in --admin-url."
+            ) from None
+    say(_UNDONE.format(found.original["owner"]))
+    if left:
+        say("\n".join(["PostgreSQL refused these statements. A superuser can run them:", *left]))

@@ -1,0 +1,134 @@
+"""The statements that give the table its owner and its rights again, and the database the rights that it had."""
+
+import re
+from itertools import groupby
+from typing import Any
+
+from fencewatch.workitems.db.guards import backup
+from fencewatch.workitems.onboarding.adoption.inspection import CannotAdopt, quoted
+from fencewatch.workitems.onboarding.adoption.original import OUR_OWNER, Grant, Original, definition
+
+# What db/guards/roles.sql has taken from PUBLIC: beside_fencewatch got each such right.
+_TAKEN = """
+SELECT format('%s ON %s', a.privilege_type, o.what), o.what ~ '^(FUNCTION|LANGUAGE)'
+  FROM (SELECT format('FUNCTION %s', oid::regprocedure), proacl FROM pg_proc
+         WHERE pronamespace = 'pg_catalog'::regnamespace
+        UNION ALL SELECT 'LANGUAGE plpgsql', lanacl FROM pg_language WHERE lanname = 'plpgsql'
+        UNION ALL SELECT format('DATABASE %I', datname), datacl FROM pg_database WHERE datname = current_database()
+        UNION ALL SELECT 'SCHEMA public', nspacl FROM pg_namespace WHERE nspname = 'public') AS o (what, acl),
+       aclexplode(o.acl) a
+ WHERE a.grantee = to_regrole('beside_fencewatch')
+   AND (o.what ~ '^(FUNCTION|LANGUAGE)' OR a.privilege_type IN ('TEMPORARY', 'CREATE'))
+ ORDER BY 1
+"""
+# The other databases in which a role has a right or owns something.
+_ELSEWHERE = """
+SELECT DISTINCT d.datname
+  FROM pg_shdepend s
+  JOIN pg_database d ON d.oid = CASE WHEN s.classid = 'pg_database'::regclass THEN s.objid ELSE s.dbid END
+ WHERE s.refclassid = 'pg_authid'::regclass AND s.refobjid = (SELECT oid FROM pg_roles WHERE rolname = %s)
+   AND d.datname <> current_database()
+"""
+_SIGNING_IN = ", ".join(
+    f"fencewatch_{role}" for role in ("migrator", "web", "accounts", "worker", "reconciler", "keeper", "intake")
+)
+
+
+def for_now(cursor: Any, original: Original) -> list[str]:
+    """While the table is still ours: each role gets the rights that it had, and the former owner those of an owner."""
+    live = definition(cursor, "public.work_item")["grants"]
+    return _revoked([grant for grant in live if grant["role"] not in (OUR_OWNER, backup.ROLE)]) + [
+        statement for _, statement in _granted(original["grants"])
+    ]
+
+
+def of_table(cursor: Any, original: Original) -> list[str]:
+    """For an administrator, in one transaction: the owner, and each right by the role that had granted it."""
+    owner = quoted(original["owner"])
+    statements = [f"ALTER TABLE public.work_item OWNER TO {owner}"]
+    cursor.execute("SELECT has_schema_privilege(%s, 'public', 'CREATE')", [original["owner"]])
+    if not cursor.fetchone()[0]:  # only a superuser can give it the table without this right
+        statements = [f"GRANT CREATE ON SCHEMA public TO {owner}", *statements]
+        statements.append(f"REVOKE CREATE ON SCHEMA public FROM {owner}")
+    statements += _revoked(
+        [*original["grants"], *(grant | {"role": original["owner"]} for grant in original["grants"])]
+    )
+    for grantor, statement in _granted(original["grants"]):
+        is_owner = grantor == original["owner"]
+        statements += [statement] if is_owner else [f"SET LOCAL ROLE {quoted(grantor)}", statement, "RESET ROLE"]
+    return statements
+
+
+def _on(relation: str) -> str:
+    return "public.work_item" if relation == "work_item" else f"SEQUENCE public.{quoted(relation)}"
+
+
+def _whom(role: str | None) -> str:
+    return "PUBLIC" if role is None else quoted(role)
+
+
+def _revoked(grants: list[Grant]) -> list[str]:
+    roles: dict[str, set[str]] = {}
+    for grant in grants:
+        roles.setdefault(grant["relation"], set()).add(_whom(grant["role"]))
+    return [f"REVOKE ALL ON {_on(name)} FROM {', '.join(sorted(whom))} CASCADE" for name, whom in roles.items()]
+
+
+def _granted(grants: list[Grant]) -> list[tuple[str, str]]:
+    """Each grantor with its GRANT, in the order of the former lists."""
+    made = []
+    for (relation, column, role, grantor, is_grantable), alike in groupby(
+        grants, lambda g: (g["relation"], g["column"], g["role"], g["grantor"], g["is_grantable"])
+    ):
+        names = [grant["privilege"] for grant in alike]
+        if not all(re.fullmatch("[A-Z]+", name) for name in names):  # an administrator runs this text
+            raise CannotAdopt("The record in fencewatch_original names a right that PostgreSQL does not have.")
+        rights = ", ".join(name if column is None else f"{name} ({quoted(column)})" for name in names)
+        option = " WITH GRANT OPTION" if is_grantable else ""
+        made.append((grantor, f"GRANT {rights} ON {_on(relation)} TO {_whom(role)}{option}"))
+    return made
+
+
+def of_database(cursor: Any, original: Original, *, keeps_log: bool) -> tuple[list[str], list[str]]:
+    """For an administrator, after the table: the statements, and a sentence for each membership that stays."""
+    cursor.execute(
+        "SELECT quote_ident(current_database()), ARRAY(SELECT rolname FROM pg_roles)::text[],"
+        " has_database_privilege('public', current_database(), 'CONNECT'),"
+        " has_schema_privilege('public', 'public', 'USAGE')"
+    )
+    database, roles, is_open, schema_is_open = cursor.fetchone()
+    statements, stays = [], []
+    for right, is_of_server in cursor.connection.execute(_TAKEN).fetchall():
+        ours = f", {OUR_OWNER}, fencewatch_actions" if is_of_server else ""
+        statements.append(f"GRANT {right} TO PUBLIC; REVOKE {right} FROM beside_fencewatch{ours}")
+    of_fencewatch = _elsewhere(cursor, OUR_OWNER)
+    for worker in (name for name in original["workers"] if name in roles):
+        if worker not in original["temporary_users"]:
+            statements.append(f"REVOKE TEMPORARY ON DATABASE {database} FROM {quoted(worker)}")
+        if worker not in original["schema_users"]:
+            statements.append(f"REVOKE USAGE ON SCHEMA public FROM {quoted(worker)}")
+        if worker in original["members"] or _elsewhere(cursor, worker) & of_fencewatch:
+            stays.append(f"{worker} stays a member of fencewatch_worker: another database may need that.")
+            continue
+        cursor.execute(
+            "SELECT pg_get_userbyid(grantor) FROM pg_auth_members WHERE roleid = 'fencewatch_worker'::regrole"
+            " AND inherit_option AND member = (SELECT oid FROM pg_roles WHERE rolname = %s)",
+            [worker],
+        )
+        revoke = f"REVOKE fencewatch_worker FROM {quoted(worker)} GRANTED BY"
+        statements += [f"{revoke} {quoted(grantor)}" for (grantor,) in cursor.fetchall()]
+    if _elsewhere(cursor, "beside_fencewatch"):
+        stays.append("The role beside_fencewatch keeps its members: another database needs it.")
+    elif "beside_fencewatch" in roles:
+        statements.append("DROP ROLE beside_fencewatch")
+    statements.append(f"REVOKE ALL ON SCHEMA public FROM {OUR_OWNER}, fencewatch_worker, fencewatch_reconciler")
+    if schema_is_open or not keeps_log:  # otherwise people whose accounts are in a table there could not sign in
+        statements.append("REVOKE ALL ON SCHEMA public FROM fencewatch_accounts")
+    if not keeps_log:
+        statements.append(f"REVOKE ALL ON DATABASE {database} FROM {OUR_OWNER}{'' if is_open else f', {_SIGNING_IN}'}")
+    return statements, stays
+
+
+def _elsewhere(cursor: Any, role: str) -> set[str]:
+    cursor.execute(_ELSEWHERE, [role])
+    return {name for (name,) in cursor.fetchall()}

@@ -1,0 +1,161 @@
+"""The payload check of a foreign job type: it reads the declared source, and compares hash and schema."""
+
+import base64
+import hashlib
+import json
+import re
+from collections.abc import Mapping
+from dataclasses import asdict, dataclass
+from typing import Any, Self
+
+from referencing import Registry
+from referencing.exceptions import Unresolvable
+from referencing.jsonschema import DRAFT202012
+
+from fencewatch.workitems.jobs.definition import JsonSchema
+from fencewatch.workitems.jobs.payloads import LIMIT_BYTES, Unparseable, faults, parse
+from fencewatch.workitems.jobs.payloads.json_errors import place_of
+from fencewatch.workitems.jobs.payloads.schemas import faults_of_schema, keywords
+from fencewatch.workitems.jobs.payloads.structure import encoding_of, region_of, structure
+from fencewatch.workitems.onboarding.foreign.sources import Bucket, NoAnswer, Query, TooLarge, Url, source_in
+from fencewatch.workitems.onboarding.foreign.templates import NotSent
+from fencewatch.workitems.onboarding.foreign.toml_file import BadFile, Table, read_text
+from fencewatch.workitems.states import QuarantineReason
+from fencewatch.workitems.worker.payload_checker import Checked, TakenCheck
+
+HASHES = ("sha256", "sha512", "sha384", "sha224", "sha1", "md5", "sha3_256", "sha3_512", "blake2b", "blake2s")
+_KEYS = (
+    *("url", "headers", "database", "query", "bucket", "endpoint", "timeout"),
+    *("strip_prefix", "hash", "schema", "max_bytes"),
+)
+_DRAFT = re.compile(r"https?://json-schema\.org/(draft-0[67]|draft/2019-09|draft/2020-12)/schema#?")
+# Draft 2020-12 ignores these without a word.
+_OLD_KEYWORDS = {"dependencies": "dependentRequired", "$recursiveRef": "$ref"}
+
+
+@dataclass(frozen=True, kw_only=True)
+class Payloads:
+    """The table `payloads` of a job type. Without a schema, a payload need not be JSON."""
+
+    source: Url | Query | Bucket
+    strip_prefix: str
+    algorithm: str
+    schema: JsonSchema | None
+    max_bytes: int
+
+    @classmethod
+    def read(cls, table: Table) -> Self:
+        """Raises: BadFile."""
+        table.only(_KEYS, hints={"hash_format": "Bytes, hex digits and base64 in payload_hash are all recognised."})
+        kinds = ("url", "query", "bucket")
+        source = source_in(table, kinds, ("tenant_id", "operation_id", "payload_ref"))
+        if not source.placeholders & {"payload_ref", "operation_id"}:
+            wanted = ":payload_ref or :operation_id" if "query" in table else "{payload_ref} or {operation_id}"
+            table.refuse(next(kind for kind in kinds if kind in table), f"must have {wanted}.")
+        return cls(
+            source=source,
+            strip_prefix=table.text("strip_prefix"),
+            algorithm=table.choice("hash", HASHES),
+            schema=_schema(table) if "schema" in table else None,
+            max_bytes=table.number("max_bytes", LIMIT_BYTES, most=16 * LIMIT_BYTES),
+        )
+
+    def check(self, taken: TakenCheck) -> Checked:
+        """Read a payload and judge it. The result holds no value of it."""
+        reference = taken.payload_ref.removeprefix(self.strip_prefix)
+        identifiers = {"tenant_id": taken.tenant_id, "operation_id": taken.operation_id, "payload_ref": reference}
+        too_large = {"not_read": f"it is larger than {self.max_bytes:,} bytes"}
+        try:
+            body = self.source.payload(identifiers, limit=self.max_bytes)
+        except TooLarge:
+            return Checked(reason=QuarantineReason.UNPARSEABLE, findings=too_large)
+        except NotSent as error:
+            return Checked(reason=QuarantineReason.PAYLOAD_MISSING, findings={"not_read": str(error)})
+        except NoAnswer as error:
+            return Checked.unanswered(str(error))
+        if body is None:
+            return Checked(reason=QuarantineReason.PAYLOAD_MISSING, findings={})
+        if len(body) > self.max_bytes:
+            return Checked(reason=QuarantineReason.UNPARSEABLE, findings=too_large)
+        reason, findings = self._content(body)
+        found = _written_like(taken.payload_hash, hashlib.new(self.algorithm, body, usedforsecurity=False).digest())
+        return Checked(
+            reason=reason if found == taken.payload_hash else QuarantineReason.HASH_MISMATCH,
+            hash_found=found,
+            size=len(body),
+            findings={"encoding": encoding_of(body), **findings},
+        )
+
+    def _content(self, body: bytes) -> tuple[QuarantineReason | None, Mapping[str, Any]]:
+        try:
+            value = parse(body)
+        except Unparseable as refused:
+            if self.schema is None:
+                return None, {}
+            place = place_of(body, refused)
+            where = {"region": region_of(refused.offset, len(body)), **(asdict(place) if place else {})}
+            return QuarantineReason.UNPARSEABLE, {"rule": refused.rule, **where}
+        broken = [asdict(fault) for fault in faults(value, self.schema)] if self.schema else []
+        findings = {"structure": structure(value, _with_required(self.schema or {}))}
+        return (QuarantineReason.SCHEMA_INVALID, {**findings, "faults": broken}) if broken else (None, findings)
+
+
+def _with_required(schema: JsonSchema) -> JsonSchema:
+    """A schema for the preview, in which keys that are only required count as declared too."""
+    lists = [names for keyword, names in keywords(schema) if keyword == "required" and isinstance(names, list)]
+    return {"allOf": [schema], "properties": {str(name): True for names in lists for name in names}}
+
+
+def _written_like(stored: bytes, digest: bytes) -> bytes:
+    """A digest in the form of the stored one: as it is, or as text in hex digits or base64."""
+    hexadecimal = digest.hex().encode()
+    forms = (digest, hexadecimal, hexadecimal.upper(), base64.b64encode(digest))
+    return stored if stored in forms else next((form for form in forms if len(form) == len(stored)), digest)
+
+
+def _schema(table: Table) -> JsonSchema:
+    """The schema that is given as a table, as JSON text, or by the name of a file beside this one."""
+    given = table.values["schema"]
+    try:
+        if not isinstance(given, str):
+            given = json.dumps(given)
+        elif not given.lstrip().startswith("{"):
+            if "://" in given:
+                table.refuse("schema", "is a URL, and nothing is fetched. Save the schema as a file.")
+            given = _text_of_file(table)
+        schema = json.loads(given)
+        json.dumps(schema, allow_nan=False, ensure_ascii=False).encode()
+        if not isinstance(schema, dict):
+            table.refuse("schema", "must be a JSON object, or the name of a file that holds one.")
+        fault = next(faults_of_schema(schema), None) or _unchecked_part(schema)
+    except json.JSONDecodeError as error:
+        table.refuse("schema", f"is not valid JSON at line {error.lineno}, column {error.colno} of the schema.")
+    except (TypeError, ValueError, RecursionError):
+        table.refuse("schema", "is too deep, or has a value that JSON does not have, such as a date.")
+    if fault:
+        table.refuse("schema", fault)
+    return {name: rule for name, rule in schema.items() if name != "$schema"}
+
+
+def _text_of_file(table: Table) -> str:
+    path = table.path.parent / table.text("schema", most=1_000)
+    try:
+        return read_text(path)
+    except BadFile as error:
+        table.refuse("schema", f"is not usable: {error}")
+
+
+def _unchecked_part(schema: dict[str, Any]) -> str | None:
+    resolver = Registry().resolver_with_root(DRAFT202012.create_resource(schema))
+    for old, new in _OLD_KEYWORDS.items():
+        if old in schema:
+            return f"has {old}, which draft 2020-12 does not check; use {new}."
+    for keyword, value in keywords(schema):
+        if keyword == "$schema" and isinstance(value, str) and not _DRAFT.fullmatch(value):
+            return "names an unknown $schema. It is read as draft 2020-12."
+        if keyword in ("$ref", "$dynamicRef") and isinstance(value, str):
+            try:
+                resolver.lookup(value)
+            except Unresolvable:
+                return f"has a {keyword} that leads to no part of it."
+    return None

@@ -1,0 +1,180 @@
+"""Runner: it carries out the reconcile runs and payload checks of the job types in a file.
+
+One thread talks to Fencewatch's database. Each question to another system has a thread of its own, and each job type
+has its own number of them, so that a slow system holds up no other. Several runners may work at once.
+"""
+
+import logging
+import time
+from collections import Counter
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from functools import partial
+from queue import Empty, SimpleQueue
+from threading import Event, Thread
+
+from django.db import connections
+
+from fencewatch.workitems.conf import options
+from fencewatch.workitems.jobs.reconcile import Answer, cannot_tell
+from fencewatch.workitems.onboarding.foreign.job_types import Declared, fingerprints
+from fencewatch.workitems.onboarding.foreign.lookup import PAUSE
+from fencewatch.workitems.worker import payload_checker, reconciler
+from fencewatch.workitems.worker.runner import worker_name
+
+log = logging.getLogger(__name__)
+
+AT_ONCE = 4  # look-ups of one job type, and as many checks
+POLL_SECONDS = 0.5
+REPORT_SECONDS = 30.0
+ASSIGN_ROWS = 5_000
+_BATCH = 10  # so few wait that none expires behind a slow system
+_CHANGED = "the file of job types has changed meanwhile"
+
+type Slot = tuple[str, str]  # "reconcile" or "check", and the job type
+type Taken = reconciler.Run | payload_checker.TakenCheck
+
+
+class Runner(Thread):
+    """Works until `end`. It leaves a job type alone while the database has another version of it."""
+
+    def __init__(self, job_types: Sequence[Declared], *, using: str = "reconciler") -> None:
+        super().__init__(name="job types", daemon=True)
+        self._job_types = {job.name: job for job in job_types}
+        self._using = using
+        self._owner = worker_name()
+        self._in_force = set(self._job_types)
+        self._busy: Counter[Slot] = Counter()
+        self._results: SimpleQueue[tuple[Slot, Taken, Answer | payload_checker.Checked] | None] = SimpleQueue()
+        self._paused_until: dict[str, float] = {}
+        self._schedule_at = {"reconcile": 0.0, "check": 0.0}
+        self._report_at = 0.0
+        self._ends = Event()
+
+    def run(self) -> None:
+        """Work until `end`, and then wait for the questions that are under way."""
+        while not self._ends.is_set() or self._busy.total():
+            try:
+                self.step()
+            except Exception as error:  # most often the database is away; what was taken then expires
+                log.error("the look-ups and checks of the file ended early", exc_info=error)
+                connections[self._using].close()
+                self._ends.wait(5)
+        connections.close_all()
+
+    def end(self) -> None:
+        """Take nothing more."""
+        self._ends.set()
+        self._results.put(None)
+
+    def step(self) -> None:
+        """Start what is due or waits, and write down the next result if one comes soon."""
+        if not self._ends.is_set():
+            self._compare()
+            self._report()
+            self._schedule()
+            self._take()
+        with suppress(Empty):
+            if result := self._results.get(timeout=POLL_SECONDS):
+                self._land(*result)
+
+    def _compare(self) -> None:
+        known = fingerprints(using=self._using)
+        in_force = {name for name, job in self._job_types.items() if known.get(name) == job.row["fingerprint"]}
+        for name in self._in_force - in_force:
+            log.error("another file has changed or removed %s: start this keeper again with that file", name)
+        self._in_force = in_force
+
+    def _report(self) -> None:
+        if self._report_at <= time.monotonic():
+            self._report_at = time.monotonic() + REPORT_SECONDS
+            with connections[self._using].cursor() as cursor:
+                cursor.execute("SELECT fencewatch.report_job_types(%s)", [list(self._in_force)])
+
+    def _able(self, kind: str) -> list[str]:
+        jobs = (self._job_types[name] for name in self._in_force)
+        return [job.name for job in jobs if (job.look_up if kind == "reconcile" else job.payloads)]
+
+    def _schedule(self) -> None:
+        now = time.monotonic()
+        for kind, pause in (("reconcile", options.RECONCILE_EVERY_SECONDS), ("check", options.CHECK_EVERY_SECONDS)):
+            names = [name for name in self._able(kind) if kind == "check" or self._paused_until.get(name, 0) <= now]
+            if names and self._schedule_at[kind] <= now:
+                self._schedule_at[kind] = now + pause
+                with connections[self._using].cursor() as cursor:
+                    cursor.execute(f"SELECT fencewatch.schedule_{kind}s(%s, %s)", [_BATCH, names])
+                    if cursor.fetchone()[0] == _BATCH:  # more are due
+                        self._schedule_at[kind] = now + 1
+
+    def _take(self) -> None:
+        while run := (free := self._free("reconcile")) and reconciler.take(free, owner=self._owner, using=self._using):
+            look_up, claim = self._job_types[run.claim.job_type].look_up, run.claim
+            assert look_up is not None
+            ask = partial(look_up.ask, tenant_id=claim.tenant_id, operation_id=claim.operation_id)
+            self._start(("reconcile", claim.job_type), run, ask)
+        while taken := (free := self._free("check")) and payload_checker.take(
+            free, owner=self._owner, using=self._using
+        ):
+            payloads = self._job_types[taken.job_type].payloads
+            assert payloads is not None
+            self._start(("check", taken.job_type), taken, partial(payloads.check, taken))
+
+    def _free(self, kind: str) -> list[str]:
+        return [name for name in self._able(kind) if self._busy[kind, name] < AT_ONCE]
+
+    def _start(self, slot: Slot, taken: Taken, ask: Callable[[], Answer | payload_checker.Checked]) -> None:
+        def answer() -> None:
+            try:
+                result = ask()
+            except Exception as error:  # the reply of another system may be anything
+                log.error("a %s of %s failed", *slot, exc_info=error)
+                result = _unanswered(taken, type(error).__name__)
+            self._results.put((slot, taken, result))
+
+        Thread(target=answer, name=" ".join(slot), daemon=True).start()
+        self._busy[slot] += 1
+
+    def _land(self, slot: Slot, taken: Taken, result: Answer | payload_checker.Checked) -> None:
+        self._busy[slot] -= 1
+        self._compare()
+        if slot[1] not in self._in_force:
+            result = _unanswered(taken, _CHANGED)
+        if isinstance(taken, reconciler.Run):
+            assert isinstance(result, Answer)
+            if cause := result.evidence.get("error"):
+                log.warning("a look-up of %s failed: %s", slot[1], cause)
+            if pause := result.evidence.get(PAUSE):
+                self._paused_until[slot[1]] = time.monotonic() + float(pause)
+            reconciler.land(taken, result, using=self._using)
+        else:
+            assert isinstance(result, payload_checker.Checked)
+            if cause := result.findings.get("not_read"):
+                log.warning("a payload of %s was not read: %s", slot[1], cause)
+            payload_checker.land(taken, result, using=self._using)
+
+
+def _unanswered(taken: Taken, cause: str) -> Answer | payload_checker.Checked:
+    return cannot_tell(error=cause) if isinstance(taken, reconciler.Run) else payload_checker.Checked.unanswered(cause)
+
+
+def assign(*, using: str = "keeper") -> int:
+    """Give the open rows of foreign workers the job type that their prefixes say. Returns how many got another one."""
+    assigned = 0
+    with connections[using].cursor() as cursor:
+        while True:
+            cursor.execute("SELECT fencewatch.assign_job_types(%s)", [ASSIGN_ROWS])
+            if not (count := cursor.fetchone()[0]):
+                return assigned
+            assigned += count
+
+
+def keep_assigning(ends: Event) -> None:
+    """Assign after growing pauses of up to an hour: a row that is locked, or not yet committed, is passed over."""
+    pause = 5.0
+    while not ends.wait(pause):
+        try:
+            assign()
+            pause = min(pause * 2, 3_600)
+        except Exception as error:
+            log.error("assigning job types ended early", exc_info=error)
+        connections.close_all()

@@ -1,0 +1,187 @@
+"""A TOML file whose faults are reported with their line. No message repeats a value, since it may be a secret."""
+
+import difflib
+import re
+import tomllib
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any, NoReturn, Self
+
+from fencewatch.workitems.errors import FencewatchError
+from fencewatch.workitems.text import toml as toml_text
+from fencewatch.workitems.text.files import BadText, read_path
+
+LIMIT_BYTES = 256 * 1024
+_SEARCHED_CHARS = 4 * LIMIT_BYTES  # then the search for a key's line gives up
+_UNITS = {"s": 1, "m": 60, "h": 3_600, "d": 86_400}
+_DURATION = re.compile(r"([0-9]{1,9}) ?(s|sec|seconds?|m|min|minutes?|h|hours?|d|days?)")
+_KINDS = {
+    str: "a text in quotes",
+    int: "a whole number without quotes",
+    bool: "true or false",
+    list: "a list",
+    dict: "a table",
+}
+
+type Keys = tuple[str, ...]
+
+
+class BadFile(FencewatchError):
+    """A file cannot be used. The message names the file, the line and the cause."""
+
+
+def read_text(path: Path) -> str:
+    """The text of a small file. Raises: BadFile."""
+    try:
+        return read_path(path, most_bytes=LIMIT_BYTES)
+    except BadText as error:
+        raise BadFile(f"{path} {error}") from None
+
+
+@dataclass(frozen=True)
+class Table:
+    """One table of a file. Each method raises BadFile for a value that it cannot use."""
+
+    path: Path
+    source: str = field(repr=False)
+    keys: Keys
+    values: Mapping[str, Any] = field(repr=False)
+
+    @classmethod
+    def read(cls, path: Path) -> Self:
+        """The top of a file."""
+        text = read_text(path)
+        try:
+            return cls(path, text, (), toml_text.parse(text))
+        except toml_text.BadToml as error:
+            line = error.line or max((line for line, _, _ in _statements(text)), default=1)
+            column = f" at column {error.column}" if error.column else ""
+            raise BadFile(f"{path}, line {line}: this is no TOML{column}. {error}") from None
+
+    def __contains__(self, key: str) -> bool:
+        return key in self.values
+
+    def line(self, key: str = "") -> int:
+        """The line of a key, or else of the nearest table or value around it."""
+        wanted, best = (*self.keys, key) if key else self.keys, (0, 1)
+        for line, table, content in _statements(self.source):
+            depth = _depth(wanted, table, content)
+            best = (depth, line) if depth > best[0] else best
+        return best[1]
+
+    def refuse(self, key: str, cause: str) -> NoReturn:
+        """Raise BadFile about a key, whose name begins the sentence. Without a key it is about the table."""
+        subject = key or (f"[{'.'.join(self.keys)}]" if self.keys else "the file")
+        subject = subject if subject.isprintable() else ascii(subject)
+        raise BadFile(f"{self.path}, line {self.line(key)}: {subject[:200]} {cause}") from None
+
+    def only(self, known: Collection[str], *, hints: Mapping[str, str] | None = None) -> None:
+        """Refuse other keys than these. `hints`: advice for keys that are known to be mistakes."""
+        for key in self.values:
+            if key not in known:
+                self.refuse(key, f"is no key here. {(hints or {}).get(key) or _advice(key, known)}")
+
+    def get[T](self, key: str, kind: type[T], default: T) -> T:
+        """A value of one of TOML's types."""
+        value = self.values.get(key, default)
+        if type(value) is not kind:
+            self.refuse(key, f"must be {_KINDS[kind]}.")
+        return value
+
+    def table(self, key: str) -> "Table":
+        """An inner table. If it is missing, it is empty."""
+        return Table(self.path, self.source, (*self.keys, key), self.get(key, dict, {}))
+
+    def text(self, key: str, default: str = "", *, most: int = 200) -> str:
+        """One line of text."""
+        value = self.get(key, str, default)
+        if sign := next((sign for sign in value if not (sign.isascii() or sign.isprintable())), ""):
+            self.refuse(key, f"has an unusual space or an invisible character (U+{ord(sign):04X}). Type it again.")
+        if key in self and not (value.strip() and len(value) <= most and value.isprintable()):
+            self.refuse(key, f"must be one line of 1 to {most:,} characters.")
+        return value
+
+    def texts(self, key: str) -> list[str]:
+        """A list of texts."""
+        values = self.get(key, list, [])
+        if not all(isinstance(value, str) and value for value in values):
+            self.refuse(key, 'must be a list of texts, such as ["paid"].')
+        return values
+
+    def choice(self, key: str, choices: Collection[str]) -> str:
+        """One of these texts. The first is the default."""
+        value = self.get(key, str, next(iter(choices))).lower()
+        found = [choice for choice in choices if re.sub(r"[\s_-]", "", value) == re.sub(r"[\s_-]", "", choice)]
+        if not found:
+            self.refuse(key, f"""must be one of {", ".join(f'"{choice}"' for choice in choices)}.""")
+        return found[0]
+
+    def number(self, key: str, default: int, *, most: int) -> int:
+        """A whole number from 1 up."""
+        value = self.get(key, int, default)
+        if not 1 <= value <= most:
+            self.refuse(key, f"must be from 1 to {most:,}.")
+        return value
+
+    def seconds(self, key: str, default: str = "", *, least: str = "1s", most: str = "365d") -> int:
+        """A duration, such as "90s"."""
+        value = _seconds(str(self.values.get(key, default)))
+        if value is None:
+            self.refuse(key, 'must be a duration with its unit, such as "30s", "5m", "24h" or "7d".')
+        if not (_seconds(least) or 0) <= value <= (_seconds(most) or 0):
+            self.refuse(key, f"must be from {least} to {most}.")
+        return value
+
+
+def _seconds(text: str) -> int | None:
+    found = _DURATION.fullmatch(text.strip())
+    return int(found[1]) * _UNITS[found[2][0]] if found else None
+
+
+def _advice(key: str, known: Collection[str]) -> str:
+    similar = difflib.get_close_matches(key.lower()[:100], known, n=1, cutoff=0.7)
+    return f"Did you mean {similar[0]}?" if similar else f"The keys are {', '.join(known)}."
+
+
+def _statements(text: str) -> Iterator[tuple[int, Keys, Mapping[str, Any]]]:
+    """The first line, the table and the content of each header and assignment. The last one may be unfinished.
+
+    tomllib keeps no positions, so it is given one line after the other until they make a whole statement.
+    """
+    table: Keys = ()
+    statement, first, searched = "", 1, 0
+    for number, line in enumerate(text.split("\n"), start=1):
+        may_end = not statement or re.search(r"""[\]}]|'''|\"\"\"""", line)
+        statement += f"{line}\n"
+        if not may_end:
+            continue
+        if (searched := searched + len(statement)) > _SEARCHED_CHARS:
+            break
+        try:
+            content = tomllib.loads(statement)
+        except tomllib.TOMLDecodeError:
+            continue
+        if statement.lstrip().startswith("["):
+            table, content = _keys_of(content), {}
+        yield first, table, content
+        statement, first = "", number + 1
+    if statement:
+        yield first, table, {}
+
+
+def _keys_of(header: Any) -> Keys:
+    return next(((key, *_keys_of(inner)) for key, inner in header.items()), ()) if isinstance(header, dict) else ()
+
+
+def _depth(wanted: Keys, table: Keys, content: Any) -> int:
+    """How many of the wanted keys a statement in this table has, from the first on."""
+    for depth, key in enumerate(wanted):
+        if depth < len(table):
+            if table[depth] != key:
+                return depth
+        elif isinstance(content, dict) and key in content:
+            content = content[key]
+        else:
+            return depth
+    return len(wanted)

@@ -1,0 +1,74 @@
+"""Django's checks in a project that has `fencewatch` in INSTALLED_APPS."""
+
+from collections.abc import Sequence
+from difflib import get_close_matches
+from typing import Any
+
+from django.conf import settings
+from django.core.checks import CheckMessage, Error, Tags, register
+from django.core.exceptions import ImproperlyConfigured
+from django.db import connections
+
+from fencewatch.workitems.conf import environment, options
+from fencewatch.workitems.errors import BadJobType, NotSetUp, TenantNeeded, UnknownTenant
+from fencewatch.workitems.jobs import producer, registry
+from fencewatch.workitems.jobs.api_checks import gaps, unproven_look_ups
+from fencewatch.workitems.onboarding.project.host import job_modules
+
+
+@register()
+def check_jobs(**ignored: Any) -> list[CheckMessage]:
+    """Whether all jobs of the project can be imported and contradict themselves nowhere, and what they leave open."""
+    try:
+        jobs = registry.load(job_modules())
+    except (BadJobType, ImproperlyConfigured) as error:
+        return [Error(str(error), id="fencewatch.E003")]
+    return [gap for job in jobs.values() for gap in gaps(job)]
+
+
+@register()
+def check_options(**ignored: Any) -> list[CheckMessage]:
+    """Whether the dict FENCEWATCH in the settings has only options that exist."""
+    _ = options.PAYLOADS  # reads all options, so that they are known
+    known = {name.removeprefix("FENCEWATCH_") for name in environment.DOCUMENTED}
+    return [
+        Error(
+            f"FENCEWATCH in the settings has an unknown option: {name}.",
+            hint=" ".join(f"Do you mean {close}?" for close in get_close_matches(name, known, n=1)),
+            id="fencewatch.E005",
+        )
+        for name in getattr(settings, "FENCEWATCH", {})
+        if name not in known
+    ]
+
+
+@register(Tags.database)
+def check_database(*, databases: Sequence[str] | None = None, **ignored: Any) -> list[CheckMessage]:
+    """Whether the project can enqueue in its database. `manage.py migrate` asks this too, before it starts."""
+    if options.DATABASE not in (databases or ()):
+        return []
+    try:
+        producer.ask("SELECT fencewatch.tenant_of(%b::text)", ["any"], using=options.DATABASE)
+    except (TenantNeeded, UnknownTenant):  # it answers
+        return []
+    except NotSetUp:
+        name = connections[options.DATABASE].settings_dict["NAME"]
+        return [
+            Error(
+                f"the database {name} is not ready for Fencewatch, or its role may not enqueue.",
+                hint="Run `fencewatch setup` in this folder. It can be repeated.",
+                id="fencewatch.E004",
+            )
+        ]
+    return []
+
+
+@register(Tags.database)
+def check_look_ups(*, databases: Sequence[str] | None = None, **ignored: Any) -> list[CheckMessage]:
+    """Which look-ups the workers could not show to work. This asks no provider."""
+    if options.DATABASE not in (databases or ()):
+        return []
+    try:
+        return [*unproven_look_ups(registry.load(job_modules()).values(), using=options.DATABASE)]
+    except (BadJobType, ImproperlyConfigured, NotSetUp):  # the checks above report these
+        return []

@@ -1,0 +1,246 @@
+"""Database set-up: what an administrator does once in the database of a project. It checks first, then changes."""
+
+import os
+import re
+import secrets
+from collections.abc import Callable, Mapping, Sequence
+from itertools import cycle
+from typing import Any
+from urllib.parse import quote, urlencode
+
+import psycopg
+from psycopg.conninfo import conninfo_to_dict, make_conninfo
+
+from fencewatch.workitems.db.guards import formats
+from fencewatch.workitems.db.guards.preconditions import OLDEST_SERVER, ROLES, refused_function
+from fencewatch.workitems.db.guards.role_script import script as role_script
+from fencewatch.workitems.db.guards.role_script import without_passwords
+from fencewatch.workitems.errors import FencewatchError
+from fencewatch.workitems.onboarding.project import plain_passwords, table_grants
+from fencewatch.workitems.onboarding.project.description import Project
+
+APPLICATION = "fencewatch setup"  # in pg_stat_activity
+# The variable with the address of each role that signs in.
+VARIABLES = {
+    "migrator": "FENCEWATCH_OWNER_DATABASE_URL",
+    "web": "FENCEWATCH_WEB_DATABASE_URL",
+    "accounts": "FENCEWATCH_ACCOUNTS_DATABASE_URL",
+    "worker": "FENCEWATCH_WORKER_DATABASE_URL",
+    "reconciler": "FENCEWATCH_RECONCILER_DATABASE_URL",
+    "keeper": "FENCEWATCH_KEEPER_DATABASE_URL",
+    "intake": "FENCEWATCH_INTAKE_DATABASE_URL",
+}
+
+_ADMINISTRATOR = """
+SELECT current_setting('server_version_num')::int / 10000, r.rolsuper, r.rolsuper OR r.rolcreaterole,
+       pg_has_role(d.datdba, 'USAGE'), pg_has_role(d.datdba, 'USAGE WITH ADMIN OPTION'),
+       quote_ident(pg_get_userbyid(d.datdba)),
+       ARRAY(SELECT o.rolname FROM pg_roles o WHERE o.rolname ~ '^fencewatch_' ORDER BY 1)::text[],
+       (SELECT pg_get_userbyid(n.nspowner) FROM pg_namespace n WHERE n.nspname = 'fencewatch')::text
+  FROM pg_roles r, pg_database d
+ WHERE r.rolname = current_user AND d.datname = current_database()
+"""
+
+_IS_PREPARED = """
+SELECT has_database_privilege(current_database(), 'CREATE')
+       AND (SELECT count(*) FROM pg_roles WHERE rolname = ANY (%(roles)s)) = cardinality(%(roles)s::text[])
+       AND (%(project)s::text IS NULL OR pg_has_role(%(project)s, 'fencewatch_producer', 'USAGE'))
+       -- A dump lacks the search path by which workers find the project's other schemas.
+       AND (%(schemas)s::text[] <@ '{public}'
+            OR EXISTS (SELECT FROM pg_db_role_setting s JOIN pg_database d ON d.oid = s.setdatabase
+                        WHERE d.datname = current_database() AND s.setrole = to_regrole('fencewatch_worker')))
+"""
+
+
+class CannotSetUp(FencewatchError):
+    """Something is missing for the set-up; the message says what to do. Nothing was changed."""
+
+
+def passwords(known: Mapping[str, str]) -> dict[str, str]:
+    """A password for each role: the one in its address, or a new one."""
+    found = {}
+    for role, variable in VARIABLES.items():
+        address = conninfo_to_dict(known[variable]) if known.get(variable) else {}
+        found[role] = str(address.get("password") or secrets.token_urlsafe(24))
+    return found
+
+
+def addresses(
+    connection: Mapping[str, str], of_roles: Mapping[str, str], *, known: Mapping[str, str]
+) -> dict[str, str]:
+    """The variables with the address of each role, in the database to which this connection leads.
+
+    A known address of that database stays as it is: somebody may have written it, since the project uses a pooler.
+    """
+    rest = {name: value for name, value in connection.items() if name.startswith("ssl")}
+    hosts, ports = connection.get("host", ""), connection.get("port", "").split(",")
+    if hosts.startswith("/"):  # a socket
+        rest["host"], hosts = hosts, ""
+    servers = ",".join(map(_server, hosts.split(","), cycle(ports)))  # one port holds for all hosts
+    query = f"?{urlencode(rest, quote_via=quote)}" if rest else ""  # libpq takes no + for a space
+    place = f"{servers}/{quote(connection['dbname'], safe='')}{query}"
+    new = {
+        VARIABLES[role]: f"postgresql://fencewatch_{role}:{quote(password, safe='')}@{place}"
+        for role, password in of_roles.items()
+    }
+    return new | {
+        variable: known[variable]
+        for variable in new.keys() & known.keys()
+        if conninfo_to_dict(known[variable]).get("dbname") == connection["dbname"]
+    }
+
+
+def _server(host: str, port: str) -> str:
+    name = quote(host.strip("[]"), safe=":")  # an IPv6 address may end with a zone, such as %eth0
+    return (f"[{name}]" if ":" in name else name) + (f":{port}" if port else "")
+
+
+def statements(project: Project | None, of_roles: Mapping[str, str], *, database: str) -> list[str]:
+    """What the administrator runs, as complete SQL scripts. They hold no password, only hashes."""
+    producers = table_grants.of_producers(project, database=database) if project else []
+    return [role_script(passwords=of_roles), table_grants.script(producers)]
+
+
+def connect(address: str) -> psycopg.Connection[Any]:
+    """A connection in autocommit, which an upgrade does not take for one of a running process."""
+    return psycopg.connect(address, connect_timeout=5, autocommit=True, application_name=APPLICATION)
+
+
+def administrator(at: Mapping[str, str]) -> psycopg.Connection[Any]:
+    """The administrator's connection. Raises: CannotSetUp."""
+    try:
+        return connect(make_conninfo(**at))
+    except psycopg.OperationalError as error:
+        raise CannotSetUp(f"the administrator cannot connect: {' '.join(str(error).split())}") from None
+
+
+def become_owner(connection: psycopg.Connection[Any]) -> str:
+    """Act as fencewatch_owner in this transaction. Returns the statements that end it.
+
+    An administrator who is no superuser becomes a member of that role meanwhile.
+    """
+    undo = "SET LOCAL ROLE NONE"
+    if connection.execute("SELECT pg_has_role('fencewatch_owner', 'SET')").fetchone() != (True,):
+        me = table_grants.quoted(connection.info.user)
+        connection.execute(f"GRANT fencewatch_owner TO {me} WITH INHERIT FALSE, SET TRUE GRANTED BY {me}".encode())
+        undo += f"; REVOKE fencewatch_owner FROM {me} GRANTED BY {me}"
+    connection.execute("SET LOCAL ROLE fencewatch_owner")
+    return undo
+
+
+def is_prepared(variables: Mapping[str, str], project: Project | None) -> bool:
+    """Whether all roles are there, sign in and have their rights, so that no administrator is needed."""
+    try:
+        for variable in VARIABLES.values():
+            connect(variables[variable]).close()
+        with connect(variables[VARIABLES["migrator"]]) as connection:
+            connection.execute("SET ROLE fencewatch_owner")
+            asked = {"roles": list(ROLES), "project": project.role if project else None}
+            asked["schemas"] = project.schemas if project else []
+            return connection.execute(_IS_PREPARED, asked).fetchone() == (True,)
+    except psycopg.Error:
+        return False
+
+
+def check(connection: psycopg.Connection[Any], *, knows_passwords: bool, upgrades: bool = False) -> str | None:
+    """Find out whether this administrator can do all of it. Only a caller that `upgrades` may have format 1.
+
+    Returns the role that the administrator has to become a member of meanwhile, if any: the owner of the database.
+    Raises: CannotSetUp.
+    """
+    row = connection.execute(_ADMINISTRATOR).fetchone()
+    assert row is not None
+    server, is_superuser, may_make_roles, owns_database, may_own_it, owner, roles, owner_of_schema = row
+    who = connection.info.user
+    if server < OLDEST_SERVER:
+        raise CannotSetUp(f"the server is PostgreSQL {server}, and Fencewatch needs {OLDEST_SERVER} or newer.")
+    if not may_make_roles:
+        raise CannotSetUp(
+            f"the role {who} may not create roles. Name an administrator with --admin-url, or let a DBA run the script"
+            " that `fencewatch setup --print` writes."
+        )
+    if not (is_superuser or owns_database or may_own_it):
+        raise CannotSetUp(
+            f"the role {who} is no superuser, and does not own the database {connection.info.dbname}. Let a superuser run"
+            f" this first: GRANT {owner} TO {table_grants.quoted(who)};"
+        )
+    if refused := refused_function(connection):
+        raise CannotSetUp(refused)
+    if owner_of_schema not in (None, "fencewatch_owner"):
+        raise CannotSetUp(
+            f"there is a schema fencewatch already, and it belongs to {owner_of_schema}. Rename it first."
+        )
+    if not upgrades and (wrong_format := formats.why_not_migrate(connection.cursor())):
+        raise CannotSetUp(wrong_format)
+    if "fencewatch_migrator" in roles and not knows_passwords:
+        raise CannotSetUp(
+            "this server has the roles of Fencewatch already, so another database uses them, or fencewatch.env was lost."
+            " Copy the fencewatch.env of that database to this folder: its passwords are kept, and the addresses are"
+            " changed. If there is none any more, repeat this with --new-passwords."
+        )
+    return None if is_superuser or owns_database else str(owner)
+
+
+def require_sign_in(variables: Mapping[str, str]) -> None:
+    """Raises CannotSetUp if pg_hba.conf keeps one of the roles out, whatever its password. They need not exist yet."""
+    for variable in VARIABLES.values():
+        try:
+            connect(variables[variable]).close()
+        except psycopg.OperationalError as error:
+            answers = re.findall(r"FATAL: +(.*)", str(error))  # one with TLS and one without
+            if answers and all(re.search(r"pg_hba\.conf|^(Peer|Ident) auth", answer) for answer in answers):
+                raise CannotSetUp(
+                    "the roles of Fencewatch could not sign in. Let pg_hba.conf accept passwords of the roles"
+                    f" fencewatch_* (scram-sha-256): {answers[0]}"
+                ) from None
+
+
+def commit(
+    connection: psycopg.Connection[Any],
+    scripts: Sequence[str],
+    *,
+    as_member_of: str | None,
+    passwords: Mapping[str, str],
+    before_commit: Callable[[], None] = lambda: None,
+) -> list[str]:
+    """As `run`, but the roles get these passwords in a form that the server takes. Raises: NotPrivate."""
+
+    def change(set_passwords: plain_passwords.Setter) -> list[str]:
+        with connection.transaction():
+            remarks = run(connection, [*map(without_passwords, scripts)], as_member_of=as_member_of, then=set_passwords)
+            before_commit()
+        return remarks
+
+    of_roles = {f"fencewatch_{role}": password for role, password in passwords.items()}
+    return plain_passwords.with_passwords(connection, of_roles, change)
+
+
+def run(
+    connection: psycopg.Connection[Any],
+    scripts: Sequence[str],
+    *,
+    as_member_of: str | None,
+    then: Callable[[], None] = lambda: None,
+) -> list[str]:
+    """Run the scripts in one transaction, as a member of a role until its end. Returns what PostgreSQL remarked."""
+    remarks: list[str] = []
+    connection.add_notice_handler(lambda said: remarks.append(str(said.message_primary)))
+    me = table_grants.quoted(connection.info.user)
+    with connection.transaction():
+        if as_member_of:
+            connection.execute(f"GRANT {as_member_of} TO {me} WITH INHERIT TRUE GRANTED BY {me}".encode())
+        for text in scripts:
+            connection.execute(text.encode())
+        then()
+        if as_member_of:
+            connection.execute(f"REVOKE {as_member_of} FROM {me} GRANTED BY {me}".encode())
+    return [remark for remark in remarks if not re.search("already|has no password", remark)]
+
+
+def new_secrets() -> dict[str, str]:
+    """Keys of the pages, and the token with which Prometheus reads their metrics."""
+    return {
+        "FENCEWATCH_SECRET_KEY": secrets.token_urlsafe(64),
+        "FENCEWATCH_CONTEXT_KEY": os.urandom(32).hex(),
+        "FENCEWATCH_METRICS_TOKEN": secrets.token_urlsafe(32),
+    }

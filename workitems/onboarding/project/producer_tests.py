@@ -1,0 +1,120 @@
+"""Producers: contract tests for the code that enqueues. A test class names how it is called, and gets these tests."""
+
+import inspect
+import sys
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from typing import Any
+from unittest import SkipTest, mock
+
+from fencewatch.workitems.errors import BadItem, Conflict
+from fencewatch.workitems.jobs import producer
+from fencewatch.workitems.onboarding.project.upgrade import OTHER_TEST_TENANT, TEST_TENANT, require_tables, run_here
+from fencewatch.workitems.protocol import Answer
+
+_NOTHING = "{} enqueued nothing. Does `produce` call the code that enqueues, in this process?"
+
+
+@dataclass(frozen=True, kw_only=True)
+class Sent:
+    """One operation that a producer enqueued, and the answer."""
+
+    operation_id: str
+    answer: Answer
+
+
+class ProducerTests:
+    """Derive a test case from this and from Django's `TestCase`, and write `produce`.
+
+        class Refunds(ProducerTests, TestCase):
+            def produce(self, intent, changed=False):
+                self.client.post("/refunds", {"order": intent, "amount": "9" if changed else "3"})
+
+    `intent`: which business intent, 1 or 2. `changed`: the same intent, but with another payload. If the producer
+    serves several tenants, `produce` also takes `tenant`, an id.
+    """
+
+    produce: Callable[..., object]
+    tenants: Sequence[str] = (TEST_TENANT, OTHER_TEST_TENANT)
+
+    def test_the_same_intent_twice_is_one_operation(self) -> None:
+        """A double click, or a client that tries again, gets the answer `replay`."""
+        first, again = self._sent(intent=1), self._sent(intent=1)
+        if {sent.operation_id for sent in first} != {sent.operation_id for sent in again}:
+            raise AssertionError(
+                "The second call for the same intent made another operation, so the job would run twice. Take the key from"
+                " the business intent, such as refund-17, and never from a clock, a counter of tries or a random number."
+            )
+        assert {sent.answer for sent in again} == {Answer.REPLAY}, (
+            "The second call for the same intent had another payload. Leave out of it what changes from call to call, such"
+            " as the time."
+        )
+
+    def test_another_intent_is_another_operation(self) -> None:
+        """Nothing is lost because two intents share a key."""
+        first, second = self._sent(intent=1), self._sent(intent=2)
+        assert not {sent.operation_id for sent in first} & {sent.operation_id for sent in second}, (
+            "Two intents have the same key, so the second one would never run. Name in the key what tells them apart."
+        )
+
+    def test_a_changed_payload_under_the_same_key_is_refused(self) -> None:
+        """Whoever asks for the same with another amount gets no second effect."""
+        self._takes("changed")
+        first, changed = self._sent(intent=1), self._sent(intent=1, changed=True)
+        if {sent.operation_id for sent in first} != {sent.operation_id for sent in changed}:
+            raise AssertionError(
+                "The changed payload made another operation, so both would run. Leave out of the key what may change, such"
+                " as the amount."
+            )
+        assert {sent.answer for sent in changed} == {Answer.CONFLICT}, (
+            "The changed payload was not noticed. Send all that decides about the effect as arguments of the job."
+        )
+
+    def test_tenants_with_the_same_ids_do_not_meet(self) -> None:
+        """Order 1 of one customer and order 1 of another are two operations."""
+        self._takes("tenant")
+        if OTHER_TEST_TENANT in self.tenants:
+            run_here("tenant", "add", OTHER_TEST_TENANT)  # it may be there already
+        for tenant in self.tenants:
+            assert {sent.answer for sent in self._sent(intent=1, tenant=tenant)} == {Answer.ENQUEUED}, (
+                "The second tenant's operation was taken for the first one's. Let `enqueue` get the tenant of the call."
+            )
+
+    def _takes(self, argument: str) -> None:
+        if argument not in inspect.signature(self.produce).parameters:
+            raise SkipTest(f"produce() takes no {argument}")
+
+    def _sent(self, *, intent: int, **more: Any) -> list[Sent]:
+        require_tables()
+        if "tenant" in inspect.signature(self.produce).parameters:
+            more.setdefault("tenant", self.tenants[0])
+        with sent() as seen, suppress(Conflict, BadItem):
+            self.produce(intent, **more)
+        assert seen, _NOTHING.format(f"produce({intent})")
+        return seen
+
+
+@contextmanager
+def sent() -> Iterator[list[Sent]]:
+    """The operations that this process enqueues in the block, by either way."""
+    seen: list[Sent] = []
+    of_protocol = sys.modules["fencewatch.workitems.protocol.enqueue"]  # the package has a function of this name
+    submit, enqueue = producer.ask, of_protocol._ask
+
+    def note(operations: Sequence[str], rows: Sequence[tuple[Any, ...]]) -> None:
+        seen.extend(Sent(operation_id=o, answer=Answer(row[0])) for o, row in zip(operations, rows, strict=True))
+
+    def ask(statement: str, parameters: Sequence[Any], **more: Any) -> list[tuple[Any, ...]]:
+        rows = submit(statement, parameters, **more)
+        if "fencewatch.submit" in statement:
+            note(parameters[1], rows)
+        return rows
+
+    def ask_many(statement: str, items: Sequence[Any], *more: Any, **using: Any) -> list[tuple[Any, ...]]:
+        rows: list[tuple[Any, ...]] = enqueue(statement, items, *more, **using)
+        note([item.operation_id for item in items], rows)
+        return rows
+
+    with mock.patch.object(producer, "ask", ask), mock.patch.object(of_protocol, "_ask", ask_many):
+        yield seen

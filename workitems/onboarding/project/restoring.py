@@ -1,0 +1,133 @@
+"""The restore of a dump into an empty database, with all that a dump lacks: roles, memberships, rights on the database."""
+
+import os
+import re
+import shutil
+import subprocess
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+from tempfile import NamedTemporaryFile
+from typing import Any
+
+import psycopg
+from psycopg.conninfo import make_conninfo
+
+from fencewatch.workitems.db.guards import backup
+from fencewatch.workitems.onboarding.project import database_setup
+from fencewatch.workitems.onboarding.project.database_setup import CannotSetUp
+from fencewatch.workitems.onboarding.project.table_grants import quoted
+
+_OUR_SCHEMA = " SCHEMA - fencewatch "  # in the table of contents
+# The script of the roles gives the rights on this function, whose arguments differ between versions of PostgreSQL.
+_ALWAYS_OMITTED = re.compile(f"{_OUR_SCHEMA}| ACL pg_catalog FUNCTION pg_logical_emit_message")
+# Only a superuser can give rights on the server's own objects.
+_OMITTED = re.compile(f"{_OUR_SCHEMA}| ACL pg_catalog | ACL - LANGUAGE plpgsql ")
+_OWNERS_OF_FUNCTIONS = "fencewatch_actions, fencewatch_keeping, fencewatch_reconciling"
+_BACKUP_ROLE = f"""
+DO $$ BEGIN IF to_regrole('{backup.ROLE}') IS NULL THEN CREATE ROLE {backup.ROLE} NOINHERIT; END IF; END $$
+"""
+_ROLES = """
+SELECT rolname, pg_has_role(oid, 'USAGE') AND pg_has_role(oid, 'SET'), pg_has_role(oid, 'USAGE WITH ADMIN OPTION')
+  FROM pg_roles WHERE rolname <> 'pg_database_owner' ORDER BY 1
+"""
+_WORKERS = """
+SELECT rolname FROM pg_roles
+ WHERE rolname IN (SELECT role::text FROM fencewatch.worker_scope) AND NOT pg_has_role(oid, 'fencewatch_worker', 'USAGE')
+"""
+
+
+def restore(dump: Path, at: Mapping[str, str], *, variables: Mapping[str, str], say: Callable[[str], Any]) -> None:
+    """Restore a dump as the administrator of `at`. If the server lacks our roles, `variables` has their passwords.
+
+    Raises: FencewatchError, psycopg.Error. The database then has no table of the dump.
+    """
+    contents = _pg_restore("--list", dump.resolve()).splitlines()
+    if not any(_OUR_SCHEMA in line for line in contents):
+        raise CannotSetUp(f"{dump} has no schema fencewatch. It is a dump of another database, or of a part of it.")
+    with database_setup.administrator(at) as connection:
+        if connection.execute("SELECT FROM pg_namespace WHERE nspname = 'fencewatch'").rowcount:
+            raise CannotSetUp(f"the database {at['dbname']} has a schema fencewatch. Restore into a new, empty one.")
+        owner = database_setup.check(connection, knows_passwords=True)
+        passwords = _passwords(connection, variables)
+        say(f"Making the roles, as {connection.info.user} ...")
+        scripts = [*database_setup.statements(None, {}, database=at["dbname"]), _BACKUP_ROLE]
+        for remark in database_setup.commit(connection, scripts, as_member_of=owner, passwords=passwords):
+            say(f"  note: {remark}")
+        say("Restoring, in one transaction ...")
+        is_superuser = connection.info.parameter_status("is_superuser") == "on"
+        contents = [line for line in contents if not (_ALWAYS_OMITTED if is_superuser else _OMITTED).search(line)]
+        with _as_owners(connection, contents), _our_schema(connection), NamedTemporaryFile("w") as chosen:
+            chosen.write("".join(f"{line}\n" for line in contents))
+            chosen.flush()
+            address = make_conninfo(**{name: value for name, value in at.items() if name != "password"})
+            options = ("--single-transaction", f"--use-list={chosen.name}", f"--dbname={address}")
+            _pg_restore(*options, dump.resolve(), password=at.get("password"))
+            for (worker,) in connection.execute(_WORKERS).fetchall():
+                connection.execute(f"GRANT fencewatch_worker TO {quoted(worker)} WITH INHERIT TRUE, SET FALSE".encode())
+            connection.execute("ANALYZE")
+
+
+def _passwords(connection: psycopg.Connection[Any], variables: Mapping[str, str]) -> dict[str, str]:
+    """Roles that are there keep their passwords, since another database may use them."""
+    if connection.execute("SELECT FROM pg_roles WHERE rolname = 'fencewatch_migrator'").rowcount:
+        return {}
+    if missing := [name for name in database_setup.VARIABLES.values() if not variables.get(name)]:
+        raise CannotSetUp(
+            f"the new roles need their passwords. Run this in the folder with fencewatch.env, or set {', '.join(missing)}."
+        )
+    return database_setup.passwords(variables)
+
+
+@contextmanager
+def _as_owners(connection: psycopg.Connection[Any], contents: Sequence[str]) -> Iterator[None]:
+    """Meanwhile an administrator who is no superuser is a member of each owner. Each line of a dump ends with one."""
+    me = quoted(connection.info.user)
+    lacking = {
+        quoted(role): may_grant
+        for role, is_member, may_grant in connection.execute(_ROLES).fetchall()
+        if not is_member and (any(line.endswith(f" {role}") for line in contents if not line.startswith(";")))
+    }
+    if refused := ", ".join(role for role, may_grant in lacking.items() if not may_grant):
+        raise CannotSetUp(
+            f"the dump has objects of {refused}. Restore it as a superuser, or as a member of these roles."
+        )
+    for role in lacking:
+        connection.execute(f"GRANT {role} TO {me} WITH INHERIT TRUE, SET TRUE GRANTED BY {me}".encode())
+    try:
+        yield
+    finally:
+        for role in lacking:
+            connection.execute(f"REVOKE {role} FROM {me} GRANTED BY {me}".encode())
+
+
+@contextmanager
+def _our_schema(connection: psycopg.Connection[Any]) -> Iterator[None]:
+    """Make the schema beforehand. Without a superuser, a role can get a function only where it may create one."""
+    connection.execute(
+        "CREATE SCHEMA fencewatch AUTHORIZATION fencewatch_owner;"
+        f" GRANT CREATE ON SCHEMA fencewatch TO {_OWNERS_OF_FUNCTIONS}".encode()
+    )
+    try:
+        yield
+    finally:
+        connection.execute(f"REVOKE CREATE ON SCHEMA fencewatch FROM {_OWNERS_OF_FUNCTIONS}".encode())
+        if not connection.execute("SELECT FROM pg_tables WHERE schemaname = 'fencewatch'").rowcount:
+            connection.execute("DROP SCHEMA fencewatch")
+
+
+def _pg_restore(*arguments: str | Path, password: str | None = None) -> str:
+    program = shutil.which("pg_restore")
+    if program is None:
+        raise CannotSetUp(
+            "pg_restore is not on PATH. Install PostgreSQL's client programs, as new as those of the dump."
+        )
+    environment = {**os.environ, **({"PGPASSWORD": password} if password else {})}
+    done = subprocess.run(
+        [program, *arguments], env=environment, capture_output=True, text=True, errors="replace", check=False
+    )
+    if done.returncode:
+        said = done.stderr[max(0, done.stderr.find("pg_restore: error")) :].strip()
+        hint = "\nMake that role, and run this again." if 'role "' in said and "does not exist" in said else ""
+        raise CannotSetUp(f"nothing was restored. {said[:2000]}{hint}")
+    return done.stdout

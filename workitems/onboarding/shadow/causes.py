@@ -1,0 +1,40 @@
+"""Why an operation ran twice or was lost, as far as its runs and the settings of the application show it."""
+
+from fencewatch.workitems.onboarding.shadow.facts import ALMOST, BECAUSE, Facts, spell
+from fencewatch.workitems.onboarding.shadow.findings import Finding
+from fencewatch.workitems.onboarding.shadow.runs import BEGAN, ENDED, RECEIVED, Outcome
+
+
+def because(finding: Finding, facts: Facts) -> str:
+    """The code of the cause; see BECAUSE."""
+    if finding.lost:
+        return "lost"
+    if not finding.ran_twice:
+        return ""
+    first, second = finding.runs[:2]
+    if finding.sent > 1:
+        return "sent_again"
+    if first.outcome is Outcome.PUT_BACK:
+        return "put_back"
+    arrived, arrived_again = first.times[RECEIVED], second.times[RECEIVED]
+    limit = (facts.redelivery_seconds or float("inf")) * ALMOST
+    if arrived is not None and arrived_again is not None and arrived_again - arrived >= limit:
+        return "worker_ended" if first.outcome is Outcome.GONE else "redelivered"
+    if first.outcome is Outcome.GONE:
+        return "worker_ended"
+    ended = first.times[ENDED]
+    came = second.times[RECEIVED] or second.times[BEGAN] or 0.0
+    return "after_the_end" if ended is not None and ended < came else "connection_lost"
+
+
+def sentence(finding: Finding, facts: Facts, *, now: float) -> str:
+    """Why it happened, and what to change."""
+    if not finding.runs:
+        return ""
+    first = finding.runs[0]
+    received = first.times[RECEIVED] or first.times[BEGAN] or now
+    return BECAUSE[because(finding, facts)].format(
+        held=spell((first.times[ENDED] or now) - received),
+        limit=spell(facts.redelivery_seconds or 0.0),
+        sent=finding.sent,
+    )

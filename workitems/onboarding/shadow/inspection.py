@@ -1,0 +1,151 @@
+"""Questions to the workers of an application, by Celery's own control commands. They change nothing but one switch:
+that workers send events about tasks. It is switched back at the end."""
+
+import logging
+import re
+import time
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from queue import SimpleQueue
+from threading import Event, Thread
+from typing import Any
+
+from celery import Celery
+from kombu import Connection
+from kombu.exceptions import OperationalError
+
+from fencewatch.workitems.onboarding.shadow.facts import Facts
+
+log = logging.getLogger(__name__)
+
+EVENTS_EVERY_SECONDS = 5.0
+FACTS_EVERY_SECONDS = 60.0
+ANSWER_SECONDS = 1.0
+# What brokers do unless it is set, in seconds.
+REDELIVERY_SECONDS = {"redis": 3600.0, "rediss": 3600.0, "sentinel": 3600.0, "sqs": 1800.0}
+_TASK = re.compile(r"(.+) \[(.*)\]")
+type Answers = dict[str, Any]
+
+
+class Questions(Thread):
+    """Asks the workers in a thread of its own, since they may need a second to answer.
+
+    `found` holds what the watcher has to do with the answers.
+    """
+
+    def __init__(self, app: Celery, url: str) -> None:
+        super().__init__(name="questions", daemon=True)
+        self.found: SimpleQueue[tuple[str, Any]] = SimpleQueue()
+        self.switched_on: set[str] = set()
+        self._app = app
+        self._url = url
+        self._ends = Event()
+        self._wakes = Event()
+        self._due_facts = 0.0
+        self._to_look_up: dict[str, list[str]] = {}
+
+    def run(self) -> None:
+        """Ask until `end`."""
+        while not self._ends.is_set():
+            try:
+                with self._app.connection_for_write(self._url) as connection:
+                    while not self._ends.is_set():
+                        self._wakes.clear()
+                        self._ask(connection)
+                        self._wakes.wait(EVENTS_EVERY_SECONDS)
+            except Exception as error:  # noqa: BLE001  # of any transport; the watcher itself tells that the broker is away
+                log.info("the workers could not be asked: %s", type(error).__name__)
+                self._ends.wait(1)
+
+    def end(self) -> None:
+        """Ask no more, and switch off the events that were switched on here."""
+        self._ends.set()
+        self._wakes.set()
+        self.join(10)
+        if self.switched_on:
+            with suppress(OperationalError), self._app.connection_for_write(self._url) as connection:
+                connection.ensure_connection(max_retries=0)  # if the broker is away, they stay on
+                self._app.control.broadcast(
+                    "disable_events", destination=sorted(self.switched_on), connection=connection
+                )
+
+    def hurry(self) -> None:
+        """Ask now: there is a new worker, which may send no events yet."""
+        self._wakes.set()
+
+    def look_up(self, running: dict[str, list[str]]) -> None:
+        """Find out whether workers still have these tasks; by process."""
+        self._to_look_up = running
+
+    def _ask(self, connection: Connection) -> None:
+        replies = self._app.control.broadcast(
+            "enable_events", reply=True, timeout=ANSWER_SECONDS, connection=connection
+        )
+        new = {
+            name for reply in replies or () for name, said in reply.items() if said.get("ok") == "task events enabled"
+        }
+        inspect = self._app.control.inspect(timeout=ANSWER_SECONDS, connection=connection)
+        if new:
+            self.switched_on |= new
+            self.found.put(("switched_on", new))
+        if new or time.monotonic() > self._due_facts:
+            self._due_facts = time.monotonic() + FACTS_EVERY_SECONDS
+            # Events tell nothing about what began before.
+            self.found.put(("active", inspect.active(safe=True) or {}))
+            if facts := facts_of(self._url, inspect.conf() or {}, registered(inspect)):
+                self.found.put(("facts", facts))
+        for process, task_ids in self._to_look_up.items():
+            name = process.partition("/")[0]
+            answer = self._app.control.inspect(
+                destination=[name], timeout=ANSWER_SECONDS, connection=connection
+            ).query_task(*task_ids[:200])
+            if answer and name in answer:
+                self.found.put(("ended", (process, set(task_ids[:200]) - set(answer[name]))))
+        self._to_look_up = {}
+
+
+def registered(inspect: Any) -> dict[str, dict[str, str]]:
+    """Settings of the tasks, by their names."""
+    tasks = {}
+    for listed in (inspect.registered("acks_late", "reject_on_worker_lost", "send_events") or {}).values():
+        for match in filter(None, map(_TASK.fullmatch, listed)):
+            tasks[match[1]] = dict(part.partition("=")[::2] for part in match[2].split())
+    return tasks
+
+
+def facts_of(url: str, settings: Answers, tasks: dict[str, dict[str, str]]) -> Facts | None:
+    """What matters of the workers' settings; None if no worker answered. Everything else is dropped here."""
+    if not settings:
+        return None
+
+    def values(setting: str) -> list[Any]:
+        """Of each worker. A namespace may stand before the name, such as CELERY_ in Django projects."""
+        return [value for one in settings.values() for name, value in one.items() if name.lower().endswith(setting)]
+
+    options = [found for found in values("broker_transport_options") if isinstance(found, dict)]
+    limits = [float(found["visibility_timeout"]) for found in options if "visibility_timeout" in found]
+
+    def named(setting: str, value: str) -> tuple[str, ...]:
+        return tuple(sorted(task for task, has in tasks.items() if has.get(setting) == value))
+
+    return Facts(
+        redelivery_seconds=min(limits, default=REDELIVERY_SECONDS.get(url.partition(":")[0])),
+        acked_late=named("acks_late", "True"),
+        put_back=named("reject_on_worker_lost", "True"),
+        silent_tasks=named("send_events", "False"),
+        tells_sent=any(values("task_send_sent_event")),
+    )
+
+
+def each(found: SimpleQueue[tuple[str, Any]], do: Callable[[str, Any], None]) -> None:
+    """Do something with each answer that is there."""
+    while not found.empty():
+        do(*found.get())
+
+
+def of_active(answers: Answers) -> Iterable[tuple[str, str, str, float]]:
+    """Worker, task id, task and the time of its begin on the worker's clock, from the answers about running tasks."""
+    for name, running in answers.items():
+        for task in running:
+            if task.get("id") and task.get("time_start"):
+                yield name, task["id"], str(task.get("name")), float(task["time_start"])

@@ -1,0 +1,78 @@
+"""The conversion of format 1. The caller holds the transaction, as fencewatch_owner on the alias `owner`."""
+
+from importlib import import_module
+from typing import Any
+
+from django.core.management import call_command
+
+from fencewatch.workitems.db.audit_context import audit_context
+from fencewatch.workitems.db.guards import formats, sql
+from fencewatch.workitems.onboarding.upgrades import names
+
+# The rights that a new database of format 1 had. One that is missing was withdrawn.
+FIRST_RIGHTS = {
+    "viewer": "search",
+    "operator": "search revoke hold release_hold propose_lossless confirm_lossless withdraw_lossless reconcile redrive"
+    " verdict abandon reveal check",
+    "approver": "search check approve replace reject reveal reveal_payload",
+    "auditor": "search read_audit export_audit",
+}
+# Format 1 removed none of these by itself. Its programs may also read finished items in the work table.
+KEPT_FOR_EVER = ("work", "payload", "history", "message", "conflict", "reason", "work_table")
+
+
+def obstacles(cursor: Any) -> list[str]:
+    """What the conversion would lose or break, one sentence each."""
+    cursor.execute("SET LOCAL search_path = pg_catalog")  # so that the sentences name each schema
+    cursor.execute(
+        sql("onboarding/upgrades/obstacles.sql"),
+        {"tables": names.TABLES, "triggers": names.TRIGGERS, "policies": names.POLICIES, "functions": names.FUNCTIONS},
+    )
+    return [sentence for (sentence,) in cursor.fetchall()]
+
+
+def convert(cursor: Any) -> None:
+    """Convert to the tables of the first migration, then migrate on and install the rules."""
+    cursor.execute("SELECT set_config('fencewatch.format_1_tables', %s::text[]::text, true)", [names.TABLES])
+    cursor.execute("SET CONSTRAINTS ALL IMMEDIATE")  # a table with deferred checks cannot be altered
+    _run(cursor, sql("onboarding/upgrades/clear.sql"))
+    # The files also add two columns to auth_user, which is still in public.
+    _run(cursor, "CREATE SCHEMA fencewatch_0001; SET LOCAL search_path = fencewatch_0001, public")
+    for name in (*import_module(f"fencewatch.workitems.migrations.{formats.FIRST_MIGRATION}").TABLES, "work_item"):
+        _run(cursor, sql(f"migrations/0001/{name}.sql"))
+    had = _rights(cursor, "public")
+    first = _rights(cursor, "fencewatch_0001")
+    _run(cursor, sql("onboarding/upgrades/tables.sql"))
+    call_command("migrate", verbosity=0)
+    cursor.execute("SELECT fencewatch.recount_waiting()")
+    _settle_rights(cursor, had=had, first=first)
+    with audit_context(reason="upgrade from format 1, which removed nothing by itself"):
+        cursor.execute(
+            "SELECT fencewatch.set_retention(kind, job_type, state, NULL, owner) FROM fencewatch.retention_rule"
+            " WHERE kind = ANY (%s)",
+            [list(KEPT_FOR_EVER)],
+        )
+
+
+def _rights(cursor: Any, schema: str) -> set[tuple[str, str]]:
+    cursor.execute(f"SELECT role, verb FROM {schema}.verb_right")  # noqa: S608 - a fixed name
+    return set(cursor.fetchall())
+
+
+def _settle_rights(cursor: Any, *, had: set[tuple[str, str]], first: set[tuple[str, str]]) -> None:
+    """Leave the rights as people decided them, and give those that format 1 did not know, with audit entries.
+
+    The install has given all rights of a new database without entries, so they are taken back without entries too.
+    """
+    given = _rights(cursor, "fencewatch")
+    cursor.execute("ALTER TABLE fencewatch.verb_right DISABLE TRIGGER enter_administration")
+    cursor.executemany("SELECT fencewatch.take_right(%s, %s)", sorted(given - had))
+    cursor.execute("ALTER TABLE fencewatch.verb_right ENABLE ALWAYS TRIGGER enter_administration")
+    decided = had | {(role, verb) for role, verbs in FIRST_RIGHTS.items() for verb in verbs.split()}
+    with audit_context(reason="upgrade from format 1, which did not have this right"):
+        cursor.executemany("SELECT fencewatch.give_right(%s, %s)", sorted((given | first) - decided))
+
+
+def _run(cursor: Any, text: str) -> None:
+    # The cursor of psycopg runs several statements at once, and takes % as it is.
+    cursor.connection.execute(text.encode())

@@ -1,0 +1,182 @@
+"""The upgrade of format 1: roles, tables and rules change in one transaction, so a failure leaves all as it was."""
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from typing import Any
+
+import psycopg
+from django.db import DatabaseError, connections, transaction
+from psycopg import IsolationLevel
+from psycopg.conninfo import conninfo_to_dict
+
+from fencewatch.workitems.db.guards import formats
+from fencewatch.workitems.identifiers import pads
+from fencewatch.workitems.onboarding.project import database_setup, environment_file, table_grants
+from fencewatch.workitems.onboarding.project.database_setup import APPLICATION, VARIABLES, CannotSetUp
+from fencewatch.workitems.onboarding.project.description import Project
+from fencewatch.workitems.onboarding.upgrades import conversion
+
+NEEDS_A_STOP = (
+    "This database has format 1. Its upgrade needs a stop of all its pages, workers, beat and intakes.\n"
+    "The role fencewatch_worker loses advisory locks, pg_notify() and DO. If handlers or their triggers need these, see"
+    " docs/operate/upgrade-from-format-1.md."
+)
+# Programs with roles of their own may stay. They wait for the tables, and go on afterwards.
+_SESSIONS = """
+SELECT usename || coalesce(', ' || nullif(application_name, ''), '') || ': pid '
+       || string_agg(pid::text, ', ' ORDER BY pid)
+  FROM pg_stat_activity
+ WHERE datname = current_database() AND application_name <> %s
+   AND (usename ^@ 'fencewatch_' OR application_name ^@ 'fencewatch ')
+ GROUP BY usename, application_name
+ ORDER BY 1
+"""
+# The server ends the transaction of a killed upgrade within a second, and not only after its statement.
+_SESSION_SETTINGS = (
+    "-c statement_timeout=0 -c idle_in_transaction_session_timeout=0 -c client_connection_check_interval=1s"
+)
+_HAS_PATH_OF_FORMAT_1 = """
+SELECT FROM pg_db_role_setting s JOIN pg_database d ON d.oid = s.setdatabase JOIN pg_roles r ON r.oid = s.setrole
+ WHERE d.datname = current_database() AND r.rolname = session_user
+   AND 'search_path=fencewatch, public' = ANY (s.setconfig)
+"""
+
+
+def upgrade(
+    at: Mapping[str, str],
+    scripts: Sequence[str],
+    variables: Mapping[str, str],
+    *,
+    project: Project | None,
+    may_replace: bool,
+    say: Callable[[str], None],
+) -> None:
+    """Upgrade the database, and write the variables to fencewatch.env.
+
+    If the role of `at` is no administrator, a DBA must have run the scripts. `may_replace`: the key of signed contexts.
+    Raises: CannotSetUp, UnknownFormat, CommandError. The database is then as it was.
+    """
+    try:
+        with database_setup.administrator(at) as connection:
+            database_owner = database_setup.check(connection, knows_passwords=True, upgrades=True)
+    except CannotSetUp:
+        if not database_setup.is_prepared(variables, project):
+            raise
+        at = {name: str(value) for name, value in conninfo_to_dict(variables[VARIABLES["migrator"]]).items()}
+        scripts, database_owner = [], None
+    try:
+        with _transaction(at) as cursor:
+            _require_stop(cursor)
+            remarks = database_setup.run(cursor.connection, scripts, as_member_of=database_owner)
+            step_down = database_setup.become_owner(cursor.connection)
+            _require_convertible(cursor, context_key=None if may_replace else variables["FENCEWATCH_CONTEXT_KEY"])
+            say("Upgrading, in one transaction ...")
+            conversion.convert(cursor)
+            cursor.execute("SELECT EXISTS (SELECT FROM fencewatch.teams_decide)")
+            (has_teams,) = cursor.fetchone()
+            cursor.connection.execute(step_down.encode())
+            _require_stop(cursor)  # a supervisor may have started one again
+            # Before the commit, so that no new password is lost.
+            environment_file.write(storable(variables))
+    except (psycopg.Error, DatabaseError) as error:
+        raise CannotSetUp(_about(error)) from None
+    remarks += [
+        f"{name} has a line end, so it stays in the environment" for name in variables.keys() - storable(variables)
+    ]
+    remarks += ["nothing is removed or archived until you set rules with `fencewatch retention`"]
+    remarks += ["approvers now decide only for their own teams; `fencewatch team add` adds one"] * has_teams
+    for remark in remarks:
+        say(f"  note: {remark}")
+    say("Upgraded. Run `fencewatch sync_job_types` before you start the workers.")
+
+
+def about_script(new_passwords: Mapping[str, str]) -> str:
+    """What the script for a DBA means for the processes of format 1."""
+    if not new_passwords:
+        return " Format 1 goes on working until then."
+    roles = ", ".join(f"fencewatch_{role}" for role in new_passwords)
+    return f" The script sets the passwords of {roles}. Format 1 goes on working, unless it uses other ones for these."
+
+
+def storable(variables: Mapping[str, str]) -> dict[str, str]:
+    """Those of the variables that fencewatch.env can hold."""
+    return {name: value for name, value in variables.items() if environment_file.can_hold(value)}
+
+
+def forget_search_paths(variables: Mapping[str, str]) -> None:
+    """Remove the search paths that db/guards/roles.sql set for format 1. Each role may remove its own.
+
+    Today's code works with them too. So it does no harm if this is left to the next set-up.
+    """
+    for role, name in VARIABLES.items():
+        if role in ("worker", "reconciler"):
+            continue
+        with suppress(psycopg.OperationalError), database_setup.connect(variables[name]) as connection:
+            if connection.execute(_HAS_PATH_OF_FORMAT_1).rowcount:
+                database = table_grants.quoted(connection.execute("SELECT current_database()").fetchall()[0][0])
+                connection.execute(f"ALTER ROLE SESSION_USER IN DATABASE {database} RESET search_path".encode())
+
+
+@contextmanager
+def _transaction(at: Mapping[str, str]) -> Iterator[Any]:
+    """A transaction at this address. Meanwhile the alias `owner` leads there, so that migrations run in it too."""
+    options = {name: value for name, value in at.items() if name != "dbname"}
+    database = {
+        "ENGINE": "django.db.backends.postgresql",
+        "NAME": at["dbname"],
+        "OPTIONS": {
+            **options,
+            "application_name": APPLICATION,
+            "options": f"{options.get('options', '')} {_SESSION_SETTINGS}",
+            "server_side_binding": True,
+            "isolation_level": IsolationLevel.READ_COMMITTED,
+        },
+    }
+    connections.settings["owner"] = connections.configure_settings({"default": {}, "owner": database})["owner"]
+    connections["owner"] = connections.create_connection("owner")
+    try:
+        with transaction.atomic(using="owner"), connections["owner"].cursor() as cursor:
+            yield cursor
+    finally:
+        connections["owner"].close()
+        del connections["owner"]
+
+
+def _require_stop(cursor: Any) -> None:
+    cursor.execute("SELECT pg_stat_clear_snapshot()")
+    cursor.execute(_SESSIONS, [APPLICATION])
+    if sessions := cursor.fetchall():
+        raise CannotSetUp(
+            "processes of format 1 are still connected:\n"
+            + "".join(f"  {session}\n" for (session,) in sessions)
+            + "Stop them, and any pooler between them and the database. Then run this again. Nothing was changed."
+        )
+
+
+def _require_convertible(cursor: Any, *, context_key: str | None) -> None:
+    if not formats.is_format_1(cursor):
+        raise CannotSetUp("another set-up has upgraded this database meanwhile. Run this again.")
+    if found := conversion.obstacles(cursor):
+        raise CannotSetUp(
+            "this database cannot be upgraded as it is:\n"
+            + "".join(f"  {one}\n" for one in found)
+            + "Nothing was changed."
+        )
+    cursor.execute("SELECT inner_pad FROM fencewatch.context_key WHERE retired_at IS NULL")
+    accepted = [bytes(pad) for (pad,) in cursor.fetchall()]
+    if context_key and accepted and pads(bytes.fromhex(context_key))[0] not in accepted:
+        raise CannotSetUp(
+            "FENCEWATCH_CONTEXT_KEY is not the key of this database. Set it as the pages of format 1 have it, or"
+            " replace that key with --new-passwords. Nothing was changed."
+        )
+
+
+def _about(error: Exception) -> str:
+    cause = error if isinstance(error, psycopg.Error) else error.__cause__
+    if isinstance(cause, psycopg.errors.LockNotAvailable | psycopg.errors.DeadlockDetected):
+        return "a long transaction, such as a dump, holds a table of Fencewatch. Nothing was changed. Try again later."
+    if not isinstance(cause, psycopg.Error) or not cause.diag.message_primary:
+        return f"the upgrade broke off: {error}. The database has all of it or none. Run this again."
+    said = (cause.diag.message_primary, cause.diag.message_detail)
+    hint = cause.diag.message_hint if isinstance(cause, psycopg.errors.RaiseException) else None
+    return "PostgreSQL refused the upgrade, and nothing was changed: " + "\n".join(filter(None, (*said, hint)))

@@ -1,0 +1,78 @@
+"""The first step of a set-up: find out the format of each database."""
+
+import os
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from typing import Any
+
+import psycopg
+from psycopg.conninfo import conninfo_to_dict, make_conninfo
+
+from fencewatch.workitems.conf import databases
+from fencewatch.workitems.db.guards import formats
+from fencewatch.workitems.onboarding.project import database_setup
+from fencewatch.workitems.onboarding.project.database_setup import CannotSetUp
+
+OTHERS = "FENCEWATCH_OTHER_DATABASES"
+_REFUSE_FORMAT_1 = """\
+DO $format$
+BEGIN
+    IF EXISTS (SELECT FROM pg_tables
+                WHERE (schemaname, tablename, tableowner) = ('public', 'django_migrations', 'fencewatch_owner')) THEN
+        RAISE EXCEPTION 'this database has format 1, and this script would replace its passwords'
+            USING HINT = 'Set OWNER_DATABASE_URL and its other variables, and repeat `fencewatch setup --print`.';
+    END IF;
+END
+$format$;
+"""
+
+
+def is_format_1(at: Mapping[str, str], *, owners: Iterable[str]) -> bool | None:
+    """Whether the database has format 1. None: nobody can connect to it.
+
+    If the role of `at` cannot become the owner, the addresses of the owner for that database are tried too.
+    Raises: UnknownFormat.
+    """
+    answer = None
+    for address in (
+        make_conninfo(**at),
+        *(one for one in owners if conninfo_to_dict(one).get("dbname") == at["dbname"]),
+    ):
+        with suppress(psycopg.OperationalError), database_setup.connect(address) as connection:
+            answer, is_sure = _ask(connection)
+            if is_sure:
+                break
+    return answer
+
+
+def unless_format_1(script: str) -> str:
+    """The script for a database that nobody could look at. In one of format 1 it changes nothing."""
+    return f"BEGIN;\n{_REFUSE_FORMAT_1}\n{script}\nCOMMIT;"
+
+
+def require_others_known(variables: Mapping[str, str]) -> None:
+    """Refuse the format of any of the other databases. One that is away is reported when the rest is migrated."""
+    if OTHERS in variables:
+        os.environ[OTHERS] = variables[OTHERS]
+    for name, place in databases.addresses(OTHERS, "").items():
+        address = make_conninfo(
+            variables[database_setup.VARIABLES["migrator"]], **{"port": "", "hostaddr": "", **place}
+        )
+        try:
+            with suppress(psycopg.OperationalError), database_setup.connect(address) as connection:
+                if _ask(connection)[0]:
+                    raise CannotSetUp("It has format 1, so it is no part of this installation. Nothing was changed.")
+        except (formats.UnknownFormat, CannotSetUp) as error:
+            raise CannotSetUp(f"the database {name}: {error}") from None
+
+
+def _ask(connection: psycopg.Connection[Any]) -> tuple[bool, bool]:
+    """Whether it is format 1, and whether the owner has answered."""
+    with connection.transaction(force_rollback=True):
+        try:
+            with connection.transaction():
+                database_setup.become_owner(connection)
+            is_owner = True
+        except psycopg.DatabaseError:  # there is no such role yet, or this one may not become it
+            is_owner = False
+        return formats.is_format_1(connection.cursor()), is_owner

@@ -1,0 +1,54 @@
+"""Keeps the mirror up to date, and goes on when the watched database comes back."""
+
+import contextlib
+import time
+from collections.abc import Callable
+
+import psycopg
+
+from fencewatch.workitems.onboarding.watch.mirror import Mirror
+from fencewatch.workitems.onboarding.watch.reader import Reader, Reading
+from fencewatch.workitems.onboarding.watch.source import CannotWatch, Source, Stopped, cause_of, pause_after
+
+REST_SECONDS = 2.0  # between two readings, and between two views of the first one
+
+
+class Poller:
+    """Reads the table again and again."""
+
+    def __init__(self, source: Source, reader: Reader, mirror: Mirror, *, say: Callable[[str], None]) -> None:
+        self._source, self._reader, self._mirror, self._say = source, reader, mirror, say
+        self._has_reading = False
+        self._shown_at = 0.0
+        self._fault = ""
+
+    def run(self) -> None:
+        """Poll until the source is told to end."""
+        with contextlib.suppress(Stopped), contextlib.closing(self._source):
+            while True:
+                self._source.rest(seconds=max(REST_SECONDS, pause_after(self.poll())))
+
+    def poll(self) -> float:
+        """Make one reading, and show it or its fault. Returns the seconds that it took to bring the mirror in line.
+
+        They earn a pause too, since this machine may also run the database or its workers.
+        """
+        try:
+            reading = self._reader.read(meanwhile=self._show_beginning)
+        except (psycopg.Error, CannotWatch) as error:
+            if cause_of(error) != self._fault:
+                self._fault = cause_of(error)
+                self._say(f"The table cannot be read: {self._fault}. Trying again.")
+            self._mirror.note_fault(self._fault)
+            return 0.0
+        if self._fault:
+            self._say("The table can be read again.")
+        began, was_first = time.monotonic(), not self._has_reading
+        self._mirror.write(reading)
+        self._has_reading, self._fault = True, ""
+        return 0.0 if was_first else time.monotonic() - began
+
+    def _show_beginning(self, reading: Reading) -> None:
+        if not self._has_reading and time.monotonic() - self._shown_at > REST_SECONDS:
+            self._mirror.write(reading)
+            self._shown_at = time.monotonic()

@@ -1,0 +1,138 @@
+"""The connection to the watched database. Each statement is a short read-only transaction, followed by a pause."""
+
+import re
+import threading
+import time
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+import psycopg
+from psycopg import sql
+from psycopg.conninfo import conninfo_to_dict
+
+from fencewatch.workitems.errors import FencewatchError
+
+PAUSE_FACTOR = 20  # a statement is followed by a pause of so many times its length
+LONGEST_SECONDS = 2  # the server cancels a statement that takes longer
+OLDEST_SERVER = 14  # earlier ones cannot read a range of pages
+# These hold for one transaction only, so a pooler can give the session to somebody else afterwards.
+SETTINGS = {
+    "statement_timeout": f"{LONGEST_SECONDS}s",
+    "lock_timeout": "500ms",
+    "max_parallel_workers_per_gather": "0",
+    "jit": "off",
+}
+_CONNECTION = {
+    "application_name": "fencewatch watch",
+    "connect_timeout": "5",
+    "keepalives_idle": "10",
+    "keepalives_interval": "5",
+    "keepalives_count": "3",
+    "tcp_user_timeout": "20000",
+}
+
+
+class CannotWatch(FencewatchError):
+    """The address, the table or an option does not allow watching. The message says which."""
+
+
+class Stopped(Exception):
+    """The command ends, so no further statement is sent."""
+
+
+def address_of(url: str) -> dict[str, str]:
+    """The parts of a URL, for libpq. Raises: CannotWatch, whose message never quotes the URL."""
+    try:
+        parts = {name: str(value) for name, value in conninfo_to_dict(url).items()}
+    except psycopg.ProgrammingError as error:
+        unknown = re.search(r'invalid URI query parameter: "(\w+)"', str(error))
+        if unknown and "@" not in url.partition("?")[2]:  # otherwise the ? may be part of the password
+            hint = " Name the schema in --table." if unknown[1] == "schema" else ""
+            raise CannotWatch(f"PostgreSQL has no parameter {unknown[1]}. Remove it from --url.{hint}") from None
+        parts = {}
+    # With a bare @ or / in the password, libpq takes a part of it for the host, and names that in its errors.
+    is_torn = "@" in parts.get("host", "")[1:] + parts.get("dbname", "")
+    if not parts or is_torn or not re.fullmatch("[0-9,]*", parts.get("port", "")):
+        raise CannotWatch(
+            "--url must have the form postgresql://role:password@host:port/database. In a password, write @ as %40 and"
+            " / as %2F."
+        )
+    return parts
+
+
+def cause_of(error: Exception) -> str:
+    """The first line of an error. The further ones may quote a statement or a row."""
+    return str(error).strip().partition("\n")[0].removeprefix("connection failed: ").rstrip(".")
+
+
+def pause_after(seconds: float) -> float:
+    """The pause that so much work earns. If this process was suspended meanwhile, the server did not work so long."""
+    return PAUSE_FACTOR * min(seconds, LONGEST_SECONDS + 1)
+
+
+class Source:
+    """One connection, which is opened again after an error. It keeps no state in its session."""
+
+    def __init__(self, address: Mapping[str, str], *, ends: threading.Event) -> None:
+        self._address = {**_CONNECTION, **address, "client_encoding": "UTF8"}
+        self._ends = ends
+        self._connection: psycopg.Connection[Any] | None = None
+        self._free_at = 0.0
+        self.last_seconds = 0.0
+
+    def read(
+        self, statement: str | sql.Composable, values: Sequence[Any] = (), settings: Mapping[str, str] | None = None
+    ) -> list[Any]:
+        """Wait until the last pause is over, and run one statement, whose parameters are $1, $2 and so on.
+
+        Raises: psycopg.Error; CannotWatch; Stopped.
+        """
+        self.rest()
+        connection = self._connection = self._connection or self._connect()
+        began = time.monotonic()
+        try:
+            return _in_one_trip(connection, statement, values, SETTINGS | dict(settings or {}))
+        except psycopg.Error:
+            self.close()
+            raise
+        finally:
+            self.last_seconds = time.monotonic() - began
+            self._free_at = time.monotonic() + pause_after(self.last_seconds)
+
+    def rest(self, *, seconds: float = 0.0) -> None:
+        """Wait until the last pause is over, and at least so long. Raises: Stopped."""
+        if self._ends.wait(max(seconds, self._free_at - time.monotonic())):
+            raise Stopped
+
+    def close(self) -> None:
+        """Close the connection, if there is one."""
+        if self._connection is not None:
+            self._connection.close()
+            self._connection = None
+
+    def _connect(self) -> psycopg.Connection[Any]:
+        connection = psycopg.connect(
+            psycopg.conninfo.make_conninfo(**self._address),
+            autocommit=True,
+            prepare_threshold=None,
+            cursor_factory=psycopg.RawCursor,  # so that a % in a name is no placeholder
+        )
+        if connection.info.server_version < OLDEST_SERVER * 10_000:
+            connection.close()
+            raise CannotWatch(f"watching needs PostgreSQL {OLDEST_SERVER} or later.")
+        return connection
+
+
+def _in_one_trip(
+    connection: psycopg.Connection[Any], statement: Any, values: Sequence[Any], settings: Mapping[str, str]
+) -> list[Any]:
+    """Send the whole transaction at once, so that it never stays open while the server waits for this process."""
+    with connection.pipeline():
+        connection.execute("BEGIN ISOLATION LEVEL READ COMMITTED READ ONLY")
+        connection.execute(
+            "SELECT set_config(s.name, s.value, true) FROM unnest($1::text[], $2::text[]) AS s (name, value)",
+            [list(settings), list(settings.values())],
+        )
+        cursor = connection.execute(statement, values)
+        connection.execute("COMMIT")
+    return cursor.fetchall()

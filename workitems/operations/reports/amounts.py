@@ -1,0 +1,42 @@
+"""Amounts as providers, banks and spreadsheets write them.
+
+Only the sign counts, so it does not matter whether `1.234` is more than a thousand.
+"""
+
+import re
+import unicodedata
+from functools import lru_cache
+
+from fencewatch.workitems.text.invisible import visible
+
+PLUS, MINUS, ZERO, NO_AMOUNT = 1, -1, 0, 2
+_AMOUNT = re.compile(r"(\D{0,10}?)([.,]?\d(?:[\d.,'’\s]*\d)?)(?:[eE][-+]?\d{1,3}|[.,][-–—]{1,2})?(\D{0,12})")
+_ALIKE = bytes.maketrans(b"23456789", b"1" * 8)  # a file has many amounts, but few shapes of them
+_MINUS = re.compile(r"[-−–—‐‑－(△▲]")  # -1.00, 1.00-, (1.00), EUR -1.00
+_SIDES = {
+    MINUS: re.compile(r"d|dr|db|dbit|d[eé]bito?|s|soll|af|out|ausgang", re.IGNORECASE),
+    PLUS: re.compile(r"c|cr|crdt|cr[eé]dito?|h|haben|bij|in|eingang", re.IGNORECASE),
+}
+
+
+def sign_of(text: str) -> int:
+    """The sign of an amount such as `25`, `1.234,50 €`, `(12.50)` or `12.50 DR`; `NO_AMOUNT` for any other text."""
+    return _sign_of_shape(text.encode(errors="replace").translate(_ALIKE)) if len(text) <= 60 else NO_AMOUNT
+
+
+@lru_cache(maxsize=4096)
+def _sign_of_shape(shape: bytes) -> int:
+    found = _AMOUNT.fullmatch(visible(unicodedata.normalize("NFKC", shape.decode())))
+    if found is None:
+        return NO_AMOUNT
+    before, digits, after = found.groups()
+    if not re.search("[1-9]", digits):
+        return ZERO
+    is_debit = any(side_of(word) == MINUS for word in after.split())
+    return MINUS if is_debit or _MINUS.search(before + after) else PLUS
+
+
+@lru_cache(maxsize=256)
+def side_of(text: str) -> int:
+    """`MINUS` for a word such as `DR` or `Soll`, `PLUS` for `CR` or `Haben`; `NO_AMOUNT` for any other text."""
+    return next((sign for sign, words in _SIDES.items() if words.fullmatch(visible(text).rstrip("."))), NO_AMOUNT)

@@ -1,0 +1,235 @@
+"""The column mapping of a report (key, status, type, amount, time): how it is guessed, and applied to rows."""
+
+import hashlib
+import re
+from array import array
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import asdict, dataclass, field
+from functools import lru_cache, partial
+from itertools import batched
+from typing import IO, Any
+
+from fencewatch.workitems.operations.reports.amounts import MINUS, NO_AMOUNT, PLUS, ZERO, side_of, sign_of
+from fencewatch.workitems.operations.reports.lines import Covered, Lines
+from fencewatch.workitems.operations.reports.provider_file import Described, open_table
+from fencewatch.workitems.operations.reports.table import BATCH_ROWS, Row
+from fencewatch.workitems.operations.reports.timestamps import moments_in, moments_of
+from fencewatch.workitems.operations.reports.words import kind_of, meaning_of, plain
+from fencewatch.workitems.text.invisible import visible
+
+__all__ = [
+    "SIGNS",
+    "Columns",
+    "Covered",
+    "guessed",
+    "guessed_kinds",
+    "hash_of_key",
+    "hash_of_value",
+    "lines_of",
+    "read",
+]
+
+SIGNS = {"plus": PLUS, "minus": MINUS}
+_HEADINGS = {  # the best first, in the spelling of `plain`
+    "key": (
+        *("idempotency", "end ?to ?end", "merchant ?ref", "client ?ref", "external ?id", "referen[cz]", "payment ?id"),
+        *("transaction", "id", "key"),
+    ),
+    "status": ("status|statut|estado|stato", "state$", "result|ergebnis", "outcome", "^info$"),
+    "kind": (
+        "^(transaction |record |event |entry |line )?(type|typ|tipo)$",
+        "event code|umsatzart|buchungstext|reporting category|^(operation|vorgang|art)$",
+    ),
+    "amount": (
+        "^(amount|gross)$",
+        "amount|gross|betrag|umsatz|montant|import[eo]|bedrag|value|total|sum|net",
+    ),
+    "side": ("debit.*credit|credit.*debit|soll.*haben|af bij|umsatztyp|^(dr cr|cr dr|d c|c d|s h|direction)$",),
+    "credit": ("^(?!.*(debit|card|soll)).*(credit|haben|(paid|money) in|deposit)",),
+    "debit": ("^(?!.*(credit|card|haben)).*(debit|soll|(paid|money) out|withdraw)",),
+    "time": ("creat|initiat", "booking|buchung", "time", "dat[eaou]|fecha", " (at|on)$", "day|tag$"),
+}
+_OF_OTHER_THINGS = re.compile("customer|account|address|card|cv[cv]|avs|3d|refund|dispute|ship")  # no status, no time
+_OTHER_AMOUNTS = re.compile("(?<!after )fee|refund|balance|saldo|solde|tax|rate")
+_DECIMALS = re.compile(r"\D{0,5}(0|[1-9][\d.,' ]{0,11})[.,]\d\d\D{0,5}")
+_FEW_WORDS = re.compile(r"[a-z]+( [a-z]+){0,2}|t\d{4}")
+_KEY = re.compile(r"[0-9A-F]{64}|[0-9A-F]{8}(-[0-9A-F]{4}){3}-[0-9A-F]{12}")
+
+
+@dataclass(frozen=True, kw_only=True)
+class Columns:
+    """Numbers of columns, from 0 on. None: the file has no such column.
+
+    Without a status, each line means that it happened. `meanings` and `kinds` have the hashes of the columns' values.
+    """
+
+    key: int
+    status: int | None = None
+    kind: int | None = None  # tells payments from refunds and fees
+    amount: int | None = None
+    side: int | None = None  # says debit or credit; or has the debits, and `amount` has the credits
+    time: int | None = None
+    meanings: Mapping[str, str] = field(default_factory=dict)
+    kinds: Mapping[str, str] = field(default_factory=dict)
+    sign: str = ""  # of a payment, one of `SIGNS`; empty: as that of the items that succeeded
+    date_order: str = ""
+    proposed: Sequence[int | None] = (None, None)  # for the status and the type, when the person chose
+
+    @property
+    def stored(self) -> dict[str, Any]:
+        """This as JSON. It holds no text of the file."""
+        return asdict(self)
+
+
+def read(file: IO[bytes], described: Described, columns: Columns) -> Lines:
+    """Read the whole file as these columns say. Raises: BadFile."""
+    return lines_of(open_table(file, encoding=described.encoding).rows, described, columns)
+
+
+def lines_of(rows: Iterable[Row], described: Described, columns: Columns) -> Lines:
+    """Read these rows as these columns say."""
+    numbers, signs, moments = array("i"), array("b"), array("d")
+    keys: list[bytes] = []
+    meanings: list[str] = []
+    is_prose = columns.kind is not None and _headed(described, "kind", [columns.kind]) is None
+    meaning = lru_cache(maxsize=4096)(partial(_meaning, columns, is_prose))
+    in_utc = columns.time is not None and "utc" in plain(described.headings[columns.time]).split()
+    for some in batched(rows, BATCH_ROWS):  # column by column, which takes half the time
+        some_numbers, lines = zip(*some, strict=True)
+        numbers.extend(some_numbers)
+        keys += map(hash_of_key, _cells(lines, columns.key))
+        meanings += map(meaning, _cells(lines, columns.status), _cells(lines, columns.kind))
+        amounts = map(sign_of, _cells(lines, columns.amount, otherwise="1"))
+        signs.extend(amounts if columns.side is None else map(_sided, amounts, _cells(lines, columns.side)))
+        moments.fromlist(moments_in(_cells(lines, columns.time), in_utc))
+    return Lines(
+        numbers=numbers,
+        keys=keys,
+        meanings=meanings,
+        signs=signs,
+        moments=moments,
+        sign=SIGNS.get(columns.sign, PLUS),
+        chosen_order=columns.date_order,
+    )
+
+
+def hash_of_key(text: str) -> bytes:
+    """The hash by which the database finds an item; empty for no key. Some programs write a key in capitals."""
+    text = text.strip() if text.isascii() else visible(text)
+    if len(text) in (36, 64) and _KEY.fullmatch(text):
+        text = text.lower()
+    return hashlib.sha256(text.encode()).digest() if text else b""
+
+
+def hash_of_value(text: str) -> str:
+    """The hash of a status or a type. Capitals, and spaces around it, do not matter."""
+    return hashlib.sha256(visible(text).lower().encode()).hexdigest()[:24]
+
+
+def guessed(described: Described) -> Columns:
+    """First values for the form, from known keys, headings and values. Without a status, the form has to ask."""
+    every = range(len(described.headings))
+    texts = [[fields[number] for _, fields in described.first_rows if fields[number].strip()] for number in every]
+
+    def having(fits: Callable[[str], object], among: Iterable[int] = every) -> list[int]:
+        """The columns in which most of the first values fit; those with more values first."""
+        found = [number for number in among if 2 * sum(bool(fits(text)) for text in texts[number]) > len(texts[number])]
+        return sorted(found, key=lambda number: -len(texts[number]))
+
+    key = _headed(described, "key", every) or 0 if described.key is None else described.key
+    own = [number for number in every if not _OF_OTHER_THINGS.search(plain(described.headings[number]))]
+    dates = having(lambda text: moments_of(text) and not re.fullmatch(r"\d*[.,]?\d*", text.strip()))
+    time = _first(_headed(described, "time", having(moments_of, own)), *(number for number in dates if number in own))
+    others = [number for number in every if number not in (key, time, *dates)]
+    few = {number: values for number in others if (values := described.values[number]) is not None}
+    others = [number for number in others if not _OTHER_AMOUNTS.search(plain(described.headings[number]))]
+    amounts = having(lambda text: sign_of(text) != NO_AMOUNT, others)
+    amount = _first(_headed(described, "amount", amounts), *having(_DECIMALS.fullmatch, amounts))
+    side = _headed(described, "side", having(lambda text: side_of(text) != NO_AMOUNT, few))
+    figures = [number for number in others if number in amounts or not texts[number]]
+    credit, debit = _headed(described, "credit", figures), _headed(described, "debit", figures)
+    if credit is not None and debit is not None:
+        amount, side = credit, debit
+    status = _status(described, {number: values for number, values in few.items() if number in own})
+    kind = _kind(described, {number: values for number, values in few.items() if number not in (status, side, amount)})
+    heading = "" if status is None else described.headings[status]
+    meanings = {value: meaning_of(value, heading) for value in (() if status is None else few[status])}
+    return Columns(
+        key=key,
+        status=status,
+        kind=kind,
+        amount=amount,
+        side=side,
+        time=time,
+        meanings={hash_of_value(value): meaning for value, meaning in meanings.items() if meaning},
+        kinds={} if kind is None else guessed_kinds(described, kind),
+    )
+
+
+def guessed_kinds(described: Described, column: int) -> dict[str, str]:
+    """Guess the type of each value of a column. Among several types, an unknown one is not taken for a payment."""
+    values = described.values[column] or ()
+    is_strict = len(values) > 1 and _headed(described, "kind", [column]) is not None
+    return {hash_of_value(value): kind_of(value, "not_known" if is_strict else "payment") for value in values}
+
+
+def _status(described: Described, few: Mapping[int, Sequence[str]]) -> int | None:
+    """The column that says how a payment ended. None also if there are several, since they may disagree."""
+    ends = ("happened", "did_not_happen")
+    telling = [
+        number
+        for number, values in few.items()
+        if any(meaning_of(one, described.headings[number]) in ends for one in values)
+    ]
+    plainest = _headed(described, "status", list(few), 1)
+    if len(telling) > 1 or (telling and plainest is not None and _headed(described, "status", telling, 1) is None):
+        return None
+    if telling:
+        return _first(_headed(described, "status", telling), _headed(described, "kind", telling))
+    return _headed(described, "status", list(few))
+
+
+def _kind(described: Described, few: Mapping[int, Sequence[str]]) -> int | None:
+    """The column that tells payments from refunds and fees, by its heading or by its values."""
+    telling = [
+        number
+        for number, values in few.items()
+        if any(_FEW_WORDS.fullmatch(plain(value)) and kind_of(value) in ("refund", "fee") for value in values)
+        and _headed(described, "status", [number]) is None
+    ]
+    return _first(_headed(described, "kind", telling), *telling, _headed(described, "kind", list(few)))
+
+
+def _meaning(columns: Columns, is_prose: bool, status: str, kind: str) -> str:
+    """`is_prose`: the types come from a column such as a description, which has new values in each file."""
+    new_kind = kind_of(kind) if is_prose else "not_known"
+    of_kind = "payment" if columns.kind is None else columns.kinds.get(hash_of_value(kind), new_kind)
+    if of_kind != "payment":
+        return "reversal" if of_kind == "refund" else of_kind
+    return "happened" if columns.status is None else columns.meanings.get(hash_of_value(status), "not_known")
+
+
+def _cells(lines: Sequence[Sequence[str]], column: int | None, otherwise: str = "") -> list[str]:
+    return [otherwise] * len(lines) if column is None else [fields[column] for fields in lines]
+
+
+def _sided(sign: int, side: str) -> int:
+    """The sign of an amount beside a word such as `DR`, or of a credit beside a debit."""
+    if (named := side_of(side)) != NO_AMOUNT:
+        return named if sign == PLUS else sign
+    if side and sign_of(side) != ZERO:
+        return MINUS if sign in (ZERO, NO_AMOUNT) and sign_of(side) != NO_AMOUNT else NO_AMOUNT
+    return sign
+
+
+def _headed(described: Described, name: str, numbers: Sequence[int], patterns: int | None = None) -> int | None:
+    """The column among these whose heading fits best. `patterns`: only so many of the best count."""
+    for pattern in _HEADINGS[name][:patterns]:
+        for number in numbers:
+            if re.search(pattern, plain(described.headings[number])):
+                return number
+    return None
+
+
+def _first(*numbers: int | None) -> int | None:
+    return next((number for number in numbers if number is not None), None)

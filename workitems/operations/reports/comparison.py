@@ -1,0 +1,219 @@
+"""Files of providers in the database: kept for a day, and compared with unknown items.
+
+Each function needs a signed context. The database checks what the person may do.
+"""
+
+import hashlib
+import json
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import asdict, replace
+from itertools import count, islice
+from tempfile import TemporaryFile
+from textwrap import wrap
+from typing import IO
+from uuid import UUID
+
+from cryptography.exceptions import InvalidTag
+from django.db.models import Count
+
+from fencewatch.workitems.errors import FencewatchError
+from fencewatch.workitems.models import Report, ReportColumns, ReportItem, ReportPart, WorkItem
+from fencewatch.workitems.operations import batches
+from fencewatch.workitems.operations.reports.calls import call
+from fencewatch.workitems.operations.reports.columns import Columns, guessed
+from fencewatch.workitems.operations.reports.known_items import (
+    by_our_clock,
+    hits_among_payments,
+    key_column,
+    sign_of_payments,
+)
+from fencewatch.workitems.operations.reports.lines import Covered, Lines
+from fencewatch.workitems.operations.reports.provider_file import Described, describe, open_table
+from fencewatch.workitems.operations.reports.sealed_file import parts_of, seal, unseal
+from fencewatch.workitems.operations.reports.table import BadFile, Row
+from fencewatch.workitems.states import State
+
+KEY_LINES = 500  # in which known keys are looked for
+COMPARE_MILLISECONDS = 25_000  # less than the life of a signed context
+VERDICTS: Mapping[str, Mapping[str, str]] = {
+    "happened": {"verdict": "happened", "outcome_code": "in_provider_report"},
+    "did_not_happen": {"verdict": "did_not_happen"},
+    "absent": {"verdict": "did_not_happen", "by_absence": "yes"},
+}
+"""The findings that lead to a verdict."""
+
+
+class NoBatch(FencewatchError):
+    """No batch can be made of this file. The message says why."""
+
+
+def keep(
+    file: IO[bytes], described: Described, *, job_type: str, tenant: bytes | None, rows: Iterable[Row] | None = None
+) -> UUID | None:
+    """Keep a file for a day. `rows`: its rows, if they are at hand. None: the person may record no verdicts there."""
+    sha256 = bytes.fromhex(described.sha256)
+    values = [job_type, tenant, sha256, described.lines, _kind_of_file(described)]
+    report = call("SELECT fencewatch.open_report(%s, %s, %s, %s, %s)", values)
+    if report is None:
+        return None
+    first = list(islice(rows or open_table(file, encoding=described.encoding).rows, KEY_LINES))
+    key = key_column(first, described, job_type=job_type, tenant=tenant)
+    description = json.dumps(asdict(replace(described, key=key))).encode()
+    for number, part in enumerate((description, *parts_of(file))):
+        sealed = seal(part, report=report, number=number)
+        call("SELECT fencewatch.keep_report_part(%s, %s, %b)", [report, number, sealed])
+    return UUID(str(report))
+
+
+def find(report: UUID) -> Report | None:
+    """One's own file, if it is still kept."""
+    return Report.objects.filter(report_id=report).first()
+
+
+def description_of(report: UUID) -> Described | None:
+    """What is in a file. None: it is no longer kept."""
+    text = _part(report, 0)
+    described = None if text is None else Described(**json.loads(text))
+    if described is None or described.format:
+        return described
+    with TemporaryFile() as file:  # an earlier release may have taken a title for the headings
+        copy_to(file, report)
+        try:
+            return replace(describe(file, encoding=described.encoding), key=described.key)
+        except BadFile:
+            return None
+
+
+def copy_to(file: IO[bytes], report: UUID) -> None:
+    """Write the provider's file into this one, as far as it is still kept."""
+    for number in count(1):
+        part = _part(report, number)
+        if part is None:
+            return
+        file.write(part)
+
+
+def remembered(job_type: str, described: Described) -> Columns | None:
+    """The column mapping that was saved for the last file with the same headings.
+
+    None also if that was under earlier rules, or if only this file shows a column for the status or the type.
+    """
+    found = ReportColumns.objects.filter(job_type=job_type, headings=_kind_of_file(described)).first()
+    if found is None or "kinds" not in found.chosen:
+        return None
+    columns, guess = Columns(**found.chosen), guessed(described)
+    each = zip((columns.status, columns.kind), (guess.status, guess.kind), columns.proposed, strict=True)
+    has_more = any(chosen is None and now not in (None, then, columns.status) for chosen, now, then in each)
+    return None if has_more else columns
+
+
+def compare(
+    report: UUID, lines: Lines, columns: Columns, covers: Covered | None = None, *, complete: bool = False
+) -> bool:
+    """Compare the lines with the unknown items. False: the file is no longer kept.
+
+    `covers`: the time that the person has entered. `complete`: the person confirms that the export is complete and
+    includes pending payments. Without that, absence proves nothing.
+    """
+    found, described = find(report), description_of(report)
+    if found is None or described is None:
+        return False
+    call("SELECT set_config('statement_timeout', %s, true)", [str(COMPARE_MILLISECONDS)])
+    hits = hits_among_payments(found, lines)
+    if (sign := sign_of_payments(lines, hits, columns, is_camt=described.format.startswith("camt"))) != lines.sign:
+        lines = replace(lines, sign=sign)
+    since, until = by_our_clock(covers or lines.covers, lines, hits) or (None, None)
+    basis = {
+        "confirmed": complete,
+        "complete": complete and not described.partial,
+        "sign": lines.sign,
+        "date_order": lines.date_orders[0] if len(lines.date_orders) == 1 else "",
+    }
+    numbers = lines.to_explain(covers[0] if covers else None) if since and complete else []
+    joined = [",".join(lines.says), ",".join(map(str, numbers))]  # the driver is slow with long lists
+    values = [report, lines.keys, *joined, since, until, json.dumps(columns.stored), json.dumps(basis)]
+    sql = (
+        "SELECT fencewatch.compare_lines(%s, %b::bytea[], string_to_array(%s, ','), string_to_array(%s, ',')::int[],"
+        " %s::timestamptz, %s::timestamptz, %s::jsonb, %s::jsonb)"
+    )
+    return bool(call(sql, values))
+
+
+def findings(report: UUID) -> dict[str, int]:
+    """How many items there are for each finding."""
+    found = ReportItem.objects.filter(report_id=report).values_list("finding").annotate(Count("op_digest"))
+    return dict(found.order_by("finding"))
+
+
+def items(report: UUID, finding: str, *, after: bytes = b"", take: int) -> list[ReportItem]:
+    """The next items with this finding, in the order of their digests."""
+    found = ReportItem.objects.filter(report_id=report, finding=finding, op_digest__gt=after)
+    return list(found.order_by("op_digest")[:take])
+
+
+def make_batch(report: Report) -> UUID:
+    """Make a batch of the verdicts that a file proves. Nobody has started it, and it takes two persons.
+
+    Items that changed since the comparison are left out.
+    Raises: NoBatch, after which the transaction must not be committed.
+    """
+    if report.basis is None:
+        raise NoBatch("say first what the columns of this file mean.")
+    chosen_by = {"by": "file", "report": str(report.report_id), "sha256": bytes(report.sha256).hex()}
+    found = findings(report.report_id)
+    if not found.keys() & VERDICTS.keys():
+        raise NoBatch("the file proves no verdict.")
+    absent = {"by_absence": found.get("absent", 0)}
+    batch = batches.open_batch("verdict", chosen_by=chosen_by | absent, evidence=evidence_of(report), with_two=True)
+    proven = ReportItem.objects.filter(report_id=report.report_id, finding__in=VERDICTS).order_by("op_digest")
+    added, after = 0, b""
+    while batch and (step := list(proven.filter(op_digest__gt=after)[: batches.STEP])):
+        after = bytes(step[-1].op_digest)
+        same = _unchanged(step)
+        given = [VERDICTS[item.finding] for item in same]
+        added += batches.add(batch, [bytes(item.op_digest) for item in same], given=given)
+        if len(_unchanged(same)) < len(same):  # one of them changed before it was added
+            raise NoBatch("an item changed just now. Try again.")
+    if batch is None or not added:
+        raise NoBatch("all of these items have changed since the comparison. Send the file again.")
+    batches.examine(batch)
+    return batch
+
+
+def _unchanged(found: Sequence[ReportItem]) -> list[ReportItem]:
+    """Those that no worker has had since the comparison. A question to their system changes nothing."""
+    now = WorkItem.objects.by_digest(*(bytes(item.op_digest) for item in found)).filter(state=State.UNKNOWN.value)
+    since = {bytes(digest): at for digest, at in now.values_list("op_digest", "updated_at")}
+    return [item for item in found if since.get(bytes(item.op_digest)) == item.unknown_since]
+
+
+def evidence_of(report: Report) -> str:
+    """What the audit log says about each verdict. The hash has gaps, since a short id could occur in its digits."""
+    digits = " ".join(wrap(bytes(report.sha256).hex(), 3))
+    covers = "an unknown time"
+    if report.covers_from and report.covers_until:
+        covers = f"{report.covers_from:%Y-%m-%d %H:%M} to {report.covers_until:%Y-%m-%d %H:%M} UTC"
+    found = findings(report.report_id)
+    happened, absent = found.get("happened", 0), found.get("absent", 0)
+    rests = (
+        f" For {absent:,} of these the verdict rests on absence: the file lists no payment for them, and its sender has"
+        " confirmed that the export is complete and includes pending payments."
+    )
+    return (
+        f"A report of the provider with {report.lines:,} lines, which covers {covers}. It says that {happened:,} of the"
+        f" items happened and {found.get('did_not_happen', 0) + absent:,} did not.{rests if absent else ''}"
+        f" SHA-256 of the file: {digits}"
+    )
+
+
+def _kind_of_file(described: Described) -> bytes:
+    """The key of a saved column mapping. Pages of schema 5 and before use the bare hash, for their own."""
+    return hashlib.sha256(b"2" + described.headings_hash).digest()
+
+
+def _part(report: UUID, number: int) -> bytes | None:
+    found = ReportPart.objects.filter(report_id=report, number=number).first()
+    try:
+        return None if found is None else unseal(bytes(found.sealed), report=report, number=number)
+    except InvalidTag:  # the pages have another secret key now
+        return None

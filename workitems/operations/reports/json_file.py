@@ -1,0 +1,229 @@
+"""JSON and JSON Lines as a table: a row for each object of a list, or of the list in each page of an API's answers."""
+
+import marshal
+import re
+from collections.abc import Iterator
+from itertools import chain, compress, repeat
+from typing import IO
+
+from fencewatch.workitems.operations.reports.json_values import (
+    MAX_DEPTH,
+    Flattener,
+    Object,
+    TooLarge,
+    Value,
+    Values,
+    too_deep,
+)
+from fencewatch.workitems.operations.reports.table import MAX_COLUMNS, MAX_LINES, BadFile, Notes, Row, Table
+from fencewatch.workitems.operations.reports.text_parts import text_parts
+
+MAX_PAGE_FIELDS = 200_000  # of all pages together, beside their lists
+
+# These match names in lower case and without `_` and `-`, unless they say otherwise.
+_BESIDE = re.compile(r"links|linked|included|errors|warnings|meta|metadata")  # never the payments
+_WRAPPER = re.compile(r"embedded|data|results?|response|body|payload")
+_PAGING = re.compile(r"hasmore|hasnext\w*|next(page\w*|cursor|token|link)?|cursor|total(pages|items|count)|pagination")
+_ID = re.compile(
+    r"(?i:(?!request|debug|trace)(.*[_ -])?(s?id|uuid|key|ref|reference))|(?!request).*[a-z](Id|Key|Reference)"
+)
+_NEXT = re.compile(
+    r"(.*\.)?(hasmore|hasnext\w*|more|cursor|after|continuationtoken"
+    r"|next(page\w*|cursor|token|link|url|uri)?(\.href|\.url|\.after)?)"
+)
+_PREVIOUS = re.compile(r"(.*\.)?(hasprev\w*|cursors\.before|prev(ious)?(page\w*|cursor|link|url|uri)?(\.href|\.url)?)")
+_PAGE = re.compile(r"(.*\.)?(page|currentpage|pagenumber)")
+_PAGES = re.compile(r"(.*\.)?(totalpages|pagecount|lastpage|numpages|pages)")
+_TOTAL = re.compile(r"(.*\.)?(total(items|count|records|results|size|elements)|count)|(meta|pagination|paging)\.total")
+
+type _Rows = tuple[int, list[dict[str, str]]]
+"""The number of a row, and the fields of it and of the rows with the next numbers."""
+
+
+def table_of(file: IO[bytes], encoding: str) -> Table:
+    """The whole file is read here, because its last object may have a new name. Raises: BadFile."""
+    reader = _Reader(Values(text_parts(file, encoding)))
+    names: set[str] = set()
+    filled: set[str] = set()
+    kept: list[bytes] = []  # far smaller than the objects
+    for number, rows in reader.rows():
+        names.update(*rows)
+        if len(filled) < len(names):
+            filled.update(compress(chain.from_iterable(rows), chain.from_iterable(map(dict.values, rows))))
+        kept.append(marshal.dumps((number, rows)))
+    if not names:
+        raise BadFile("The JSON holds no payments: its list is empty. Choose a longer time at the provider.")
+    notes = Notes(partial=reader.partial())
+    headings = _headings(names, filled, notes)
+    return Table(format=reader.format, headings=headings, rows=_rows(kept, headings), notes=notes, encoding=encoding)
+
+
+def _rows(kept: list[bytes], headings: list[str]) -> Iterator[Row]:
+    kept.reverse()
+    while kept:
+        first, rows = marshal.loads(kept.pop())  # noqa: S302  # written above
+        for number, fields in enumerate(rows, start=first):
+            yield number, list(map(fields.get, headings, repeat("")))
+
+
+def _headings(names: set[str], filled: set[str], notes: Notes) -> list[str]:
+    """Outer names first, then by the alphabet. Of too many, the empty and then the innermost ones are left out."""
+    outer = {name[: dot.start()] for name in names for dot in re.finditer(r"\.", name)}
+    headings = sorted(names - (outer - filled), key=lambda name: (name.count("."), name))  # null in place of an object
+    if len(headings) > MAX_COLUMNS:
+        headings = [name for name in headings if name in filled]
+    if left_out := headings[MAX_COLUMNS:]:
+        if "." not in left_out[0]:
+            raise BadFile(f"The objects have {len(headings):,} fields. Fencewatch reads up to {MAX_COLUMNS} columns.")
+        notes.skip(1, f"the innermost fields of each object, beyond {MAX_COLUMNS} columns")
+    return headings[:MAX_COLUMNS]
+
+
+def _plain(name: str) -> str:
+    return name.lower().replace("_", "").replace("-", "")
+
+
+def _holds_list(members: Object) -> bool:
+    return any(
+        (isinstance(value, list) and not _BESIDE.fullmatch(_plain(name)) and (not value or isinstance(value[0], tuple)))
+        or (isinstance(value, tuple) and _WRAPPER.fullmatch(_plain(name)) and _holds_list(value))
+        for name, value in members
+    )
+
+
+def _is_page(value: Value, *, is_alone: bool) -> bool:
+    """A payment may hold a list too, such as its refunds. But it has an amount, or an id and others beside it."""
+    if not isinstance(value, tuple) or not _holds_list(value):
+        return False
+    names = [name for name, _ in value]
+    if any(_PAGING.fullmatch(_plain(name)) for name in names):
+        return True
+    return "amount" not in map(_plain, names) and (is_alone or not any(map(_ID.fullmatch, names)))
+
+
+class _Reader:
+    """The first object decides whether all are rows, or all are pages."""
+
+    def __init__(self, values: Values) -> None:
+        self.format = "JSON"
+        self._values = values
+        self._of_rows, self._of_pages = Flattener(), Flattener()
+        self._count = self._number = self._pages = self._page_fields = 0
+        self._list = ""  # the name of the list in the pages
+        self._first: dict[str, str] = {}  # the fields of the first page, beside its list
+        self._last: dict[str, str] = {}
+        self._has_error = False
+
+    def rows(self) -> Iterator[_Rows]:
+        values, has_pages = self._values, None
+        while first := values.peek():
+            in_list = first == "["
+            for each in values.each("]") if in_list else first:
+                if has_pages is None:
+                    has_pages = self._begins_with_page(in_list=in_list)
+                    self.format = "JSON" if in_list or has_pages else "JSON Lines"
+                if has_pages and each == "{":
+                    yield from self._page()
+                else:
+                    yield self._take(in_list=in_list)
+            if in_list:
+                self._count_page_field()
+
+    def partial(self) -> str:
+        """Why the pages are not all, if they say so."""
+        if self._has_error:
+            return "One of the provider's answers in the file reports an error."
+        first, last = self._first, self._last
+        if _says(last, _NEXT) or "next" in last.get("links.rel", "").split(", "):
+            return "The last page in the file says that more follow."
+        if _says(first, _PREVIOUS) or _most(first, _PAGE) > 1 or "prev" in first.get("links.rel", ""):
+            return "The first page in the file says that others come before it."
+        if (pages := _most(first, _PAGES)) > self._pages:
+            return f"The file has {self._pages:,} of {pages:,} pages."
+        if (total := _most(first, _TOTAL)) > self._count:
+            return f"The file has {self._count:,} of {total:,} objects."
+        return ""
+
+    def _begins_with_page(self, *, in_list: bool) -> bool:
+        try:
+            value, is_last = self._values.look()
+            return _is_page(value, is_alone=is_last and not in_list)
+        except TooLarge:
+            return True
+        except RecursionError:
+            raise too_deep(self._values.line()) from None
+
+    def _take(self, *, in_list: bool) -> _Rows:
+        line = self._values.line()
+        objects = self._values.take_some(in_list=in_list)
+        if set(map(type, objects)) != {tuple}:
+            raise BadFile(
+                f"From line {line:,} on, the JSON has a value that is no object. Export a list with one object for each"
+                " payment."
+            )
+        self._count += len(objects)
+        if self._count > MAX_LINES:
+            raise BadFile(f"The file has more than {MAX_LINES:,} objects. Choose a shorter time at the provider.")
+        first = max(line, self._number + 1)  # in a file without line ends, this counts the objects
+        self._number = first + len(objects) - 1
+        return first, self._of_rows.fields_of_all(objects, line)
+
+    def _page(self) -> Iterator[_Rows]:
+        line, before = self._values.line(), self._count
+        beside: list[tuple[str, Value]] = []
+        self._count_page_field()
+        yield from self._lists("", beside, 1)
+        fields = {_plain(name): text for name, text in self._of_pages.fields(tuple(beside), line).items()}
+        self._has_error |= any(text not in ("", "false") for name, text in fields.items() if name.startswith("error"))
+        is_row = any(name.partition(".")[0] in ("id", "amount") for name in fields)
+        if self._count == before and is_row and self._pages:
+            raise BadFile(f"The object in line {line:,} has no list, unlike the first. Send the two kinds apart.")
+        self._first, self._last = self._first if self._pages else fields, fields
+        self._pages += 1
+
+    def _lists(self, above: str, beside: list[tuple[str, Value]], depth: int) -> Iterator[_Rows]:
+        """The rows in the object that comes next. All else in it is added to `beside`."""
+        values = self._values
+        if depth > MAX_DEPTH:
+            raise too_deep(values.line())
+        for key in values.members():
+            name, first = above + key, values.peek()
+            self._count_page_field()
+            if first == "{" and _WRAPPER.fullmatch(_plain(key)):
+                yield from self._lists(f"{name}.", beside, depth + 1)
+            elif first == "[" and not _BESIDE.fullmatch(_plain(key)):
+                for each in values.each("]"):
+                    if each == "{" or name == self._list:
+                        self._choose(name)
+                        yield self._take(in_list=True)
+                    else:
+                        self._count_page_field()
+                        values.take()
+            else:  # flat at once: many large values would fill the memory as objects
+                beside += self._of_pages.fields(((name, values.take()),), values.line()).items()
+
+    def _choose(self, name: str) -> None:
+        if self._list not in ("", name):
+            first, second = ("".join(filter(str.isprintable, each[:40])) for each in (self._list, name))
+            raise BadFile(
+                f"The JSON holds more than one list: “{first}”, and “{second}” in line {self._values.line():,}. Keep"
+                " only the one with the payments, then send the file again."
+            )
+        self._list = name
+
+    def _count_page_field(self) -> None:
+        self._page_fields += 1
+        if self._page_fields > MAX_PAGE_FIELDS:
+            raise BadFile(
+                f"The JSON has more than {MAX_PAGE_FIELDS:,} values outside of its payments. Export a list with one"
+                " object for each payment."
+            )
+
+
+def _says(fields: dict[str, str], names: re.Pattern[str]) -> bool:
+    return any(text not in ("", "false", "0") and names.fullmatch(name) for name, text in fields.items())
+
+
+def _most(fields: dict[str, str], names: re.Pattern[str]) -> int:
+    numbers = (text for name, text in fields.items() if text.isdecimal() and len(text) < 16 and names.fullmatch(name))
+    return max(map(int, numbers), default=0)

@@ -1,0 +1,103 @@
+"""A file is measured against the items that it names: for its column of keys, the sign of a payment, and its clock."""
+
+import datetime
+import math
+from collections import Counter
+from collections.abc import Sequence
+from itertools import islice
+from typing import NamedTuple
+
+from fencewatch.workitems.models import Report
+from fencewatch.workitems.operations.reports.amounts import MINUS, PLUS, ZERO
+from fencewatch.workitems.operations.reports.calls import rows_of
+from fencewatch.workitems.operations.reports.columns import SIGNS, Columns, guessed, hash_of_key, lines_of
+from fencewatch.workitems.operations.reports.lines import Covered, Lines
+from fencewatch.workitems.operations.reports.provider_file import Described
+from fencewatch.workitems.operations.reports.table import Row
+from fencewatch.workitems.operations.reports.timestamps import DAY, in_time
+
+SAMPLE_LINES = 20_000
+
+
+class Hit(NamedTuple):
+    """A key that names an item, and the times of that item's first and last try."""
+
+    place: int
+    is_reference: bool
+    has_succeeded: bool
+    first_at: datetime.datetime
+    last_at: datetime.datetime
+
+
+def key_column(rows: Sequence[Row], described: Described, *, job_type: str, tenant: bytes | None) -> int | None:
+    """The column in which these rows name items. Our keys name each attempt, so they go before references."""
+    cells = [(hash_of_key(text), column) for _, fields in rows for column, text in enumerate(fields) if text]
+    lines = lines_of(rows, described, guessed(described))
+    votes: Counter[int] = Counter()
+    for hit in _hits([key for key, _ in cells], lines, range(len(rows)), job_type=job_type, tenant=tenant):
+        votes[cells[hit.place][1]] += 1 if hit.is_reference else 3
+    return max(votes, key=lambda column: (votes[column], -column), default=None)
+
+
+def hits_among_payments(report: Report, lines: Lines) -> list[Hit]:
+    """The first lines that say "happened" and name an item. Keys that occur with both signs are left out."""
+    places = _payments(lines)
+    tenant = None if report.tenant_digest is None else bytes(report.tenant_digest)
+    hits = _hits([lines.keys[place] for place in places], lines, places, job_type=report.job_type, tenant=tenant)
+    return [hit._replace(place=places[hit.place]) for hit in hits]
+
+
+def sign_of_payments(lines: Lines, hits: Sequence[Hit], columns: Columns, *, is_camt: bool) -> int:
+    """The sign that most of the items have that succeeded, or else the chosen one, or else plus.
+
+    ZERO, which gives no verdict: those items contradict the choice, or nothing explains why most lines have a minus.
+    """
+    chosen = SIGNS.get(columns.sign)
+    voters = [hit.place for hit in hits if hit.has_succeeded]
+    if not voters and chosen:
+        return chosen
+    if not voters and is_camt:  # it marks what went back, so the other lines are payments
+        voters = [hit.place for hit in hits]
+    votes = Counter(lines.signs[place] for place in voters or _payments(lines))
+    if votes[MINUS] == votes[PLUS]:
+        return chosen or PLUS
+    shown = PLUS if votes[PLUS] > votes[MINUS] else MINUS if voters else ZERO
+    return shown if chosen in (None, shown) else ZERO
+
+
+def by_our_clock(covers: Covered | None, lines: Lines, hits: Sequence[Hit]) -> Covered | None:
+    """The covered time, less by how much nine of ten lines at most are dated later or earlier than their item's tries."""
+    later, earlier = [], []
+    for hit in hits:
+        at, before, after = lines.times[hit.place], *lines.moments[4 * hit.place + 2 : 4 * hit.place + 4]
+        if lines.says[hit.place] == "happened" and not math.isnan(at):
+            later.append(at - before - hit.last_at.timestamp())
+            earlier.append(hit.first_at.timestamp() - at - after)
+    if covers is None or not later:
+        return covers
+    lead, lag = (max(0, sorted(each)[len(each) * 9 // 10]) for each in (earlier, later))
+    since, until = covers[0].timestamp() + lead, covers[1].timestamp() - lag
+    return (in_time(since), in_time(until)) if since < until else None
+
+
+def _payments(lines: Lines) -> list[int]:
+    paid = [place for place, meaning in enumerate(lines.meanings) if meaning == "happened"]
+    minus = {lines.keys[place] for place in paid if lines.signs[place] == MINUS}
+    both = {lines.keys[place] for place in paid if lines.signs[place] == PLUS and lines.keys[place] in minus}
+    return list(islice((place for place in paid if lines.keys[place] not in both), SAMPLE_LINES))
+
+
+def _hits(keys: list[bytes], lines: Lines, places: Sequence[int], *, job_type: str, tenant: bytes | None) -> list[Hit]:
+    """Those of the keys that name an item from the time of these lines, or else of the last week."""
+    if len(lines.date_orders) == 1:
+        times = [lines.times[place] for place in places]
+    else:
+        times = [at for place in places for at in lines.moments[4 * place : 4 * place + 2]]
+    times = [at for at in times if not math.isnan(at)]
+    now = datetime.datetime.now(datetime.UTC).timestamp()
+    since, until = (min(times) - 2 * DAY, max(times) + 2 * DAY) if times else (now - 7 * DAY, now)
+    sql = (
+        "SELECT place - 1, is_reference, has_succeeded, first_at, last_at"
+        " FROM fencewatch.known_keys(%s, %s, %b::bytea[], %s, %s)"
+    )
+    return [Hit(*row) for row in rows_of(sql, [job_type, tenant, keys, in_time(since), in_time(until)])]

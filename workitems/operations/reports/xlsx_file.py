@@ -1,0 +1,182 @@
+"""An Excel workbook as a table: the sheet with the data, and all others that have the same headings."""
+
+import marshal
+import re
+import shutil
+import subprocess
+import sys
+import zipfile
+import zlib
+from collections import deque
+from collections.abc import Generator, Iterator
+from contextlib import closing, suppress
+from dataclasses import replace
+from functools import partial
+from itertools import chain
+from typing import IO, Any
+
+from fencewatch.workitems.operations.reports import layout, xlsx_cells
+from fencewatch.workitems.operations.reports.table import MAX_COLUMNS, MAX_LINES, BadFile, Row, Table
+
+MAX_MEMBERS = 1_000
+MAX_UNPACKED_BYTES = 256 << 20
+MAX_MEMORY_BYTES = 512 << 20  # the address space of the program that reads the cells
+
+_MAX_OTHER_LINES = 500  # titles and totals of a sheet that has the most lines
+_PART_BYTES = 1 << 20
+_SAVE_AS_CSV = "Save the sheet with the payments as CSV, then send that file."
+_DAMAGED = "The workbook (xlsx) is damaged or not whole. Download it again."
+_OTHER_FILES = {  # by a member that they have
+    "xl/workbook.bin": "a binary Excel workbook (xlsb)",
+    "content.xml": "an OpenDocument file (such as ods)",
+    "word/document.xml": "a Word document (docx)",
+    "ppt/presentation.xml": "a PowerPoint file (pptx)",
+    "index/document.iwa": "an Apple Numbers or Pages file",
+}
+# A formula that no spreadsheet has computed yet. An empty text has `t="str"`, and a total is not needed.
+_UNCOMPUTED = re.compile(
+    rb'<c r="([A-Z]{1,3}\d{1,7})"(?: s="\d+"| t="n")*+><f>(?!SUM\(|SUBTOTAL\()[^<]*+</f>(?:<v ?/>|<v></v>)?</c>'
+)
+
+
+def table_of(file: IO[bytes], encoding: str) -> Table:
+    """A workbook names its own encoding, so `encoding` is not used. Raises: BadFile, also for any other ZIP file."""
+    messages = _messages(file)
+    try:
+        sheets: list[tuple[str, int, int]] = next(messages)
+        for name, width, height in sheets:
+            if height > MAX_LINES + _MAX_OTHER_LINES:
+                raise BadFile(
+                    f"The sheet {_quoted(name)} has more than {MAX_LINES:,} lines. Choose a shorter time at the provider,"
+                    " or remove cells far below the table."
+                )
+            if width > MAX_COLUMNS:
+                raise BadFile(
+                    f"The sheet {_quoted(name)} has {width:,} columns. Fencewatch reads up to {MAX_COLUMNS}: remove"
+                    " those that are not needed."
+                )
+        table = layout.table_of(_sheet(messages) if sheets else iter(()), format="xlsx")
+    except BaseException:
+        messages.close()
+        raise
+    return replace(table, rows=_joined(table, sheets[1:], messages))
+
+
+def _sheet(messages: Iterator[Any]) -> Iterator[Row]:
+    return chain.from_iterable(iter(partial(_batch, messages), []))
+
+
+def _batch(messages: Iterator[Any]) -> list[Row]:
+    rows: list[Row] | None = next(messages, None)
+    if rows is None:  # the program has ended within a sheet
+        raise BadFile(_DAMAGED)
+    return rows
+
+
+def _joined(table: Table, others: list[tuple[str, int, int]], messages: Generator[Any]) -> Iterator[Row]:
+    """The rows of a further sheet are numbered as if it stood below the one before."""
+    with closing(messages):
+        last = 0
+        for row in table.rows:
+            last = row[0]
+            yield row
+        for name, width, _ in others:
+            rows, before = _sheet(messages), last
+            other = None
+            with suppress(BadFile):  # it holds no table
+                other = layout.table_of(rows, format="xlsx")
+            if other and list(other.headings) == list(table.headings):
+                for number, fields in other.rows:
+                    last = before + number
+                    yield last, fields
+                for number, why in other.notes.skipped:
+                    table.notes.skip(before + number, why)
+                table.notes.skipped_count += other.notes.skipped_count - len(other.notes.skipped)
+                table.notes.partial = table.notes.partial or other.notes.partial
+                continue
+            table.notes.skip(before + 1, f"the sheet {_quoted(name)}, which has other headings")
+            if width > 2 or len(table.headings) <= 2 or (other and set(other.headings) & set(table.headings)):
+                table.notes.partial = f"The sheet {_quoted(name)} has other headings, and was not read."
+            deque(rows, maxlen=0)  # up to the next sheet
+        next(messages, None)
+
+
+def _quoted(name: str) -> str:
+    return f"“{''.join(filter(str.isprintable, name[:31]))}”"
+
+
+def _messages(file: IO[bytes]) -> Generator[Any]:
+    """The messages that `xlsx_cells.py` writes. The program ends when this generator is closed."""
+    command = [sys.executable, "-P", xlsx_cells.__file__, str(MAX_MEMORY_BYTES)]
+    with _archive(file) as archive, subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as program:
+        assert program.stdin
+        assert program.stdout
+        try:
+            file.seek(0)
+            with suppress(BrokenPipeError), program.stdin:
+                shutil.copyfileobj(file, program.stdin)
+            _check_members(archive)  # while the program loads them
+            while size := int.from_bytes(program.stdout.read(4)):
+                if len(data := program.stdout.read(size)) == size:
+                    yield marshal.loads(data)  # noqa: S302  # from our own program
+            code = program.wait()
+        finally:
+            program.kill()
+    if code == xlsx_cells.UNREADABLE:
+        raise BadFile(_DAMAGED)
+    if code == xlsx_cells.TOO_LARGE or code < 0:
+        raise BadFile(
+            f"The workbook needs more than {MAX_MEMORY_BYTES >> 20} MiB of memory: it has too many cells, or one far"
+            f" away from the others. {_SAVE_AS_CSV}"
+        )
+    if code:
+        raise RuntimeError("The program that reads workbooks did not start.")
+
+
+def _archive(file: IO[bytes]) -> zipfile.ZipFile:
+    """The file's list of members, if they are those of a workbook."""
+    file.seek(0)
+    if sum(part.count(b"PK\1\2") for part in iter(partial(file.read, _PART_BYTES), b"")) > MAX_MEMBERS:
+        raise BadFile(f"This ZIP file or workbook has more than {MAX_MEMBERS:,} parts. {_SAVE_AS_CSV}")
+    try:
+        archive = zipfile.ZipFile(file)
+    except (zipfile.BadZipFile, NotImplementedError, ValueError, OSError):
+        raise BadFile("This ZIP file or workbook (xlsx) is damaged or not whole. Download it again.") from None
+    names = {name.lower().replace("\\", "/") for name in archive.namelist()}
+    if "xl/workbook.xml" in names:
+        return archive
+    if kind := next((kind for member, kind in _OTHER_FILES.items() if member in names), ""):
+        raise BadFile(f"This is {kind}. Save the report as CSV or xlsx, then send that file.")
+    raise BadFile("This is a ZIP file. Unpack it, then send the report that is in it.")
+
+
+def _check_members(archive: zipfile.ZipFile) -> None:
+    """Unpack everything once: a header may name a smaller size than the true one."""
+    too_large = BadFile(f"The workbook is larger than {MAX_UNPACKED_BYTES >> 20} MiB when unpacked. {_SAVE_AS_CSV}")
+    if sum(member.file_size for member in archive.infolist()) > MAX_UNPACKED_BYTES:
+        raise too_large
+    size = 0
+    try:
+        for member in archive.infolist():
+            if member.compress_type not in (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED):  # others unpack all at once
+                raise BadFile(_DAMAGED)
+            member.file_size = sys.maxsize  # or else `zipfile` stops where the header says
+            with archive.open(member) as content:
+                end = b""
+                while part := content.read(_PART_BYTES):
+                    size += len(part)
+                    if size > MAX_UNPACKED_BYTES:
+                        raise too_large
+                    _check_formulas(end + part)
+                    end = part[-10_000:]
+    except (zipfile.BadZipFile, zlib.error, EOFError, RuntimeError, ValueError, OSError):
+        raise BadFile(_DAMAGED) from None
+
+
+def _check_formulas(xml: bytes) -> None:
+    """Such a cell would be read as empty, although a person who opens the workbook sees a value."""
+    if b"</f>" in xml and (cell := _UNCOMPUTED.search(xml)):
+        raise BadFile(
+            f"Cell {cell[1].decode()} has a formula, but no value. Open the workbook in a spreadsheet and save it, then"
+            " send it again."
+        )

@@ -1,0 +1,174 @@
+"""Requests to a second person: which verbs wait for one, who may decide, and what was decided."""
+
+import datetime
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+from uuid import UUID
+
+from django.db.models import BooleanField, F, Func, Q
+
+from fencewatch.workitems.identifiers import full, show
+from fencewatch.workitems.models import SecondPersonRequest, WorkItem
+from fencewatch.workitems.queries.reading import database_clock, run, select, stamp_of
+from fencewatch.workitems.queries.scope import Scope
+
+SHOWN = 200
+_TO_DECIDE = "SELECT fencewatch.requests_to_decide() + fencewatch.batches_to_decide() + fencewatch.erasures_to_decide()"
+OF_ITEM = 10
+LATELY = datetime.timedelta(days=7)
+
+
+@dataclass(frozen=True, kw_only=True)
+class Request:
+    """One request to a second person. `refusal`: why this person cannot decide; None: the person can."""
+
+    request_id: UUID
+    full: str
+    short: str
+    job_type: str
+    tenant_digest: bytes
+    verb: str
+    state: str
+    fence: int
+    payload_hash: str
+    shown: Mapping[str, Any]  # a verdict and its outcome code, or a replacement's hash and length
+    why: str
+    proof: str
+    requested_by: int
+    requested_at: datetime.datetime
+    expires_at: datetime.datetime
+    ended_at: datetime.datetime | None
+    ended_by: int | None
+    ended_why: str | None
+    status: str  # waits, void (the requester lost the right), expired, overtaken, agreed, declined, withdrawn
+    refusal: str | None
+
+    @property
+    def waits(self) -> bool:
+        """Whether somebody can still decide."""
+        return self.status == "waits"
+
+    @property
+    def is_yours_to_decide(self) -> bool:
+        """Whether this person can decide now."""
+        return self.waits and self.refusal is None
+
+
+@dataclass(frozen=True, kw_only=True)
+class RequestDecision:
+    """What is known about an item with a request. `person`: who gave this verdict; None: the system itself."""
+
+    person: int | None
+    verdict: str
+    at: datetime.datetime
+    words: str | None
+
+
+@dataclass(frozen=True, kw_only=True)
+class Requests:
+    """Requests that wait, and decisions of the last week, at one moment of the database's clock."""
+
+    at: datetime.datetime
+    waiting: tuple[Request, ...]
+    decided: tuple[Request, ...]
+    cut: bool
+
+    @property
+    def yours(self) -> tuple[Request, ...]:
+        """Requests that this person can decide."""
+        return tuple(request for request in self.waiting if request.refusal is None)
+
+    @property
+    def asked(self) -> tuple[Request, ...]:
+        """Requests that this person made."""
+        return tuple(request for request in self.waiting if request.refusal == "own_request")
+
+    @property
+    def others(self) -> tuple[Request, ...]:
+        """Requests that wait for somebody else."""
+        return tuple(request for request in self.waiting if request.refusal not in (None, "own_request"))
+
+    @property
+    def stamp(self) -> str:
+        """A text that changes whenever something shown changes; see `stamp_of`."""
+        shown = (*self.waiting, *self.decided)
+        return stamp_of(self.at, [(request.request_id, request.status, request.refusal) for request in shown])
+
+
+def requests(scope: Scope) -> Requests:
+    """The requests that `scope` may see. The oldest waiting one and the newest decision come first."""
+    at = database_clock()
+    objects = SecondPersonRequest.objects
+    visible = objects.for_all() if scope.sees_all else objects.for_tenants(scope.tenants)
+    unchanged = Func(F("request_id"), function="fencewatch.is_as_asked", output_field=BooleanField())
+    not_ended = visible.filter(ended_at__isnull=True, expires_at__gt=at)
+    open_now = list(not_ended.filter(unchanged).order_by("requested_at")[: SHOWN + 1])
+    ended = visible.filter(requested_at__gt=at - LATELY).filter(Q(ended_at__isnull=False) | Q(expires_at__lte=at))
+    found = _requests(open_now[:SHOWN], at=at)
+    decided = _requests([*ended.order_by("-requested_at")[:50], *not_ended.exclude(unchanged)[:50]], at=at)
+    # Some items may have changed since the first statement.
+    decided += tuple(request for request in found if not request.waits)
+    return Requests(
+        at=at,
+        waiting=tuple(request for request in found if request.waits),
+        decided=tuple(sorted(decided, key=lambda request: request.ended_at or request.requested_at, reverse=True)),
+        cut=len(open_now) > SHOWN,
+    )
+
+
+def answers_to(found: Sequence[Request]) -> Mapping[UUID, Sequence[RequestDecision]]:
+    """The answers that a person has to know before deciding on these requests."""
+    sql = (
+        "SELECT r, a.person, a.verdict, a.at, a.words FROM unnest(%(requests)s::uuid[]) r, fencewatch.evidence_for(r) a"
+    )
+    answers: dict[UUID, list[RequestDecision]] = {request.request_id: [] for request in found}
+    for request, person, verdict, at, words in run(sql, {"requests": list(answers)}):
+        answers[request].append(RequestDecision(person=person, verdict=verdict, at=at, words=words))
+    return answers
+
+
+def requests_to_decide() -> int:
+    """How many requests and batches this person can decide now."""
+    return int(run(_TO_DECIDE, {})[0][0])
+
+
+def requests_of(item: WorkItem, *, at: datetime.datetime) -> tuple[Request, ...]:
+    """The newest requests about an item, the newest first. `at` is the database's clock."""
+    rest = f"WHERE i.op_digest = %(item)s AND i.tenant_digest = %(tenant)s ORDER BY i.requested_at DESC LIMIT {OF_ITEM}"
+    return _requests(select(SecondPersonRequest, rest, {"item": item.op_digest, "tenant": item.tenant_digest}), at=at)
+
+
+def _requests(found: Sequence[SecondPersonRequest], *, at: datetime.datetime) -> tuple[Request, ...]:
+    if not found:
+        return ()
+    not_ended = [row for row in found if row.ended_at is None]
+    items = WorkItem.objects.by_digest(*{bytes(row.op_digest) for row in not_ended})
+    present = {
+        bytes(digest): (state, fence) for digest, state, fence in items.values_list("op_digest", "state", "fence")
+    }
+    sql = "SELECT r, fencewatch.bars_from_deciding(r) FROM unnest(%(requests)s::uuid[]) r"
+    refusal = dict(run(sql, {"requests": [row.request_id for row in not_ended]}))
+    return tuple(_request(row, present.get(bytes(row.op_digest)), refusal.get(row.request_id), at) for row in found)
+
+
+def _request(
+    row: SecondPersonRequest, present: tuple[str, int] | None, refusal: str | None, at: datetime.datetime
+) -> Request:
+    """A request for pages. `present` is the item's state and fence now."""
+    status = row.ended_as
+    if status is None:
+        changed = present != (row.state, row.fence)
+        status = "expired" if row.expires_at <= at else "overtaken" if changed else "waits"
+        if status == "waits" and refusal == "requester_may_no_longer":
+            status = "void"
+    plain = set(Request.__dataclass_fields__) - {"full", "short", "payload_hash", "tenant_digest", "status", "refusal"}
+    return Request(
+        **{name: getattr(row, name) for name in plain},
+        full=full(bytes(row.op_digest)),
+        short=show(bytes(row.op_digest)),
+        tenant_digest=bytes(row.tenant_digest),
+        payload_hash=bytes(row.payload_hash).hex(),
+        status=status,
+        refusal=refusal,
+    )

@@ -1,0 +1,75 @@
+"""What went wrong for a group of items, in plain words. Every page, notice and command uses this function."""
+
+import re
+
+from fencewatch.workitems.jobs.payloads.explanations import quarantined_because
+from fencewatch.workitems.states import State, Target
+
+NO_CODE = "-"  # stands in addresses for items without an outcome code
+
+_SYSTEM = {Target.A: "database", Target.B: "store", Target.C: "API"}
+_CODES = {
+    NO_CODE: "the worker disappeared",
+    "cannot_tell": "no answer about it",
+    "revoked": "a person ended the claim",
+    "no_reconciler": "an earlier try may have acted",
+    "late_success": "a worker reported late that it happened",
+    "late_outcome": "a worker reported its outcome late",
+    "contested:replaced_one_acted": "the operation that it replaces may have happened after all",
+    "restored": "it may have run before the database was restored",
+    "pending_too_long": "too long pending at the provider",
+    "returned_without_begin": "the job did not say whether it made the call",
+    **dict.fromkeys(("abandoned", "rejected", "superseded"), "a person ended it, but it may have acted"),
+}
+_FAILED = {
+    NO_CODE: "no reason on record",
+    "never_begun": "no worker began it",
+    "attempts_used_up": "all attempts are used up",
+    "refused_by_webhook": "a webhook said that it failed",
+}
+# What stands after `ambiguous:`: the class of the exception that a handler ended with, or the target's answer.
+_KINDS = (
+    (r"http_(\d+)", "the {system} answered {}"),
+    (r"refused_(.+)", "the {system} refused it ({}), but an earlier call may have acted"),
+    (r"reply_too_large", "the reply of the {system} was too large to read"),
+    (r"unparseable_reply", "the reply of the {system} could not be read"),
+    (r"unreadable_sdk_result", "the result of the SDK could not be read"),
+    (r"no_status", "the reply of the {system} had no status"),
+    (r"unknown_status", "the reply of the {system} had a status that the classifier does not know"),
+    (r"mixed_statuses", "the reply of the {system} had statuses that disagree"),
+    (r"error_in_reply", "the {system} answered with success, but its reply held an error"),
+    (r"key_was_used", "the {system} said that the key was used before"),
+    (r"cancelled", "the {system} said that it is cancelled"),
+    (r"pending", "the {system} had not finished it"),
+    (r"classifier_returned_no_outcome", "the classifier of replies returned no outcome"),
+    (r"classifier_(.+)", "the classifier of replies raised {}"),
+    (r".*(?:ConnectError|ConnectTimeout|EndpointConnection|ConnectionRefused).*", "the {system} could not be reached"),
+    (r".*Timeout.*", "the call timed out"),
+    (r".*(?:Connection|ReadError|WriteError|ProtocolError|BrokenPipe|Disconnected).*", "the connection broke"),
+    (r"StoodStill", "the worker stood still"),
+    (r"(.*)", "the job ended with {}"),
+)
+
+
+def went_wrong(state: str, code: str | None, fault: str = "", *, target: str = "") -> str:
+    """What went wrong for items in a state, such as `the call timed out`.
+
+    `state` can also be `stalled`. `code` is the outcome code that the items store, and `fault` their fault. `target` is
+    the target of their job type. An unknown code is returned as it is.
+    """
+    if state == "stalled":
+        return "the worker stopped or stands still"
+    if state == State.QUARANTINED:
+        return quarantined_because(None if code == NO_CODE else code, fault)
+    code = code or NO_CODE
+    if state == State.FAILED_TERMINAL:
+        is_refusal = target == Target.C and code.startswith("refused_")
+        return _FAILED.get(code, f"the API refused it ({code.removeprefix('refused_')})" if is_refusal else code)
+    if code.startswith("contested:") and code not in _CODES:
+        return f"the job gave up ({code.removeprefix('contested:')}), but its call may have acted"
+    kind = code.removeprefix("ambiguous:")
+    if kind == code:
+        return _CODES.get(code, code)
+    system = _SYSTEM.get(Target(target), "other system") if target else "other system"
+    found = ((re.fullmatch(pattern, kind, re.DOTALL), words) for pattern, words in _KINDS)
+    return next(words.format(*match.groups(), system=system) for match, words in found if match)

@@ -1,0 +1,273 @@
+"""The overview: what needs somebody now. Its numbers come from one snapshot, so they agree with each other.
+
+Pages can import `items`, `item` and their types from here too.
+"""
+
+import datetime
+import functools
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from fencewatch.workitems.db.statements import statements
+from fencewatch.workitems.queries.causes import Waiting, causes
+from fencewatch.workitems.queries.cursors import BadCursor
+from fencewatch.workitems.queries.history import ClaimEpisode, Event
+from fencewatch.workitems.queries.item import Item, item
+from fencewatch.workitems.queries.job_facts import JobFacts, facts_of, registered_types
+from fencewatch.workitems.queries.lists import Page, count_arm, items, open_kinds
+from fencewatch.workitems.queries.rates import Rates, rates
+from fencewatch.workitems.queries.reading import database_clock, in_parts, run, stamp_of
+from fencewatch.workitems.queries.rows import Row, spell
+from fencewatch.workitems.queries.scope import (
+    BEGUN,
+    CAP,
+    LAPSED,
+    STALLED,
+    STALLED_SINCE,
+    UNREGISTERED,
+    WAITING,
+    WINDOWS,
+    BadFilter,
+    Filters,
+    Scope,
+    pending_range,
+    range_of,
+)
+from fencewatch.workitems.queries.waiting import Tally, Total, tallies
+from fencewatch.workitems.states import State
+
+__all__ = [
+    "CAP",
+    "UNREGISTERED",
+    "WINDOWS",
+    "BadCursor",
+    "BadFilter",
+    "ClaimEpisode",
+    "Event",
+    "Filters",
+    "Item",
+    "JobFacts",
+    "Overview",
+    "Page",
+    "Row",
+    "Scope",
+    "Tile",
+    "item",
+    "items",
+    "job_types",
+    "overview",
+    "spell",
+]
+
+OF_EACH_TYPE = 100  # so many stalled claims of each job type are read, even if others have reached the cap
+
+# The tiles in their order. One is marked if its oldest item is older than this, in seconds. None: it is never marked.
+THRESHOLDS: Mapping[str, float | None] = {
+    "stalled": 60,
+    "unknown": 15 * 60,
+    "quarantined": 60 * 60,
+    "without_progress": 60,
+    "failed_terminal": 24 * 60 * 60,
+    "unregistered": 0,
+    "claimed": None,
+    "queued": 5 * 60,
+    "pending": None,
+}
+
+_SQL = Path(__file__).with_name("overview.sql")
+
+
+@dataclass(frozen=True, kw_only=True)
+class Tile:
+    """A number, and the age of its oldest item. `begun`: how many of these items may have acted."""
+
+    key: str
+    count: int
+    capped: bool
+    oldest_at: datetime.datetime | None
+    oldest_seconds: float | None
+    begun: int | None
+    threshold_seconds: float | None
+
+    @property
+    def over_threshold(self) -> bool:
+        """Whether the oldest item is older than it should be."""
+        return self.threshold_seconds is not None and (self.oldest_seconds or 0.0) > self.threshold_seconds
+
+    @property
+    def count_text(self) -> str:
+        """`1,234` or `10,000+`."""
+        return f"{self.count:,}{'+' if self.capped else ''}"
+
+
+@dataclass(frozen=True, kw_only=True)
+class Overview:
+    """What needs somebody now, at one moment of the database's clock."""
+
+    at: datetime.datetime
+    tiles: tuple[Tile, ...]
+    causes: tuple[Waiting, ...]
+    rates: Rates | None
+    left_out: tuple[str, ...]  # the parts that took too long; their tiles and causes are missing
+
+    def tile(self, key: str) -> Tile:
+        """The tile with this key."""
+        return next(tile for tile in self.tiles if tile.key == key)
+
+    @property
+    def pending(self) -> Tile | None:
+        """The items that are pending at their provider; None if there are none, or they were not counted."""
+        return next((tile for tile in self.tiles if tile.key == "pending" and tile.count), None)
+
+    @property
+    def is_waiting(self) -> bool:
+        """Whether an item needs a decision. For failures, nobody waits."""
+        return any(cause.state != State.FAILED_TERMINAL for cause in self.causes)
+
+    @property
+    def is_calm(self) -> bool:
+        """Whether it is known that nothing waits for a person."""
+        return not self.left_out and not self.is_waiting and not self.tile("unregistered").count
+
+    @property
+    def stamp(self) -> str:
+        """A text that changes whenever something shown changes; see `stamp_of`."""
+        tiles = [
+            (tile.key, tile.count, tile.capped, tile.oldest_at, tile.begun, tile.over_threshold) for tile in self.tiles
+        ]
+        return stamp_of(
+            self.at, tiles, [cause.shown for cause in self.causes], self.rates, self.left_out, bucket_seconds=60
+        )
+
+
+type _Counted = tuple[list[Tile], list[Tally]]
+
+
+def overview(scope: Scope) -> Overview:
+    """The overview of the items in `scope`. It is the same for all people with this scope; see `causes.for_person`."""
+    at = database_clock()
+    params = functools.cache(lambda: scope.params | {"at": at, "kinds": open_kinds() if scope.sees_all else []})
+    with in_parts() as parts:
+        waiting = parts.read("unknown, quarantined and failed items", lambda: _waiting(scope, at=at)) or ([], [])
+        claimed = parts.read("claimed and stalled items", lambda: _claimed(scope, params())) or ([], [])
+        queued = parts.read("queued items", lambda: _queued(scope, params())) or []
+        of_hour = parts.read("the rates", lambda: rates(scope, at=at))
+        tiles = {tile.key: tile for tile in (*waiting[0], *claimed[0], *queued)}
+        cut = {tile.key for tile in waiting[0] if tile.count > _sum(waiting[1], tile.key)}
+        cut |= {tile.key for tile in claimed[0] if tile.capped}
+        found = causes([*waiting[1], *claimed[1]], cut=cut, at=at, parts=parts)
+    in_order = tuple(tiles[key] for key in THRESHOLDS if key in tiles)
+    return Overview(at=at, tiles=in_order, causes=found, rates=of_hour, left_out=parts.left_out)
+
+
+def job_types() -> tuple[JobFacts, ...]:
+    """Every registered job type, by name: for filters and explanations."""
+    return tuple(facts_of(name, row) for name, row in registered_types().items())
+
+
+def pauses() -> Mapping[str, tuple[datetime.datetime, datetime.datetime]]:
+    """The job types whose provider has asked for a pause that still lasts: since when, and until when."""
+    sql = "SELECT job_type, since, until FROM fencewatch.rate_limit WHERE until > fencewatch.page_clock()"
+    return {name: (since, until) for name, since, until in run(sql, {})}
+
+
+def may_hold() -> tuple[datetime.datetime, Mapping[str, bool]]:
+    """The database's clock, and whether the person of the signed context may put job types on hold and release them."""
+    sql = (
+        "SELECT fencewatch.page_clock(), fencewatch.person_may('hold', NULL),"
+        " fencewatch.person_may('release_hold', NULL)"
+    )
+    ((at, hold, release),) = run(sql, {})
+    return at, {"hold": hold, "release_hold": release}
+
+
+def _waiting(scope: Scope, *, at: datetime.datetime) -> _Counted:
+    found, totals = tallies(scope, WAITING)
+    oldest = {one.condition: one.since for one in reversed(found)}
+    if any(total.count > _sum(found, state) for state, total in totals.items()):
+        heads = {
+            f"oldest_{state}": range_of(state, scope).head(columns="i.updated_at AS since", take="1")
+            for state in WAITING
+        }
+        oldest = dict(run(statements(_SQL)["oldest"].format(**heads), scope.params))
+    of_states = {state.value: totals.get(state, Total()) for state in WAITING}
+    return [_tile(key, total.count, oldest.get(key), total.begun, at=at) for key, total in of_states.items()], found
+
+
+def _claimed(scope: Scope, params: dict[str, Any]) -> _Counted:
+    """The tiles of claims, and the tallies of those that are stalled."""
+    flight = range_of(State.CLAIMED, scope)
+    columns = f"i.job_type, i.tenant_digest, {LAPSED} AS lapsed, {STALLED_SINCE} AS since, {BEGUN} AS begun"
+    stalled = functools.partial(flight.each, columns, [STALLED])
+    sample = stalled(f"ORDER BY i.claimed_at LIMIT {CAP + 1}")
+    if scope.sees_all:
+        first = stalled(f"ORDER BY i.claimed_at LIMIT {OF_EACH_TYPE}")
+        more = stalled(f"ORDER BY i.claimed_at OFFSET {OF_EACH_TYPE} LIMIT (SELECT {CAP})")  # as count_arm
+        sample = f"({first}) UNION ALL ({more} LIMIT {CAP})"
+    found = [Tally(*row) for row in run(statements(_SQL)["stalled"].format(stalled=sample), params)]
+    is_cut = sum(one.count for one in found) > CAP
+
+    def tile(key: str, of: Sequence[Tally]) -> Tile:
+        count, begun = min(sum(one.count for one in of), CAP), min(sum(one.begun for one in of), CAP)
+        return _tile(key, count, min((one.since for one in of), default=None), begun, at=params["at"], capped=is_cut)
+
+    oldest = flight.each("i.claimed_at AS since", (), "ORDER BY i.claimed_at LIMIT 1")
+    sql = statements(_SQL)["claimed"].format(claimed=count_arm(flight, ()), oldest=oldest)
+    ((count, since),) = run(sql, params | {"cap": CAP})
+    tiles = [
+        tile("stalled", found),
+        tile("without_progress", [one for one in found if one.condition == "without_progress"]),
+        _tile("claimed", min(count, CAP), since, None, at=params["at"], capped=count > CAP),
+    ]
+    return tiles, found
+
+
+def _queued(scope: Scope, params: dict[str, Any]) -> list[Tile]:
+    queue = range_of(State.QUEUED, scope)
+    # For all tenants this reads only the index ranges of unregistered job types; for some tenants, the oldest items of
+    # their backlog.
+    unregistered = "NOT EXISTS (SELECT FROM fencewatch.job_type j WHERE j.name = part.kind)"
+    pending, asked = pending_range(State.QUEUED, scope), pending_range(State.CLAIMED, scope)
+    sql = statements(_SQL)["queue"].format(
+        pending=count_arm(pending, ()),
+        oldest_pending=pending.each(f"{pending.since} AS since", (), f"ORDER BY {pending.since} LIMIT 1"),
+        asked=asked.each(f"{asked.since} AS since", (), f"ORDER BY i.claimed_at LIMIT {CAP + 1}"),
+        queued=count_arm(queue, ()),
+        oldest_queued=queue.each(f"{queue.since} AS since", (), f"ORDER BY {queue.since} LIMIT 1"),
+        unregistered=queue.each(
+            f"i.job_type, {queue.since} AS since",
+            [unregistered] if scope.sees_all else [],
+            f"ORDER BY {queue.since} LIMIT {CAP + 1}",
+        ),
+    )
+    (row,) = run(sql, params | {"cap": CAP})
+    return [
+        _tile(key, min(count, CAP), since, None, at=params["at"], capped=count > CAP)
+        for key, (count, since) in {"queued": row[:2], "unregistered": row[2:4], "pending": row[4:]}.items()
+    ]
+
+
+def _sum(found: Iterable[Tally], state: str) -> int:
+    return sum(one.count for one in found if one.condition == state)
+
+
+def _tile(
+    key: str,
+    count: int,
+    since: datetime.datetime | None,
+    begun: int | None,
+    *,
+    at: datetime.datetime,
+    capped: bool = False,
+) -> Tile:
+    return Tile(
+        key=key,
+        count=count,
+        capped=capped,
+        oldest_at=since,
+        oldest_seconds=None if since is None else max(0.0, (at - since).total_seconds()),
+        begun=begun,
+        threshold_seconds=THRESHOLDS[key],
+    )

@@ -1,0 +1,296 @@
+"""Examination: what `fencewatch doctor` looks at, and what it says about it.
+
+Each function looks at one thing. It yields what is wrong or worth a remark, and nothing if all is well. If it raises an
+error, that is what is wrong.
+"""
+
+import re
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+from datetime import UTC, datetime
+
+import psycopg
+from django.db import DatabaseError, connections
+from django.db.migrations.executor import MigrationExecutor
+from psycopg.conninfo import make_conninfo
+
+from fencewatch.workitems.alerting.notifications.descriptions import EVERYWHERE
+from fencewatch.workitems.conf import environment, options
+from fencewatch.workitems.db.guards import drift, install, placeholder, preconditions, sql, versions
+from fencewatch.workitems.db.guards.safe_roles import VARIABLES, role_fault
+from fencewatch.workitems.identifiers import pads
+from fencewatch.workitems.models import JobType
+from fencewatch.workitems.onboarding.project import database_setup, description, environment_file, host
+from fencewatch.workitems.onboarding.project.table_grants import quoted
+from fencewatch.workitems.readiness.doctor.backups import backups
+from fencewatch.workitems.readiness.doctor.findings import PLACE, Finding, Findings, ask, some
+from fencewatch.workitems.readiness.doctor.restores import restore
+from fencewatch.workitems.readiness.doctor.workers import double_effects, key_records, statements, workers
+from fencewatch.workitems.retention.rules import BESIDE, LATE, rules
+
+CLOCKS_DIFFER_SECONDS = 5.0
+SET_OWNER = "fencewatch retention set KIND --days DAYS --owner NAME --reason WHY"
+
+
+def _variables() -> Findings:
+    file = environment_file.path()
+    wanted = (*database_setup.VARIABLES.values(), "FENCEWATCH_SECRET_KEY", "FENCEWATCH_CONTEXT_KEY")
+    missing = [name for name in wanted if not environment.text(name)]
+    if not missing:
+        return
+    if file.exists():
+        yield Finding("WRONG", f"lacks {', '.join(missing)}. This adds what is missing:", "fencewatch setup")
+    elif len(missing) < len(wanted):
+        yield Finding("note", f"there is none here, and the environment lacks {', '.join(missing)}.")
+    else:
+        yield Finding(
+            "WRONG",
+            "there is none here. Go to the folder that has it. If none does, adopt a work table that exists already"
+            " (`fencewatch adopt --help`), or else:",
+            "fencewatch setup",
+        )
+
+
+def _broker() -> Findings:
+    url = environment.text("FENCEWATCH_BROKER_URL")
+    if not url:
+        yield Finding("ok", "none is set, and none is needed")
+        return
+    try:
+        from fencewatch.workitems.conf.brokers import Connection, kind_of
+    except ImportError:
+        yield Finding("-", "not looked at, since the package kombu is missing here")
+        return
+    trouble = EVERYWHERE["no_broker"]
+    try:
+        with Connection(url, connect_timeout=3) as connection:
+            connection.ensure_connection(max_retries=max(1, url.count(";")), interval_start=0, timeout=10)
+            if connection.is_redis_cluster():
+                yield Finding("WRONG", "it is a Redis cluster, which Celery cannot read. Give wake-ups a single Redis.")
+    except Exception as error:  # noqa: BLE001 - drivers raise many types
+        yield Finding("WRONG", f"{trouble.title} ({kind_of(error)}). {trouble.next_step}")
+
+
+def _database() -> Findings:
+    if "owner" not in connections.settings:
+        yield Finding("WRONG", "its address is missing: FENCEWATCH_OWNER_DATABASE_URL.")
+        return
+    try:
+        connections["owner"].ensure_connection()
+    except DatabaseError as error:
+        yield _refusal("owner", error)
+        return
+    preconditions.require(using="owner")
+
+
+# What is said when a role cannot sign in, and the next step. The first that fits counts.
+_REFUSALS = (
+    ("database .* does not exist", "Correct its name in the address. If the database is new, run `fencewatch setup`."),
+    ("pg_hba", "Let pg_hba.conf accept passwords of the roles fencewatch_* (scram-sha-256)."),
+    ("too many|connection slots", "End programs that hold connections without need, or raise max_connections."),
+    ("or later is required", "Upgrade the server."),
+    ("", "Check that PostgreSQL runs there, that this machine reaches it, and that the address is right."),
+)
+
+
+def _refusal(alias: str, error: DatabaseError) -> Finding:
+    variable = VARIABLES.get(alias, "FENCEWATCH_OWNER_DATABASE_URL")
+    says = str(error).strip().partition("\n")[0].removeprefix("connection failed: ").rpartition("FATAL:  ")[2]
+    if re.search("password|role .* does not exist|set role", says):
+        at = connections.settings[alias]
+        place = make_conninfo(host=at["HOST"] or None, port=at["PORT"] or None, dbname=at["NAME"], user="postgres")
+        return Finding(
+            "WRONG",
+            f"{variable}: {says}. Correct this address, or let an administrator make the roles with these passwords:",
+            f'fencewatch roles | psql "{place}"',
+        )
+    return Finding("WRONG", f"{variable}: {says}. {next(step for words, step in _REFUSALS if re.search(words, says))}")
+
+
+def _roles() -> Findings:
+    for alias in VARIABLES:
+        if not connections.settings.get(alias, {}).get("USER"):
+            continue
+        try:
+            why = role_fault(alias)
+        except DatabaseError as error:
+            yield _refusal(alias, error)
+        else:
+            if why:
+                yield Finding("WRONG", why)
+
+
+def _replication() -> Findings:
+    is_standby, waits = ask(
+        "SELECT pg_is_in_recovery(), current_setting('synchronous_standby_names') <> ''"
+        " AND NOT EXISTS (SELECT FROM pg_stat_replication)"
+    )
+    if is_standby:
+        yield Finding(
+            "WRONG",
+            "this server is a standby, so nothing can be changed. Let the addresses lead to the primary. If that one is"
+            " lost for good, docs/operate/failover.md says how to promote this one.",
+        )
+    elif waits:
+        yield Finding(
+            "WRONG",
+            "every change waits for a synchronous standby, and none is connected. Start one. Or let work go on without,"
+            " so that a failover may lose changes:",
+            "ALTER SYSTEM SET synchronous_standby_names = ''; SELECT pg_reload_conf();",
+        )
+
+
+def _clocks() -> Findings:
+    (theirs,) = ask("SELECT clock_timestamp()")
+    ahead = (datetime.now(UTC) - theirs).total_seconds()
+    if abs(ahead) > CLOCKS_DIFFER_SECONDS:
+        yield Finding(
+            "note",
+            f"this machine is {abs(ahead):.0f} seconds {'ahead of' if ahead > 0 else 'behind'} the database. Leases and"
+            " times go by the database, but other systems may refuse requests with a wrong time. Correct it:",
+            "timedatectl set-ntp true",
+        )
+
+
+def _other_programs() -> Findings:
+    if ask(f"SELECT {placeholder.IS_THERE}")[0]:  # everybody has these rights again
+        return
+    # The script for the DBA names these roles too, if it runs again.
+    (neighbours,) = re.findall(r"neighbours := (ARRAY\(.*?\));", sql("db/guards/roles.sql"), re.DOTALL)
+    names, has_rights = ask(
+        f"SELECT {neighbours}::text[], has_language_privilege('beside_fencewatch', 'plpgsql', 'USAGE')"
+    )
+    if names and has_rights:
+        yield Finding(
+            "note",
+            f"{', '.join(names)}: made after Fencewatch, so without advisory locks, NOTIFY, DO and temporary tables. If"
+            " they need one of these, let an administrator run:",
+            f"GRANT beside_fencewatch TO {', '.join(map(quoted, names))};",
+        )
+
+
+def _tables() -> Findings:
+    executor = MigrationExecutor(connections["owner"])
+    waiting = executor.migration_plan(executor.loader.graph.leaf_nodes())
+    if ask(f"SELECT {placeholder.IS_THERE}")[0]:
+        yield Finding("note", placeholder.UNDONE)
+    elif waiting and not executor.loader.applied_migrations:
+        yield Finding("WRONG", "this database has no tables of Fencewatch yet.", "fencewatch setup")
+    elif waiting:
+        yield Finding("WRONG", f"migrations that have not run here: {len(waiting)}.", "fencewatch migrate")
+    elif versions.is_newer():
+        yield Finding("note", f"{versions.NEWER} Upgrade Fencewatch here too.")
+    elif not install.is_current():
+        yield Finding("WRONG", "the functions of the database belong to another version.", "fencewatch migrate")
+
+
+def _rules() -> Findings:
+    found, weaker = drift.compare()
+    if found:
+        yield Finding("WRONG", f"differences from this version: {len(found):,}. This names them:", "fencewatch drift")
+    yield from (Finding("note", sentence) for sentence in weaker)
+
+
+_MAY = """
+SELECT pg_has_role('fencewatch_producer', 'USAGE'),
+       ARRAY(SELECT t FROM unnest(%s::text[]) t
+              WHERE NOT (SELECT bool_and(has_table_privilege('fencewatch_worker', t, may))
+                           FROM unnest('{SELECT,INSERT,UPDATE,DELETE}'::text[]) may))
+"""
+
+
+def _project() -> Findings:
+    settings = host.settings_module()
+    if not settings:
+        yield Finding("ok", "there is none in this folder")
+        return
+    project = description.read(settings)
+    with psycopg.connect(make_conninfo(**project.connection), connect_timeout=5) as connection:
+        if connection.execute(PLACE).fetchone() != ask(PLACE):
+            yield Finding(
+                "WRONG",
+                f"{settings} has another database than fencewatch.env, so no worker finds its jobs.",
+                "fencewatch setup",
+            )
+            return
+        may_enqueue, closed = connection.execute(_MAY, [project.tables]).fetchone() or (False, [])
+    if not may_enqueue:
+        yield Finding("WRONG", f"its role {project.role} may not enqueue. This lets it:", "fencewatch setup")
+    if closed:
+        needed = JobType.objects.using("owner").filter(target="A").exists()
+        yield Finding(
+            "WRONG" if needed else "note",
+            f"workers may not use {some(closed)}. Jobs with same_database=True need that:",
+            "fencewatch setup --tables yes",
+        )
+
+
+def _people() -> Findings:
+    has_tenant, has_member, keys = ask(
+        "SELECT EXISTS (SELECT FROM fencewatch.tenant), EXISTS (SELECT FROM fencewatch.membership),"
+        " ARRAY(SELECT k.inner_pad FROM fencewatch.context_key k WHERE k.retired_at IS NULL)"
+    )
+    if not has_tenant:
+        yield Finding("WRONG", "there is no tenant, so nothing can be enqueued.", "fencewatch tenant add main")
+    if not has_member:
+        yield Finding(
+            "WRONG", "nobody has a role, so nobody sees any work.", "fencewatch member add NAME operator --all-tenants"
+        )
+    if options.CONTEXT_KEY and pads(options.CONTEXT_KEY)[0] not in map(bytes, keys):
+        yield Finding(
+            "WRONG", "the database has another FENCEWATCH_CONTEXT_KEY, so pages show no work.", "fencewatch context_key"
+        )
+
+
+@dataclass(frozen=True, kw_only=True)
+class Look:
+    """One thing to look at, and what is said if all is well. `is_needed`: everything after it needs it."""
+
+    at: str
+    how: Callable[[], Findings]
+    fine: str
+    is_needed: bool = False
+
+
+def _data() -> Findings:
+    (overdue,) = ask("SELECT fencewatch.retention_overdue()")
+    if overdue > LATE.total_seconds():
+        yield Finding("WRONG", "finished work is not removed in time. `fencewatch keeper` does this; read its log.")
+    if any(not rule.owner and rule.kind in BESIDE for rule in rules()):
+        yield Finding("note", "nobody answers for some of it. `fencewatch retention list` shows what, and:", SET_OWNER)
+
+
+LOOKS = (
+    Look(at="fencewatch.env", how=_variables, fine="has all addresses and keys"),
+    Look(at="broker", how=_broker, fine="answers"),
+    Look(at="database", how=_database, fine="answers, and has the roles that Fencewatch needs", is_needed=True),
+    Look(at="roles", how=_roles, fine="all sign in, and none can bypass the rules"),
+    Look(at="replication", how=_replication, fine="no change has to wait"),
+    Look(at="clocks", how=_clocks, fine="this machine and the database agree"),
+    Look(at="other programs", how=_other_programs, fine="have their rights"),
+    Look(at="tables", how=_tables, fine="up to date", is_needed=True),
+    Look(at="restore", how=restore, fine="none is noticed, and a high-water mark is kept"),
+    Look(at="rules", how=_rules, fine="as this version has them"),
+    Look(at="project", how=_project, fine="may enqueue, and workers may use its tables"),
+    Look(at="backup", how=backups, fine="pg_dump needs a superuser, or a role from `fencewatch backup allow`"),
+    Look(at="workers", how=workers, fine="run, and have the code of each job type"),
+    Look(at="double effects", how=double_effects, fine="none is open"),
+    Look(at="key records", how=key_records, fine="none expires within 30 days"),
+    Look(at="statements", how=statements, fine="none ends within 30 days"),
+    Look(at="old data", how=_data, fine="is removed in time, and somebody answers for it"),
+    Look(at="people", how=_people, fine="there is a tenant, and somebody with a role"),
+)
+
+
+def examine(looks: Sequence[Look] = LOOKS) -> Iterator[tuple[str, Finding]]:
+    """Look at everything in turn, and say at what. It never raises."""
+    for number, look in enumerate(looks, start=1):
+        try:
+            found = list(look.how()) or [Finding("ok", look.fine)]
+        except Exception as error:  # noqa: BLE001 - whatever is broken, the rest is still looked at
+            found = [Finding("WRONG", " ".join(str(error).split()) or type(error).__name__)]
+        yield from ((look.at, finding) for finding in found)
+        if look.is_needed and found[0].mark != "ok":
+            left_out = ", ".join(later.at for later in looks[number:])
+            yield left_out, Finding("-", f"not looked at, since they need the {look.at}")
+            return

@@ -1,0 +1,51 @@
+"""What `fencewatch doctor` finds out about a replica."""
+
+import time
+from collections.abc import Iterator
+
+from django.db import Error, connections
+
+from fencewatch.workitems.cluster.replicas.positions import Unfit, ask_primary, ask_replica, with_replica
+from fencewatch.workitems.conf.databases import REPLICA, replica_lag_seconds
+from fencewatch.workitems.db import shards
+from fencewatch.workitems.readiness.doctor.findings import Finding
+
+NEXT_STEPS = {
+    Unfit.AWAY: "Check that it runs, that fencewatch_web may sign in there, and that FENCEWATCH_REPLICAS is right.",
+    Unfit.FOREIGN: "Correct its address in FENCEWATCH_REPLICAS.",
+    Unfit.PROMOTED: "If it was promoted, make a new standby. Name a standby in FENCEWATCH_REPLICAS.",
+    Unfit.CUT_OFF: "Read its log, and check its primary_conninfo.",
+    Unfit.OTHER_TIMELINE: "Let it follow the new primary. Then run CHECKPOINT on the primary and on the replica.",
+    Unfit.BEHIND: "Look at pg_stat_replication on the primary, and for long queries or a paused replay on the replica.",
+}
+
+
+def examine_replicas() -> Iterator[tuple[str, Finding]]:
+    """As `examine`, for each replica that the pages of this machine have."""
+    return ((REPLICA + name, _finding(name)) for name in with_replica())
+
+
+def _finding(database: str) -> Finding:
+    try:
+        fault = fault_of_replica(database)
+    except Error:
+        return Finding("-", "not looked at, since that needs its primary")
+    if fault:
+        return Finding("WRONG", f"it {fault}, so pages are read from the primary. {NEXT_STEPS[fault]}")
+    return Finding("ok", "follows its primary")
+
+
+def fault_of_replica(database: str) -> Unfit | None:
+    """Why pages are not read from this replica. It gets as long to catch up as the pages allow it to be behind."""
+    with shards.on_shard(database):
+        primary = ask_primary(connections["default"], database)
+    until = time.monotonic() + replica_lag_seconds()
+    while time.monotonic() < until:
+        try:
+            replica = ask_replica(connections[REPLICA + database])
+        except Error:
+            return Unfit.AWAY
+        if (fault := replica.fault(primary)) or replica.lsn >= primary.position.lsn:
+            return fault
+        time.sleep(0.1)
+    return Unfit.BEHIND

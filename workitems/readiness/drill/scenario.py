@@ -1,0 +1,172 @@
+"""Course: what a drill does, step by step. It makes the faults side by side, so that it waits for one lease only."""
+
+import math
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, field, replace
+
+from fencewatch.workitems.jobs.payloads import parse
+from fencewatch.workitems.protocol import Answer
+from fencewatch.workitems.readiness.drill import workers
+from fencewatch.workitems.readiness.drill.processes import PATIENCE_SECONDS, CannotDrill, Process, apart
+from fencewatch.workitems.readiness.drill.samples import Operation, Sample
+from fencewatch.workitems.readiness.drill.sandbox import StandIn
+from fencewatch.workitems.readiness.drill.workers import Point, Ran
+from fencewatch.workitems.states import PENDING, State
+from fencewatch.workitems.worker.attempt import ClaimOutcome
+
+SHORTEST_LEASE = 3  # seconds: a busy machine has to come as far as the fault within it
+
+_POINTS = {"pause": Point.CLAIMED, "late": Point.ACTING, "kill": Point.ACTED}
+_OPEN = "(state = 'queued' AND pending_since IS NULL OR state = 'claimed' AND lease_expires_at < clock_timestamp())"
+
+
+@dataclass(kw_only=True)
+class Trial:
+    """What one fault led to. `counted`: the effects of each operation at the target; None: nobody counts them."""
+
+    operations: Sequence[Operation]
+    bodies: Sequence[bytes] = ()
+    answers: list[Answer] = field(default_factory=list)  # of the enqueues, in their order
+    came_to_point: bool = True
+    first: Ran | None = None  # how the claim ended that the fault hit
+    counted_before: int | None = None  # when the item had moved on, and the late write was still to come
+    was_found: bool = False  # by the reconciler
+    counted: Sequence[int] | None = None
+    outcomes: Sequence[tuple[State | None, str]] = ()
+
+
+@dataclass(kw_only=True)
+class Course:
+    """One drill of one job type."""
+
+    sample: Sample
+    stand_in: StandIn
+    say: Callable[[str], None]
+    trials: dict[str, Trial] = field(default_factory=dict)
+    _sleepers: dict[str, Process] = field(default_factory=dict)
+
+    def run(self) -> Mapping[str, Trial]:
+        """Try the faults that need no standby. Raises: CannotDrill if the job does not even work without a fault."""
+        for fault in ("same_key", "two_tenants", *_POINTS):
+            self.prepare(fault, tenants=(0, 1) if fault == "two_tenants" else (0,))
+        self.say("The job runs without a fault, and its key comes again.")
+        seconds = self._same_key()
+        self.stand_in.set_lease(min(self.stand_in.job.lease, max(SHORTEST_LEASE, math.ceil(3 * seconds))))
+        self.say("Two tenants use the same key.")
+        self.enqueue("two_tenants")
+        self._run_rest()
+        try:
+            for fault, point in _POINTS.items():
+                self._interrupt(fault, point)
+            self.say(
+                f"Two workers sleep, and one is dead. Within {self.stand_in.copy.lease} seconds, another takes over."
+            )
+            self._take_over()
+            self.say("The sleeping workers wake up.")
+            self._wake()
+        finally:
+            for process in self._sleepers.values():
+                process.end()
+        self.count(list(self.trials.values()))
+        return self.trials
+
+    # -- one step after the other -------------------------------------------------------------------------------------
+    def prepare(self, fault: str, *, tenants: Sequence[int] = (0,)) -> Trial:
+        """Make the operations of a fault, with their arguments."""
+        made = [self.stand_in.operation(fault, tenant=tenant) for tenant in tenants]
+        bodies = apart(lambda: [self.sample.body(operation) for operation in made])
+        operations = [replace(one, payload=parse(body)) for one, body in zip(made, bodies, strict=True)]
+        self.trials[fault] = Trial(operations=operations, bodies=bodies)
+        return self.trials[fault]
+
+    def _same_key(self) -> float:
+        """Enqueue one operation four times, and run it. Returns how many seconds the handler took."""
+        self.enqueue("same_key")
+        self.enqueue("same_key")
+        with _ended(workers.work(self.stand_in.job, self.stand_in.copy)) as process:
+            ran: Ran | None = process.result()
+        trial = self.trials["same_key"]
+        state, code = self.stand_in.outcome(trial.operations[0])
+        if ran is None or (ran.ended != ClaimOutcome.COMPLETED and code != PENDING):
+            raise CannotDrill(
+                f"the job did not succeed without any fault: its item is {state} ({code or 'no outcome'}). Look at the"
+                " arguments of its drill."
+            )
+        self.enqueue("same_key")
+        trial.bodies = [trial.bodies[0][:-1] + b',"drill":"another payload"}']
+        self.enqueue("same_key")
+        self._run_rest()
+        return ran.seconds
+
+    def _interrupt(self, fault: str, point: Point) -> None:
+        """Let a worker claim one item, and stop it at this point."""
+        self.enqueue(fault)
+        process = workers.work(self.stand_in.job, self.stand_in.copy, until=point, dies=fault == "kill")
+        self._sleepers[fault] = process
+        if not process.wait():
+            trial = self.trials[fault]
+            trial.first = process.result()
+            trial.came_to_point = fault == "kill" and trial.first is None
+
+    def take_over(self) -> None:
+        """Wait until all leases have run out, and let another worker go on."""
+        deadline = time.monotonic() + self.stand_in.copy.lease + PATIENCE_SECONDS
+        while self.stand_in.count("state = 'claimed' AND lease_expires_at >= clock_timestamp()"):
+            if time.monotonic() > deadline:
+                raise CannotDrill("a lease of the drill does not end. Does somebody extend it?")
+            time.sleep(0.05)
+        self._run_rest()
+
+    def _take_over(self) -> None:
+        self.take_over()
+        late = self.trials["late"]
+        (late.counted_before,) = self._count([late])[0] or (None,)
+
+    def _wake(self) -> None:
+        for fault, process in self._sleepers.items():
+            if process.pid:
+                process.wake()
+                self.trials[fault].first = process.result()
+        self._run_rest()
+
+    def count(self, trials: Sequence[Trial]) -> None:
+        """Note how the items of these trials ended, and count their effects."""
+        for trial, counted in zip(trials, self._count(trials), strict=True):
+            trial.outcomes = [self.stand_in.outcome(operation) for operation in trial.operations]
+            trial.was_found = self.stand_in.was_found(trial.operations[0])
+            trial.counted = counted
+
+    # -- what the steps are made of -----------------------------------------------------------------------------------
+    def enqueue(self, fault: str) -> None:
+        """Enqueue the operations of a fault as they are now."""
+        trial = self.trials[fault]
+        for operation, body in zip(trial.operations, trial.bodies, strict=True):
+            trial.answers.append(self.stand_in.enqueue(operation, body))
+
+    def _run_rest(self) -> None:
+        """Let new workers do what is due, until nothing is."""
+        deadline = time.monotonic() + PATIENCE_SECONDS
+        self.stand_in.sweep()
+        while self.stand_in.count(_OPEN):
+            if time.monotonic() > deadline:
+                raise CannotDrill("its items do not come to an end.")
+            with _ended(workers.work_on_all(self.stand_in.job, self.stand_in.copy)) as process:
+                process.result()
+            self.stand_in.sweep()
+
+    def _count(self, trials: Sequence[Trial]) -> list[list[int] | None]:
+        """The effects of each operation of these trials; None if nobody counts them."""
+        count = self.sample.count
+        if count is None:
+            return [None] * len(trials)
+        return apart(lambda: [[int(count(operation)) for operation in trial.operations] for trial in trials])
+
+
+@contextmanager
+def _ended(process: Process) -> Iterator[Process]:
+    try:
+        yield process
+    finally:
+        process.end()

@@ -1,0 +1,123 @@
+"""Whether the look-up of a job type finds an effect that has happened. A wrong path answers 404 to everything.
+
+Only our own reconcilers are asked about real items, since they just send a GET. One that a project wrote may cancel
+the operation before it looks.
+"""
+
+from collections.abc import Iterator
+from datetime import timedelta
+
+from django.db import connections
+
+from fencewatch.workitems.jobs.api_checks import NOT_KNOWN_TO_WORK
+from fencewatch.workitems.jobs.definition import JobType
+from fencewatch.workitems.jobs.providers.api_lookup import LookUp
+from fencewatch.workitems.jobs.stores import payload_store
+from fencewatch.workitems.jobs.targets.idempotent_api import look_up_by_key
+from fencewatch.workitems.jobs.work import PayloadRefused, Work
+from fencewatch.workitems.readiness.result import Result, holds, unclear
+from fencewatch.workitems.states import State, Verdict
+
+FOUND_IN_DRILL = "The look-up found the operation."
+_WEEK = timedelta(days=7)
+_MEND_PATH = "Check the path in look_up=, and the credentials."
+_BY_REFERENCE = "It cannot show that a call never arrived."
+# As fencewatch.known_effects.
+_EFFECTS = """
+SELECT tenant_id, operation_id, payload_ref, payload_hash, idempotency_key::text
+  FROM fencewatch.work_item
+ WHERE state = 'succeeded' AND job_type = %s
+   AND updated_at > (SELECT clock_timestamp() - make_interval(secs => %s))
+   AND effect_fence IS NOT NULL AND effect_system = %s
+ ORDER BY updated_at DESC
+ LIMIT 3
+"""
+
+
+def finds_effects(probe: Work) -> Result | None:
+    """Ask about the newest effects of the probe's job type. None: nothing can be shown about its reconciler.
+
+    Raises: what the look-up raises.
+    """
+    reconcile = probe.job.reconcile
+    if isinstance(reconcile, LookUp):
+        return _by_key(reconcile, probe) if reconcile.is_by_key else _by_reference(reconcile, probe)
+    is_ours = getattr(reconcile, "__code__", None) in look_up_by_key.__code__.co_consts
+    return _of_long_form(probe.job, probe) if is_ours else None
+
+
+def _by_key(look_up: LookUp, probe: Work) -> Result:
+    works = look_up.works(probe)
+    if works:
+        return holds("The look-up finds a recent effect by its key, and none for an operation that never was.")
+    so = "So its 404 does not count as “did not happen”."
+    if works is False:
+        return unclear(f"{NOT_KNOWN_TO_WORK}: it finds none of the newest effects. {so} {_MEND_PATH}")
+    if _has_found_in_drill(probe):  # otherwise no job could be a go before its first run in earnest
+        return holds("The look-up has found an effect in a drill. Its 404 counts as soon as it finds one here.")
+    return unclear(
+        f"{NOT_KNOWN_TO_WORK}: no item has succeeded within a week, and no drill has shown it. {so} Drill the job, or"
+        " let one item succeed."
+    )
+
+
+def _has_found_in_drill(probe: Work) -> bool:
+    with connections[probe.using].cursor() as cursor:
+        cursor.execute("SELECT says FROM fencewatch.drill_results(%s) WHERE passed", [probe.job.name])
+        return any(says.endswith(FOUND_IN_DRILL) for (says,) in cursor.fetchall())
+
+
+def _by_reference(look_up: LookUp, probe: Work) -> Result:
+    """Its 404 never counts, so it holds until an effect shows that it is wrong."""
+    was_asked = False
+    for work in _effects(probe, within=_WEEK):
+        try:
+            if not (work.references if isinstance(look_up.path, str) else look_up.path(work)):
+                continue
+        except PayloadRefused:  # retention or an erasure has removed it
+            continue
+        was_asked = True
+        if look_up(work).verdict != Verdict.CANNOT_TELL or not work.call.found_nothing:
+            return holds(f"The look-up finds a recent effect. {_BY_REFERENCE}")
+    if was_asked:
+        return unclear(
+            f"{NOT_KNOWN_TO_WORK}: it finds none of the newest effects. So it cannot end a pending or unknown item."
+            f" {_MEND_PATH}"
+        )
+    return holds(f"The look-up does not ask by the key alone, and has no recent effect to ask about. {_BY_REFERENCE}")
+
+
+def _of_long_form(job: JobType, probe: Work) -> Result | None:
+    assert job.reconcile is not None
+    verdicts = set()
+    for work in _effects(probe, within=min(job.key.window, _WEEK) if job.key else _WEEK):
+        try:
+            verdicts.add(job.reconcile(work).verdict)
+        except PayloadRefused:
+            continue
+        if Verdict.HAPPENED in verdicts:
+            return holds("The reconciler finds a recent effect, and none for an operation that never was.")
+    if Verdict.DID_NOT_HAPPEN not in verdicts:
+        return None
+    return unclear(
+        f"{NOT_KNOWN_TO_WORK}: it says “did not happen” about the newest effects, and workers believe that. Check"
+        " the url of look_up_by_key."
+    )
+
+
+def _effects(probe: Work, *, within: timedelta) -> Iterator[Work]:
+    """The newest items that have succeeded, as a reconciler sees them. What it writes goes nowhere."""
+    job, using = probe.job, probe.using
+    with connections[using].cursor() as cursor:
+        cursor.execute(_EFFECTS, [job.name, within.total_seconds(), job.row["system"]])
+        rows = cursor.fetchall()
+    for tenant_id, operation_id, payload_ref, payload_hash, key in rows:
+        claim = probe.claim._replace(
+            tenant_id=tenant_id,
+            operation_id=operation_id,
+            payload_ref=payload_ref,
+            payload_hash=bytes(payload_hash),
+            payload=None,
+            idempotency_key=key,
+        )
+        yield Work(claim, job, store=payload_store(using), using=using, send=lambda _: State.CLAIMED)

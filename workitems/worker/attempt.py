@@ -1,0 +1,285 @@
+"""Attempt: one claim, from its payload to its outcome. Nothing here repeats an effect."""
+
+import logging
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Any
+
+import psycopg
+from django.db import DatabaseError, InterfaceError, OperationalError, connections
+from psycopg.pq import TransactionStatus
+
+from fencewatch.workitems import protocol
+from fencewatch.workitems.errors import InDoubt, InputRefused, OwnershipLost, Terminal
+from fencewatch.workitems.identifiers import show
+from fencewatch.workitems.jobs import async_work, handler_errors, pauses
+from fencewatch.workitems.jobs.api_call import ApiCall
+from fencewatch.workitems.jobs.payloads import NotUnderstood
+from fencewatch.workitems.jobs.reconcile import ask, clearance_holds, door_may_be_open, may_send_again
+from fencewatch.workitems.jobs.stores import StoreUnreachable
+from fencewatch.workitems.jobs.targets.celery_task import BrokerAway
+from fencewatch.workitems.jobs.targets.same_database import cursors_of_project, fenced_transaction
+from fencewatch.workitems.jobs.watchdog import StoodStill, watchdog
+from fencewatch.workitems.jobs.work import BadHandler, PayloadRefused, Work, is_code, kind_of
+from fencewatch.workitems.protocol import Verb, Write
+from fencewatch.workitems.states import Target, Verdict
+from fencewatch.workitems.telemetry import traces
+from fencewatch.workitems.worker import late_reports, provider_steps
+from fencewatch.workitems.worker.final_write import ClaimOutcome as ClaimOutcome
+from fencewatch.workitems.worker.final_write import write
+
+log = logging.getLogger(__name__)
+
+
+def carry_out(work: Work) -> ClaimOutcome:
+    """Work on one claim until it has an outcome.
+
+    This asks first if an earlier claim may have acted, then checks the payload, runs the handler and writes the
+    outcome. If the process is ended (SystemExit, KeyboardInterrupt), nothing is written: the stamp stays, the lease
+    runs out, and the next claim asks first. If the watchdog ends the handler, that is an exception like any other.
+    """
+    with traces.attempt(work):
+        try:
+            return watchdog.over(lambda: _run(work), seconds_left=work.seconds_left, lease=work.claim.lease_seconds)
+        except StoodStill:  # while the outcome was being written
+            return ClaimOutcome.LEFT
+
+
+def _run(work: Work) -> ClaimOutcome:
+    try:
+        if (ended := asked_first(work)) is not None:
+            return ended
+        _ = work.payload
+        if work.job.target == Target.A:
+            _in_transaction([work])
+            return ClaimOutcome.COMPLETED
+        work.start()
+        return write(work, outcome(work, _call(work)))
+    except Exception as error:  # noqa: BLE001 - every kind of failure is a doubt or a release
+        return settle(error, work)
+
+
+def asked_first(work: Work) -> ClaimOutcome | None:
+    """Ask the system what became of earlier claims, if they may have acted. None: the handler may act now."""
+    if not work.claim.must_reconcile and clearance_holds(work):
+        return None
+    if work.job.reconcile is None:
+        is_pending = provider_steps.was_pending(work)
+        last = provider_steps.pending(work) if is_pending else Write(Verb.PARK, work.claim, "no_reconciler")
+        return None if provider_steps.asks_by_repeat(work) else write(work, last)
+    answer = ask(work.job.reconcile, work)
+    if answer.verdict == Verdict.HAPPENED:
+        # With `work.call.found`, the handler runs again to its end, and sends nothing.
+        return (
+            None if work.call.found is not None else write(work, Write(Verb.COMPLETE, work.claim, answer.outcome_code))
+        )
+    if step := provider_steps.after_answer(answer, work):
+        return write(work, step)
+    if answer.verdict == Verdict.DID_NOT_HAPPEN or (work.call.found_nothing and may_send_again(work)):
+        return None
+    # Later this function can still run to its end. If the item was parked, a person would only settle the effect.
+    if work.job.api is not None and work.call.is_unanswered:
+        return write(work, Write(Verb.RELEASE, work.claim))
+    return write(work, Write(Verb.PARK, work.claim, "cannot_tell"))
+
+
+def carry_out_together(works: Sequence[Work]) -> list[ClaimOutcome]:
+    """Work on several claims of one job type in one transaction (type A, `together`).
+
+    If it fails, nothing of it is left, and each item runs by itself.
+    """
+    able = [work for work in works if not work.claim.must_reconcile and _is_readable(work)]
+    ended: dict[Work, ClaimOutcome] = {}
+    if len(able) > 1:
+        for work in able:
+            traces.start(work)
+        try:
+            ended = dict.fromkeys(_in_transaction(able), ClaimOutcome.COMPLETED)
+        except Exception as error:  # noqa: BLE001 - each item then finds out by itself what it means
+            _mend_connection(able[0].using)
+            log.info("%d items of %s run one by one (%s)", len(able), able[0].job.name, type(error).__name__)
+    return [ended[work] if work in ended else carry_out(work) for work in works]
+
+
+def _is_readable(work: Work) -> bool:
+    try:
+        _ = work.payload
+    except Exception:  # noqa: BLE001 - it is raised again when the item runs by itself
+        return False
+    return True
+
+
+def _in_transaction(works: Sequence[Work]) -> list[Work]:
+    """Run the handler of type A and complete the items in one commit. Returns those whose claims held."""
+    with fenced_transaction(works) as held:
+        for work in held:
+            work.start()
+        handler: Any = works[0].job.handler
+        with cursors_of_project(works[0].using):
+            code = _code(handler(held if works[0].job.together else held[0]))
+        states = protocol.send([Write(Verb.COMPLETE, work.claim, code) for work in held], using=works[0].using)
+        if None in states:
+            raise OwnershipLost
+    for work in held:
+        traces.outcome(work, code)
+    return held
+
+
+def _call(work: Work) -> object:
+    handler: Any = work.job.handler
+    return async_work.run(handler, work) if work.job.is_async else handler(work)
+
+
+def outcome(work: Work, returned: object) -> Write:
+    """What to write after a handler has returned this. Raises: BadHandler; what its call raised."""
+    if work.call.error is not None:
+        raise work.call.error
+    # It was run again to learn how an earlier call has ended.
+    is_repeat = work.claim.must_reconcile and work.call.found is None and not work.call.stamps
+    if work.job.api is not None and work.claim.first_effect_at and is_repeat:
+        raise InDoubt("returned_without_call")
+    code = _code(returned)
+    if work.job.target == Target.D and not work.has_begun:
+        # Without a stamp, nobody can say whether the call was made.
+        return Write(Verb.PARK, work.claim, "returned_without_begin")
+    return Write(Verb.COMPLETE, work.claim, code)
+
+
+def _code(code: object) -> str:
+    if is_code(code):
+        return str(code)
+    raise BadHandler("an outcome code is 1 to 100 characters of A-Z, a-z, 0-9 and _.:-, and names no person or item.")
+
+
+def settle(error: Exception, work: Work) -> ClaimOutcome:
+    """Decide what an exception means, and write that.
+
+    What may have acted is in doubt: only an explicit Terminal is a failure. If the handler cannot have acted, the item
+    is released. Otherwise it is reconciled, or parked.
+    """
+    try:
+        if isinstance(error, OwnershipLost):
+            raise error
+        if isinstance(error, PayloadRefused):
+            return _quarantine(work, error.fault)
+        if isinstance(error, InputRefused):
+            provider_steps.before_quarantine(work)
+            return _quarantine(work, work.refusal(error))
+        if isinstance(work.call.error, Terminal) and not isinstance(error, Terminal):
+            error = work.call.error  # whatever the function made of the refusal
+        return _after(error, work)
+    except OwnershipLost:
+        late_reports.keep_loss(work)
+        return ClaimOutcome.LOST
+
+
+def _after(error: Exception, work: Work) -> ClaimOutcome:
+    _mend_connection(work.using)
+    if work.is_lost:
+        raise OwnershipLost
+    is_final = isinstance(error, Terminal) and is_code(error.outcome_code)
+    if isinstance(error, pauses.Paused) or provider_steps.is_asked_to_wait(work):
+        log.info("%s of %s waits for its provider", show(work.claim.op_digest), work.job.name)
+    elif not work.has_started or isinstance(error, BrokerAway):
+        log.warning("%s of %s raised", show(work.claim.op_digest), work.job.name, exc_info=error)
+    elif not is_final or (error.__cause__ or error.__context__) is not None:  # otherwise the outcome code says it all
+        handler_errors.keep(error, work, work.job.handler)
+    if work.job.target == Target.C and (step := provider_steps.after_error(error, work)):
+        return write(work, step)
+    if isinstance(error, Terminal) and is_final:
+        if door_may_be_open(work):
+            return write(work, Write(Verb.PARK, work.claim, f"ambiguous:{error.outcome_code}"[:100]))
+        return write(work, Write(Verb.FAIL, work.claim, error.outcome_code))
+    if isinstance(error, StoodStill) and not work.has_started and work.claim.must_reconcile:
+        return write(work, Write(Verb.PARK, work.claim, "cannot_tell"))
+    if not work.has_begun and not (work.has_started and work.job.target == Target.D):
+        return write(work, Write(Verb.RELEASE, work.claim, away=_away(error, work)))
+    return _in_doubt(error, work)
+
+
+def _in_doubt(error: Exception, work: Work) -> ClaimOutcome:
+    doubt = Write(Verb.PARK, work.claim, f"ambiguous:{kind_of(error)}")
+    if isinstance(error, BadHandler) and work.job.api is not None:
+        return write(work, doubt)  # it would do the same again
+    if work.job.reconcile is None:
+        return (
+            ClaimOutcome.LEFT if provider_steps.may_repeat(work) else write(work, doubt)
+        )  # the next claim sends the same again
+    try:
+        answer = ask(work.job.reconcile, work)
+    except OwnershipLost:
+        late_reports.keep(work, doubt.verb, doubt.outcome_code)
+        work.has_reported = True
+        raise
+    except (DatabaseError, InterfaceError) as fault:
+        # A verdict counts only if it is written down. The next claim asks again; if this one parked the item, a person
+        # would have to.
+        log.warning("the answer on %s is not on record", show(work.claim.op_digest), exc_info=fault)
+        return ClaimOutcome.LEFT
+    if answer.verdict == Verdict.HAPPENED:
+        if work.call.found is not None and work.call.is_made:
+            return _run_to_the_end(work)
+        return write(work, Write(Verb.COMPLETE, work.claim, answer.outcome_code))
+    if step := provider_steps.after_answer(answer, work):
+        return write(work, step)
+    # The write of this claim may still be under way, and its own fence does not stop it. So the next claim asks again.
+    if work.job.api is None:
+        return ClaimOutcome.LEFT if answer.verdict == Verdict.DID_NOT_HAPPEN else write(work, doubt)
+    is_missing = answer.verdict == Verdict.DID_NOT_HAPPEN or work.call.found_nothing
+    return (
+        ClaimOutcome.LEFT
+        if work.call.is_unanswered or (is_missing and provider_steps.may_repeat(work))
+        else write(work, doubt)
+    )
+
+
+def _run_to_the_end(work: Work) -> ClaimOutcome:
+    """Run a handler again whose call has succeeded. It gets the answer without a second call.
+
+    If it fails, the lease runs out, and the next claim does the same.
+    """
+    work.call = ApiCall(found=work.call.found, stamps=work.call.stamps)
+    try:
+        last = outcome(work, _call(work))
+    except OwnershipLost:
+        raise
+    except Terminal as error:
+        last = provider_steps.contested(error, work)
+    except Exception as error:  # noqa: BLE001 - the effect has happened, so this is no doubt
+        handler_errors.keep(error, work, work.job.handler)
+        return ClaimOutcome.LEFT
+    return write(work, last)
+
+
+def _mend_connection(using: str) -> None:
+    """Make sure that a statement can be sent. Django opens a new connection after one that is closed here.
+
+    This closes a broken connection, and one whose statement still runs because the watchdog interrupted this process.
+    """
+    connection = connections[using].connection
+    status = TransactionStatus.IDLE if connection is None else connection.info.transaction_status
+    if status == TransactionStatus.ACTIVE:
+        with suppress(psycopg.Error):
+            connection.cancel_safe(timeout=5)
+    if status in (TransactionStatus.ACTIVE, TransactionStatus.UNKNOWN):
+        connections[using].close()
+
+
+def _away(error: Exception, work: Work) -> str | None:
+    """Which part on our side was missing, so that the item never reached its target. None: it was something else."""
+    if isinstance(error, ImportError):  # a module is missing in this release
+        return "code"
+    if isinstance(error, BrokerAway):
+        return "broker"
+    if work.has_started:
+        return None
+    # Before the handler starts, only the payload store can be so slow that the watchdog raises StoodStill.
+    if isinstance(error, StoreUnreachable | StoodStill):
+        return "payloads"
+    return "database" if isinstance(error, OperationalError | InterfaceError) else None
+
+
+def _quarantine(work: Work, fault: NotUnderstood) -> ClaimOutcome:
+    if work.has_begun or door_may_be_open(work):
+        return write(work, Write(Verb.PARK, work.claim, f"ambiguous:{fault.reason}"))
+    return write(work, Write(Verb.QUARANTINE, work.claim, fault.reason, detail=fault.detail))

@@ -1,0 +1,280 @@
+"""Engine: the handlers of a worker process run side by side. It claims for them, and watches over them.
+
+Handlers that are `async def` run in one event loop, and all others in threads. The clerk writes for all of them.
+"""
+
+import logging
+import time
+from collections import Counter
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from itertools import batched, chain, count
+
+import psycopg
+from django.db import DatabaseError, InterfaceError, connections
+
+from fencewatch.workitems import protocol
+from fencewatch.workitems.db.restore import marks
+from fencewatch.workitems.identifiers import show
+from fencewatch.workitems.jobs import job_type_table
+from fencewatch.workitems.jobs.definition import JobType
+from fencewatch.workitems.jobs.stores import PayloadStore, PostgresPayloads, payload_store
+from fencewatch.workitems.jobs.threads import SLOTS, Threads
+from fencewatch.workitems.jobs.watchdog import GRACE_SECONDS, watchdog
+from fencewatch.workitems.jobs.work import Work
+from fencewatch.workitems.protocol import Claim
+from fencewatch.workitems.states import Target
+from fencewatch.workitems.worker.attempt import ClaimOutcome, carry_out, carry_out_together
+from fencewatch.workitems.worker.batch_writer import BatchWriter
+from fencewatch.workitems.worker.claim_cursor import ClaimCursor
+from fencewatch.workitems.worker.claims import Claims
+from fencewatch.workitems.worker.event_loop import Loop
+from fencewatch.workitems.worker.lane import Lane
+from fencewatch.workitems.worker.presence import Presence
+from fencewatch.workitems.worker.wakeup import Wakeup
+
+log = logging.getLogger(__name__)
+
+LOOK_SECONDS = (0.005, 2.0)  # the pause between two looks for due items: at first, and at most
+LOOK_AT_ALL_SECONDS = 1.0  # a worker that has enough to do still looks so often
+SLEEPY_SECONDS = 0.04  # after so long without work, a worker wants to be woken by the database
+WATCH_SECONDS = 0.5
+OVERDUE_SECONDS = 2.0
+TOGETHER = 200  # items in one transaction
+CONNECTIONS = 10  # each handler of type A that runs has one
+
+_turns = count(1)
+
+
+class Engine:
+    """Runs job types until `run` returns. Use it once.
+
+    `concurrency`: how many handlers run at once. `overdue` is called if leases have run out: only a worker that runs
+    nothing else takes over such items.
+    """
+
+    def __init__(
+        self,
+        job_types: Iterable[JobType],
+        *,
+        concurrency: int,
+        worker: str,
+        overdue: Callable[[], None],
+        presence: Presence | None = None,
+        store: PayloadStore | None = None,
+        lookout: ClaimCursor | None = None,
+        using: str = "worker",
+    ) -> None:
+        self.worker, self.slots = worker, concurrency
+        self.job_types = {job.name: job for job in job_types}
+        self.lanes = {name: Lane(job, claims_ahead=concurrency > 1) for name, job in self.job_types.items()}
+        self._using = using
+        self._overdue = overdue
+        self._presence = presence
+        self._store = store or payload_store(using)  # made first: if this fails, no claim is lost
+        self._lookout = lookout or ClaimCursor()
+        self._bell = Wakeup()
+        self._clerk = BatchWriter(using=using, connects=presence is not None)
+        self._claims = Claims(clerk=self._clerk, bell=self._bell)
+        self._watched_at = self._look_at_all_at = 0.0
+        self._pause, self._idle = LOOK_SECONDS[0], 0.0  # seconds: the next pause, and the sum of the last ones
+        self._threads = Threads(slots=concurrency, run=self._run)
+        self._writers = Threads(slots=min(concurrency, CONNECTIONS), run=self._run)  # type A
+        self._loop: Loop | None = None
+
+    def run(self, *, seconds: float, stop: Callable[[], bool], until_idle: bool) -> Counter[ClaimOutcome]:
+        """Work until `seconds` have passed, `stop` returns true or, with `until_idle`, nothing is due.
+
+        Items that have not started are then released, and handlers that run are waited for. Returns how claims ended.
+        Raises, with `until_idle`: django.db.Error if the database cannot be reached.
+        """
+        ends_at = time.monotonic() + seconds
+        longest = max((lane.job.lease for lane in self.lanes.values()), default=0)
+        with watchdog.pulse(within=longest + GRACE_SECONDS):
+            self._work(ends_at, stop=stop, until_idle=until_idle)
+        if self._claims.stuck_slots:
+            watchdog.end_process()  # nothing else frees the threads that hang
+        return sum((lane.ended for lane in self.lanes.values()), Counter())
+
+    def _work(self, ends_at: float, *, stop: Callable[[], bool], until_idle: bool) -> None:
+        try:
+            while not stop() and time.monotonic() < ends_at and self._claims.stuck_slots < self.slots:
+                try:
+                    self._watch()
+                    if time.monotonic() >= self._look_at_all_at:
+                        self._look(until_idle=until_idle)  # a job type with a long backlog must not hide the others
+                    if self._claim() or (self._look(until_idle=until_idle) and self._claim()):
+                        self._pause, self._idle = LOOK_SECONDS[0], 0.0
+                    elif until_idle and not self._claims.held and not self._waiting():
+                        break
+                    elif self._idle >= SLEEPY_SECONDS and not self._waiting() and self._falls_asleep():
+                        continue  # something may have come just before: look once more
+                    else:
+                        self._wait(min(self._pause, ends_at - time.monotonic()))
+                        self._idle += self._pause
+                        if self._idle >= SLEEPY_SECONDS:
+                            self._pause = min(2 * self._pause, LOOK_SECONDS[1])
+                except (DatabaseError, InterfaceError, psycopg.Error) as error:
+                    connections[self._using].close()
+                    if until_idle:
+                        raise
+                    log.warning("the worker cannot claim now (%s)", type(error).__name__)
+                    self._bell.wait(1.0)
+        finally:
+            self._finish()
+
+    def wake(self) -> None:
+        """Let `run` look at `stop` at once. For another thread, or for the handler of a signal."""
+        self._bell.ring()
+
+    def _claim(self) -> bool:
+        """Claim items of the job type whose turn it is. Returns whether there were any."""
+        for lane in sorted(self._waiting(), key=lambda lane: lane.turn):
+            limit = lane.limit(self._free(lane))
+            if limit < 1:
+                continue
+            lane.turn = next(_turns)
+            claims = protocol.claim(
+                job_type=lane.job.name,
+                worker=self.worker,
+                limit=limit,
+                alone=self.slots == 1,
+                fingerprint=lane.job.fingerprint,
+                with_payload=type(self._store) is PostgresPayloads,
+                since=self._lookout.since[lane.job.name],
+                takes_over=lane.is_overdue,
+                using=self._using,
+            )
+            lane.is_due = len(claims) == limit
+            lane.is_overdue &= any(claim.attempts > 1 for claim in claims)  # takeovers come first
+            if claims:
+                self._lookout.since[lane.job.name] = claims[-1].available_at
+                self._start(lane, claims)
+                return True
+            job_type_table.forget()  # another definition may be in force now
+        return False
+
+    def _free(self, lane: Lane) -> int:
+        """How many slots this job type may use. It leaves one for the others."""
+        others = len(self._claims.held) - lane.held
+        if self.slots > 1:
+            others = min(others, self.slots - 1)  # some of them only wait
+        free = self.slots - lane.held - others - self._claims.stuck_slots
+        if lane.job.target == Target.A:
+            free = min(free, CONNECTIONS - sum(one.held for one in self.lanes.values() if one.job.target == Target.A))
+        return min(free, self.slots - 1 - lane.held) if len(self.lanes) > 1 and self.slots > 1 else free
+
+    def _start(self, lane: Lane, claims: list[Claim]) -> None:
+        works = [Work(claim, lane.job, store=self._store, using=self._using, send=self._clerk.send) for claim in claims]
+        self._claims.add(lane, works)
+        if lane.job.target == Target.A:
+            self._writers.add(batched(works, TOGETHER) if lane.job.together else [(work,) for work in works])
+            return
+        if not lane.job.is_async:
+            self._threads.add((work,) for work in works)
+            return
+        if self._loop is None:
+            self._loop = Loop(slots=self.slots, clerk=self._clerk, ended=self._claims.end)
+        self._loop.add(works)
+
+    def _run(self, works: tuple[Work, ...]) -> None:
+        ended, slot = [ClaimOutcome.LEFT] * len(works), next(SLOTS)
+        for work in works:
+            work.slot = slot
+        try:
+            ended = carry_out_together(works) if works[0].job.together else [carry_out(works[0])]
+        except BaseException as error:  # such as SystemExit: it ends this handler, and not the others
+            log.error("%s of %s ended its thread", show(works[0].claim.op_digest), works[0].job.name, exc_info=error)
+        finally:
+            if works[0].job.target != Target.A:
+                connections[self._using].close()  # such handlers rarely need it
+            for work, how in zip(works, ended, strict=True):
+                self._claims.end(work, how)
+
+    def _waiting(self) -> list[Lane]:
+        """The job types that have due items, but too few free slots."""
+        now = time.monotonic()
+        return [lane for lane in self.lanes.values() if lane.is_due and lane.rests_until <= now]
+
+    def _look(self, *, until_idle: bool) -> bool:
+        """Find out which job types have due items. Returns whether any has."""
+        now = time.monotonic()
+        if self._waiting() and now < self._look_at_all_at:
+            return False
+        self._look_at_all_at = now + LOOK_AT_ALL_SECONDS
+        # The handlers of this process may still settle items whose lease has just run out.
+        found = self._lookout.look(
+            self.lanes,
+            is_idle=(until_idle and not self._claims.held) or self._idle >= SLEEPY_SECONDS,
+            seconds_ago=0 if self.slots == 1 else OVERDUE_SECONDS,
+            using=self._using,
+        )
+        found = {name: due for name, due in found.items() if due.due_in is not None or due.overdue}
+        ours = job_type_table.matching({name: self.job_types[name] for name in found}, using=self._using)
+        for name, job in ours.items():
+            due = found[name]
+            self.lanes[name].job = job
+            self.lanes[name].is_overdue |= due.overdue
+            is_due = due.due_in is not None and due.due_in <= 0
+            self.lanes[name].is_due |= is_due or (due.overdue and self.slots == 1)
+        if self.slots > 1 and any(found[name].overdue for name in ours):
+            self._overdue()
+        return bool(self._waiting())
+
+    def _falls_asleep(self) -> bool:
+        """Let the next enqueue wake this worker. Returns whether that is new."""
+        if self._presence is None:
+            return False
+        slept = self._presence.sleeps
+        self._presence.ear()
+        self._report(sleeps=True)
+        return not slept
+
+    def _report(self, *, sleeps: bool) -> None:
+        if self._presence is not None:
+            rate = sum(lane.rate() for lane in self.lanes.values())
+            self._presence.report(held=len(self._claims.held), rate=rate, sleeps=sleeps)
+
+    def _wait(self, seconds: float) -> None:
+        held = len(self._claims.held)
+        missing = [lane.missing(self._free(lane)) for lane in self._waiting()]
+        if missing and min(missing) <= 0:
+            return  # items have ended meanwhile
+        self._claims.rings_at = held - max(1, min(missing)) if missing else 0
+        if len(self._claims.held) > self._claims.rings_at or not self._claims.held:
+            self._bell.wait(
+                min(seconds, WATCH_SECONDS) if self._claims.held else seconds,
+                connection=self._presence.ear() if self._presence is not None and self._presence.sleeps else None,
+            )
+        self._claims.rings_at = -1
+
+    def _watch(self) -> None:
+        """Report that this worker runs, and give up handlers whose lease ran out without progress."""
+        now = time.monotonic()
+        if now - self._watched_at < WATCH_SECONDS:
+            return
+        self._watched_at = now
+        self._claims.watch(self._loop)
+        self._claims.write_late()
+        self._report(sleeps=self._idle >= SLEEPY_SECONDS and self._presence is not None and self._presence.sleeps)
+
+    def _finish(self) -> None:
+        for work in [
+            *chain(*self._threads.take_back(), *self._writers.take_back()),
+            *(self._loop.take_back() if self._loop else []),
+        ]:
+            self._claims.give_back(work)
+        while self._claims.held:
+            with suppress(DatabaseError, InterfaceError):
+                self._watch()
+            self._claims.rings_at = 0
+            self._bell.wait(WATCH_SECONDS if self._claims.held else 0)
+        for part in (self._threads, self._writers, self._loop):
+            if part is not None:
+                part.close(waits=not self._claims.stuck_slots)
+        if self._presence is not None:
+            with suppress(DatabaseError, InterfaceError):
+                self._presence.leave()
+                marks.check_in(using=self._using, force=True)
+        self._clerk.close()
+        self._bell.close()

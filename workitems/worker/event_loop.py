@@ -1,0 +1,180 @@
+"""Loop: an event loop in a thread of its own, in which `async def` handlers run side by side."""
+
+import asyncio
+import logging
+from collections import deque
+from collections.abc import Callable, Iterable
+from functools import partial
+from typing import Any
+
+from fencewatch.workitems.errors import OwnershipLost
+from fencewatch.workitems.identifiers import show
+from fencewatch.workitems.jobs.async_work import AsyncWork, event_loop
+from fencewatch.workitems.jobs.threads import RETURNED, SLOTS, Threads
+from fencewatch.workitems.jobs.watchdog import StoodStill
+from fencewatch.workitems.jobs.work import Work
+from fencewatch.workitems.protocol import Write
+from fencewatch.workitems.states import State, Target
+from fencewatch.workitems.telemetry import traces
+from fencewatch.workitems.worker.attempt import asked_first, outcome, settle
+from fencewatch.workitems.worker.batch_writer import BatchWriter
+from fencewatch.workitems.worker.final_write import ClaimOutcome, ends_as, write
+
+log = logging.getLogger(__name__)
+
+
+class Loop:
+    """Runs at most `slots` handlers at once. `ended` is called in any thread with each work and how it ended."""
+
+    def __init__(self, *, slots: int, clerk: BatchWriter, ended: Callable[[Work, ClaimOutcome], None]) -> None:
+        self._loop = event_loop()
+        self._free = slots
+        self._clerk = clerk
+        # for what may wait: look-ups, errors, large payloads
+        self._aside: Threads[Callable[[], None]] = Threads(slots=8, run=lambda task: task())
+        self._ended = ended
+        self._waiting: deque[Work] = deque()
+        self._tasks: dict[Work, asyncio.Task[None]] = {}
+        self._answers: deque[tuple[asyncio.Future[Any], Any]] = deque()
+        self._is_called = False
+
+    def add(self, works: Iterable[Work]) -> None:
+        """Run these as soon as slots are free. Called from another thread."""
+        self._loop.call_soon_threadsafe(self._add, works)
+
+    def _add(self, works: Iterable[Work]) -> None:
+        self._waiting.extend(works)
+        self._fill()
+
+    def take_back(self) -> list[Work]:
+        """The works that have not started. They never will."""
+        works = asyncio.run_coroutine_threadsafe(self._take_back(), self._loop)
+        try:
+            return works.result(timeout=5)
+        except TimeoutError:  # a handler blocks the loop
+            works.cancel()
+            return []
+
+    async def _take_back(self) -> list[Work]:
+        works = list(self._waiting)
+        self._waiting.clear()
+        return works
+
+    def cancel(self, work: Work) -> None:
+        """Raise CancelledError in a handler, once."""
+        self._loop.call_soon_threadsafe(self._cancel, work)
+
+    def _cancel(self, work: Work) -> None:
+        task = self._tasks.pop(work, None)
+        if task is not None:
+            task.cancel()
+
+    def close(self, *, waits: bool) -> None:
+        """End the threads that it has started, and wait for that."""
+        self._aside.close(waits=waits)
+
+    def _fill(self) -> None:
+        while self._free > 0 and self._waiting:
+            self._free -= 1
+            work = self._waiting.popleft()
+            task = asyncio.Task(self._run(work), loop=self._loop, eager_start=True)
+            if not task.done():
+                self._tasks[work] = task
+
+    async def _run(self, work: Work) -> None:
+        ended: ClaimOutcome | None = ClaimOutcome.LEFT
+        work.slot = next(SLOTS)
+        try:
+            with traces.attempt(work):
+                ended = await self._carry_out(work)
+        except BaseException as error:
+            log.error("%s of %s ended its task", show(work.claim.op_digest), work.job.name, exc_info=error)
+        finally:
+            self._tasks.pop(work, None)
+            self._free += 1
+            if self._waiting and self._free == 1:
+                self._loop.call_soon(self._fill)
+            if ended is not None:
+                self._ended(work, ended)
+
+    async def _carry_out(self, work: Work) -> ClaimOutcome | None:
+        """As `attempt.carry_out`. Only what is quick runs in this thread. None: the clerk writes the outcome."""
+        claim = work.claim
+        try:
+            if claim.must_reconcile or claim.cleared:
+                ended = await self._in_thread(asked_first, work)
+                if ended is not None:
+                    return ended
+            if claim.payload is None:
+                await self._in_thread(getattr, work, "payload")
+            _ = work.payload
+            if work.job.target == Target.D or not work.job.reach.is_only_work:  # the start is written
+                await self._in_thread(work.start)
+            else:
+                work.start()
+            handler: Any = work.job.handler
+            last = outcome(work, await handler(AsyncWork(work, self._ask)))
+        except asyncio.CancelledError:
+            return await self._in_thread(settle, StoodStill(), work)
+        except Exception as error:  # noqa: BLE001 - every kind of failure is a doubt or a release
+            return await self._in_thread(settle, error, work)
+        if work.is_lost:
+            return await self._in_thread(write, work, last)
+        traces.outcome(work, last.outcome_code)
+        work.slot = RETURNED  # the slot is free for another handler
+        self._clerk.ask(last, partial(self._written, work, last))
+        return None
+
+    def _written(self, work: Work, last: Write, answer: State | Exception) -> None:
+        if not isinstance(answer, Exception):
+            self._ended(work, ends_as(last))
+            return
+        if isinstance(answer, OwnershipLost):
+            work.is_lost = True
+        else:
+            log.warning("outcome of %s not written yet", show(work.claim.op_digest), exc_info=answer)
+
+        def write_again() -> None:
+            ended = ClaimOutcome.LEFT
+            try:
+                ended = write(work, last)
+            finally:
+                self._ended(work, ended)
+
+        self._aside.add([write_again])
+
+    async def _in_thread[**P, T](self, function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+        future = self._loop.create_future()
+
+        def call() -> None:
+            try:
+                self._reply(future, function(*args, **kwargs))
+            except BaseException as error:  # noqa: BLE001 - it is raised again where it is awaited
+                self._reply(future, error if isinstance(error, Exception) else RuntimeError(type(error).__name__))
+
+        self._aside.add([call])
+        result: T = await future
+        return result
+
+    def _ask(self, asked: Write) -> asyncio.Future[State]:
+        answer = self._loop.create_future()
+        self._clerk.ask(asked, lambda found: self._reply(answer, found))
+        return answer
+
+    def _reply(self, future: asyncio.Future[Any], answer: Any) -> None:
+        """Called in other threads. One call wakes the loop for all answers that have come until then."""
+        self._answers.append((future, answer))
+        if not self._is_called:
+            self._is_called = True
+            self._loop.call_soon_threadsafe(self._deliver)
+
+    def _deliver(self) -> None:
+        self._is_called = False
+        while self._answers:
+            future, answer = self._answers.popleft()
+            if future.done():
+                continue
+            if isinstance(answer, Exception):
+                future.set_exception(answer)
+            else:
+                future.set_result(answer)

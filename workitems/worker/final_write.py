@@ -1,0 +1,97 @@
+"""The last write of a claim, and how the claim has ended."""
+
+import logging
+from contextlib import suppress
+from enum import StrEnum
+from time import sleep
+
+from django.db import InterfaceError, OperationalError, connections
+
+from fencewatch.workitems import protocol
+from fencewatch.workitems.db.statements import is_cut_off
+from fencewatch.workitems.errors import OwnershipLost
+from fencewatch.workitems.identifiers import show
+from fencewatch.workitems.jobs.work import Work
+from fencewatch.workitems.protocol import Verb, Write
+from fencewatch.workitems.telemetry import traces
+from fencewatch.workitems.worker import late_reports, provider_steps
+
+log = logging.getLogger(__name__)
+
+_PAUSES = (0, 1, 2, 4, *[8] * 30)  # seconds between tries to write an outcome
+
+
+class ClaimOutcome(StrEnum):
+    """How a worker's claim ended."""
+
+    COMPLETED = "completed"
+    FAILED = "failed"
+    RELEASED = "released"
+    PARKED = "parked"
+    QUARANTINED = "quarantined"
+    LOST = "lost"  # a newer claim exists, or the item has moved on: nothing was written
+    AWAY = "away"  # released, because payload store, database or code was missing
+    LEFT = "left"  # the lease runs out; the next claim has a higher fence, and asks first
+
+
+def write(work: Work, last: Write) -> ClaimOutcome:
+    """Write an outcome, on the condition that the claim still holds.
+
+    If the write finds no row, it is never tried again. If the connection breaks, the write is sent again, for some
+    minutes at most and only while the lease lasts. The first one may have arrived, but its condition makes a second one
+    harmless. Otherwise a person would have to find out what this worker knows. If the database itself refuses the
+    write, that is final, and the lease runs out.
+    """
+    traces.outcome(work, last.outcome_code)
+    if work.is_lost:  # the handler caught OwnershipLost and went on
+        late_reports.keep_write(work, last)
+        return ClaimOutcome.LOST
+    for pause in _PAUSES:
+        try:
+            work.send(last)
+        except OwnershipLost:
+            late_reports.keep_write(work, last)
+            return ClaimOutcome.LOST
+        except (OperationalError, InterfaceError) as error:
+            if not is_cut_off(error):
+                log.error("the database refused the outcome of %s", show(work.claim.op_digest), exc_info=error)
+                return ClaimOutcome.LEFT
+            work.unwritten = last
+            log.warning("outcome of %s not written yet", show(work.claim.op_digest), exc_info=error)
+            with suppress(Exception):
+                connections[work.using].close()
+            if pause and work.seconds_left() <= pause:
+                break
+            sleep(pause)
+        else:
+            provider_steps.apply_early_webhook(last, work)
+            return ends_as(last)
+    return ClaimOutcome.LEFT
+
+
+def write_late(work: Work) -> None:
+    """Write the outcome that a broken connection held up beyond the lease, or report it as a late outcome.
+
+    Raises: django.db.Error while the database cannot be reached.
+    """
+    assert work.unwritten is not None
+    try:
+        protocol.write(work.unwritten, using=work.using)
+    except OwnershipLost:
+        last = work.unwritten
+        protocol.note_rejected(work.claim, tried=last.verb, outcome_code=last.outcome_code, using=work.using)
+
+
+def ends_as(last: Write) -> ClaimOutcome:
+    """How a claim ended whose last write this was."""
+    return ClaimOutcome.AWAY if last.away else _ENDS[last.verb]
+
+
+_ENDS = {
+    Verb.COMPLETE: ClaimOutcome.COMPLETED,
+    Verb.FAIL: ClaimOutcome.FAILED,
+    Verb.PARK: ClaimOutcome.PARKED,
+    Verb.QUARANTINE: ClaimOutcome.QUARANTINED,
+    Verb.RELEASE: ClaimOutcome.RELEASED,
+    Verb.DEFER: ClaimOutcome.RELEASED,
+}

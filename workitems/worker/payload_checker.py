@@ -1,0 +1,173 @@
+"""Checker: it looks at payloads for producer teams, in the same way as a worker does before it runs a handler.
+
+Besides workers, only this process reads payloads. What it writes down holds no value of them. An approval needs such a
+check, which counts only under the same fence of the item, and only as long as the job type says.
+See docs/reference/states-and-actions.md, "Producer teams".
+"""
+
+import hashlib
+import json
+import logging
+import time
+from collections.abc import Callable, Collection, Mapping
+from dataclasses import asdict, dataclass
+from functools import partial
+from typing import Any, Self
+
+from django.db import connections
+
+from fencewatch.workitems.identifiers import show
+from fencewatch.workitems.jobs import job_type_table
+from fencewatch.workitems.jobs.definition import JobType
+from fencewatch.workitems.jobs.payloads import NotUnderstood, check
+from fencewatch.workitems.jobs.payloads.structure import preview
+from fencewatch.workitems.jobs.stores import PayloadStore, payload_store
+from fencewatch.workitems.jobs.watchdog import watchdog
+from fencewatch.workitems.states import QuarantineReason
+from fencewatch.workitems.worker.runner import never, worker_name
+
+log = logging.getLogger(__name__)
+
+_SECONDS = 120.0  # the time that fencewatch.take_check allows
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class TakenCheck:
+    """A check that this process has taken, and where its payload is."""
+
+    check_id: int
+    owner: str
+    tenant_id: str
+    job_type: str
+    payload_ref: str
+    payload_hash: bytes
+    op_digest: bytes
+    operation_id: str = ""
+
+    def __repr__(self) -> str:
+        return f"<TakenCheck {self.check_id} at {show(self.op_digest)}>"
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Checked:
+    """The result of a check. `reason`: why the payload is not understood; None if it is."""
+
+    reason: QuarantineReason | None
+    findings: Mapping[str, Any]
+    hash_found: bytes | None = None
+    size: int | None = None
+
+    @classmethod
+    def unanswered(cls, cause: str) -> Self:
+        """The store gave no answer. The page shows the cause, and the schedule tries again."""
+        return cls(reason=QuarantineReason.PAYLOAD_MISSING, findings={"not_read": cause, "try_again": True})
+
+
+def schedule(job_types: Mapping[str, JobType] | None = None, *, limit: int = 20, using: str = "reconciler") -> int:
+    """Start at most `limit` checks that are due without a person, of these job types or of all. Returns how many."""
+    names = None if job_types is None else list(job_type_table.matching(job_types, using=using))
+    with connections[using].cursor() as cursor:
+        cursor.execute("SELECT fencewatch.schedule_checks(%s, %s)", [limit, names])
+        return int(cursor.fetchone()[0])
+
+
+def take(job_types: Collection[str], *, owner: str, using: str = "reconciler") -> TakenCheck | None:
+    """Take the next check of these job types. None: no check waits."""
+    with connections[using].cursor() as cursor:
+        cursor.execute(
+            "SELECT check_id, tenant_id, operation_id, job_type, payload_ref, payload_hash, op_digest"
+            " FROM fencewatch.take_check(%s, %s)",
+            [list(job_types), owner],
+        )
+        row = cursor.fetchone()
+    if row is None:
+        return None
+    check_id, tenant_id, operation_id, job_type, payload_ref, payload_hash, op_digest = row
+    return TakenCheck(
+        check_id=check_id,
+        owner=owner,
+        tenant_id=tenant_id,
+        operation_id=operation_id,
+        job_type=job_type,
+        payload_ref=payload_ref,
+        payload_hash=bytes(payload_hash),
+        op_digest=bytes(op_digest),
+    )
+
+
+def carry_out(taken: TakenCheck, job: JobType, *, store: PayloadStore | None = None, using: str = "reconciler") -> bool:
+    """Check the payload and write down the result. False: the item has changed meanwhile.
+
+    Raises: django.db.Error or the store's own error if they cannot be reached. The check then expires.
+    """
+    ends_at = time.monotonic() + _SECONDS
+    return watchdog.over(
+        partial(_carry_out, taken, job, store=store or payload_store(using), using=using),
+        seconds_left=lambda: ends_at - time.monotonic(),
+        lease=0,
+    )
+
+
+def _carry_out(taken: TakenCheck, job: JobType, *, store: PayloadStore, using: str) -> bool:
+    body = store.get(tenant_id=taken.tenant_id, payload_ref=taken.payload_ref)
+    found = check(body=body, payload_hash=taken.payload_hash, schemas=job.schema)
+    checked = Checked(
+        reason=found.reason if isinstance(found, NotUnderstood) else None,
+        hash_found=None if body is None else hashlib.sha256(body).digest(),
+        size=None if body is None else len(body),
+        findings=findings_of(body, found, job),
+    )
+    return land(taken, checked, using=using)
+
+
+def land(taken: TakenCheck, checked: Checked, *, using: str = "reconciler") -> bool:
+    """Write down the result of a check. False: the item has changed meanwhile."""
+    reason = checked.reason and str(checked.reason)
+    with connections[using].cursor() as cursor:
+        cursor.execute(
+            "SELECT fencewatch.land_check(%s, %s, %s, %s, %s, %s::jsonb)",
+            [taken.check_id, taken.owner, reason, checked.hash_found, checked.size, json.dumps(checked.findings)],
+        )
+        landed = bool(cursor.fetchone()[0])
+    log.info("%s checked: %s%s", show(taken.op_digest), reason or "understood", "" if landed else ", too late")
+    return landed
+
+
+def findings_of(body: bytes | None, found: Mapping[str, Any] | NotUnderstood, job: JobType) -> Mapping[str, Any]:
+    """The result of a check as plain JSON: paths, rules, types and lengths. No value, and no key that may be data."""
+    shown = preview(body, job.schema)
+    facts: dict[str, Any] = {
+        "encoding": shown.encoding,
+        "version": shown.version,
+        "region": shown.region,
+        **(asdict(shown.place) if shown.place else {}),
+        "is_cut": shown.is_cut,
+        "structure": shown.structure,
+        "faults": [{"path": fault.path, "rule": fault.rule, "detail": fault.detail} for fault in shown.faults],
+    }
+    if isinstance(found, NotUnderstood):
+        facts |= {
+            "path": found.detail.get("path", ""),
+            "rule": found.detail.get("rule", ""),
+            "known": found.detail.get("known"),
+            "found": found.detail.get("found"),
+        }
+    return {name: fact for name, fact in facts.items() if fact not in (None, "", [], False)}
+
+
+def check_waiting(
+    job_types: Mapping[str, JobType], *, seconds: float, stop: Callable[[], bool] = never, using: str = "reconciler"
+) -> int:
+    """Check one payload after another until none waits, `seconds` have passed or `stop` returns true. Returns how many.
+
+    A job type whose definition here differs from the table's is left alone, since its schema may be an old one.
+    """
+    ends_at, count = time.monotonic() + seconds, 0
+    able = job_type_table.matching(job_types, using=using)
+    while able and not stop() and time.monotonic() < ends_at:
+        taken = take(able, owner=worker_name(), using=using)
+        if taken is None:
+            break
+        carry_out(taken, able[taken.job_type], using=using)
+        count += 1
+    return count

@@ -1,0 +1,176 @@
+"""Reconciler: it asks the target for runs that people or the schedule started, and writes the verdicts.
+
+No transaction is open while a target is asked. If the process dies, its run expires. The next run raises the fence, in
+the row and at the target, so that a late verdict changes nothing.
+See docs/start/concepts.md, "Close the door before you look".
+"""
+
+import json
+import logging
+import time
+from collections.abc import Callable, Collection, Mapping
+from dataclasses import dataclass
+from enum import StrEnum
+from functools import partial
+from typing import Any
+
+from django.db import connections
+
+from fencewatch.workitems.db.restore import marks
+from fencewatch.workitems.errors import JobTypesDiffer, OwnershipLost
+from fencewatch.workitems.identifiers import show
+from fencewatch.workitems.jobs import job_type_table, pauses
+from fencewatch.workitems.jobs.definition import JobType
+from fencewatch.workitems.jobs.reconcile import Answer, answer_of, cannot_tell
+from fencewatch.workitems.jobs.stores import PayloadStore, payload_store
+from fencewatch.workitems.jobs.watchdog import watchdog
+from fencewatch.workitems.jobs.work import Work
+from fencewatch.workitems.protocol import Claim
+from fencewatch.workitems.states import State, Target, Verdict
+from fencewatch.workitems.telemetry import traces
+from fencewatch.workitems.worker.runner import never, worker_name
+
+log = logging.getLogger(__name__)
+
+
+class Landed(StrEnum):
+    """What a verdict changed."""
+
+    SUCCEEDED = "succeeded"
+    FAILED = "failed"  # the provider has refused it for good
+    REDRIVEN = "redriven"
+    UNKNOWN = "unknown"  # written down, and people decide
+    OVERTAKEN = "overtaken"  # the item has changed, or another run has it: nothing was written
+
+
+_LANDED = {
+    State.SUCCEEDED.value: Landed.SUCCEEDED,
+    State.FAILED_TERMINAL.value: Landed.FAILED,
+    State.QUEUED.value: Landed.REDRIVEN,
+    None: Landed.OVERTAKEN,
+}
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Run:
+    """A run that this process has taken, and the item under the run's fence, as its reconciler sees it."""
+
+    run_id: int
+    owner: str
+    claim: Claim
+
+
+def schedule(job_types: Mapping[str, JobType] | None = None, *, limit: int = 10, using: str = "reconciler") -> int:
+    """Start at most `limit` runs that are due without a person, of these job types or of all. Returns how many."""
+    names = None if job_types is None else list(_able(job_types, using=using))
+    with connections[using].cursor() as cursor:
+        cursor.execute("SELECT fencewatch.schedule_reconciles(%s, %s)", [limit, names])
+        return int(cursor.fetchone()[0])
+
+
+def take(job_types: Collection[str], *, owner: str, using: str = "reconciler") -> Run | None:
+    """Take the next run of these job types. None: no run waits, or the database is suspended.
+
+    Raises: RuntimeError inside a transaction, because others have to see that the run is taken before it asks.
+    """
+    if connections[using].in_atomic_block:
+        raise RuntimeError("take() was called inside a transaction; a run must be taken for all to see before it asks.")
+    if marks.check_in(using=using):
+        return None
+    before = time.monotonic()
+    with connections[using].cursor() as cursor:
+        cursor.execute("SELECT * FROM fencewatch.take_reconcile_run(%s, %s)", [list(job_types), owner])
+        names = [column.name for column in cursor.description or ()]
+        rows = cursor.fetchall()
+    if not rows:
+        return None
+    row: dict[str, Any] = dict(zip(names, rows[0], strict=True))
+    run_id, seconds = row.pop("run_id"), row.pop("seconds")
+    claim = Claim(
+        **{
+            **row,
+            "target": Target(row["target"]),
+            "payload_hash": bytes(row["payload_hash"]),
+            "op_digest": bytes(row["op_digest"]),
+        },
+        worker=owner,
+        lease_seconds=seconds,
+        must_reconcile=row["window_from"] is not None,
+        cleared=False,
+        payload=None,
+        available_at=None,
+        deadline=before + seconds,
+    )
+    return Run(run_id=run_id, owner=owner, claim=claim)
+
+
+def carry_out(run: Run, job: JobType, *, store: PayloadStore | None = None, using: str = "reconciler") -> Landed:
+    """Close the door at the target under the run's fence, look, and write the verdict.
+
+    If the target has seen a higher fence, the run cannot tell. Raises: django.db.Error if the database cannot be
+    reached; the run then expires.
+    """
+    work = Work(run.claim, job, store=store or payload_store(using), using=using)
+    work.call.only_asks = True
+    with traces.reconcile(work) as span:
+        answer = _ask(work)
+        pauses.begin(work)
+        landed = land(run, answer, using=using)
+        traces.note(span, verdict=answer.verdict, landed=landed)
+    return landed
+
+
+def _ask(work: Work) -> Answer:
+    job = work.job
+    if job.reconcile is None:
+        return cannot_tell(error="this process has no reconciler for the job type")
+    try:
+        job_type_table.forget()  # the job type may have just moved to another system
+        if job_type_table.require(job, using=work.using) is not job:
+            return cannot_tell(error="the job type runs as a Celery task again")
+        return watchdog.over(
+            partial(answer_of, job.reconcile, work), seconds_left=work.seconds_left, lease=work.claim.lease_seconds
+        )
+    except OwnershipLost:
+        return cannot_tell(error="the target has seen a higher fence")
+    except JobTypesDiffer as error:
+        log.error("%s", error)
+        return cannot_tell(error="the job type's code differs from its row")
+
+
+def land(run: Run, answer: Answer, *, using: str = "reconciler") -> Landed:
+    """Write a verdict under its run's fence. Returns what it changed."""
+    code = answer.outcome_code if answer.verdict == Verdict.HAPPENED or answer.is_refusal else None
+    with connections[using].cursor() as cursor:
+        cursor.execute(
+            "SELECT fencewatch.land_verdict(%s, %s, %s, %s, %s::jsonb)",
+            [run.run_id, run.owner, str(answer.verdict), code, json.dumps(dict(answer.evidence))],
+        )
+        landed = _LANDED.get(cursor.fetchone()[0], Landed.UNKNOWN)
+    log.info("%s asked: the answer is %s, and the item is %s", show(run.claim.op_digest), answer.verdict, landed)
+    return landed
+
+
+def reconcile_waiting(
+    job_types: Mapping[str, JobType], *, seconds: float, stop: Callable[[], bool] = never, using: str = "reconciler"
+) -> int:
+    """Carry out one run after another until none waits, `seconds` have passed or `stop` returns true. Returns how many.
+
+    Job types take turns, so that a system which answers slowly or not at all does not hold up the others.
+    """
+    ends_at, asked = time.monotonic() + seconds, 0
+    able = _able(job_types, using=using)
+    while able and not stop() and time.monotonic() < ends_at:
+        run = take(able, owner=worker_name(), using=using)
+        if run is None:
+            break
+        job = able.pop(run.claim.job_type)
+        able[job.name] = job  # it goes to the end of the order
+        carry_out(run, job, using=using)
+        asked += 1
+    return asked
+
+
+def _able(job_types: Mapping[str, JobType], *, using: str) -> dict[str, JobType]:
+    asks = {name: job for name, job in job_types.items() if job.reconcile is not None}
+    return {name: job for name, job in job_type_table.matching(asks, using=using).items() if job is asks[name]}

@@ -1,0 +1,146 @@
+"""Worker: it claims items and runs their handlers, many at once or a single one."""
+
+import logging
+import os
+import secrets
+import socket
+import subprocess
+import sys
+import time
+from collections import Counter
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+
+from fencewatch.compat.names import restore
+from fencewatch.workitems import protocol
+from fencewatch.workitems.jobs import job_type_table
+from fencewatch.workitems.jobs.definition import JobType
+from fencewatch.workitems.jobs.stores import PayloadStore, PostgresPayloads, payload_store
+from fencewatch.workitems.jobs.work import Work
+from fencewatch.workitems.protocol import Claim
+from fencewatch.workitems.telemetry import traces
+from fencewatch.workitems.worker.attempt import ClaimOutcome, carry_out
+from fencewatch.workitems.worker.claim_cursor import ClaimCursor
+from fencewatch.workitems.worker.engine import Engine
+
+log = logging.getLogger(__name__)
+
+_of_this_start = secrets.token_hex(4)
+_rescuers: list[subprocess.Popen[bytes]] = []
+_RESCUE_SECONDS = 5.0  # between two starts
+_rescued_at = -_RESCUE_SECONDS
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Ran:
+    """One claim, and how it ended."""
+
+    claim: Claim
+    ended: ClaimOutcome
+
+
+def worker_name() -> str:
+    """`<hostname>/<pid>/<8 hex>`: the lease owner of this process. Its forked children share the last part."""
+    return f"{socket.gethostname()[:150]}/{os.getpid()}/{_of_this_start}"
+
+
+def never() -> bool:
+    """The stop flag of a loop that nobody stops."""
+    return False
+
+
+def run_one(
+    job: JobType, *, worker: str | None = None, store: PayloadStore | None = None, using: str = "worker"
+) -> Ran | None:
+    """Claim one item of a job type and work on it, in this thread, until it has an outcome. None: nothing is due.
+
+    Items whose lease ran out come first. Run nothing else in this process meanwhile.
+    Raises: JobTypesDiffer if code and table have different definitions; django.db.Error if the database cannot be
+    reached.
+    """
+    job = job_type_table.require(job, using=using)
+    store = store or payload_store(using)  # made first: if this fails, no claim is lost
+    claims = protocol.claim(
+        job_type=job.name,
+        worker=worker or worker_name(),
+        fingerprint=job.fingerprint,
+        with_payload=type(store) is PostgresPayloads,
+        using=using,
+    )
+    if not claims:
+        return None
+    work = Work(claims[0], job, store=store, using=using)
+    ran = Ran(claim=claims[0], ended=carry_out(work))
+    traces.end(work, ran.ended)
+    return ran
+
+
+def work_until_idle(
+    job_types: Iterable[JobType],
+    *,
+    seconds: float,
+    concurrency: int = 1,
+    worker: str | None = None,
+    store: PayloadStore | None = None,
+    lookout: ClaimCursor | None = None,
+    using: str = "worker",
+    stop: Callable[[], bool] = never,
+) -> Counter[ClaimOutcome]:
+    """Run what is due of these job types until nothing is, `seconds` have passed or `stop` returns true.
+
+    `concurrency`: how many handlers run at once. The job types take turns. One whose definition here differs from the
+    table's is left alone, and the log names it. One is also left alone for some seconds after ten items in a row that
+    could not run because code, payload store or database was missing. A process that calls this again and again passes
+    the same `lookout`.
+    """
+    engine = Engine(
+        job_types,
+        concurrency=concurrency,
+        worker=worker or worker_name(),
+        overdue=start_rescuer,
+        store=store,
+        lookout=lookout,
+        using=using,
+    )
+    return engine.run(seconds=seconds, stop=stop, until_idle=True)
+
+
+def rescue(
+    job_types: Iterable[JobType], *, stop: Callable[[], bool] = never, using: str = "worker"
+) -> Counter[ClaimOutcome]:
+    """Run the items whose lease ran out, one after the other, in this thread. Run nothing else in this process."""
+    ended: Counter[ClaimOutcome] = Counter()
+    jobs = job_type_table.matching({job.name: job for job in job_types}, using=using)
+    while not stop():
+        late = [jobs[name] for name, due in protocol.due(dict.fromkeys(jobs), using=using).items() if due.overdue]
+        runs = [ran.ended for job in late if (ran := run_one(job, using=using)) is not None]
+        if not runs:  # or what is left is locked
+            break
+        ended.update(runs)
+    return ended
+
+
+def start_rescuer() -> None:
+    """Start a process that runs the items whose lease ran out; two at most.
+
+    One of these items may have ended the process of its worker, so each runs alone.
+    """
+    global _rescued_at
+    _rescuers[:] = [process for process in _rescuers if process.poll() is None]
+    if len(_rescuers) < 2 and time.monotonic() - _rescued_at >= _RESCUE_SECONDS:
+        _rescued_at = time.monotonic()
+        try:
+            _rescuers.append(subprocess.Popen([sys.executable, "-P", "-m", "fencewatch", "worker", "--overdue"]))
+        except OSError as error:
+            log.error("no process could be started for overdue items", exc_info=error)
+
+
+def end_rescuers() -> None:
+    """Let them finish their present item, and wait for that."""
+    for process in _rescuers:
+        process.terminate()
+    for process in _rescuers:
+        process.wait()
+
+
+restore(__name__)  # the names of format 1
