@@ -1,0 +1,32 @@
+"""The routes of the dashboard and of the HTTP intake, each with the docstring of its view."""
+
+import re
+from collections.abc import Iterable, Iterator
+from typing import Any
+
+from django.conf import settings
+from django.urls import URLResolver, get_resolver
+
+from fencewatch.compat import routes as old_routes
+from tests.docs.reference import summary, table
+
+INTAKE = "fencewatch.workitems.messages.http.urls"
+
+
+def markdown() -> str:
+    get_resolver().url_patterns  # noqa: B018 (registers the path converters)
+    old = {str(entry.pattern) for entry in old_routes.patterns()}
+    parts = []
+    for title, module in (("Dashboard", settings.ROOT_URLCONF), ("HTTP intake", INTAKE)):
+        found = [(route, view) for route, view in _routes(get_resolver(module).url_patterns) if route not in old]
+        rows = [(f"`/{re.sub(r'<\w+:', '<', route)}`", summary(view)) for route, view in found]
+        parts += [f"## {title}", table(("route", "purpose"), sorted(rows))]
+    return "\n\n".join(parts) + "\n"
+
+
+def _routes(patterns: Iterable[Any], prefix: str = "") -> Iterator[tuple[str, Any]]:
+    for entry in patterns:
+        if isinstance(entry, URLResolver):
+            yield from _routes(entry.url_patterns, f"{prefix}{entry.pattern}")
+        else:
+            yield f"{prefix}{entry.pattern}", entry.callback
