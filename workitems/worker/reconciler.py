@@ -2,7 +2,7 @@
 
 No transaction is open while a target is asked. If the process dies, its run expires. The next run raises the fence, in
 the row and at the target, so that a late verdict changes nothing.
-See docs/start/concepts.md, "Close the door before you look".
+See docs/start/concepts.md, "Fence the target before the lookup".
 """
 
 import json

@@ -127,7 +127,7 @@ def fence_then_look(
 
     If there is an effect, it happened, with `outcome_code`. If there is none, it did not happen, and no write with a
     lower fence can arrive any more. Without a clear answer, it cannot tell.
-    See docs/start/concepts.md, "Close the door before you look".
+    See docs/start/concepts.md, "Fence the target before the lookup".
     """
 
     def close_then_look(work: Work) -> Answer:

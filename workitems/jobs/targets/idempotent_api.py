@@ -141,7 +141,7 @@ def look_up_by_key(
     `url` gives the address to ask, usually with `work.identity_key`. 404 means that it did not happen; the worker
     believes this only within the window of the key. `verdict` reads a 2xx answer. With any other answer, or if
     `verdict` fails, it cannot tell.
-    See docs/start/concepts.md, "Close the door before you look".
+    See docs/start/concepts.md, "Fence the target before the lookup".
     """
 
     def ask_by_key(work: Work) -> Answer:
