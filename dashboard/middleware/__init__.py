@@ -18,13 +18,13 @@ from django_structlog.signals import bind_extra_request_metadata
 
 from fencewatch.dashboard.pages.common.database_errors import FAULT_HEADER, TOO_SLOW
 from fencewatch.dashboard.people.access import TooSlow
+from fencewatch.dashboard.people.sessions import ACTED_AT
 from fencewatch.dashboard.people.signed_out import is_htmx
 from fencewatch.version import __version__
 
 POLL_HEADER = "X-Fencewatch-Poll"  # on requests of a page that updates itself
 SIGNED_IN_AT = "fencewatch_signed_in_at"
 SEEN_AT = "fencewatch_seen_at"
-ACTED_AT = "fencewatch_acted_at"
 TOUCH_SECONDS = 30  # sessions are written at most this often, so an idle one can end this much too early
 
 GetResponse = Callable[[HttpRequest], HttpResponseBase]
@@ -38,12 +38,6 @@ def is_poll(request: HttpRequest) -> bool:
 @receiver(bind_extra_request_metadata)
 def _mark_poll(request: HttpRequest, log_kwargs: dict[str, Any], **ignored: Any) -> None:
     log_kwargs["is_poll"] = is_poll(request) or request.path_info == "/alive/"  # for logs.without_idle_polls
-
-
-def has_just_acted(request: HttpRequest) -> bool:
-    """Whether this person sends a form, or did a moment ago. The moment allows for clocks of web hosts that differ."""
-    since: float = timezone.now().timestamp() - request.session.get(ACTED_AT, 0)
-    return request.method == "POST" or since < 3 * settings.SHARED_SECONDS
 
 
 class SessionLimits:

@@ -8,9 +8,10 @@ from django.core.signing import BadSignature, Signer
 from django.http import HttpRequest, HttpResponse, HttpResponseBase
 from django.utils import timezone
 
-from fencewatch.dashboard.middleware import ACTED_AT, GetResponse
+from fencewatch.dashboard.middleware import GetResponse
 from fencewatch.dashboard.pages.common.action_forms import lost_texts, texts_of
 from fencewatch.dashboard.pages.common.rendering import page
+from fencewatch.dashboard.people.sessions import ACTED_AT
 from fencewatch.dashboard.people.sources import OldForm, Source, Terms, during
 from fencewatch.dashboard.templatetags.sources import read_from
 from fencewatch.workitems.cluster.replicas.positions import with_replica

@@ -21,9 +21,8 @@ from django.http import (
 from django.urls import Resolver404, ResolverMatch, resolve
 from django.urls.converters import UUIDConverter
 
-from fencewatch.dashboard.pages.common.database_errors import DOWN, FAULT_HEADER, RIGHTS_EXPIRED
+from fencewatch.dashboard.pages.common.database_errors import DOWN, FAULT_HEADER, RELOAD_SECONDS, RIGHTS_EXPIRED
 from fencewatch.dashboard.pages.common.rendering import page
-from fencewatch.dashboard.pages.work.views import RELOAD_SECONDS
 from fencewatch.dashboard.people import sources
 from fencewatch.dashboard.people.access import PersonRequest, operator_view
 from fencewatch.dashboard.routing.actions import PAGE_OF_FORM
@@ -31,10 +30,11 @@ from fencewatch.dashboard.routing.shards import IN_ONE, OF_ALL, OF_NONE, THINGS,
 from fencewatch.dashboard.sharding import fan_out
 from fencewatch.dashboard.sharding.request_state import Visit, shard_state_of
 from fencewatch.workitems.cluster.sharding import metadata_sync
+from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db import availability, shards
+from fencewatch.workitems.db.statements import fetch_all
 from fencewatch.workitems.models import Batch, Erasure, Report
 from fencewatch.workitems.queries.find import current
-from fencewatch.workitems.queries.reading import run
 
 GetResponse = Callable[[HttpRequest], HttpResponseBase]
 
@@ -151,13 +151,15 @@ def _choose(request: HttpRequest, visit: Visit, match: ResolverMatch, named: str
     def has(own: PersonRequest) -> _Has:
         if "digest" in match.kwargs:
             digest = current(own.person.scope, match.kwargs["digest"])
-            return _Has.NOTHING if digest is None else _Has.IT if run(_ITEM_IS_HERE, {"digest": digest}) else _Has.COPY
+            if digest is None:
+                return _Has.NOTHING
+            return _Has.IT if fetch_all(_ITEM_IS_HERE, {"digest": digest}, using=DASHBOARD) else _Has.COPY
         if kind := next((kind for kind in _MODELS if kind in match.kwargs), None):
             is_here = _MODELS[kind].objects.filter(pk=match.kwargs[kind]).exists()
         elif re.fullmatch("[0-9a-f]{64}", tenant):
-            is_here = bool(run(_TENANT_IS_HERE, {"digest": bytes.fromhex(tenant)}))
+            is_here = bool(fetch_all(_TENANT_IS_HERE, {"digest": bytes.fromhex(tenant)}, using=DASHBOARD))
         elif re.fullmatch(UUIDConverter.regex, decided):
-            is_here = bool(run(_REQUEST_IS_HERE, {"id": decided}))
+            is_here = bool(fetch_all(_REQUEST_IS_HERE, {"id": decided}, using=DASHBOARD))
         else:
             is_here = shards.current_shard() == named
         return _Has.IT if is_here else _Has.NOTHING

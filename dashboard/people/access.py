@@ -26,11 +26,13 @@ from fencewatch.dashboard.people import high_water, sources
 from fencewatch.dashboard.people.signed_out import is_htmx, signed_out
 from fencewatch.version import __version__
 from fencewatch.workitems.accounts import host_users
+from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.db.statements import fetch_all, fetch_row
 from fencewatch.workitems.errors import FencewatchError, RightsExpired
 from fencewatch.workitems.identifiers import full, show
 from fencewatch.workitems.models import Tenant as TenantRow
 from fencewatch.workitems.queries.approval_requests import requests_to_decide
-from fencewatch.workitems.queries.reading import in_parts, run
+from fencewatch.workitems.queries.reading import in_parts
 from fencewatch.workitems.queries.scope import Scope
 from fencewatch.workitems.text.invisible import plain
 
@@ -112,7 +114,9 @@ class Person:
     @functools.cached_property
     def menu(self) -> Menu:
         """It is read when the context opens; for a poll, only if something is drawn that needs it."""
-        ((labels, reads_audit),) = run(_MENU, {"tenants": [one.tenant_digest for one in self.memberships]})
+        labels, reads_audit = fetch_row(
+            _MENU, {"tenants": [one.tenant_digest for one in self.memberships]}, using=DASHBOARD
+        )
         roles = (
             (one.role, _tenant(one.tenant_digest, label).label if one.tenant_digest else "all tenants")
             for one, label in zip(self.memberships, labels, strict=True)
@@ -123,7 +127,9 @@ class Person:
     def tenants(self) -> tuple[Tenant, ...]:
         """The first tenants that this person sees, by name. Call it inside the person's context."""
         sql = f"SELECT i.tenant_digest, i.label FROM fencewatch.tenant i WHERE {self.scope.condition} ORDER BY 2, 1"  # noqa: S608
-        return tuple(_tenant(*row) for row in run(f"{sql} LIMIT {TENANTS_LISTED}", self.scope.params))
+        return tuple(
+            _tenant(*row) for row in fetch_all(f"{sql} LIMIT {TENANTS_LISTED}", self.scope.params, using=DASHBOARD)
+        )
 
     @functools.cached_property
     def scope(self) -> Scope:
@@ -155,7 +161,7 @@ class Person:
     @functools.cached_property
     def requests_to_decide(self) -> int | None:
         """How many requests this person may decide. None: that took too long. Outside the person's context, 0."""
-        if not connections["default"].in_atomic_block:
+        if not connections[DASHBOARD].in_atomic_block:
             return 0
         with in_parts() as parts:
             return parts.read("requests", requests_to_decide)
@@ -197,8 +203,8 @@ def operator_context(
         high_water.compare_once()
         with (
             sources.chosen(user_id, writes=writes) as source,
-            transaction.atomic(using="default", durable=True),
-            connections["default"].cursor() as cursor,
+            transaction.atomic(using=DASHBOARD, durable=True),
+            connections[DASHBOARD].cursor() as cursor,
         ):
             since = time.monotonic()
             if not writes:
@@ -227,7 +233,7 @@ def operator_context(
             )
             # first without tenants, to read the person's memberships; then with the tenants of these memberships
             own = {"context": signed(sees_all=False, tenants=()), "person": user_id}
-            ((digests, roles, teams, are_expired, suspension),) = run(_RIGHTS, own)
+            digests, roles, teams, are_expired, suspension = fetch_row(_RIGHTS, own, using=DASHBOARD)
             if are_expired:
                 raise RightsExpired
             sees_all = None in digests

@@ -9,16 +9,20 @@ stays as an empty copy, which outweighs the copy of a database that missed the e
 from collections.abc import Callable
 from typing import Any
 
+from django.conf import settings
 from django.contrib.sessions.backends import db
 from django.contrib.sessions.backends.base import UpdateError
 from django.contrib.sessions.models import Session
 from django.db import DatabaseError, OperationalError
+from django.http import HttpRequest
 from django.utils import timezone
 
 from fencewatch.compat.sessions import with_new_backend
 from fencewatch.workitems.db import shards
-from fencewatch.workitems.queries.reading import run, select
+from fencewatch.workitems.db.statements import fetch_all
+from fencewatch.workitems.queries.reading import select
 
+ACTED_AT = "fencewatch_acted_at"  # session key: the time of the user's last POST
 SECONDS = 5
 _WRITE = """
 INSERT INTO django_session AS s (session_key, session_data, expire_date) VALUES (%(key)s, %(data)s, %(until)s)
@@ -59,7 +63,7 @@ class SessionStore(db.SessionStore):
 
     def _write(self, key: str, data: str) -> bool:
         given = {"key": key, "data": data, "until": self.get_expiry_date(expiry=None)}
-        return all(_in_each(lambda: run(_WRITE, given, using="accounts")))
+        return all(_in_each(lambda: fetch_all(_WRITE, given, using="accounts")))
 
 
 def _in_each[Found](asks: Callable[[], Found]) -> list[Found]:
@@ -77,3 +81,9 @@ def _in_each[Found](asks: Callable[[], Found]) -> list[Found]:
     if not found:
         raise OperationalError("no database answers")
     return list(found.values())
+
+
+def has_just_acted(request: HttpRequest) -> bool:
+    """Whether this person sends a form, or did a moment ago. The moment allows for clocks of web hosts that differ."""
+    since: float = timezone.now().timestamp() - request.session.get(ACTED_AT, 0)
+    return request.method == "POST" or since < 3 * settings.SHARED_SECONDS

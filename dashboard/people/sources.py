@@ -19,9 +19,9 @@ from psycopg.errors import LockNotAvailable, QueryCanceled
 from fencewatch.workitems.cluster.replicas import positions
 from fencewatch.workitems.cluster.replicas.monitor import watch_of
 from fencewatch.workitems.cluster.replicas.positions import Position, Primary, Unfit
-from fencewatch.workitems.conf.databases import REPLICA
+from fencewatch.workitems.conf.databases import DASHBOARD, REPLICA
 from fencewatch.workitems.db import shards
-from fencewatch.workitems.queries.reading import run
+from fencewatch.workitems.db.statements import execute, fetch_value
 
 log = logging.getLogger(__name__)
 
@@ -118,7 +118,7 @@ def chosen(user_id: int, *, writes: bool) -> Iterator[Source | None]:
     ):
         yield None
         return
-    name, primary = shards.current_shard(), connections["default"]
+    name, primary = shards.current_shard(), connections[DASHBOARD]
     now = positions.ask_primary(primary, name, user_id=user_id)
     found = None if writes or terms.is_post else terms.unfit or _replica(now, terms, user_id)
     source = found if isinstance(found, Source) else Source(position=now.position, unfit=found)
@@ -127,7 +127,7 @@ def chosen(user_id: int, *, writes: bool) -> Iterator[Source | None]:
         yield source
         return
     watch = watch_of(name)
-    replica = connections["default"] = connections[REPLICA + name]
+    replica = connections[DASHBOARD] = connections[REPLICA + name]
     try:
         with positions.limited(replica, LONGEST_SECONDS, or_until=lambda: watch.fault is Unfit.AWAY):
             yield source
@@ -136,7 +136,7 @@ def chosen(user_id: int, *, writes: bool) -> Iterator[Source | None]:
             raise  # a page that is too heavy for the replica must not move to the primary
         raise _ReplicaFailed from error
     finally:
-        connections["default"] = primary
+        connections[DASHBOARD] = primary
 
 
 def _replica(primary: Primary, terms: Terms, user_id: int) -> Source | Unfit:
@@ -179,13 +179,13 @@ def tell_database(source: Source | None, *, writes: bool) -> None:
     terms = _terms.get()
     if source and source.is_replica:
         sql = "SELECT set_config('fencewatch.read_at', %(at)s, true), set_config('fencewatch.timeline', %(line)s, true)"
-        run(sql, {"at": source.position.at.isoformat(), "line": str(source.position.timeline)})
+        execute(sql, {"at": source.position.at.isoformat(), "line": str(source.position.timeline)}, using=DASHBOARD)
     elif writes and terms and terms.seen is not None:
         sql = "SELECT fencewatch.position_fault(set_config('fencewatch.position', %(seen)s, true)::jsonb)"
         # A page of other databases, as before a tenant's move, has only its time in common with this one.
         seen = terms.seen.get(shards.current_shard()) or {
             "at": min((one["at"] for one in terms.seen.values()), default=None)
         }
-        ((fault,),) = run(sql, {"seen": json.dumps(seen)})
+        fault = fetch_value(sql, {"seen": json.dumps(seen)}, using=DASHBOARD)
         if fault and not terms.is_verb:
             raise OldForm(fault)

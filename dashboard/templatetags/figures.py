@@ -7,10 +7,10 @@ from django import template
 from django.utils.html import format_html
 from django.utils.safestring import SafeString
 
-from fencewatch.dashboard.pages.work.table import shown_state as state_of
 from fencewatch.workitems.queries.cause_labels import NO_CODE
 from fencewatch.workitems.queries.causes import Cause, Waiting
 from fencewatch.workitems.queries.overview import UNREGISTERED, Row
+from fencewatch.workitems.states import State
 
 register = template.Library()
 
@@ -32,12 +32,6 @@ def tile_query(key: str) -> str:
 def type_query(name: str) -> str:
     """The query string of a job type's unfinished work."""
     return urlencode({"type": name})
-
-
-@register.filter
-def shown_state(row: Row) -> str:
-    """The state or condition whose badge an item gets."""
-    return state_of(row)
 
 
 @register.filter
@@ -69,3 +63,13 @@ def gauge(value: float | None, limit: float | None) -> SafeString:
         '<rect class="track" width="100" height="4"/><rect class="level" width="{}" height="4"/></svg>',
         f"{filled:.1f}",
     )
+
+
+@register.filter
+def shown_state(row: Row) -> str:
+    """The state or condition whose badge the item gets: stalled, pending and closed work have their own."""
+    if row.ended_by_person:
+        return "closed"
+    if row.is_pending or (row.state is State.CLAIMED and row.stalled):
+        return row.condition
+    return row.state.value

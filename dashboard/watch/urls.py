@@ -4,7 +4,7 @@ from fencewatch.dashboard import urls
 from fencewatch.dashboard.watch import views
 
 urlpatterns = [
-    path("", views.overview, name="overview"),
+    path("", views.overview_page, name="overview"),
     path("act/", views.how_to_act, name="how-to-act"),
     path("inbox/items/", views.group, name="group"),
     path("health/", views.health, name="health"),

@@ -15,7 +15,7 @@ from fencewatch.dashboard.pages.common.rendering import live, page, watch_status
 from fencewatch.dashboard.people.access import PersonRequest, operator_view
 from fencewatch.dashboard.people.signed_out import is_htmx
 from fencewatch.workitems.onboarding.watch.status import status
-from fencewatch.workitems.queries import overview as figures
+from fencewatch.workitems.queries import overview
 from fencewatch.workitems.queries.cause_labels import NO_CODE
 from fencewatch.workitems.queries.causes import SHOWN
 
@@ -25,11 +25,11 @@ LOOKING = {"overview", "work", "item", "find", "inbox", "group", "sign-in", "sig
 
 @require_safe
 @operator_view
-def overview(request: PersonRequest) -> HttpResponse:
+def overview_page(request: PersonRequest) -> HttpResponse:
     """The usual figures, without the messages about workers and keepers."""
     watch, scope = watch_status(request), request.person.scope
     assert watch is not None
-    seen = watch.corrected(figures.overview(scope))
+    seen = watch.corrected(overview.overview(scope))
     context = {
         "watch": watch,
         "overview": seen,

@@ -19,13 +19,13 @@ from fencewatch.dashboard.pages.common.action_forms import (
     wrong_field,
 )
 from fencewatch.dashboard.pages.common.known_filters import accepts_filters
-from fencewatch.dashboard.pages.common.rendering import live, missing, page
-from fencewatch.dashboard.pages.work.actions import SeeOther, status_of
+from fencewatch.dashboard.pages.common.rendering import SeeOther, live, missing, page, status_of
 from fencewatch.dashboard.people.access import PersonRequest, operator_view
 from fencewatch.dashboard.people.names import names_of
 from fencewatch.dashboard.routing.actions import post_only
 from fencewatch.dashboard.routing.shards import address_in
 from fencewatch.dashboard.sharding.fan_out import Parts, fans_out
+from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db import shards
 from fencewatch.workitems.operations import approvals
 from fencewatch.workitems.operations.actions import ActionResult
@@ -73,7 +73,7 @@ def decide(request: PersonRequest, decision: str) -> HttpResponse:
     if answer.because == "no_such_request":
         return missing(request)
     if answer.outcome == "applied":
-        wake_on_commit(using="default")
+        wake_on_commit(using=DASHBOARD)
         ask_on_commit()
         return SeeOther(f"{reverse('requests')}?did={token}")
     context, _ = _context(request, tried=(of, decision), answer=answer, given=texts)

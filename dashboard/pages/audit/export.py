@@ -20,6 +20,7 @@ from fencewatch.workitems.audit import exports
 from fencewatch.workitems.audit.entries import EntryFilters, keys, position_of, rows_of
 from fencewatch.workitems.audit.exports import Export
 from fencewatch.workitems.audit.proofs import restores, sealed
+from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db import shards
 
 ENTRIES_AT_A_TIME = 500
@@ -86,7 +87,7 @@ class ExportFile:
                 with self._context():
                     published, note = exports.covering_checkpoint(self._export.up_to_seal)
                     last = max(self._export.up_to_seal, published or 0)
-                    restored = [line for line in restores(using="default") if line["seal"] <= last]
+                    restored = [line for line in restores(using=DASHBOARD) if line["seal"] <= last]
                 first = min(last, published or last, self._first_seal or last, *(line["seal"] for line in restored))
                 previous: list[str] = []
                 yield from self._write("seals.jsonl", self._seals(first, last, previous), hashlib.sha256())
@@ -134,7 +135,7 @@ class ExportFile:
                 numbers = [number for _, number in found]
                 rows = rows_of(numbers) if self._form == "csv" else ()
                 names = names_of(row.actor for row in rows)
-                lines = sealed(numbers, using="default") if self._form == "jsonl" else []
+                lines = sealed(numbers, using=DASHBOARD) if self._form == "jsonl" else []
             seals = [*(row.seal_id for row in rows if row.seal_id), *(line["seal"] for line in lines)]
             self._first_seal = min((*seals, *([self._first_seal] if self._first_seal else [])), default=None)
             self._rows += len(found)

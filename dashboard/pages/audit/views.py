@@ -21,6 +21,7 @@ from fencewatch.workitems.audit.entries import Entry, EntryPage, audit_scope, en
 from fencewatch.workitems.audit.proofs import TooFar, prove
 from fencewatch.workitems.audit.restores import REDO
 from fencewatch.workitems.audit.seal_status import SealStatus, seal_status
+from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db import shards
 from fencewatch.workitems.queries import merging
 from fencewatch.workitems.queries.cursors import BadCursor
@@ -129,7 +130,7 @@ def proof(request: PersonRequest, entry_id: int) -> HttpResponse:
     if entry(scope, entry_id) is None:
         return missing(request)
     try:
-        document = prove(entry_id, using="default")
+        document = prove(entry_id, using=DASHBOARD)
     except TooFar as error:
         return _refused(request, 409, str(error), back=f"{entry_id}/")
     if document is None:

@@ -1,7 +1,7 @@
 """Begins a batch: from items that were ticked, from a filter of the list, or from what an earlier batch left."""
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from itertools import batched, chain
 from typing import Any
@@ -12,9 +12,8 @@ from django.contrib import messages
 from django.http import HttpResponse, QueryDict
 from django.urls import reverse
 
-from fencewatch.dashboard.pages.common.rendering import missing, page
+from fencewatch.dashboard.pages.common.rendering import SeeOther, missing, page
 from fencewatch.dashboard.pages.inbox.views import group_in
-from fencewatch.dashboard.pages.work.actions import SeeOther
 from fencewatch.dashboard.pages.work.filters import FIELDS, FilterBar, FilterForm, chips
 from fencewatch.dashboard.people.access import CONTEXT_SECONDS, Person, PersonRequest
 from fencewatch.dashboard.routing.actions import post_only
@@ -23,12 +22,10 @@ from fencewatch.dashboard.sharding.request_state import shard_state_of
 from fencewatch.workitems.models import Batch
 from fencewatch.workitems.operations import batches
 from fencewatch.workitems.operations.messages import refusal_message
-from fencewatch.workitems.queries import inbox as inboxes
-from fencewatch.workitems.queries import lists, overview
+from fencewatch.workitems.queries import inbox, lists, overview
 from fencewatch.workitems.queries.batches import digests_left
 from fencewatch.workitems.queries.overview import CAP, BadFilter
-from fencewatch.workitems.states import State
-from fencewatch.workitems.verbs import FOR_MANY, ON_ITEMS, Verb
+from fencewatch.workitems.verbs import FOR_MANY
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -78,18 +75,6 @@ def new(request: PersonRequest, parts: Parts[_Frozen]) -> HttpResponse:
     return SeeOther(f"{reverse('work')}?{first.query}".rstrip("?"))
 
 
-def verbs_for_many(states: Sequence[State]) -> list[Verb]:
-    """The verbs that this person can use for many items in these states."""
-    fitting = [
-        verb
-        for verb in ON_ITEMS
-        if verb.for_many and (set(verb.states) & set(states) or (verb.before_first_run and State.QUEUED in states))
-    ]
-    refused = inboxes.refusals([verb.code for verb in fitting], job_type="")
-    allowed = [verb for verb in fitting if refused[verb.code] is None]
-    return sorted(allowed, key=lambda verb: verb.code != "redrive")  # it asks first, so it clears most
-
-
 def _chosen(person: Person, data: QueryDict) -> tuple[dict[str, Any], Iterator[list[bytes]]]:
     """How the items were chosen, for the page of the batch, and their digests in steps.
 
@@ -104,7 +89,7 @@ def _chosen(person: Person, data: QueryDict) -> tuple[dict[str, Any], Iterator[l
         left = digests_left(earlier.batch_id, step=batches.STEP) if earlier else iter(())
         return {"by": "batch", "batch": data.get("again", "")[:36]}, left
     if data.get("of") == "group":
-        found = inboxes.digests(person.scope, group_in(data), take=batches.MOST)
+        found = inbox.digests(person.scope, group_in(data), take=batches.MOST)
         return {"by": "group", "type": data.get("type", "")[:200]}, (
             list(step) for step in batched(found, batches.STEP)
         )

@@ -8,7 +8,6 @@ from django.http import HttpRequest, HttpResponse, HttpResponseBase, StreamingHt
 from django.urls import reverse
 from django.views.decorators.http import require_safe
 
-from fencewatch.dashboard.pages.batches.create import verbs_for_many
 from fencewatch.dashboard.pages.common.action_forms import (
     ActForm,
     form_done,
@@ -16,11 +15,11 @@ from fencewatch.dashboard.pages.common.action_forms import (
     read_token,
     texts_of,
     token_for,
+    verbs_for_many,
     wrong_field,
 )
 from fencewatch.dashboard.pages.common.known_filters import accepts_filters
-from fencewatch.dashboard.pages.common.rendering import live, missing, page
-from fencewatch.dashboard.pages.work.actions import SeeOther, status_of
+from fencewatch.dashboard.pages.common.rendering import SeeOther, live, missing, page, status_of
 from fencewatch.dashboard.people.access import PersonRequest, operator_context, operator_view
 from fencewatch.dashboard.people.names import names_of
 from fencewatch.dashboard.people.signed_out import is_htmx, signed_out
@@ -28,10 +27,10 @@ from fencewatch.dashboard.routing.actions import post_only
 from fencewatch.dashboard.sharding.fan_out import Parts, fans_out
 from fencewatch.dashboard.templatetags.batches import became, kind_word, will_be
 from fencewatch.workitems.models import Batch
-from fencewatch.workitems.operations import batches as deciding
+from fencewatch.workitems.operations import batches as operations
 from fencewatch.workitems.operations.actions import ActionResult
 from fencewatch.workitems.operations.messages import refusal_message
-from fencewatch.workitems.queries import batches as reading
+from fencewatch.workitems.queries import batches
 from fencewatch.workitems.queries.batches import Progress, kind_of
 from fencewatch.workitems.queries.reading import database_clock, stamp_of
 from fencewatch.workitems.states import State
@@ -53,9 +52,9 @@ HEADINGS = ("item", "tenant", "job_type", "state", "fence", "verdict", "forecast
 
 
 @require_safe
-@fans_out(lambda _: reading.batches())
+@fans_out(lambda _: batches.batches())
 @accepts_filters()
-def batches(request: PersonRequest, parts: Parts[tuple[Batch, ...]]) -> HttpResponse:
+def batch_list(request: PersonRequest, parts: Parts[tuple[Batch, ...]]) -> HttpResponse:
     """The batches of the last month."""
     at = database_clock()
     found = sorted((one for part in parts.values() for one in part), key=lambda one: one.started_at or at, reverse=True)
@@ -69,7 +68,7 @@ def batches(request: PersonRequest, parts: Parts[tuple[Batch, ...]]) -> HttpResp
 @accepts_filters("show", "after", "did")
 def batch(request: PersonRequest, batch_id: UUID) -> HttpResponse:
     """One batch. A hidden batch and a missing one get the same answer."""
-    found = reading.progress(batch_id)
+    found = batches.progress(batch_id)
     if found is None:
         return missing(request)
     context = _context(request, found)
@@ -99,12 +98,12 @@ def decide(request: PersonRequest, batch_id: UUID, verb: str) -> HttpResponse:
     for name in ("first", "speed"):
         if request.POST.get(name, "") in {str(number) for number, *_ in (*SPEEDS, *((n,) for n in FIRST))}:
             inputs[name] = int(request.POST[name])
-    answer = deciding.decide(
+    answer = operations.decide(
         verb, batch_id, reason=texts["reason"], token=token, items_hash=shown if token else "", given=inputs
     )
     if answer.outcome == "applied":
         return SeeOther(f"{reverse('batch', args=[batch_id])}?did={token}")
-    found = reading.progress(batch_id)
+    found = batches.progress(batch_id)
     if found is None or answer.because == "no_such_batch":
         return missing(request)
     context = _context(request, found, tried=verb, answer=answer, given=texts)
@@ -130,7 +129,7 @@ def export(request: HttpRequest, batch_id: UUID) -> HttpResponseBase:
         while True:
             with operator_context(number, username=name):  # a context lasts 30 seconds
                 of = Batch.objects.filter(batch_id=batch_id).first()
-                found = reading.members(of, after=after, take=EXPORTED_AT_A_TIME) if of else ()
+                found = batches.members(of, after=after, take=EXPORTED_AT_A_TIME) if of else ()
             if of is None or not found:
                 return
             after = found[-1].place
@@ -141,7 +140,7 @@ def export(request: HttpRequest, batch_id: UUID) -> HttpResponseBase:
     return response
 
 
-def _cells(member: reading.Member, of: Batch) -> tuple[Any, ...]:
+def _cells(member: batches.Member, of: Batch) -> tuple[Any, ...]:
     return (
         member.full,
         member.tenant,
@@ -166,7 +165,7 @@ def _context(
 ) -> dict[str, Any]:
     of = found.batch
     show_only, after = request.GET.get("show", "")[:60], request.GET.get("after", "")
-    members = reading.members(of, show_only=show_only, after=int(after) if after.isdecimal() and len(after) < 9 else 0)
+    members = batches.members(of, show_only=show_only, after=int(after) if after.isdecimal() and len(after) < 9 else 0)
     items_hash = bytes(of.items_hash).hex()
 
     def form(verb: str) -> ActForm:
@@ -196,7 +195,7 @@ def _context(
         "members": members,
         "others": [verb for verb in verbs_for_many(list(State)) if verb.code != of.verb],
         "show": show_only,
-        "next": members[-1].place if len(members) == reading.SHOWN else None,
+        "next": members[-1].place if len(members) == batches.SHOWN else None,
         "speeds": SPEEDS,
         "first": FIRST,
         "answer": answer,

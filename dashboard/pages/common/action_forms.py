@@ -16,8 +16,10 @@ from fencewatch.workitems.models import ActionToken
 from fencewatch.workitems.operations.actions import ExpectedState, Offer
 from fencewatch.workitems.operations.messages import refusal_message
 from fencewatch.workitems.operations.perform import Given
+from fencewatch.workitems.queries import inbox
 from fencewatch.workitems.queries.double_effects import may_close_double
 from fencewatch.workitems.queries.overview import Item
+from fencewatch.workitems.states import State
 from fencewatch.workitems.verbs import CLOSE_DOUBLE, ON_ITEMS, VERBS
 from fencewatch.workitems.verbs.row import Input, Verb
 
@@ -237,3 +239,15 @@ def about_job_type(data: QueryDict, *, user_id: int, verb: str) -> AboutJobType:
     # The token fits only a state that a page has shown, so this text is a time.
     seen_at = parse_datetime(state) if state and token else None
     return AboutJobType(name=name, texts=texts_of(data), seen_at=seen_at, token=token)
+
+
+def verbs_for_many(states: Sequence[State]) -> list[Verb]:
+    """The verbs that this person can use for many items in these states."""
+    fitting = [
+        verb
+        for verb in ON_ITEMS
+        if verb.for_many and (set(verb.states) & set(states) or (verb.before_first_run and State.QUEUED in states))
+    ]
+    refused = inbox.refusals([verb.code for verb in fitting], job_type="")
+    allowed = [verb for verb in fitting if refused[verb.code] is None]
+    return sorted(allowed, key=lambda verb: verb.code != "redrive")  # it asks first, so it clears most

@@ -12,9 +12,9 @@ from typing import Any, cast
 
 from django.conf import settings
 
-from fencewatch.dashboard.middleware import has_just_acted
 from fencewatch.dashboard.people import sources
 from fencewatch.dashboard.people.access import PersonRequest
+from fencewatch.dashboard.people.sessions import has_just_acted
 from fencewatch.workitems.db import shards
 
 _lock = threading.Lock()

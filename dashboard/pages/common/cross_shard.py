@@ -6,7 +6,7 @@ from collections.abc import Callable
 from django.contrib import messages
 from django.http import HttpRequest, HttpResponseBase
 
-from fencewatch.dashboard.pages.work.actions import SeeOther
+from fencewatch.dashboard.pages.common.rendering import SeeOther
 from fencewatch.dashboard.routing.actions import page_of_form
 from fencewatch.workitems.cluster.sharding import metadata_sync
 from fencewatch.workitems.db import shards

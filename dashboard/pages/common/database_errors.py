@@ -4,8 +4,10 @@ from dataclasses import dataclass
 
 from django.db import DatabaseError, Error, InterfaceError, OperationalError, connections
 
+from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.errors import PeopleUnreadable, RightsExpired
 
+RELOAD_SECONDS = 10  # an error page reloads itself after this time while the database is unreachable
 FAULT_HEADER = "Fencewatch-Fault"  # a live region keeps its old content and shows this text above it
 
 
@@ -81,7 +83,7 @@ def _is_refusal(error: Error) -> bool:
 
 def _only_accounts() -> bool:
     """Whether only the server of users and sessions failed, if it is a separate one."""
-    accounts, work = (connections[alias].settings_dict for alias in ("accounts", "default"))
+    accounts, work = (connections[alias].settings_dict for alias in ("accounts", DASHBOARD))
     if all(accounts[part] == work[part] for part in ("HOST", "PORT")):
         return False
     return connections["accounts"].errors_occurred  # each request of a signed-in person reads there first

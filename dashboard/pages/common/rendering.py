@@ -6,7 +6,7 @@ import zlib
 from typing import Any
 
 from django.conf import settings
-from django.http import HttpRequest, HttpResponse, HttpResponseNotModified
+from django.http import HttpRequest, HttpResponse, HttpResponseNotModified, HttpResponseRedirect
 from django.shortcuts import render
 from django.template.loader import render_to_string
 from django.utils.cache import patch_vary_headers
@@ -20,6 +20,7 @@ from fencewatch.workitems.alerting.notifications.descriptions import SUSPENDED
 from fencewatch.workitems.alerting.notifications.health import HealthProblem
 from fencewatch.workitems.db import shards
 from fencewatch.workitems.onboarding.watch import status as mirror
+from fencewatch.workitems.operations.actions import ActionResult
 
 
 def page(request: HttpRequest, name: str, context: dict[str, Any], status: int = 200) -> HttpResponse:
@@ -125,3 +126,16 @@ def frame(request: HttpRequest, here: str) -> dict[str, Any]:
         "here": here,
         "own_address": page_of_form(request) if request.method == "POST" else "",
     }
+
+
+class SeeOther(HttpResponseRedirect):
+    """A redirect after a form was sent, so that a reload does not send it again."""
+
+    status_code = 303
+
+
+def status_of(answer: ActionResult) -> int:
+    """The HTTP status of an answer that changed nothing."""
+    if answer.outcome == "refused":
+        return {"not_permitted": 403, "token_reused": 409}.get(answer.because or "", 422)
+    return {"changed": 409, "busy": 503}[answer.outcome]

@@ -6,24 +6,23 @@ from django.views.decorators.http import require_safe
 from fencewatch.dashboard.pages.common.known_filters import accepts_filters
 from fencewatch.dashboard.pages.common.rendering import page
 from fencewatch.dashboard.people.access import PersonRequest, operator_view
-from fencewatch.workitems.queries import duplicates as queries
-from fencewatch.workitems.queries import inbox as inboxes
+from fencewatch.workitems.queries import duplicates, inbox
 from fencewatch.workitems.queries.reading import database_clock
 
 
 @require_safe
 @operator_view
 @accepts_filters("type")
-def twins(request: PersonRequest) -> HttpResponse:
+def duplicates_page(request: PersonRequest) -> HttpResponse:
     """The twins of the last week, the newest first, of all job types or of one."""
     job_type = request.GET.get("type", "").replace("\x00", "\ufffd")[:200]
-    tenants = inboxes.tenants_of(request.person.scope)
+    tenants = inbox.tenants_of(request.person.scope)
     context = {
         "at": database_clock(),
         "job_type": job_type,
-        "producers": queries.producers(tenants),
-        "groups": queries.groups(tenants, job_type=job_type),
-        "most": queries.SHOWN,
+        "producers": duplicates.producers(tenants),
+        "groups": duplicates.groups(tenants, job_type=job_type),
+        "most": duplicates.SHOWN,
         "many_tenants": len(tenants) > 1,
     }
     return page(request, "twins", context)

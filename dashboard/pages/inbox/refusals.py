@@ -11,13 +11,12 @@ from django.urls import reverse
 from django.utils.dateparse import parse_datetime
 
 from fencewatch.dashboard.pages.common.action_forms import read_token, token_for
-from fencewatch.dashboard.pages.common.rendering import page
-from fencewatch.dashboard.pages.work.actions import SeeOther, status_of
+from fencewatch.dashboard.pages.common.rendering import SeeOther, page, status_of
 from fencewatch.dashboard.people.access import PersonRequest, operator_view
 from fencewatch.dashboard.routing.actions import post_only
 from fencewatch.workitems.operations.messages import refusal_message
-from fencewatch.workitems.operations.refusals import see_to as mark_as_seen
-from fencewatch.workitems.queries import inbox as inboxes
+from fencewatch.workitems.operations.refusals import see_to
+from fencewatch.workitems.queries import inbox
 from fencewatch.workitems.queries.inbox import Inbox
 from fencewatch.workitems.queries.refusals import Refused
 
@@ -26,7 +25,7 @@ FIELDS = ("tenant", "type", "source", "because", "shown", "until")
 
 @post_only
 @operator_view
-def see_to(request: PersonRequest) -> HttpResponse:
+def mark_seen(request: PersonRequest) -> HttpResponse:
     """Mark everything that one line of the inbox showed as seen."""
     named = {name: request.POST.get(name, "").replace("\x00", "\ufffd")[:200] for name in FIELDS}
     # The token was made for exactly these fields, so a valid token proves that the page made them.
@@ -38,7 +37,7 @@ def see_to(request: PersonRequest) -> HttpResponse:
         state="",
         fence=None,
     )
-    answer = mark_as_seen(
+    answer = see_to(
         bytes.fromhex(named["tenant"]) if re.fullmatch("[0-9a-f]{64}", named["tenant"]) else None,
         job_type=named["type"],
         source=named["source"] or None,
@@ -51,7 +50,7 @@ def see_to(request: PersonRequest) -> HttpResponse:
         about = named["source"] or named["type"]
         messages.success(request, f"Marked as seen: {about}.")
         return SeeOther(reverse("inbox"))
-    found = inboxes.inbox(request.person.scope, request.person.teams)
+    found = inbox.inbox(request.person.scope, request.person.teams)
     shown = {"answer": answer, "because": refusal_message(answer.because), "live_url": reverse("inbox"), "polls": True}
     return page(request, "inbox", inbox_context(request, found) | shown, status=status_of(answer))
 
@@ -66,7 +65,7 @@ def inbox_context(request: PersonRequest, found: Inbox) -> dict[str, Any]:
     return {
         "inbox": found,
         "at": found.at,
-        "may_see_to": inboxes.may_see_to(),
+        "may_see_to": inbox.may_see_to(),
         "many_tenants": len(names) > 1,
         "conflicts": lines(found.conflicts),
         "rejected": lines(found.rejected),

@@ -13,8 +13,7 @@ from fencewatch.dashboard.pages.inbox.refusals import inbox_context
 from fencewatch.dashboard.people.access import PersonRequest, operator_view
 from fencewatch.dashboard.sharding.fan_out import Parts, fans_out
 from fencewatch.workitems.operations.messages import refusal_message
-from fencewatch.workitems.queries import inbox as inboxes
-from fencewatch.workitems.queries import merging
+from fencewatch.workitems.queries import inbox, merging
 from fencewatch.workitems.queries.inbox import GroupName
 from fencewatch.workitems.verbs import VERBS
 from fencewatch.workitems.verbs.payloads import ON_PAYLOADS
@@ -22,15 +21,15 @@ from fencewatch.workitems.verbs.payloads import ON_PAYLOADS
 GROUP_VERBS = tuple(verb.code for verb in ON_PAYLOADS if verb.for_many)
 
 
-def _read(request: PersonRequest) -> inboxes.Inbox:
+def _read(request: PersonRequest) -> inbox.Inbox:
     teams = request.person.teams
-    return shared(request, ("inbox", teams), lambda: inboxes.inbox(request.person.scope, teams))
+    return shared(request, ("inbox", teams), lambda: inbox.inbox(request.person.scope, teams))
 
 
 @require_safe
 @fans_out(_read)
 @accepts_filters()
-def inbox(request: PersonRequest, parts: Parts[inboxes.Inbox]) -> HttpResponse:
+def inbox_page(request: PersonRequest, parts: Parts[inbox.Inbox]) -> HttpResponse:
     """Everything that waits for producer teams, oldest first."""
     found = merging.inboxes(list(parts.values()))
     if is_unchanged(request, found.stamp):
@@ -44,8 +43,8 @@ def inbox(request: PersonRequest, parts: Parts[inboxes.Inbox]) -> HttpResponse:
 def group(request: PersonRequest) -> HttpResponse:
     """The items with one fault, with the newest payload check of each."""
     named = group_in(request.GET)
-    found = inboxes.members(request.person.scope, named)
-    not_theirs = dict(inboxes.refusals(GROUP_VERBS, job_type=named.job_type))
+    found = inbox.members(request.person.scope, named)
+    not_theirs = dict(inbox.refusals(GROUP_VERBS, job_type=named.job_type))
     if found.facts.has_unread_payloads:
         not_theirs["check"] = "payload_unread"
     context: dict[str, Any] = {

@@ -17,8 +17,7 @@ from fencewatch.dashboard.pages.common.action_forms import (
     wrong_field,
 )
 from fencewatch.dashboard.pages.common.cross_shard import decided_in_main
-from fencewatch.dashboard.pages.common.rendering import page
-from fencewatch.dashboard.pages.work.actions import SeeOther, status_of
+from fencewatch.dashboard.pages.common.rendering import SeeOther, page, status_of
 from fencewatch.dashboard.people.access import PersonRequest, operator_view
 from fencewatch.dashboard.routing.actions import post_only
 from fencewatch.workitems.operations.actions import ActionResult

@@ -12,15 +12,15 @@ from django.views.decorators.http import require_safe
 
 from fencewatch.dashboard.pages.common.action_forms import read_token, token_for
 from fencewatch.dashboard.pages.common.cross_shard import decided_in_main
-from fencewatch.dashboard.pages.common.rendering import live, missing, page
-from fencewatch.dashboard.pages.work.actions import SeeOther, status_of
+from fencewatch.dashboard.pages.common.rendering import SeeOther, live, missing, page, status_of
 from fencewatch.dashboard.people.access import PersonRequest, operator_view
 from fencewatch.dashboard.people.names import names_of
 from fencewatch.dashboard.routing.actions import post_only
+from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.db.statements import fetch_all
 from fencewatch.workitems.operations.messages import refusal_message
-from fencewatch.workitems.queries.reading import database_clock, run, stamp_of
-from fencewatch.workitems.readiness import attestations
-from fencewatch.workitems.readiness import board as evidence
+from fencewatch.workitems.queries.reading import database_clock, stamp_of
+from fencewatch.workitems.readiness import attestations, board
 from fencewatch.workitems.readiness.attestations import REVIEW, TERMS, USUAL_TERM, Question, Stated
 from fencewatch.workitems.readiness.controls import CONTROLS, STATEMENTS
 from fencewatch.workitems.verbs import VERBS
@@ -47,7 +47,7 @@ class ConfirmForm:
 
 @require_safe
 @operator_view
-def board(request: PersonRequest) -> HttpResponse:
+def board_page(request: PersonRequest) -> HttpResponse:
     """Every job type, and which controls hold; or one job type, with the evidence for each control."""
     return _page(request, _plain(request.GET.get("type", "")))
 
@@ -120,7 +120,7 @@ def _number(data: QueryDict, name: str) -> int:
 
 def _page(request: PersonRequest, name: str, *, because: str = "", status: int = 200) -> HttpResponse:
     """The board, or one job type. `because`: why the form that was sent changed nothing."""
-    listed = evidence.board(job_type=name or None)
+    listed = board.board(job_type=name or None)
     if name and not listed:
         return missing(request)
     at, rights = database_clock(), _rights()
@@ -128,9 +128,9 @@ def _page(request: PersonRequest, name: str, *, because: str = "", status: int =
         "listed": listed,
         "one": listed[0] if name else None,
         "controls": CONTROLS,
-        "standings": tuple(evidence.Standing),
-        "means": evidence.MEANS,
-        "means_not": evidence.MEANS_NOT,
+        "standings": tuple(board.Standing),
+        "means": board.MEANS,
+        "means_not": board.MEANS_NOT,
         "at": at,
         "because": because,
         "form": _form(request, name, at, rights),
@@ -146,7 +146,11 @@ def _page(request: PersonRequest, name: str, *, because: str = "", status: int =
 def _rights() -> frozenset[str]:
     """What this person may do here. Job types belong to every tenant, so it takes a role in all of them."""
     wanted = ["confirm", "review_data_flow", "prove"]
-    found = run("SELECT v FROM unnest(%(verbs)s::text[]) v WHERE fencewatch.person_may(v, NULL)", {"verbs": wanted})
+    found = fetch_all(
+        "SELECT v FROM unnest(%(verbs)s::text[]) v WHERE fencewatch.person_may(v, NULL)",
+        {"verbs": wanted},
+        using=DASHBOARD,
+    )
     return frozenset(verb for (verb,) in found)
 
 

@@ -19,8 +19,7 @@ from fencewatch.dashboard.pages.common.action_forms import (
     wrong_field,
 )
 from fencewatch.dashboard.pages.common.cross_shard import carried
-from fencewatch.dashboard.pages.common.rendering import page
-from fencewatch.dashboard.pages.work.actions import SeeOther, status_of
+from fencewatch.dashboard.pages.common.rendering import SeeOther, page, status_of
 from fencewatch.dashboard.people.access import PersonRequest, operator_view
 from fencewatch.dashboard.people.names import names_of
 from fencewatch.dashboard.routing.actions import post_only

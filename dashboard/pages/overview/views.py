@@ -16,8 +16,7 @@ from django.views.decorators.http import require_safe
 
 from fencewatch.dashboard.pages.common.action_forms import given_to, read_token, texts_of, token_for
 from fencewatch.dashboard.pages.common.cache import shared
-from fencewatch.dashboard.pages.common.rendering import is_unchanged, live, not_modified, page
-from fencewatch.dashboard.pages.work.actions import SeeOther, status_of
+from fencewatch.dashboard.pages.common.rendering import SeeOther, is_unchanged, live, not_modified, page, status_of
 from fencewatch.dashboard.pages.work.filters import FilterForm
 from fencewatch.dashboard.people.access import PersonRequest, operator_view
 from fencewatch.dashboard.people.names import names_of
@@ -25,17 +24,17 @@ from fencewatch.dashboard.routing.actions import post_only
 from fencewatch.dashboard.sharding.fan_out import Parts, fans_out
 from fencewatch.dashboard.sharding.request_state import shard_state_of
 from fencewatch.workitems.alerting.notifications.health import is_suspended, troubles, troubles_beside_work
+from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db import shards
 from fencewatch.workitems.models import NoticeChannel
-from fencewatch.workitems.operations.causes import leave as give_back
-from fencewatch.workitems.operations.causes import take as take_over
+from fencewatch.workitems.operations.causes import leave, take
 from fencewatch.workitems.operations.messages import refusal_message
-from fencewatch.workitems.queries import merging
-from fencewatch.workitems.queries import overview as figures
+from fencewatch.workitems.queries import merging, overview
 from fencewatch.workitems.queries.causes import SHOWN, Cause, Waiting, cause_of, for_person
 from fencewatch.workitems.queries.double_effects import open_doubles
 from fencewatch.workitems.queries.key_records import ending_keys
 from fencewatch.workitems.queries.late_outcomes import with_open_doubles
+from fencewatch.workitems.queries.overview import Overview
 from fencewatch.workitems.queries.reading import in_parts, stamp_of
 from fencewatch.workitems.readiness.attestations import ending
 from fencewatch.workitems.verbs import VERBS
@@ -48,7 +47,7 @@ _CSRF, _TOKEN = "<!--csrf-->", re.compile(r"<!--token (take|leave) ([^ >]+)-->")
 class _Read:
     """What the page shows to all people who see the same tenants. `drawn`: its HTML, for each kind of reader."""
 
-    overview: figures.Overview
+    overview: Overview
     warnings: list[dict[str, Any]]  # of each database
     names: dict[int, str]
     stamp: str
@@ -57,7 +56,7 @@ class _Read:
 
 @require_safe
 @fans_out(lambda request: shared(request, "overview", lambda: _read(request.person.scope)))
-def overview(request: PersonRequest, parts: Parts[_Read]) -> HttpResponse:
+def overview_page(request: PersonRequest, parts: Parts[_Read]) -> HttpResponse:
     """What needs a person now."""
     found = _merged(list(parts.values()))
     if is_unchanged(request, found.stamp):
@@ -67,14 +66,14 @@ def overview(request: PersonRequest, parts: Parts[_Read]) -> HttpResponse:
 
 @post_only
 @operator_view
-def take(request: PersonRequest) -> HttpResponse:
+def take_cause(request: PersonRequest) -> HttpResponse:
     """Show colleagues that this person looks after a cause."""
     return _mark(request, "take")
 
 
 @post_only
 @operator_view
-def leave(request: PersonRequest) -> HttpResponse:
+def leave_cause(request: PersonRequest) -> HttpResponse:
     """Give a cause back."""
     return _mark(request, "leave")
 
@@ -93,9 +92,9 @@ def _mark(request: PersonRequest, verb: str) -> HttpResponse:
     named = {part: getattr(cause, part, "") for part in ("state", "because", "fault")}
     if verb == "take":
         given = given_to(VERBS[verb], texts_of(request.POST))
-        answer = take_over(name, **named, note=str(given["note"]), later=int(given["later"]), token=token)
+        answer = take(name, **named, note=str(given["note"]), later=int(given["later"]), token=token)
     else:
-        answer = give_back(name, **named, token=token)
+        answer = leave(name, **named, token=token)
     if answer.outcome == "applied":
         messages.success(request, f"{VERBS[verb].done}: {name}.")
         return SeeOther(reverse("overview"))
@@ -109,19 +108,19 @@ def _named(request: PersonRequest) -> Cause | None:
     """The cause that a form names, in the same way as the address of a list does."""
     try:
         return cause_of(FilterForm(request.POST).filters())
-    except figures.BadFilter:
+    except overview.BadFilter:
         return None
 
 
-def _read(scope: figures.Scope) -> _Read:
-    seen = figures.overview(scope)
+def _read(scope: overview.Scope) -> _Read:
+    seen = overview.overview(scope)
     tenants = None if scope.sees_all else list(scope.tenants)
     with in_parts() as parts:
         wrong = parts.read("which work is late", lambda: troubles(scope))
         both = parts.read("outcomes that were not sent", lambda: with_open_doubles(tenants))
         late, doubles = both or (
             None,
-            parts.read("what happened twice", lambda: open_doubles(tenants, using="default")),
+            parts.read("what happened twice", lambda: open_doubles(tenants, using=DASHBOARD)),
         )
         warnings: dict[str, Any] = {
             "database": shards.shown_name(),

@@ -15,11 +15,10 @@ from django.http import HttpRequest, HttpResponse, HttpResponseBase, StreamingHt
 from django.urls import reverse
 from django.views.decorators.http import require_http_methods, require_safe
 
-from fencewatch.dashboard.pages.common.rendering import missing, page
+from fencewatch.dashboard.pages.common.rendering import SeeOther, missing, page
 from fencewatch.dashboard.pages.reports.findings import FINDINGS, findings_of, list_of
 from fencewatch.dashboard.pages.reports.forms import ORDER_NEEDED, ColumnsForm, FileForm, sent_form
 from fencewatch.dashboard.pages.reports.preview import first_lines, reading_of, skipped_of, why_not_absent
-from fencewatch.dashboard.pages.work.actions import SeeOther
 from fencewatch.dashboard.people.access import Person, PersonRequest, operator_context, operator_view
 from fencewatch.dashboard.people.signed_out import signed_out
 from fencewatch.dashboard.processes.request_buffer import MAX_FILE_BYTES

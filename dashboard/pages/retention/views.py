@@ -11,8 +11,7 @@ from django.urls import reverse
 from django.views.decorators.http import require_http_methods, require_safe
 
 from fencewatch.dashboard.pages.common.action_forms import texts_of
-from fencewatch.dashboard.pages.common.rendering import live, missing, page
-from fencewatch.dashboard.pages.work.actions import SeeOther
+from fencewatch.dashboard.pages.common.rendering import SeeOther, live, missing, page
 from fencewatch.dashboard.people.access import PersonRequest, Tenant, operator_view
 from fencewatch.dashboard.people.names import names_of
 from fencewatch.dashboard.routing.actions import post_only

@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from django.http import HttpRequest, HttpResponse, HttpResponseBase, HttpResponseRedirect
+from django.http import HttpRequest, HttpResponse, HttpResponseBase
 from django.urls import reverse
 
 from fencewatch.dashboard.pages.common.action_forms import (
@@ -13,28 +13,22 @@ from fencewatch.dashboard.pages.common.action_forms import (
     texts_of,
     wrong_field,
 )
-from fencewatch.dashboard.pages.common.rendering import missing, page
+from fencewatch.dashboard.pages.common.rendering import SeeOther, missing, page, status_of
 from fencewatch.dashboard.pages.work.item_page import item_context
 from fencewatch.dashboard.people.access import PersonRequest, operator_context, operator_view
 from fencewatch.dashboard.people.signed_out import signed_out
 from fencewatch.dashboard.routing.actions import post_only
+from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.jobs.stores import PostgresPayloads, StoreUnreachable, payload_store
 from fencewatch.workitems.operations import actions
-from fencewatch.workitems.operations.actions import ActionResult, ExpectedState, RevealedPayload
+from fencewatch.workitems.operations.actions import ActionResult, ExpectedState, RevealedPayload, press_on_item
 from fencewatch.workitems.operations.messages import locked_by_worker
 from fencewatch.workitems.operations.perform import because_of, perform_action, request_agreement, wake_for
-from fencewatch.workitems.queries import find as finding
-from fencewatch.workitems.queries import overview
+from fencewatch.workitems.queries import find, overview
 from fencewatch.workitems.states import State, Target
-from fencewatch.workitems.verbs import VERBS
+from fencewatch.workitems.verbs import CLOSE_DOUBLE, VERBS
 
 PAYLOAD_SHOWN = 100_000  # bytes
-
-
-class SeeOther(HttpResponseRedirect):
-    """A redirect after a form was sent, so that a reload does not send it again."""
-
-    status_code = 303
 
 
 @post_only
@@ -49,7 +43,7 @@ def decide(request: PersonRequest, digest: bytes, verb: str) -> HttpResponse:
     texts = texts_of(request.POST)
     seen = seen_by(request.POST, user_id=request.person.user_id, verb=verb, subject=digest.hex())
     # the digest may have changed since the page was made, by a key rotation
-    now = finding.current(request.person.scope, digest) or digest
+    now = find.current(request.person.scope, digest) or digest
     answer = perform_action(verb, now, seen, given_to(VERBS[verb], texts))
     if answer.outcome == "applied":
         wake_for(verb)
@@ -65,11 +59,25 @@ def send_request(request: PersonRequest, digest: bytes, verb: str) -> HttpRespon
     seen = seen_by(
         request.POST, user_id=request.person.user_id, verb="request", subject=request_subject(digest.hex(), verb)
     )
-    now = finding.current(request.person.scope, digest) or digest
+    now = find.current(request.person.scope, digest) or digest
     answer = request_agreement(verb, now, seen, given_to(VERBS[verb], texts))
     if answer.outcome == "applied":
         return SeeOther(f"{reverse('item', args=[digest.hex()])}?did={seen.token}")
     return not_applied(request, digest, verb, answer, seen=seen, texts=texts)
+
+
+@post_only
+@operator_view
+def close_double(request: PersonRequest, digest: bytes) -> HttpResponse:
+    """Close the double effect of an item, if it has as many effects as the page showed."""
+    verb = CLOSE_DOUBLE.code
+    seen = seen_by(request.POST, user_id=request.person.user_id, verb=verb, subject=digest.hex())
+    now = find.current(request.person.scope, digest) or digest
+    effects = request.POST.get("effects", "").replace("\x00", "")[:10]
+    answer = press_on_item(verb, now, seen, given={"effects": effects}, using=DASHBOARD)
+    if answer.outcome == "applied":
+        return SeeOther(f"{reverse('item', args=[digest.hex()])}?did={seen.token}")
+    return not_applied(request, digest, verb, answer, seen=seen, texts=texts_of(request.POST))
 
 
 def reveal(request: HttpRequest, digest: bytes) -> HttpResponseBase:
@@ -81,7 +89,7 @@ def reveal(request: HttpRequest, digest: bytes) -> HttpResponseBase:
     shown: dict[str, Any] = {"revealed_field": texts["field"]}
     with operator_context(user.pk, username=user.get_username(), writes=True) as person:
         seen = seen_by(request.POST, user_id=user.pk, verb="reveal", subject=digest.hex())
-        now = finding.current(person.scope, digest) or digest
+        now = find.current(person.scope, digest) or digest
         answer = actions.reveal(now, field=texts["field"], reason=seen.reason, token=seen.token)
     if answer.outcome == "applied" and seen.token is not None and texts["field"] == "payload":
         with operator_context(user.pk, username=user.get_username()):
@@ -129,7 +137,7 @@ def not_applied(
     texts: dict[str, str],
 ) -> HttpResponse:
     """The item's page, with why a form did nothing and with the typed text."""
-    now = None if answer.because == "no_such_item" else finding.current(request.person.scope, digest)
+    now = None if answer.because == "no_such_item" else find.current(request.person.scope, digest)
     item = None if now is None else overview.item(request.person.scope, now)
     if item is None:
         return missing(request)
@@ -153,10 +161,3 @@ def not_applied(
     if answer.outcome == "busy":
         response["Retry-After"] = "2"
     return response
-
-
-def status_of(answer: ActionResult) -> int:
-    """The HTTP status of an answer that changed nothing."""
-    if answer.outcome == "refused":
-        return {"not_permitted": 403, "token_reused": 409}.get(answer.because or "", 422)
-    return {"changed": 409, "busy": 503}[answer.outcome]

@@ -6,15 +6,13 @@ from typing import Any
 from urllib.parse import urlencode
 
 from django import forms
-from django.contrib.auth.forms import AuthenticationForm
-from django.http import HttpRequest, QueryDict
+from django.http import QueryDict
 from django.utils.safestring import SafeString
 
 from fencewatch.dashboard.people.access import Person
 from fencewatch.workitems.queries.lists import spell_window
 from fencewatch.workitems.queries.overview import UNREGISTERED, WINDOWS, BadFilter, Filters, JobFacts
 from fencewatch.workitems.states import TARGET_NAME, State, Target
-from fencewatch.workitems.text.invisible import hidden_in
 
 CAUSE = ("because", "fault")
 FIELDS = (
@@ -44,26 +42,6 @@ CHIPS = (
     "closed",
 )
 CONDITIONS = ("stalled", "without_progress", "pending", "closed")
-
-
-class SignInForm(AuthenticationForm):
-    """The sign-in form. It has one message for all failures, so that it does not reveal which accounts exist."""
-
-    error_messages = {
-        "invalid_login": "Wrong name or password. Upper and lower case matter.",
-        "inactive": "Wrong name or password. Upper and lower case matter.",
-    }
-
-    def __init__(self, request: HttpRequest | None = None, *args: Any, **kwargs: Any) -> None:
-        super().__init__(request, *args, **kwargs)
-        self.fields["username"].label = "Name"
-        self.fields["username"].widget.attrs["autocapitalize"] = "off"
-
-    def get_invalid_login_error(self) -> forms.ValidationError:
-        """The message also names an invisible character in the name, which says nothing about any account."""
-        if hidden := hidden_in(self.cleaned_data.get("username", "")):
-            return forms.ValidationError(f"Wrong name or password. The name has {hidden}.", code="invalid_login")
-        return super().get_invalid_login_error()
 
 
 class FilterForm(forms.Form):

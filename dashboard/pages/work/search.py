@@ -15,8 +15,7 @@ from fencewatch.dashboard.sharding.request_state import shard_state_of
 from fencewatch.workitems.errors import BadIdentifier
 from fencewatch.workitems.identifiers import full
 from fencewatch.workitems.operations.search import Searched, search
-from fencewatch.workitems.queries import find as finding
-from fencewatch.workitems.queries import merging
+from fencewatch.workitems.queries import find, merging
 
 NO_DIGEST = "This is not a digest. Search for four characters or more of a digest (op_…), or for a whole operation id."
 # why a search was refused: the HTTP status and the text
@@ -33,9 +32,9 @@ class _Read:
     """What one database has: the item with this whole digest, those with this beginning, those with this operation id."""
 
     known: bytes | None = None
-    begins: finding.Found | None = None
+    begins: find.Found | None = None
     searched: Searched | None = None
-    named: finding.Found | None = None
+    named: find.Found | None = None
     refused: tuple[int, str] | None = None
 
 
@@ -44,11 +43,11 @@ def _asked(request: PersonRequest) -> str:
 
 
 def _read(request: PersonRequest) -> _Read:
-    scope, wanted = request.person.scope, finding.read(_asked(request))
-    begins = finding.find(scope, wanted) if wanted and wanted.short else None
+    scope, wanted = request.person.scope, find.read(_asked(request))
+    begins = find.find(scope, wanted) if wanted and wanted.short else None
     if request.method != "POST" or (wanted and wanted.has_prefix and begins and begins.rows):
         return _Read(begins=begins)
-    if wanted and wanted.full and (known := finding.current(scope, bytes.fromhex(wanted.full))):
+    if wanted and wanted.full and (known := find.current(scope, bytes.fromhex(wanted.full))):
         return _Read(known=known)
     try:
         answer = search(_asked(request), key=settings.CONTEXT_KEY or b"")
@@ -56,18 +55,18 @@ def _read(request: PersonRequest) -> _Read:
         return _Read(refused=(400, f"This is not a digest or an operation id: {error}"))
     if answer.outcome != "applied":
         return _Read(refused=NOT_SEARCHED[answer.because or ""])
-    named = finding.listed(answer.digests, more=answer.more) if answer.digests else None
+    named = find.listed(answer.digests, more=answer.more) if answer.digests else None
     return _Read(begins=begins, searched=answer, named=named)
 
 
 @require_http_methods(["GET", "HEAD", "POST"])
 @fans_out(_read)
-def find(request: PersonRequest, parts: Parts[_Read]) -> HttpResponse:
+def search_page(request: PersonRequest, parts: Parts[_Read]) -> HttpResponse:
     """Find items by a digest, or by an operation id.
 
     The search box uses POST, because an operation id must not appear in logs.
     """
-    read, wanted = list(parts.values()), finding.read(_asked(request))
+    read, wanted = list(parts.values()), find.read(_asked(request))
     begins = _together([one.begins for one in read])
     if request.method != "POST":
         if begins is None or wanted is None:
@@ -80,7 +79,7 @@ def find(request: PersonRequest, parts: Parts[_Read]) -> HttpResponse:
     return _by_operation_id(request, read, begins)
 
 
-def _by_operation_id(request: PersonRequest, read: list[_Read], begins: finding.Found | None) -> HttpResponse:
+def _by_operation_id(request: PersonRequest, read: list[_Read], begins: find.Found | None) -> HttpResponse:
     if refused := next((one.refused for one in read if one.refused), None):
         return page(request, "find", {"refused": refused[1]}, status=refused[0])
     named, visit = _together([one.named for one in read]), shard_state_of(request)
@@ -92,5 +91,5 @@ def _by_operation_id(request: PersonRequest, read: list[_Read], begins: finding.
     return page(request, "find", {"ended_state": ended.ended_state, "ended_at": ended.ended_at} if ended else {})
 
 
-def _together(found: list[finding.Found | None]) -> finding.Found | None:
+def _together(found: list[find.Found | None]) -> find.Found | None:
     return merging.findings([one for one in found if one]) if any(found) else None

@@ -11,6 +11,7 @@ from django.utils.safestring import SafeString
 from fencewatch.dashboard.people.names import names_of
 from fencewatch.dashboard.templatetags.digests import fence_badge
 from fencewatch.dashboard.templatetags.durations import ago, left, moment, until
+from fencewatch.dashboard.templatetags.figures import shown_state
 from fencewatch.dashboard.templatetags.people import on_hold
 from fencewatch.dashboard.templatetags.states import state_badge
 from fencewatch.workitems.queries.overview import Row
@@ -163,12 +164,3 @@ class WorkTable(tables.Table):
 def _clipped(text: str) -> str:
     escaped = escape(text)
     return f'<span class="clip" title="{escaped}">{escaped}</span>'
-
-
-def shown_state(row: Row) -> str:
-    """The state or condition whose badge the item gets: stalled, pending and closed work have their own."""
-    if row.ended_by_person:
-        return "closed"
-    if row.is_pending or (row.state is State.CLAIMED and row.stalled):
-        return row.condition
-    return row.state.value

@@ -11,10 +11,10 @@ from django.http import HttpRequest, HttpResponseBase, QueryDict
 from django.urls import URLPattern, path, reverse
 
 from fencewatch.compat import warn
-from fencewatch.dashboard.pages.approvals import views as second_person
-from fencewatch.dashboard.pages.batches import create as new_batch
+from fencewatch.dashboard.pages.approvals.views import decide, requests
+from fencewatch.dashboard.pages.batches import create
 from fencewatch.dashboard.pages.common.action_forms import _signature, read_token, request_subject, seen_by, texts_of
-from fencewatch.dashboard.pages.common.rendering import missing, page
+from fencewatch.dashboard.pages.common.rendering import SeeOther, missing, page, status_of
 from fencewatch.dashboard.pages.inbox import views as inbox
 from fencewatch.dashboard.pages.work import actions
 from fencewatch.dashboard.people.access import operator_context
@@ -63,7 +63,7 @@ def _decide(request: HttpRequest, decision: str) -> HttpResponseBase:
     ticks = _ticks(request.POST, "[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}")
     form = _token(request, decision, request.POST.get("of", ""))
     if len(ticks) < 2 or form is None:
-        return second_person.decide(request, decision)
+        return decide(request, decision)
 
     def act(person: Any, key: str, fence: int, token: UUID) -> ActionResult:
         return approvals.decide(UUID(key), decision, reason=texts_of(request.POST)["reason"], token=token)
@@ -81,7 +81,7 @@ def _group(request: HttpRequest, verb: str) -> HttpResponseBase:
         return _refused(request, "Select at least one item.", status=422)
     if form is None:
         _change_form(request, verb=verb, of="group")
-        return new_batch.new(request)
+        return create.new(request)
 
     def act(person: Any, key: str, fence: int, token: UUID) -> ActionResult:
         state, digest = "queued" if group.first_run else "quarantined", bytes.fromhex(key)
@@ -102,12 +102,12 @@ def _each(request: Any, ticks: dict[str, int], act: Act, *, form: UUID, then: st
     if all(answer.because in ("no_such_item", "no_such_request") for answer in answers):
         return missing(request)
     if others == answers:
-        return _refused(request, reasons, status=actions.status_of(others[0]))
+        return _refused(request, reasons, status=status_of(others[0]))
     for wake in (wake_on_commit, ask_on_commit, check_on_commit):
         wake(using="default")
     text = f"Done for {len(answers) - len(others)} of {len(answers)}. {reasons}"
     messages.add_message(request, messages.WARNING if others else messages.SUCCESS, text.strip())
-    return actions.SeeOther(then)
+    return SeeOther(then)
 
 
 def _refused(request: Any, text: str, *, status: int) -> HttpResponseBase:
@@ -136,7 +136,7 @@ def _of_group(verb: str) -> View:
 
 
 ROUTES: dict[str, tuple[View, str, str]] = {
-    "approvals/": (second_person.requests, "requests", "requests/"),
+    "approvals/": (requests, "requests", "requests/"),
     "approvals/<decision:decision>/": (_decide, "decide", "requests/<decision>/"),
     "work/<digest:digest>/ask/<verb:verb>/": (_ask, "request", "work/<digest>/request/<verb>/"),
     **{

@@ -1,0 +1,10 @@
+from django.urls import path
+
+from fencewatch.dashboard.pages.inbox import duplicates, refusals, views
+
+urlpatterns = [
+    path("inbox/", views.inbox_page, name="inbox"),
+    path("inbox/mark-as-seen/", refusals.mark_seen, name="see-to"),
+    path("inbox/items/", views.group, name="group"),
+    path("inbox/twins/", duplicates.duplicates_page, name="twins"),
+]

@@ -1,0 +1,9 @@
+from django.urls import path
+
+from fencewatch.dashboard.pages.sign_in import views
+from fencewatch.dashboard.routing.actions import post_only
+
+urlpatterns = [
+    path("sign-in/", views.SignIn.as_view(), name="sign-in"),
+    path("sign-out/", post_only(views.SignOut.as_view()), name="sign-out"),
+]

@@ -1,0 +1,85 @@
+"""The sign-in form, and the views that start and end a session."""
+
+from typing import Any
+
+from django import forms
+from django.contrib import messages
+from django.contrib.auth.forms import AuthenticationForm
+from django.contrib.auth.views import LoginView, LogoutView
+from django.http import HttpRequest, HttpResponse
+from django.urls import reverse
+
+from fencewatch.dashboard.people.sign_in import NotNow, remember_browser
+from fencewatch.dashboard.people.sign_in_limits import failures_until_now
+from fencewatch.dashboard.templatetags.digests import number
+from fencewatch.version import __version__
+from fencewatch.workitems.text.invisible import hidden_in
+
+ENDED = {
+    "idle": "You were signed out after 15 minutes without a click. Sign in to continue.",
+    "too-long": "You were signed out after 8 hours. Sign in to continue.",
+    "left": "You are signed out.",
+}
+FAILED = (
+    "There {tries} to sign in with your name since your last sign-in, the last on {at:%d %b at %H:%M} UTC."
+    " If that was not you, tell an administrator."
+)
+
+
+class SignInForm(AuthenticationForm):
+    """The sign-in form. It has one message for all failures, so that it does not reveal which accounts exist."""
+
+    error_messages = {
+        "invalid_login": "Wrong name or password. Upper and lower case matter.",
+        "inactive": "Wrong name or password. Upper and lower case matter.",
+    }
+
+    def __init__(self, request: HttpRequest | None = None, *args: Any, **kwargs: Any) -> None:
+        super().__init__(request, *args, **kwargs)
+        self.fields["username"].label = "Name"
+        self.fields["username"].widget.attrs["autocapitalize"] = "off"
+
+    def get_invalid_login_error(self) -> forms.ValidationError:
+        """The message also names an invisible character in the name, which says nothing about any account."""
+        if hidden := hidden_in(self.cleaned_data.get("username", "")):
+            return forms.ValidationError(f"Wrong name or password. The name has {hidden}.", code="invalid_login")
+        return super().get_invalid_login_error()
+
+
+class SignIn(LoginView):
+    """The sign-in page."""
+
+    template_name = "dashboard/sign_in.html"
+    form_class = SignInForm
+    redirect_authenticated_user = True
+
+    def post(self, request: HttpRequest, *args: Any, **kwargs: Any) -> HttpResponse:
+        """Check the password, or say how long to wait after too many tries."""
+        try:
+            return super().post(request, *args, **kwargs)
+        except NotNow as error:
+            form = SignInForm(initial={"username": request.POST.get("username", "")})
+            context = self.get_context_data(form=form, not_now=error)
+            return self.render_to_response(context, status=error.status, headers={"Retry-After": str(error.seconds)})
+
+    def form_valid(self, form: AuthenticationForm) -> HttpResponse:
+        """Sign in, and report failed tries since the last sign-in."""
+        response = super().form_valid(form)
+        user = form.get_user()
+        remember_browser(response, username=user.get_username())
+        failed = failures_until_now(user_id=user.pk)
+        if failed:
+            tries = "was 1 failed try" if failed.tries == 1 else f"were {number(failed.tries)} failed tries"
+            messages.warning(self.request, FAILED.format(tries=tries, at=failed.last_at))
+        return response
+
+    def get_context_data(self, **kwargs: Any) -> dict[str, Any]:
+        ended = ENDED.get(self.request.GET.get("ended", ""), "")
+        return super().get_context_data(**kwargs) | {"version": __version__, "ended": ended}
+
+
+class SignOut(LogoutView):
+    """Ends the session. It needs a POST, so that no link or image can do it."""
+
+    def get_default_redirect_url(self) -> str:
+        return f"{reverse('sign-in')}?ended=left"

@@ -1,0 +1,34 @@
+"""Django's handlers for server errors and CSRF failures."""
+
+import sys
+
+from django.http import HttpRequest, HttpResponse, HttpResponseBase
+from django.shortcuts import render
+
+from fencewatch.dashboard.pages.common.database_errors import FAULT_HEADER, RELOAD_SECONDS, database_fault
+from fencewatch.dashboard.pages.reports.views import is_too_large, refuse_large
+from fencewatch.dashboard.people.signed_out import is_htmx
+from fencewatch.version import __version__
+
+
+def server_error(request: HttpRequest) -> HttpResponse:
+    """The page for errors. It does not use the database, which may be the cause."""
+    fault = database_fault(sys.exception())
+    context = {"version": __version__, "posted": request.method == "POST", "fault": fault}
+    response = render(None, "dashboard/broken.html", context, status=503 if fault else 500)
+    if fault:
+        response[FAULT_HEADER] = fault.title
+        if fault.passes and request.method != "POST":
+            response["Refresh"] = str(RELOAD_SECONDS)
+    return response
+
+
+def csrf_failure(request: HttpRequest, reason: str = "") -> HttpResponseBase:
+    """403 for a form with an invalid CSRF token. The token may also be missing because a file is too large."""
+    if is_too_large(request):
+        return refuse_large(request)
+    if is_htmx(request):
+        return HttpResponse(
+            "Nothing was done. This page is out of date. Reload it.\n", status=403, content_type="text/plain"
+        )
+    return render(request, "dashboard/unproven.html", {"version": __version__}, status=403)

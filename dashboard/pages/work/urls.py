@@ -1,0 +1,11 @@
+from django.urls import path
+
+from fencewatch.dashboard.pages.work import actions, search, views
+
+urlpatterns = [
+    path("work/find/", search.search_page, name="find"),
+    path("work/<digest:digest>/", views.item, name="item"),
+    path("work/<digest:digest>/<verb:verb>/", actions.act, name="act"),
+    path("work/<digest:digest>/close-double/", actions.close_double, name="close-double"),
+    path("work/<digest:digest>/request/<verb:verb>/", actions.send_request, name="request"),
+]
