@@ -1,6 +1,6 @@
-"""The Celery app. It only wakes workers.
+"""The Celery app, which only wakes workers and triggers periodic tasks. Its messages carry no data.
 
-Start `celery -A fencewatch.dashboard worker` and `celery -A fencewatch.dashboard beat`.
+Start it with `celery -A fencewatch.dashboard worker` and `celery -A fencewatch.dashboard beat`.
 """
 
 import logging
@@ -12,36 +12,32 @@ from typing import Any
 import click
 from celery import Celery, signals
 from django.conf import settings
-from django.core.exceptions import ImproperlyConfigured
 
-from fencewatch.workitems.conf import environment, wake_ups
+from fencewatch.workitems.conf import databases, environment, wake_ups
 from fencewatch.workitems.conf.brokers import AMQP
 from fencewatch.workitems.db import shards
-from fencewatch.workitems.maintenance.scheduler import PACKAGES, pause_of
+from fencewatch.workitems.maintenance.periodic_tasks import TASKS
 
 os.environ.setdefault("DJANGO_SETTINGS_MODULE", "fencewatch.dashboard.settings")
 
-try:
-    settings.WAKE_EVERY_SECONDS  # noqa: B018 reads the settings
-except ImproperlyConfigured as error:
-    # Celery's own command reads the settings here first. Print the error without a traceback.
-    sys.exit(f"Fencewatch cannot start: {error}")
+with environment.exit_if_misconfigured():  # the `celery` command first reads the settings here
+    _intervals = {"wake": settings.WAKE_EVERY_SECONDS} | {task.name: task.interval() for task in TASKS}
 
-# One byte that child processes share with their parent, because only the parent gets the signal to stop. Without a
-# lock, because a child that is killed would keep it locked.
+# A flag in shared memory, because only the parent process gets the stop signal. It has no lock, which a killed child
+# could leave held.
 _shutting_down = RawValue("b", 0)
-# How many items the child processes have ended. Each has a place of its own, by its process number.
+# The number of items that the child processes have finished, with one slot per process id.
 _ended = RawArray("Q", 1024)
 
 app = Celery("fencewatch", amqp=AMQP)
 app.config_from_object("django.conf:settings", namespace="CELERY")
 app.conf.update(
     imports=["fencewatch.dashboard.processes.tasks"],
-    beat_scheduler="fencewatch.dashboard.processes.celery_beat:InTurns",
+    beat_scheduler="fencewatch.dashboard.processes.celery_beat:LeaderScheduler",
     # After a restart of RabbitMQ, only a retry makes beat connect again.
     beat_schedule={
-        name: {"task": f"fencewatch.{name}", "schedule": pause_of(name), "options": {"retry": True}}
-        for name in ("wake", *PACKAGES)
+        name: {"task": f"fencewatch.{name}", "schedule": float(seconds), "options": {"retry": True}}
+        for name, seconds in _intervals.items()
     },
 )
 # Celery prefers the variable CELERY_BROKER_URL, which is an old spelling or belongs to a host project. `--broker` wins.
@@ -51,13 +47,13 @@ if settings.CELERY_BROKER_URL and not (_command and _command.find_root().params.
 
 
 def send_wake_up(task: str) -> None:
-    """Send a task's wake-up to the workers of the present database. Raises whatever the broker's driver raises."""
+    """Send a task's wake-up to the workers of the current shard. Errors of the broker's driver propagate."""
     from fencewatch.dashboard.celery_settings import queue_of  # after the settings were checked above
 
     app.send_task(
         f"fencewatch.{task}",
         queue=queue_of(shards.current_shard()),  # type: ignore[arg-type]  # it also takes a queue with its arguments
-        retry=";" in settings.CELERY_BROKER_URL,  # only a retry leaves a node that is lost
+        retry=";" in settings.CELERY_BROKER_URL,  # only a retry fails over to the next node
         expires=settings.WAKE_EXPIRES_SECONDS,
         ignore_result=True,
     )
@@ -87,11 +83,10 @@ def name_unsent_task(record: logging.LogRecord) -> bool:
 
 @signals.celeryd_init.connect
 def require_worker_settings(**_: Any) -> None:
-    """Do not start a worker without its broker and its databases."""
-    _require("FENCEWATCH_BROKER_URL", because="workers need it for wake-ups")
-    _require("FENCEWATCH_WORKER_DATABASE_URL", because="workers claim items with it")
-    _require("FENCEWATCH_RECONCILER_DATABASE_URL", because="workers reconcile with it")
-    _require("FENCEWATCH_KEEPER_DATABASE_URL", because="workers sweep with it")
+    """Exit unless the worker has a broker, safe database roles and valid configuration files."""
+    with environment.exit_if_misconfigured():
+        environment.required("FENCEWATCH_BROKER_URL", because="workers need it for wake-ups")
+        databases.require_worker_urls()
     from fencewatch.workitems.db.guards.safe_roles import require_safe_roles
     from fencewatch.workitems.maintenance.config_files import bad_files
 
@@ -103,14 +98,8 @@ def require_worker_settings(**_: Any) -> None:
 @signals.beat_init.connect
 def require_beat_settings(**_: Any) -> None:
     """Do not start beat without a broker."""
-    _require("FENCEWATCH_BROKER_URL", because="beat wakes workers through it")
-
-
-def _require(name: str, *, because: str) -> None:
-    try:
-        environment.required(name, because=because)
-    except ImproperlyConfigured as error:
-        sys.exit(f"Fencewatch cannot start: {error}")
+    with environment.exit_if_misconfigured():
+        environment.required("FENCEWATCH_BROKER_URL", because="beat wakes workers through it")
 
 
 @signals.import_modules.connect(sender=app)
@@ -129,19 +118,19 @@ def load_job_types(**_: Any) -> None:
 
 
 def count_ended(items: int) -> None:
-    """Note that this process has ended so many more items."""
+    """Add to this process's count of finished items."""
     _ended[os.getpid() % len(_ended)] += items
 
 
 @signals.celeryd_after_setup.connect
 def start_presence(instance: Any, **_: Any) -> None:
-    """Start to report that this worker runs."""
-    from fencewatch.dashboard.processes.presence import Presence
+    """Start the thread that reports this worker to the database."""
+    from fencewatch.dashboard.processes.presence import CeleryWorkerReporter
     from fencewatch.workitems.jobs import registry
 
-    Presence(
+    CeleryWorkerReporter(
         app=app,
-        job_types={name: [one.fingerprint for one in job.definitions] for name, job in registry.job_types().items()},
+        job_types=registry.job_types().values(),
         processes=lambda: instance.concurrency or os.cpu_count() or 1,
         ended=lambda: sum(_ended),
     ).start()
@@ -149,7 +138,7 @@ def start_presence(instance: Any, **_: Any) -> None:
 
 @signals.worker_process_init.connect
 def start_process(**_: Any) -> None:
-    """End handlers without progress. It needs a pool of processes, because a thread cannot be interrupted."""
+    """Start the watchdog and the trace export in a child process. Only in a process pool can the watchdog interrupt."""
     from fencewatch.workitems.jobs.watchdog import watchdog
     from fencewatch.workitems.telemetry import export as trace_export
 
@@ -159,7 +148,7 @@ def start_process(**_: Any) -> None:
 
 @signals.worker_process_shutdown.connect
 def send_last_traces(**_: Any) -> None:
-    """Such a process ends without the usual steps of Python."""
+    """Flush pending spans, because a pool process exits without running `atexit` handlers."""
     from fencewatch.workitems.telemetry import export as trace_export
 
     trace_export.end()
@@ -167,7 +156,7 @@ def send_last_traces(**_: Any) -> None:
 
 @signals.task_postrun.connect
 def reconcile_after_work(task: Any = None, **_: Any) -> None:
-    """Let a busy process reconcile unknown items, too."""
+    """Reconcile unknown items after a wake-up if that is due, so that a busy process does not starve reconciles."""
     from fencewatch.workitems.worker import tasks
 
     if task is not None and task.name == "fencewatch.wake":

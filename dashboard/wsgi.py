@@ -9,7 +9,7 @@ from fencewatch.workitems.conf import environment
 from fencewatch.workitems.telemetry import export as trace_export
 
 os.environ.setdefault("DJANGO_SETTINGS_MODULE", "fencewatch.dashboard.settings")
-environment.required("FENCEWATCH_WEB_DATABASE_URL", because="the pages read the work table under that role")
+environment.required("FENCEWATCH_WEB_DATABASE_URL", because="the dashboard reads the work table under that role")
 
 trace_export.start("web")
 application = only_utf8(

@@ -11,7 +11,7 @@ from fencewatch.dashboard.people.access import Person, TooSlow, operator_context
 from fencewatch.workitems.cluster.sharding import metadata_sync
 from fencewatch.workitems.db import shards
 from fencewatch.workitems.errors import RightsExpired
-from fencewatch.workitems.management.cross_shard import chosen
+from fencewatch.workitems.maintenance.per_shard import selected
 from fencewatch.workitems.models import ItemKey, Tenant
 from fencewatch.workitems.queries import find, lists
 from fencewatch.workitems.queries.overview import Filters
@@ -22,8 +22,8 @@ class Caller:
 
     def __init__(self, token_file: Path | None) -> None:
         faults = metadata_sync.sync(role="accounts")
-        self._faults = {name: fault for name, fault in faults.items() if name in chosen() and fault != "suspended"}
-        self._databases = [name for name in chosen() if name not in self._faults]
+        self._faults = {name: fault for name, fault in faults.items() if name in selected() and fault != "suspended"}
+        self._databases = [name for name in selected() if name not in self._faults]
         if not self._databases:
             raise CommandError(metadata_sync.about(self._faults))
         with shards.on_shard(self._databases[0]):
@@ -50,7 +50,7 @@ class Caller:
             except RightsExpired:
                 return []
 
-        if len(chosen()) == 1:
+        if len(selected()) == 1:
             answers = shards.ShardResults({shards.current_shard(): read()}, {})
         else:
             answers = shards.query_each(read, seconds=metadata_sync.SECONDS, among=self._databases)
@@ -82,7 +82,7 @@ class Caller:
         return shards.on_shard((found or self._databases)[0])
 
     def _having(self, has: Callable[[Person], object]) -> list[str]:
-        if len(chosen()) == 1:
+        if len(selected()) == 1:
             return self._databases
         return [name for name, found in self.query_each(has).items() if found]
 

@@ -1,4 +1,4 @@
-"""Beat's scheduler. It wakes the workers of each database in which it has the turn."""
+"""The scheduler class of Celery beat."""
 
 from copy import copy
 from functools import cached_property
@@ -9,36 +9,39 @@ from django.db import connections
 
 from fencewatch.dashboard.celery_settings import queue_of
 from fencewatch.workitems.db import shards
-from fencewatch.workitems.maintenance.leader_election import Turn
+from fencewatch.workitems.maintenance.leader_election import LeaderElection
 from fencewatch.workitems.maintenance.per_shard import served
 
 
-class InTurns(Scheduler):
-    """Keeps the schedule in memory. Without the keeper's database it cannot take turns, and always sends."""
+class LeaderScheduler(Scheduler):
+    """An in-memory scheduler that sends tasks only to the shards on which this beat is the leader.
 
-    producer: Any = None  # Celery's own would wait for the broker without an end, while this process has the turn
+    Without the keeper's database URL there is no election, and it always sends.
+    """
+
+    producer: Any = None  # Celery's own producer would wait for the broker forever, while this process stays the leader
 
     @cached_property
-    def _turns(self) -> dict[str, Turn]:
+    def _elections(self) -> dict[str, LeaderElection]:
         if "keeper" not in connections.settings:
             return {}
-        return {name: Turn("beat", using=shards.alias("keeper", name)) for name in served()}
+        return {name: LeaderElection("beat", using=shards.alias("keeper", name)) for name in served()}
 
     def setup_schedule(self) -> None:
-        """Start to ask for the turns."""
+        """Set up the schedule, and join the leader election of each shard."""
         super().setup_schedule()
-        for turn in self._turns.values():
-            turn.start()
+        for election in self._elections.values():
+            election.start()
 
     def apply_async(self, entry: Any, *arguments: Any, **options: Any) -> Any:
-        """Send a task that is due. If this fails, a beat on another host may reach the broker."""
+        """Send a due task. On failure step down, because a beat on another host may be able to reach the broker."""
         try:
             for name in served():
-                if not self._turns or self._turns[name].is_mine():
+                if not self._elections or self._elections[name].is_leader():
                     addressed = copy(entry)
                     addressed.options = {**entry.options, "queue": queue_of(name)}
                     super().apply_async(addressed, *arguments, **options)
         except Exception:
-            for turn in self._turns.values():
-                turn.pass_on()
+            for election in self._elections.values():
+                election.step_down()
             raise

@@ -49,7 +49,7 @@ class Connection(TConn):
     ignored_bytes = 0
 
 
-class WholeRequests(ThreadWorker):
+class BufferingWorker(ThreadWorker):
     """A worker whose event loop reads requests and whose threads answer them."""
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
@@ -203,7 +203,7 @@ class WholeRequests(ThreadWorker):
         conn.close()
 
 
-class WholeMessages(WholeRequests):
+class IntakeWorker(BufferingWorker):
     """The worker of the intake, whose producers read JSON."""
 
     def say_too_slow(self, client: socket.socket, text: str) -> None:

@@ -1,9 +1,8 @@
-"""A worker reports to the database every few seconds that it runs, which job types it has, and whether wake-ups arrive.
+"""Liveness reports of a Celery worker: that it runs, which job types it has, and whether beat's wake-ups arrive.
 
-If no wake-ups arrive, the reporting thread also sends the notices, because they would otherwise wait for a wake-up.
+If no wake-ups arrive, the reporting thread also sends the notifications, which would otherwise wait for one.
 """
 
-import json
 import logging
 import os
 import subprocess
@@ -11,7 +10,7 @@ import sys
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Any
 
@@ -20,38 +19,39 @@ from celery.worker import state
 from django.conf import settings
 from django.db import DatabaseError, InterfaceError, connections
 
+from fencewatch.workitems.db.statements import execute
+from fencewatch.workitems.jobs.definition import JobType
+from fencewatch.workitems.worker.presence import REPORT_SECONDS, fingerprints_as_json, report_end
 from fencewatch.workitems.worker.runner import worker_name
 
 log = logging.getLogger(__name__)
 
-REPORT_SECONDS = 5.0
-RATED_REPORTS = 7  # the rate is that of the last half a minute
-# The longest normal time without a wake-up of beat. By default, beat sends one every two seconds.
+RATED_REPORTS = 7  # throughput is averaged over this many reports: half a minute
+# The longest normal gap between two of beat's wake-ups. By default, beat sends one every two seconds.
 SILENT_SECONDS = max(20.0, 3.0 * min(settings.RELAY_EVERY_SECONDS, settings.SWEEP_EVERY_SECONDS))
 FORK_WAITS_SECONDS = 20.0
 # Only beat sends these tasks.
 OF_BEAT = frozenset(f"fencewatch.{name}" for name in ("sweep", "seal", "publish", "notify", "relay"))
 
 
-class Presence(threading.Thread):
-    """The reporting thread.
+class CeleryWorkerReporter(threading.Thread):
+    """A thread in a Celery worker's parent process that reports the worker to the database every few seconds.
 
-    `job_types`: the names and fingerprints of the job types in this worker's code. `processes`: how many work for it.
-    `ended`: how many items they have ended so far.
+    `processes` returns the size of the worker's pool, and `ended` the number of items that the pool has finished.
     """
 
     def __init__(
         self,
         *,
         app: Celery,
-        job_types: Mapping[str, Sequence[str]],
+        job_types: Iterable[JobType],
         processes: Callable[[], int],
         ended: Callable[[], int],
         silent_seconds: float = SILENT_SECONDS,
     ) -> None:
         super().__init__(name="presence", daemon=True)
         self._app = app
-        self._job_types = json.dumps(dict(job_types))
+        self._job_types = fingerprints_as_json(job_types)
         self._processes = processes
         self._ended = ended
         self._counted = deque([(time.monotonic(), 0)], maxlen=RATED_REPORTS)
@@ -63,22 +63,22 @@ class Presence(threading.Thread):
         self._busy = threading.Lock()
 
     def start(self) -> None:
-        """Start the thread. The process then forks only between reports, so that a child inherits no closed locks."""
-        signals.task_received.connect(self.hear)
+        """Start the thread, and delay forks until a report has finished, so that no child inherits a held lock."""
+        signals.task_received.connect(self._on_task_received)
         signals.worker_shutdown.connect(self.leave)
         os.register_at_fork(before=self._pause, after_in_parent=self._resume, after_in_child=self._reset_in_child)
         super().start()
 
-    def hear(self, request: Any, **ignored: Any) -> None:
-        """Note a wake-up from beat."""
+    def _on_task_received(self, request: Any, **ignored: Any) -> None:
+        """Record the time of a task that only beat sends."""
         if request.name in OF_BEAT:
             self._woken = time.monotonic()
 
     def leave(self, **ignored: Any) -> None:
-        """Report that this worker ends. No other report may follow, so the lock is kept."""
+        """Report that this worker exits. The lock stays held, so that no other report follows."""
         if self._busy.acquire(timeout=REPORT_SECONDS):
-            with suppress(DatabaseError, InterfaceError), connections["keeper"].cursor() as cursor:
-                cursor.execute("SELECT fencewatch.report_end(%s)", [self._worker])
+            with suppress(DatabaseError, InterfaceError):
+                report_end(self._worker, using="keeper")
 
     def run(self) -> None:
         """Report until the process ends."""
@@ -91,39 +91,39 @@ class Presence(threading.Thread):
             time.sleep(REPORT_SECONDS)  # the pause between two reports
 
     def report(self) -> None:
-        """Report once. Raises the database's errors."""
+        """Send one report. Database errors propagate."""
         if len(state.reserved_requests) > len(state.active_requests):
             self._woken = time.monotonic()  # a wake-up arrived and waits for a free process
         silent = time.monotonic() - self._woken
-        answers = self._broker_answers() if silent > self._silent_seconds else None
-        if answers is not None:
-            self._send_notices()
+        is_reachable = self._is_broker_reachable() if silent > self._silent_seconds else None
+        if is_reachable is not None:
+            self._send_notifications()
         slots = self._processes() * settings.WORKER_CONCURRENCY
         try:
-            with connections["keeper"].cursor() as cursor:
-                cursor.execute(
-                    "SELECT fencewatch.report_worker(%s, %s::jsonb, %s, %s, %s, %s)",
-                    [self._worker, self._job_types, silent, answers, slots, self._rate()],
-                )
+            execute(
+                "SELECT fencewatch.report_worker(%s, %s::jsonb, %s, %s, %s, %s)",
+                [self._worker, self._job_types, silent, is_reachable, slots, self._rate()],
+                using="keeper",
+            )
         finally:
             connections["keeper"].close()  # otherwise a forked child would share it
 
     def _rate(self) -> float:
-        """How many items end in a second. Processes count them when a wake-up ends, so this looks at some reports."""
+        """Return finished items per second, averaged over several reports: children count only after a wake-up."""
         self._counted.append((time.monotonic(), self._ended()))
         (since, before), (now, total) = self._counted[0], self._counted[-1]
         return (total - before) / max(now - since, 1.0)
 
-    def _broker_answers(self) -> bool:
+    def _is_broker_reachable(self) -> bool:
         try:
             with self._app.connection_for_read() as connection:
-                connection.default_channel  # noqa: B018 - this needs an answer of the broker
+                connection.default_channel  # noqa: B018 - forces a round trip to the broker
         except Exception:  # noqa: BLE001 - drivers raise many types
             return False
         return True
 
-    def _send_notices(self) -> None:
-        """Send the notices in a new process, because sending starts threads, and this process may fork at any time."""
+    def _send_notifications(self) -> None:
+        """Send notifications from a subprocess: sending starts threads, and this process may fork at any time."""
         due = time.monotonic() - self._sent_at >= settings.NOTIFY_EVERY_SECONDS
         if not settings.NOTICES or not due or (self._sender is not None and self._sender.poll() is None):
             return
@@ -131,7 +131,7 @@ class Presence(threading.Thread):
         self._sender = subprocess.Popen([sys.executable, "-m", "django", "notices", "send"], cwd=settings.ROOT)
 
     def _pause(self) -> None:
-        # With a time limit, because a report may hang. Then it holds no lock that a child needs.
+        # With a timeout, because a report may hang. A hanging report holds no lock that a child needs.
         self._is_paused = self._busy.acquire(timeout=FORK_WAITS_SECONDS)
 
     def _resume(self) -> None:

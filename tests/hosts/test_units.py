@@ -30,7 +30,7 @@ def test_celery_does_the_work_of_all_databases_and_each_unit_ends_in_order(tmp_p
             load.producers.enough.set()
             load.await_all_made()
         assert set(site.effects().values()) == {1}
-        until(lambda: "has the turn" in site.hosts["worker1"].log("fencewatch-beat"), "beat is at work")
+        until(lambda: "is the leader" in site.hosts["worker1"].log("fencewatch-beat"), "beat is at work")
         site.hosts["worker2"].enable("fencewatch-worker@1")
         until(lambda: site.serves("worker2"), "the worker without Celery reports")
 

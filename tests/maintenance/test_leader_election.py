@@ -1,4 +1,4 @@
-"""Of several keepers, beats or workers, one has the turn, and another takes it when that one dies or falls silent."""
+"""One of several keepers, beats or workers is the leader, and another takes over when it dies or freezes."""
 
 import signal
 from pathlib import Path
@@ -10,6 +10,7 @@ import redis
 
 from fencewatch.demo import servers
 from fencewatch.workitems.audit.signing_keys import make_key, write_key
+from fencewatch.workitems.maintenance.leader_election import IS_FOLLOWER, IS_LEADER
 from tests.factories.audit_log import add_entries
 from tests.fixtures.brokers import Valkey
 from tests.fixtures.cluster import LOGINS, Database, signed_in_as
@@ -70,9 +71,9 @@ def test_the_second_does_no_duty_until_the_first_is_gone(
 
     add_entries()
     first, first_log = start(seals_every="60")
-    await_words(first_log, "has the turn")
+    await_words(first_log, IS_LEADER)
     second, second_log = start(seals_every="1")
-    await_words(second_log, "waits for the turn")
+    await_words(second_log, IS_FOLLOWER)
     has_waited = (
         "SELECT count(*) = 2 FROM pg_stat_activity WHERE application_name = 'fencewatch turn'"
         " AND datname = current_database() AND query_start > backend_start + interval '2 seconds'"
@@ -85,7 +86,7 @@ def test_the_second_does_no_duty_until_the_first_is_gone(
     wait_until(seals, what="the second seals", process=second)
     if fault == signal.SIGSTOP:
         first.send_signal(signal.SIGCONT)
-        await_words(first_log, "waits for the turn")
+        await_words(first_log, IS_FOLLOWER)
 
 
 @pytest.mark.long
@@ -93,7 +94,7 @@ def test_a_keeper_does_not_wait_for_one_that_cannot_do_its_duties(start_process:
     write_key(tmp_path / "key", make_key("test"))
     (published := tmp_path / "published").mkdir()
     add_entries()
-    await_words(start_process("manage.py", "keeper", FENCEWATCH_LOG_LEVEL="INFO")[1], "has the turn")
+    await_words(start_process("manage.py", "keeper", FENCEWATCH_LOG_LEVEL="INFO")[1], IS_LEADER)
     with_key, log = start_process(
         *("manage.py", "keeper"),
         FENCEWATCH_LOG_LEVEL="INFO",
@@ -101,8 +102,8 @@ def test_a_keeper_does_not_wait_for_one_that_cannot_do_its_duties(start_process:
         FENCEWATCH_AUDIT_KEY_FILE=str(tmp_path / "key"),
         FENCEWATCH_PUBLISH_EVERY_SECONDS="1",
     )
-    await_words(log, "the turn")
-    assert "waits for the turn" not in log.read_text()
+    await_words(log, IS_LEADER)
+    assert IS_FOLLOWER not in log.read_text()
     wait_until(lambda: any(published.iterdir()), what="a seal is published", process=with_key)
 
 
@@ -118,7 +119,7 @@ def test_one_beat_sends_at_a_time(fault: signal.Signals, start_celery: StartProc
         first, _ = start_celery("beat")
         wait_until(lambda: sent_by(first), what="the first sends", process=first)
         second, log = start_celery("beat")
-        await_words(log, "waits for the turn")
+        await_words(log, IS_FOLLOWER)
         before = sent_by(first)
         wait_until(lambda: sent_by(first) > before + 15, what="the first goes on", process=first)
         assert sent_by(second) == 0
@@ -131,7 +132,7 @@ def test_one_beat_sends_at_a_time(fault: signal.Signals, start_celery: StartProc
 @pytest.mark.long
 def test_a_beat_that_cannot_reach_the_broker_passes_its_turn_on(start_celery: StartProcess) -> None:
     _, cut_off = start_celery("beat", FENCEWATCH_BROKER_URL=f"redis://127.0.0.1:{servers.free_port()}/0")
-    await_words(cut_off, "has the turn")
+    await_words(cut_off, IS_LEADER)
     _, other = start_celery("beat")
-    await_words(other, "has the turn")
-    await_words(cut_off, "waits for the turn")
+    await_words(other, IS_LEADER)
+    await_words(cut_off, IS_FOLLOWER)

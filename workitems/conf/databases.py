@@ -51,6 +51,13 @@ def of_workers() -> dict[str, dict[str, Any]]:
     }
 
 
+def require_worker_urls() -> None:
+    """Raise ImproperlyConfigured unless all three database URLs of a worker are set."""
+    environment.required("FENCEWATCH_WORKER_DATABASE_URL", because="workers claim items with it")
+    environment.required("FENCEWATCH_RECONCILER_DATABASE_URL", because="workers reconcile with it")
+    environment.required("FENCEWATCH_KEEPER_DATABASE_URL", because="workers sweep with it")
+
+
 def of_owner() -> dict[str, Any]:
     """The database for migrations and administration; empty without its variable."""
     return database(

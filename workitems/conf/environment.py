@@ -5,6 +5,9 @@
 
 import os
 import re
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
 from ipaddress import IPv4Network, IPv6Network, ip_network
 from pathlib import Path
 
@@ -14,6 +17,15 @@ from django.utils.module_loading import import_string
 
 DOCUMENTED: dict[str, tuple[str, str]] = {}
 """The default and the description of each variable, in the order of the settings."""
+
+
+@contextmanager
+def exit_if_misconfigured() -> Iterator[None]:
+    """Turn ImproperlyConfigured into a one-line message and exit status 1, without a traceback."""
+    try:
+        yield
+    except ImproperlyConfigured as error:
+        sys.exit(f"Fencewatch cannot start: {error}")
 
 
 def text(name: str, about: str = "", default: str = "") -> str:

@@ -1,21 +1,26 @@
-"""Options: the settings of the work, in whichever Django project it runs. Read them as `options.PAYLOADS`.
+"""Typed access to the settings of work_settings.py in any Django project, as in `options.PAYLOADS`.
 
-In Fencewatch's own project they are Django settings. Inside another project, an environment variable comes first, then
-the dict FENCEWATCH in the settings of that project, and then the default.
+In Fencewatch's own project the values are Django settings. In a host project an environment variable comes first, then
+the project's `FENCEWATCH` dict, then the default.
 """
 
 from importlib import import_module
-from typing import Any
+from typing import TYPE_CHECKING
 
 from django.conf import settings
 
 
 def is_own_project() -> bool:
-    """Whether this process runs with Fencewatch's own Django settings, and not inside another project."""
+    """Return whether this process runs with Fencewatch's own Django settings, and not inside a host project."""
     return getattr(settings, "IS_FENCEWATCH", False)
 
 
-def __getattr__(name: str) -> Any:
-    if not name.isupper():
-        raise AttributeError(name)
-    return getattr(settings if is_own_project() else import_module("fencewatch.workitems.conf.work_settings"), name)
+if TYPE_CHECKING:  # mypy sees each setting with its type, and no `__getattr__` that would accept any name
+    from fencewatch.workitems.conf.work_settings import *  # noqa: F403
+else:
+
+    def __getattr__(name: str) -> object:
+        if not name.isupper():
+            raise AttributeError(name)
+        source = settings if is_own_project() else import_module("fencewatch.workitems.conf.work_settings")
+        return getattr(source, name)

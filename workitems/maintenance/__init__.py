@@ -1,0 +1,1 @@
+"""Periodic tasks, leader election and process supervision. Start with periodic_tasks.py."""

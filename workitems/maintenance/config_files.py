@@ -1,4 +1,4 @@
-"""The files that processes read when they start: the channels of notices, and the queues of messages."""
+"""Start-up validation of the TOML files that configure notification channels and message queues."""
 
 from pathlib import Path
 
@@ -7,16 +7,14 @@ from fencewatch.workitems.messages import configuration
 
 
 def bad_files() -> list[str]:
-    """What is wrong with the files of channels and of queues, one sentence for each file."""
+    """Return one error message for each configured file that is invalid."""
     return [why for why in (_bad_notices(), _bad_messages()) if why is not None]
 
 
 def _bad_notices() -> str | None:
     if not options.NOTICES:
         return None
-    from fencewatch.workitems.alerting.notifications import (
-        channels,  # imports apprise, which other processes do not need
-    )
+    from fencewatch.workitems.alerting.notifications import channels  # slow: it imports apprise
 
     try:
         channels.read(Path(options.NOTICES))

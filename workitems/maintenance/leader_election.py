@@ -1,6 +1,6 @@
-"""Turn: of several processes with the same duties, a lock of the database lets one work. See leader_election.sql.
+"""Leader election by an advisory lock, so that only one of several equal processes runs the periodic tasks.
 
-It only saves work. Nothing depends on it for safety, since two runs of a duty at the same time do no harm.
+It only saves work: two concurrent runs of a periodic task are safe. The SQL is in leader_election.sql.
 """
 
 import logging
@@ -14,37 +14,38 @@ from fencewatch.workitems.conf.databases import MAIN, NAME_KEY
 
 log = logging.getLogger(__name__)
 
-ASK_SECONDS = 1.0
-TRUSTED_SECONDS = 4.0  # after a question; the server waits five for the next one
+POLL_SECONDS = 1.0
+TRUSTED_SECONDS = 4.0  # after a poll; the server closes a session that is idle for five
+IS_LEADER, IS_FOLLOWER = "is the leader", "is a follower"  # in the log
 
 
-class Turn(Thread):
-    """Asks for a turn every second, on a connection of its own."""
+class LeaderElection(Thread):
+    """A thread that tries to gain or renew leadership every second, on its own connection."""
 
     def __init__(self, name: str, *, using: str = "keeper") -> None:
         super().__init__(name=name, daemon=True)
         self._using = using
-        self._mine_until = 0.0
-        self._passes = False
-        self._ends = Event()
-        self._said = ""
+        self._leader_until = 0.0
+        self._steps_down = False
+        self._stopped = Event()
+        self._logged = ""
 
-    def is_mine(self) -> bool:
-        """Whether this process has the turn. After a freeze it has not, until the database says so again."""
-        return not self._passes and time.monotonic() < self._mine_until
+    def is_leader(self) -> bool:
+        """Return whether this process is the leader. After a freeze it is not, until the database confirms it again."""
+        return not self._steps_down and time.monotonic() < self._leader_until
 
-    def pass_on(self) -> None:
-        """Let another process have the turn. If none takes it, this one does so again."""
-        self._passes = True
+    def step_down(self) -> None:
+        """Give up leadership for two seconds, so that another process can take it."""
+        self._steps_down = True
 
-    def end(self) -> None:
-        """Give the turn up for good."""
-        self._ends.set()
+    def stop(self) -> None:
+        """Give up leadership and leave the election."""
+        self._stopped.set()
 
     def run(self) -> None:
-        """Ask until `end`."""
+        """Take part in the election until `stop` is called."""
         connection = connections[self._using].copy()
-        # Notice a cut network in seconds, so that this process asks again soon after it is mended.
+        # Detect a network partition within seconds, so that this process reconnects soon after it heals.
         connection.settings_dict["OPTIONS"] |= {
             "application_name": "fencewatch turn",
             "keepalives_idle": 2,
@@ -52,32 +53,32 @@ class Turn(Thread):
             "keepalives_count": 3,
             "tcp_user_timeout": 5_000,
         }
-        while not self._ends.is_set():
+        while not self._stopped.is_set():
             try:
-                self._ask(connection)
+                self._poll(connection)
             except Exception as error:  # noqa: BLE001 - without this thread, the process would never work again
-                self._let_go(connection)
-                self._say(f"cannot ask for the turn ({type(error).__name__})", logging.WARNING)
-            self._ends.wait(ASK_SECONDS)
-            if self._passes:
-                self._let_go(connection)
-                self._ends.wait(2 * ASK_SECONDS)
-        self._let_go(connection)
+                self._release(connection)
+                self._log_change(f"cannot take part in the leader election ({type(error).__name__})", logging.WARNING)
+            self._stopped.wait(POLL_SECONDS)
+            if self._steps_down:
+                self._release(connection)
+                self._stopped.wait(2 * POLL_SECONDS)
+        self._release(connection)
 
-    def _ask(self, connection: BaseDatabaseWrapper) -> None:
+    def _poll(self, connection: BaseDatabaseWrapper) -> None:
         with connection.cursor() as cursor:
-            asked_at = time.monotonic()
+            polled_at = time.monotonic()
             cursor.execute("SELECT fencewatch.take_turn(%s)", [self.name])
-            (is_mine,) = cursor.fetchone()
-        self._mine_until = asked_at + TRUSTED_SECONDS if is_mine else 0.0
-        self._say("has the turn" if is_mine else "waits for the turn")
+            (is_leader,) = cursor.fetchone()
+        self._leader_until = polled_at + TRUSTED_SECONDS if is_leader else 0.0
+        self._log_change(IS_LEADER if is_leader else IS_FOLLOWER)
 
-    def _let_go(self, connection: BaseDatabaseWrapper) -> None:
-        self._mine_until, self._passes = 0.0, False
+    def _release(self, connection: BaseDatabaseWrapper) -> None:
+        self._leader_until, self._steps_down = 0.0, False
         connection.close()
 
-    def _say(self, news: str, level: int = logging.INFO) -> None:
-        if news != self._said:
-            self._said = news
+    def _log_change(self, status: str, level: int = logging.INFO) -> None:
+        if status != self._logged:
+            self._logged = status
             database = connections.settings[self._using].get(NAME_KEY, MAIN)
-            log.log(level, "this %s %s in the database %s", self.name.partition("/")[0], news, database)
+            log.log(level, "this %s %s in the database %s", self.name.partition("/")[0], status, database)

@@ -1,17 +1,17 @@
--- Turns: of several keepers, one is at work. The same holds for beat, and for the duties of workers.
+-- Leader election among keepers, among Celery beats, and among workers. The table `turn` has one row per election.
 --
--- A turn is an advisory lock of a session, so it ends with that session. Other programs in this database may take any
--- advisory lock. Therefore each turn draws a new number, and the lock counts only for the session that the table names.
+-- The leader holds a session-level advisory lock, so leadership ends with its session. Other programs in this database
+-- may take any advisory lock, so each leader draws a random lock number, which counts only for the session in that row.
 
--- Whether this session still has this lock.
+-- Return whether the session with this process id still holds this advisory lock.
 CREATE OR REPLACE FUNCTION fencewatch.holds_lock(of_holder int, of_number int) RETURNS boolean
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
     SELECT EXISTS (SELECT FROM pg_locks l
                     WHERE l.locktype = 'advisory' AND l.pid = of_holder AND l.objid = of_number::oid)
 $$;
 
--- Take a turn if nobody has it. Returns whether this session has it. Ask again every second: the server ends a holder
--- that is silent for five, since a frozen process or a cut network closes no connection.
+-- Become the leader if there is none, and return whether this session leads. Call it every second: the server closes
+-- a leader's session after five idle seconds, because a frozen process or a network partition closes no connection.
 CREATE OR REPLACE FUNCTION fencewatch.take_turn(of_name text) RETURNS boolean
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE

@@ -1,4 +1,4 @@
-"""A command that serves several databases. Workers and keepers have a process for each, so none waits for another."""
+"""Running a command on every shard. Workers and keepers get one process per shard, so that no shard delays another."""
 
 import os
 import sys
@@ -13,31 +13,37 @@ from fencewatch.workitems.maintenance.supervisor import Program, run
 
 
 def served() -> tuple[str, ...]:
-    """The databases of this command: the one that `--in` names, or all."""
+    """Return the shards that this process serves: the one that `--in` names, or all."""
     return (shards.current_shard(),) if environment.text("FENCEWATCH_IN") else shards.names()
 
 
+def selected() -> tuple[str, ...]:
+    """Return the shards that an administrative command covers: all, unless `--in` or `on_shard` selects one."""
+    is_one = os.environ.get("FENCEWATCH_IN") or shards.current_shard() != shards.MAIN
+    return (shards.current_shard(),) if is_one else shards.names()
+
+
 def run_in_each(command: str, *words: str, tell: Callable[[str], None]) -> None:
-    """Keep this command running in each database, until SIGTERM or SIGINT."""
+    """Run and supervise one process of this command per shard, until SIGTERM or SIGINT."""
     start = (sys.executable, "-P", "-m", "fencewatch", "--in")
     programs = {f"The {command} of {name}": Program((*start, name, command, *words), os.environ) for name in served()}
     run(programs, tell=tell, is_patient=True)
 
 
 def in_each(command: BaseCommand, step: Callable[[], None]) -> None:
-    """Do a step in one database after the other. Raises: CommandError at the end, if it failed in any."""
+    """Run a step on each shard in turn. Raise CommandError at the end if it failed on any."""
     if len(served()) == 1:
         step()
         return
-    faults = []
+    errors = []
     for name in served():
         command.stdout.write(f"In {name}:")
         try:
             with shards.on_shard(name):
                 step()
         except CommandError as error:
-            faults.append(f"In {name}: {error}")
+            errors.append(f"In {name}: {error}")
         except OperationalError:
-            faults.append(f"In {name}: the database did not answer. Run this again when it is back.")
-    if faults:
-        raise CommandError("\n".join(faults))
+            errors.append(f"In {name}: the database did not answer. Run this again when it is back.")
+    if errors:
+        raise CommandError("\n".join(errors))

@@ -1,4 +1,4 @@
-"""Runs several programs at the same time until this process gets a signal to stop. Crashed programs start again."""
+"""A process supervisor: runs child programs concurrently and restarts those that crash."""
 
 import ctypes
 import signal
@@ -11,24 +11,24 @@ from types import FrameType
 
 PR_SET_PDEATHSIG = 1
 RESTART_SECONDS = 2.0
-PAUSE_SECONDS = 5.0  # between two starts, with patience
+PAUSE_SECONDS = 5.0  # the least time between two starts of a program, with `is_patient`
 END_SECONDS = 30.0
 
 
 @dataclass(frozen=True)
 class Program:
-    """A program with the environment variables that it needs."""
+    """A command line and its environment variables."""
 
     command: Sequence[str]
     environment: Mapping[str, str]
 
 
 def run(programs: Mapping[str, Program], *, tell: Callable[[str], None], is_patient: bool = False) -> None:
-    """Run the programs until SIGTERM or SIGINT. Each must run for some seconds at first.
+    """Run the programs until SIGTERM or SIGINT, and restart those that exit.
 
-    `is_patient`: a program that ends at once starts again after a pause, since its database may come back. At the end,
-    each takes as long as it needs, and gets every further signal.
-    Raises: subprocess.CalledProcessError if one of them ends before that, since it would fail again.
+    Raise CalledProcessError if one exits within RESTART_SECONDS of its start, since it would fail again. With
+    `is_patient`, restart it after a pause instead (its database may come back); at shutdown, wait without a timeout and
+    forward each further signal.
     """
     stopped: list[int] = []
 
@@ -40,7 +40,7 @@ def run(programs: Mapping[str, Program], *, tell: Callable[[str], None], is_pati
     started = {name: (time.monotonic(), _start(program)) for name, program in programs.items()}
     try:
         while not stopped:
-            time.sleep(0.2)  # an Event could lock itself up, if the signal comes while it is in use
+            time.sleep(0.2)  # an Event could deadlock if the signal arrives while its lock is held
             for name, (since, process) in started.items():
                 if process.poll() is None or stopped or (is_patient and time.monotonic() - since < PAUSE_SECONDS):
                     continue
@@ -64,14 +64,14 @@ def _pass_on(signals: list[int], processes: Sequence[subprocess.Popen[bytes]]) -
 
 
 def _start(program: Program) -> subprocess.Popen[bytes]:
-    # In a session of its own, so that Ctrl-C reaches it once, and through this process.
+    # In its own session, so that Ctrl-C reaches the child only once, through this process.
     return subprocess.Popen(
         program.command, env=program.environment, start_new_session=True, preexec_fn=_end_with_parent
     )
 
 
 def _end_with_parent() -> None:
-    """Let the kernel end this program when its parent is killed (Linux only)."""
+    """Have the kernel send SIGTERM to this child when its parent dies (Linux only)."""
     if sys.platform.startswith("linux"):
         ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, int(signal.SIGTERM), 0, 0, 0)
 

@@ -1,7 +1,6 @@
 """How commands work with several databases. With one database, nothing here asks anything."""
 
 import contextlib
-import os
 from collections.abc import Callable, Iterator
 from typing import Any
 
@@ -10,6 +9,7 @@ from django.db import connections
 from fencewatch.compat import variables
 from fencewatch.workitems.cluster.sharding import metadata_sync
 from fencewatch.workitems.db import shards
+from fencewatch.workitems.maintenance.per_shard import selected
 from fencewatch.workitems.management.terminal import PlainCommand
 
 
@@ -50,18 +50,9 @@ def give_up_owner() -> None:
     variables.drop("FENCEWATCH_OWNER_DATABASE_URL")
 
 
-def chosen() -> tuple[str, ...]:
-    """The databases for a command that covers all of them: only one if FENCEWATCH_IN names it."""
-    return (
-        (shards.current_shard(),)
-        if os.environ.get("FENCEWATCH_IN") or shards.current_shard() != shards.MAIN
-        else shards.names()
-    )
-
-
 def usable() -> tuple[list[str], dict[str, str]]:
     """Those of the chosen databases that can be used, and the courier's fault for each of the others."""
-    if len(chosen()) == 1 or "owner" not in connections.settings:
+    if len(selected()) == 1 or "owner" not in connections.settings:
         return [shards.current_shard()], {}
     states, faults = metadata_sync.survey()
     return list(states), faults

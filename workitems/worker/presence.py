@@ -7,9 +7,20 @@ from typing import Any
 
 from django.db import connections
 
+from fencewatch.workitems.db.statements import execute
 from fencewatch.workitems.jobs.definition import JobType
 
 REPORT_SECONDS = 5.0
+
+
+def fingerprints_as_json(job_types: Iterable[JobType]) -> str:
+    """Return the JSON that a worker reports: the fingerprints of each job type's definitions, by name."""
+    return json.dumps({job.name: [one.fingerprint for one in job.definitions] for job in job_types})
+
+
+def report_end(worker: str, *, using: str) -> None:
+    """Record in the database that this worker has exited."""
+    execute("SELECT fencewatch.report_end(%s)", [worker], using=using)
 
 
 class Presence:
@@ -18,7 +29,7 @@ class Presence:
     def __init__(self, worker: str, job_types: Iterable[JobType], *, slots: int, using: str = "worker") -> None:
         self.sleeps = False
         self._worker = worker
-        self._job_types = json.dumps({job.name: [one.fingerprint for one in job.definitions] for job in job_types})
+        self._job_types = fingerprints_as_json(job_types)
         self._slots = slots
         self._using = using
         self._reported_at = 0.0
@@ -49,5 +60,4 @@ class Presence:
 
     def leave(self) -> None:
         """Report that this worker ends."""
-        with connections[self._using].cursor() as cursor:
-            cursor.execute("SELECT fencewatch.report_end(%s)", [self._worker])
+        report_end(self._worker, using=self._using)

@@ -14,12 +14,12 @@ from fencewatch.dashboard.processes import presence
 presence.FORK_WAITS_SECONDS = 0.1
 hangs = threading.Event()
 
-class Hanging(presence.Presence):
+class Hanging(presence.CeleryWorkerReporter):
     def report(self):
         hangs.set()
         time.sleep(60)  # a report to a frozen database: longer than this process lives
 
-thread = Hanging(app=Celery(), job_types={}, processes=int, ended=int)
+thread = Hanging(app=Celery(), job_types=[], processes=int, ended=int)
 thread.start()
 assert hangs.wait(30)
 child = os.fork()

@@ -19,7 +19,7 @@ from psycopg import sql
 from fencewatch.workitems.alerting.notifications.channels import Channel
 from fencewatch.workitems.alerting.notifications.notifier import notify
 from fencewatch.workitems.db.restore import marks
-from fencewatch.workitems.maintenance import scheduler
+from fencewatch.workitems.maintenance.periodic_tasks import TASKS
 from fencewatch.workitems.messages import loop
 from fencewatch.workitems.messages.configuration import Source
 from fencewatch.workitems.states import State
@@ -60,15 +60,15 @@ def test_only_the_duties_that_stay_inside_or_tell_of_it_run(
     def run_all() -> set[str]:
         ran: set[str] = set()
         connections.close_all()
-        for duty, package in scheduler.PACKAGES.items():
-            monkeypatch.setattr(f"fencewatch.workitems.{package}.tasks.{duty}", lambda duty=duty: ran.add(duty))
-            scheduler.function_of(duty)()
+        for task in TASKS:
+            monkeypatch.setattr(f"fencewatch.workitems.{task.function}", lambda task=task: ran.add(task.name))
+            task.load()()
         return ran
 
     suspend(superuser)
     assert run_all() == {"seal", "count", "publish", "notify"}
     restore()
-    assert run_all() == scheduler.PACKAGES.keys() - {"carry"}  # there is one database
+    assert run_all() == {task.name for task in TASKS} - {"carry"}  # there is one database
 
 
 @pytest.fixture

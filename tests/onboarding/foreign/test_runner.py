@@ -266,6 +266,6 @@ def test_a_service_without_the_owner_runs_only_what_was_declared(start_process, 
     assert (process.wait(), "--declare" in log.read_text(), job_types.fingerprints()) == (1, True, {})
     assert keeper("--job-types", str(file), "--declare")[0].wait() == 0
     process, log = keeper(FENCEWATCH_LOG_LEVEL="INFO")
-    wait_until(lambda: "has the turn" in log.read_text(), what="the keeper without a file", process=process)
+    wait_until(lambda: "is the leader" in log.read_text(), what="the keeper without a file", process=process)
     process, log = keeper("--job-types", str(file), FENCEWATCH_OWNER_DATABASE_URL=None)
     wait_until(lambda: "Job types from" in log.read_text(), what="the keeper with the file", process=process)

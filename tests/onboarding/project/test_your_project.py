@@ -41,11 +41,11 @@ environment_file.load(process="worker")
 host.join("shop.settings")
 
 from fencewatch.workitems.jobs import registry
-from fencewatch.workitems.management import duties
+from fencewatch.workitems.maintenance.periodic_tasks import tasks_of
 
 registry.load(host.job_modules())
-for duty in duties.OF_WORKERS:
-    duties.function_of(duty)()
+for task in tasks_of("embedded worker"):
+    task.load()()
 """
 
 

@@ -16,7 +16,7 @@ from fencewatch.workitems.conf import databases
 from fencewatch.workitems.db import shards
 from fencewatch.workitems.db.shards import MAIN
 from fencewatch.workitems.errors import FencewatchError
-from fencewatch.workitems.management.cross_shard import chosen
+from fencewatch.workitems.maintenance.per_shard import selected
 from fencewatch.workitems.management.terminal import PlainCommand
 from fencewatch.workitems.onboarding.project import database_setup, environment_file
 from fencewatch.workitems.text.times import duration_in
@@ -142,7 +142,7 @@ class Command(PlainCommand):
     def _limit(self, minutes: int | None, *, reason: str) -> None:
         if not shards.is_sharded():
             raise CommandError("there is only one database, so a withdrawn right ends at once.")
-        states, faults = metadata_sync.survey(among=chosen())
+        states, faults = metadata_sync.survey(among=selected())
         if minutes is not None and states:
             deciding = [name for name, found in states.items() if name != MAIN or not found.is_suspended]
             permission_expiry.set_limit(minutes, reason=reason, among=deciding or [MAIN])

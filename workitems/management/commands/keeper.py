@@ -15,9 +15,10 @@ from django.db import connections
 from fencewatch.workitems.conf import environment, options
 from fencewatch.workitems.db.guards.safe_roles import require_safe_roles
 from fencewatch.workitems.maintenance.config_files import bad_files
-from fencewatch.workitems.maintenance.leader_election import Turn
+from fencewatch.workitems.maintenance.leader_election import LeaderElection
 from fencewatch.workitems.maintenance.per_shard import run_in_each, served
-from fencewatch.workitems.maintenance.scheduler import OF_KEEPERS, Scheduler, equipment
+from fencewatch.workitems.maintenance.periodic_tasks import capabilities, tasks_of
+from fencewatch.workitems.maintenance.scheduler import Scheduler
 from fencewatch.workitems.management.cross_shard import decided, give_up_owner
 from fencewatch.workitems.management.terminal import PlainCommand
 from fencewatch.workitems.onboarding.foreign import job_types, runner
@@ -73,10 +74,10 @@ class Command(PlainCommand):
         stopped: list[int] = []
         for number in (signal.SIGTERM, signal.SIGINT):
             signal.signal(number, lambda number, _: stopped.append(number))
-        turn = Turn(f"keeper{equipment()}")
-        duties = Scheduler(OF_KEEPERS, are_mine=turn.is_mine)
-        turn.start()
-        duties.start()
+        election = LeaderElection(f"keeper{capabilities()}")
+        scheduler = Scheduler(tasks_of("keeper"), is_leader=election.is_leader)
+        election.start()
+        scheduler.start()
         asks, ends = runner.Runner(declared or ()), Event()
         if declared is not None:  # whoever has the turn: that keeper may have no file
             asks.start()
@@ -86,7 +87,7 @@ class Command(PlainCommand):
             self.stdout.flush()
         while not stopped:
             time.sleep(0.2)  # an Event could lock itself up, if the signal comes while it is in use
-        duties.end()
+        scheduler.stop()
         ends.set()
         if asks.is_alive():
             asks.end()

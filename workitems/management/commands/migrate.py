@@ -9,7 +9,8 @@ from django.db import connections
 from fencewatch.workitems.cluster.sharding import joining, metadata_sync
 from fencewatch.workitems.db import shards
 from fencewatch.workitems.db.guards import install, locks, placeholder, preconditions, versions
-from fencewatch.workitems.management.cross_shard import chosen, usable
+from fencewatch.workitems.maintenance.per_shard import selected
+from fencewatch.workitems.management.cross_shard import usable
 from fencewatch.workitems.management.terminal import PlainCommand
 
 
@@ -31,7 +32,7 @@ class Command(PlainCommand, migrate.Command):
                 self.stdout.write(f"The database {name}:")
             with shards.on_shard(name):
                 self._migrate(*args, **options)
-        if len(chosen()) > 1 and not (options["plan"] or options["check_unapplied"]):
+        if len(selected()) > 1 and not (options["plan"] or options["check_unapplied"]):
             joining.renew()  # new columns get main's values
         if faults:
             raise CommandError(f"Not migrated: {', '.join(faults)}. {metadata_sync.about(faults)} Then run this again.")

@@ -25,9 +25,10 @@ from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.jobs.job_type_table import STILL_A_TASK, sync
 from fencewatch.workitems.jobs.watchdog import watchdog
 from fencewatch.workitems.maintenance.config_files import bad_files
-from fencewatch.workitems.maintenance.leader_election import Turn
+from fencewatch.workitems.maintenance.leader_election import LeaderElection
 from fencewatch.workitems.maintenance.per_shard import run_in_each, served
-from fencewatch.workitems.maintenance.scheduler import OF_WORKERS, PACKAGES, Scheduler
+from fencewatch.workitems.maintenance.periodic_tasks import tasks_of
+from fencewatch.workitems.maintenance.scheduler import Scheduler
 from fencewatch.workitems.management.cross_shard import give_up_owner
 from fencewatch.workitems.management.terminal import PlainCommand
 from fencewatch.workitems.onboarding.project.host import NO_JOBS, job_modules
@@ -104,8 +105,9 @@ class Command(PlainCommand):
         self._warn(jobs)
         # Reconciles need the code of a job type, so only workers with the same job types stand in for each other.
         known = " ".join(sorted(f"{job.name}/{job.fingerprint}" for job in jobs))
-        name, turn = worker_name(), Turn(f"worker/{hashlib.sha256(known.encode()).hexdigest()[:16]}")
-        duties = Scheduler(PACKAGES if options.is_own_project() else OF_WORKERS, are_mine=turn.is_mine)
+        name, election = worker_name(), LeaderElection(f"worker/{hashlib.sha256(known.encode()).hexdigest()[:16]}")
+        tasks = tasks_of("worker" if options.is_own_project() else "embedded worker")
+        scheduler = Scheduler(tasks, is_leader=election.is_leader)
         presence = Presence(name, jobs, slots=concurrency)
         engine = Engine(jobs, concurrency=concurrency, worker=name, overdue=start_rescuer, presence=presence)
 
@@ -117,20 +119,20 @@ class Command(PlainCommand):
 
         for number in (signal.SIGTERM, signal.SIGINT):
             signal.signal(number, end)
-        turn.start()
-        duties.start()
+        election.start()
+        scheduler.start()
         self.stdout.write(f"This worker is {name}. It runs {len(jobs)} job types, {concurrency} items at once.")
 
         def stop() -> bool:
             if stopped:
-                turn.end()  # at once, since the last handlers may run for long
+                election.stop()  # at once, since the last handlers may run for long
             return bool(stopped)
 
         gc.collect()
         gc.freeze()  # what is loaded by now stays, so no later collection has to look at it
         gc.set_threshold(50_000)  # items come and go by the thousand, and hardly any leaves a cycle
         engine.run(seconds=float("inf"), stop=stop, until_idle=False)
-        duties.end()
+        scheduler.stop()
         end_rescuers()
 
     def _warn(self, jobs: Collection[JobType]) -> None:

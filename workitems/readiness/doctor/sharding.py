@@ -7,7 +7,7 @@ from django.db import connections
 from fencewatch.workitems.cluster.moving import unfinished
 from fencewatch.workitems.cluster.sharding import joining, metadata_sync, permission_expiry
 from fencewatch.workitems.db import shards
-from fencewatch.workitems.management.cross_shard import chosen
+from fencewatch.workitems.maintenance.per_shard import selected
 from fencewatch.workitems.readiness.doctor.findings import Finding, Findings
 from fencewatch.workitems.readiness.doctor.installation import LOOKS, Look, examine
 
@@ -27,7 +27,7 @@ def examine_all() -> Iterator[tuple[str, Finding]]:
         return
     yield from examine([Look(at="databases", how=_databases, fine="all answer, and agree with each other")])
     yield from examine([Look(at="moves", how=_moves, fine="none has left anything undone")])
-    for name in chosen():
+    for name in selected():
         looks = [look for look in LOOKS if name == shards.MAIN or look.at not in ONLY_IN_MAIN]
         with shards.watched(name):
             found = [(f"{name}, {about}", finding) for about, finding in examine(looks)]

@@ -1,0 +1,134 @@
+"""The registry of periodic tasks, from which the scheduler's threads and Celery's tasks and beat schedule are built.
+
+A task is a function without arguments. Skipping a run is safe, because the next run catches up, and so are two
+concurrent runs.
+"""
+
+import logging
+from collections.abc import Callable
+from dataclasses import KW_ONLY, dataclass
+from functools import wraps
+from typing import Literal
+
+from django.db import connections
+from django.utils.module_loading import import_string
+
+from fencewatch.workitems.conf import options
+from fencewatch.workitems.db import shards
+from fencewatch.workitems.db.restore import marks
+
+log = logging.getLogger(__name__)
+
+type Process = Literal["keeper", "worker", "embedded worker"]
+"""An embedded worker runs inside a host project, which may lack the `web` extra."""
+
+_NEEDS_JOB_CODE: tuple[Process, ...] = ("worker", "embedded worker")
+_NEEDS_WEB_EXTRA: tuple[Process, ...] = ("keeper", "worker")
+
+
+@dataclass(frozen=True)
+class PeriodicTask:
+    """A maintenance function, with its schedule and the conditions under which it runs."""
+
+    name: str  # public, as Celery's task `fencewatch.NAME`
+    function: str  # a path below `fencewatch.workitems`, so that a process imports only the tasks that it runs
+    interval: Callable[[], float]  # seconds between two starts
+    _: KW_ONLY
+    role: Literal["keeper", "reconciler", "worker"] = "keeper"  # the connection that checks the high-water mark
+    processes: tuple[Process, ...] = ("keeper", "worker", "embedded worker")
+    setting: Literal["AUDIT_PUBLISH", "NOTICES", "MESSAGES"] | None = None  # if it is empty, the task is skipped
+    while_suspended: bool = False  # a task that sends data out of a suspended database must restrict that itself
+    cross_shard: bool = False  # skipped without sharding; runs even if this process's shard is unreachable
+
+    def load(self) -> Callable[[], None]:
+        """Import the function, and return a wrapper that calls it only if the task may run at that moment."""
+        function = import_string(f"fencewatch.workitems.{self.function}")
+
+        @wraps(function)
+        def run() -> None:
+            if self._may_run():
+                function()
+
+        return run
+
+    def is_configured(self) -> bool:
+        """Return whether this process has the setting that the task requires, if it requires one."""
+        return self.setting is None or bool(getattr(options, self.setting))
+
+    def _may_run(self) -> bool:
+        if not self.is_configured() or (self.cross_shard and not shards.is_sharded()):
+            return False
+        try:
+            connections[self.role].close_if_unusable_or_obsolete()
+            return marks.check_in(using=self.role) is None or self.while_suspended
+        except Exception as error:  # not raised, because Celery would print the message
+            log.error("%s ended early", self.name, exc_info=error)
+            return self.cross_shard
+
+
+TASKS = (
+    PeriodicTask("sweep", "worker.tasks.sweep", lambda: options.SWEEP_EVERY_SECONDS),
+    PeriodicTask(
+        "reconcile",
+        "worker.tasks.reconcile",
+        lambda: options.RECONCILE_EVERY_SECONDS,
+        role="reconciler",
+        processes=_NEEDS_JOB_CODE,
+    ),
+    PeriodicTask(
+        "check", "worker.tasks.check", lambda: options.CHECK_EVERY_SECONDS, role="reconciler", processes=_NEEDS_JOB_CODE
+    ),
+    PeriodicTask(
+        "seal", "audit.tasks.seal", lambda: options.SEAL_EVERY_SECONDS, processes=_NEEDS_WEB_EXTRA, while_suspended=True
+    ),
+    PeriodicTask(
+        "publish",
+        "audit.tasks.publish",
+        lambda: options.PUBLISH_EVERY_SECONDS,
+        processes=_NEEDS_WEB_EXTRA,
+        setting="AUDIT_PUBLISH",
+        while_suspended=True,
+    ),
+    PeriodicTask(
+        "notify",
+        "alerting.notifications.tasks.notify",
+        lambda: options.NOTIFY_EVERY_SECONDS,
+        processes=_NEEDS_WEB_EXTRA,
+        setting="NOTICES",
+        while_suspended=True,
+    ),
+    PeriodicTask(
+        "relay",
+        "messages.tasks.relay",
+        lambda: options.RELAY_EVERY_SECONDS,
+        processes=_NEEDS_WEB_EXTRA,
+        setting="MESSAGES",
+    ),
+    PeriodicTask("forget", "retention.tasks.forget", lambda: options.FORGET_EVERY_SECONDS),
+    PeriodicTask("retain", "retention.tasks.retain", lambda: options.RETAIN_EVERY_SECONDS),
+    PeriodicTask("archive", "retention.tasks.archive", lambda: options.ARCHIVE_EVERY_SECONDS),
+    PeriodicTask("erase", "retention.tasks.erase", lambda: options.ERASE_EVERY_SECONDS),
+    PeriodicTask("batches", "operations.tasks.batches", lambda: options.BATCHES_EVERY_SECONDS),
+    PeriodicTask("count", "alerting.metrics.tasks.count", lambda: options.COUNT_EVERY_SECONDS, while_suspended=True),
+    PeriodicTask(
+        "prove", "readiness.tasks.prove", lambda: options.PROVE_EVERY_SECONDS, role="worker", processes=_NEEDS_JOB_CODE
+    ),
+    PeriodicTask("find_twins", "operations.duplicates.tasks.find_twins", lambda: options.FIND_TWINS_EVERY_SECONDS),
+    PeriodicTask(
+        "carry",
+        "cluster.sharding.tasks.carry",
+        lambda: options.CARRY_EVERY_SECONDS,
+        while_suspended=True,
+        cross_shard=True,
+    ),
+)
+
+
+def tasks_of(process: Process) -> list[PeriodicTask]:
+    """Return the tasks that this kind of process runs."""
+    return [task for task in TASKS if process in task.processes]
+
+
+def capabilities() -> str:
+    """Return the task settings that this process has, as the suffix of its election's name: `/NOTICES/MESSAGES`."""
+    return "".join(f"/{task.setting}" for task in TASKS if task.setting and task.is_configured())
