@@ -32,7 +32,7 @@ def test_an_alert_has_a_severity_and_a_runbook_that_names_it(alert: dict[str, An
     address = f"https://fencewatch.example/runbooks/{name}/"
     is_of_a_job_type = "job_type" in alert["annotations"]["summary"]
     assert alert["annotations"]["runbook_url"] == address + "?type={{ $labels.job_type }}" * is_of_a_job_type
-    assert f"This page is for the alert `{alert['alert']}`: " in runbooks()[name]
+    assert f"The alert `{alert['alert']}` fires when " in runbooks()[name]
     severity = alert["labels"]["severity"]
     assert f"| [`{alert['alert']}`]({name}.md) | {severity} |" in runbooks()[INDEX], "the list has no such row"
 
