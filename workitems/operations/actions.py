@@ -2,7 +2,7 @@
 
 Each verb acts on the state and the fence that the person saw. It needs a reason and the token of a form or of a
 command. The same token with the same input gets the first answer again, and changes nothing.
-See docs/reference/states-and-actions.md, "Verbs of people".
+See docs/reference/states-and-actions.md, "Operator actions".
 """
 
 from collections.abc import Mapping

@@ -1,4 +1,4 @@
-"""The command behind `make bench-pages`: it measures the pages at several sizes and in a crowd. See docs/reference/dashboard-performance.md."""
+"""The command behind `make bench-pages`: it measures the pages at several sizes and in a crowd. See docs/reference/performance.md."""
 
 import argparse
 import os

@@ -12,23 +12,23 @@ WHOLE_PAGES = 4 * 0.7 * 8192
 
 # Under the heading of each table: its rows, with the figures that each one adds up.
 MEASURED = {
-    "bytes on the disk": {
+    "bytes on disk": {
         "work table": ["table"],
         "its indexes": ["indexes"],
-        "key by digest": ["key"],
+        "digest-to-key row": ["key"],
         "history, four events": ["history"],
         "payload of 300 bytes": ["payload"],
         "**a finished item**": ["table", "indexes", "key", "history", "payload"],
-        "archive, later in place of the first two": ["archive"],
-        "tombstone, later and for ever": ["tombstone"],
+        "archive row, which later replaces the first two": ["archive"],
+        "tombstone, added later and kept for ever": ["tombstone"],
     },
     "bytes of WAL": {
         "records, from enqueue to outcome": ["bulk: wal"],
-        "whole pages, for the first 5,000 items after a checkpoint": ["steady: images"],
+        "full-page images, for the first 5,000 items after a checkpoint": ["steady: images"],
         "records, move to the archive": ["archive: wal"],
         "records, removal": ["mark: wal", "remove: wal"],
     },
-    "processor time, µs": {
+    "CPU time, µs": {
         **{
             f"{load}: {who}": [f"{load}: {who}"]
             for load in ("bulk", "steady", "type A", "single")
@@ -37,9 +37,11 @@ MEASURED = {
         "steady: keeper": ["steady: keeper"],
         "move to the archive: database": ["archive: database"],
         "removal: database": ["mark: database", "remove: database"],
-        "a round of retention, for each item that stays: database": ["look: database"],
+        "retention scan, per retained item: database": ["look: database"],
     },
-    "connections of all three programs": {load: [f"{load}: connections"] for load in ("bulk", "steady", "type A")},
+    "connections of producer, worker and keeper": {
+        load: [f"{load}: connections"] for load in ("bulk", "steady", "type A")
+    },
 }
 
 
@@ -70,14 +72,14 @@ def calculated(item: Figures) -> Figures:
         "busy cores of workers, without your handlers": item["steady: worker"] / 1e6,
         "busy cores of producers": item["steady: producer"] / 1e6,
         "WAL records, MB a second": sum(item[f"{step}: wal"] for step in ("bulk", "archive", "mark", "remove")) / 1e6,
-        "WAL of whole pages in a large database, MB a second": WHOLE_PAGES / 1e6,
+        "WAL full-page images in a large database, MB a second": WHOLE_PAGES / 1e6,
         "new items, millions a day": DAY / 1e6,
         "new data, GB a day": DAY * (row + beside + item["history"]) / 1e9,
-        "of it the index of the keys by digest, GB a day": DAY * item["digests"] / 1e9,
+        "of which the digest index, GB a day": DAY * item["digests"] / 1e9,
         "tombstones, GB a day": DAY * item["tombstone"] / 1e9,
-        "disk after a year with the usual retention, TB": DAY * byte_days / 1e12,
-        "one keeper moves items to the archive, % of the time": item["archive: database"] / 1e4,
-        "one keeper removes items, % of the time": removal / 1e4,
+        "disk after a year with the default retention, TB": DAY * byte_days / 1e12,
+        "archiving, % of one keeper's time": item["archive: database"] / 1e4,
+        "deleting, % of one keeper's time": removal / 1e4,
     }
 
 
