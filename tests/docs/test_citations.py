@@ -10,7 +10,8 @@ CITATION = re.compile(r'(docs/[\w/-]+\.md)((?:(?:,| and) "[^"\n]+")*)')
 
 
 def test_every_page_and_heading_that_a_comment_cites_exists() -> None:
-    cited = {citation for source in SOURCES for citation in CITATION.findall(source.read_text())}
+    sources = [source for source in SOURCES if "migrations" not in source.parts]  # a released migration never changes
+    cited = {citation for source in sources for citation in CITATION.findall(source.read_text())}
     assert len(cited) > 10
     assert any(titles for _, titles in cited)
     for page, titles in cited:
