@@ -18,12 +18,12 @@ django.setup()
 
 import fencewatch.workitems.jobs.tasks
 from fencewatch.compat.moved import MOVED
-from fencewatch.workitems.adoption import flip  # renamed, in a package that has moved
+from fencewatch.workitems.guards import install
 from fencewatch.workitems.guards.drift import compare
 from fencewatch.workitems.jobs import worker
 from fencewatch.workitems.worker import runner
 
-assert flip.__name__ == "fencewatch.workitems.onboarding.adoption.switchover"
+assert install.__name__ == "fencewatch.workitems.db.guards.install"
 assert compare is import_module("fencewatch.workitems.db.guards.drift").compare
 assert worker is runner
 assert fencewatch.workitems.jobs.tasks.wake_on_commit.__module__ == "fencewatch.workitems.worker.tasks"

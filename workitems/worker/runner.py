@@ -25,6 +25,8 @@ from fencewatch.workitems.worker.engine import Engine
 
 log = logging.getLogger(__name__)
 
+Ended = ClaimOutcome  # its name in format 1, where this module was public
+
 _of_this_start = secrets.token_hex(4)
 _rescuers: list[subprocess.Popen[bytes]] = []
 _RESCUE_SECONDS = 5.0  # between two starts
