@@ -76,7 +76,7 @@ class AnyDatabase:
 
     def _answer(self, request: HttpRequest) -> HttpResponseBase:
         # A form waits longer: the slow database may be the only one that knows of a withdrawn right.
-        grace = shards.MOMENT_SECONDS + (availability.SILENT_SECONDS if request.method == "POST" else 0)
+        grace = shards.SHORT_GRACE_SECONDS + (availability.SILENT_SECONDS if request.method == "POST" else 0)
         states, _ = metadata_sync.survey(role="accounts", with_news=False, seconds=fan_out.SECONDS, grace=grace)
         if not states:
             raise OperationalError("no database answers")
@@ -114,7 +114,7 @@ class RightDatabase:
         visit.only = (
             _choose(request, visit, match, named) if request.user.is_authenticated else named or shards.current_shard()
         )
-        if not visit.only or visit.only in visit.missing or availability.is_away(visit.only):
+        if not visit.only or visit.only in visit.missing or availability.is_unreachable(visit.only):
             if not request.user.is_authenticated:
                 return HttpResponse(f"{DOWN.title}\n", status=503, content_type="text/plain; charset=utf-8")
             with shards.watched(next(iter(visit.to_decide), shards.current_shard())):
@@ -130,7 +130,7 @@ class RightDatabase:
 
     def process_exception(self, request: HttpRequest, exception: Exception) -> None:
         if shard_state_of(request) and isinstance(exception, OperationalError | InterfaceError):
-            availability.examine(shards.current_shard(), lost_connection=True)
+            availability.start_probe(shards.current_shard(), lost_connection=True)
 
 
 def _sent_from(database: str, content: Iterator[bytes]) -> Iterator[bytes]:
@@ -164,7 +164,7 @@ def _choose(request: HttpRequest, visit: Visit, match: ResolverMatch, named: str
             is_here = shards.current_shard() == named
         return _Has.IT if is_here else _Has.NOTHING
 
-    found = fan_out.ask_as_person(request, visit, has, grace=shards.MOMENT_SECONDS, suffices=_Has.IT.__eq__)
+    found = fan_out.ask_as_person(request, visit, has, grace=shards.SHORT_GRACE_SECONDS, suffices=_Has.IT.__eq__)
     best = max(found, key=found.__getitem__, default="")
     if found.get(best) is _Has.IT or not visit.missing:
         return best

@@ -199,7 +199,7 @@ def operator_context(
     """
     try:
         if writes and settings.PEOPLE_TABLE:
-            host_users.follow()  # all, because a decision of two also needs the account of the other person
+            host_users.refresh()  # all, because a decision of two also needs the account of the other person
         high_water.compare_once()
         with (
             sources.chosen(user_id, writes=writes) as source,

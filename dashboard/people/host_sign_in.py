@@ -40,15 +40,15 @@ class HostAccounts(LimitedTries):
         """The user with this name and password, or None. Unknown names take as long as known ones."""
         person = host_users.find(username)
         if person is None or "$" not in person.password:  # no such person, or one without a password
-            _matches(password, host_users.some_password())
+            _matches(password, host_users.any_password_hash())
             return None
         if not _matches(password, person.password) or not person.is_active:
             return None
-        return get_user_model().objects.get(pk=host_users.remember(person))
+        return get_user_model().objects.get(pk=host_users.upsert(person))
 
     def get_user(self, user_id: int) -> Any:
         """The user of a session or token. None: the host has closed or deleted the account."""
-        return super().get_user(user_id) if host_users.follow(user_id) else None
+        return super().get_user(user_id) if host_users.refresh(user_id) else None
 
 
 @sensitive_variables("password", "encoded")

@@ -77,7 +77,7 @@ def _in_each[Found](asks: Callable[[], Found]) -> list[Found]:
             raise OperationalError from error
 
     # No row says little: that database may have been away at the sign-in, or was added since.
-    found = shards.query_each(ask, seconds=SECONDS, grace=shards.MOMENT_SECONDS, suffices=bool).found
+    found = shards.query_each(ask, seconds=SECONDS, grace=shards.SHORT_GRACE_SECONDS, suffices=bool).found
     if not found:
         raise OperationalError("no database answers")
     return list(found.values())

@@ -5,7 +5,7 @@ from typing import Any
 
 from django.core.checks import CheckMessage, Error, Tags, register
 
-from fencewatch.workitems.db.guards.safe_roles import VARIABLES, role_fault
+from fencewatch.workitems.db.guards.safe_roles import VARIABLES, role_problem
 from fencewatch.workitems.maintenance.config_files import bad_files
 
 
@@ -15,7 +15,7 @@ def check_roles(*, databases: Sequence[str] | None = None, **ignored: Any) -> li
     return [
         Error(why, id="fencewatch.E001")
         for alias in databases or ()
-        if alias in VARIABLES and (why := role_fault(alias)) is not None
+        if alias in VARIABLES and (why := role_problem(alias)) is not None
     ]
 
 

@@ -54,6 +54,6 @@ REGION = "eu-central-1"
 ANY_KEY = "demo"  # the ledger's store requires an access key and accepts any
 
 
-def address_of(name: str) -> str:
+def url_of(name: str) -> str:
     """The URL of `payments`, `gateway` or `ledger`, which the demo passes to its programs in the environment."""
     return os.environ[f"FENCEWATCH_DEMO_{name.upper()}_URL"]

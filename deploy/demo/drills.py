@@ -6,11 +6,10 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from django.db import connections
-
 from fencewatch import Operation, drill
 from fencewatch.demo import jobs, payouts
 from fencewatch.demo.world.records import Records
+from fencewatch.workitems.db.statements import execute, fetch_value
 
 
 def recorded(server: str) -> Callable[[Operation], int]:
@@ -32,20 +31,13 @@ drill(jobs.notify, arguments={"pace": 20, "number": "+10000000", "template": "dr
 
 def new_invoice(operation: Operation) -> dict[str, Any]:
     """The arguments of a refund: each operation has a paid invoice of its own."""
-    with connections["worker"].cursor() as cursor:
-        cursor.execute(
-            "INSERT INTO demo.invoice (tenant_id, invoice_no, amount) VALUES (%s, %s, 100)",
-            [operation.tenant_id, operation.key],
-        )
+    statement = "INSERT INTO demo.invoice (tenant_id, invoice_no, amount) VALUES (%s, %s, 100)"
+    execute(statement, [operation.tenant_id, operation.key], using="worker")
     return {"pace": 20, "invoice": operation.key, "amount": 100}
 
 
 @drill(jobs.refund, arguments=new_invoice)
 def refunds(operation: Operation) -> int:
     """Count the rows of this operation."""
-    with connections["worker"].cursor() as cursor:
-        cursor.execute(
-            "SELECT count(*) FROM demo.refund WHERE tenant_id = %s AND operation_id = %s",
-            [operation.tenant_id, operation.operation_id],
-        )
-        return int(cursor.fetchone()[0])
+    query = "SELECT count(*) FROM demo.refund WHERE tenant_id = %s AND operation_id = %s"
+    return int(fetch_value(query, [operation.tenant_id, operation.operation_id], using="worker"))

@@ -20,9 +20,9 @@ from typing import Any
 import httpx
 import psycopg
 
-from fencewatch.demo.company import address_of
+from fencewatch.demo.company import url_of
 from fencewatch.demo.descendants import descendants, descends
-from fencewatch.demo.schedule import Turn
+from fencewatch.demo.schedule import Interval
 
 SEARCH_SECONDS = 12.0  # how long a fault waits for an item at the right moment
 MAX_UNKNOWN = 150  # people resolve unknown items, and the demo may run for days without a person
@@ -68,20 +68,20 @@ class FaultDriver:
         self._stopping = threading.Event()
         self._lock = threading.Lock()
         self._paused: set[int] = set()
-        self._faults: dict[Callable[[psycopg.Connection[Any]], None], Turn] = {
-            self.pause_posting: Turn(first=5, every=25),
-            self.pause_refund: Turn(first=9, every=35),
-            self.pause_text: Turn(first=22, every=60),
-            self.freeze_payouts: Turn(first=14, every=70),
-            self.kill_after_payment: Turn(first=6, every=45),
-            self.kill_after_text: Turn(first=11, every=70),
-            self.silence_payments: Turn(first=4, every=55),
-            self.slow_payments: Turn(first=30, every=50),
-            self.review_payment: Turn(first=1, every=45),
-            self.limit_payments: Turn(first=100, every=150),
-            self.drop_text: Turn(first=3, every=40),
-            self.slow_posting: Turn(first=12, every=50),
-            self.kill_old_worker: Turn(first=34, every=110),
+        self._faults: dict[Callable[[psycopg.Connection[Any]], None], Interval] = {
+            self.pause_posting: Interval(first=5, every=25),
+            self.pause_refund: Interval(first=9, every=35),
+            self.pause_text: Interval(first=22, every=60),
+            self.freeze_payouts: Interval(first=14, every=70),
+            self.kill_after_payment: Interval(first=6, every=45),
+            self.kill_after_text: Interval(first=11, every=70),
+            self.silence_payments: Interval(first=4, every=55),
+            self.slow_payments: Interval(first=30, every=50),
+            self.review_payment: Interval(first=1, every=45),
+            self.limit_payments: Interval(first=100, every=150),
+            self.drop_text: Interval(first=3, every=40),
+            self.slow_posting: Interval(first=12, every=50),
+            self.kill_old_worker: Interval(first=34, every=110),
         }
         # These rest while a person clears up with a batch: after an outage, payments work again.
         self._of_payments = (
@@ -104,9 +104,9 @@ class FaultDriver:
         for pid in list(self._paused):
             self._signal(pid, signal.SIGCONT)
 
-    def _repeat(self, fault: Callable[[psycopg.Connection[Any]], None], turn: Turn) -> None:
+    def _repeat(self, fault: Callable[[psycopg.Connection[Any]], None], interval: Interval) -> None:
         while not self._stopping.wait(0.3):
-            if not turn.is_due():
+            if not interval.is_due():
                 continue
             # The database or a server may be starting or stopping. The fault is tried again at its next turn.
             with (
@@ -179,7 +179,7 @@ class FaultDriver:
         self._plan(server=server, kind="stall", seconds=3)
         until = time.monotonic() + SEARCH_SECONDS
         while time.monotonic() < until and not self._stopping.wait(0.05):
-            held = httpx.get(f"{address_of(server)}/control", timeout=2).json()["held"]
+            held = httpx.get(f"{url_of(server)}/control", timeout=2).json()["held"]
             for request in held:
                 if request["kind"] != "stall":
                     continue
@@ -232,7 +232,7 @@ class FaultDriver:
 
     def _plan(self, *, server: str, kind: str, seconds: float) -> None:
         wanted = {"kind": kind, "times": 1, "seconds": seconds}
-        httpx.post(f"{address_of(server)}/control", json=wanted, timeout=2).raise_for_status()
+        httpx.post(f"{url_of(server)}/control", json=wanted, timeout=2).raise_for_status()
 
     def _has_enough_unknown(self, connection: psycopg.Connection[Any]) -> bool:
         row = connection.execute("SELECT count(*) FROM fencewatch.work_item WHERE state = 'unknown'").fetchone()

@@ -7,7 +7,7 @@ from typing import Any
 from django.db import connections
 
 from fencewatch.demo import end_with_parent  # noqa: F401  # connects its signal
-from fencewatch.demo.company import ANY_KEY, LEDGER_TABLE, REGION, address_of
+from fencewatch.demo.company import ANY_KEY, LEDGER_TABLE, REGION, url_of
 from fencewatch.demo.schemas import MONEY, TEXT, schema
 from fencewatch.workitems.errors import Terminal
 from fencewatch.workitems.jobs.reconcile import Answer, did_not_happen, happened
@@ -55,9 +55,7 @@ def ledger_client() -> Any:
     """
     The ledger's store. Its time-out is longer than a lease, so that a late posting reaches the store and is refused.
     """
-    return dynamodb(
-        region=REGION, endpoint=address_of("ledger"), access_key=ANY_KEY, secret_key=ANY_KEY, read_timeout=25.0
-    )
+    return dynamodb(region=REGION, endpoint=url_of("ledger"), access_key=ANY_KEY, secret_key=ANY_KEY, read_timeout=25.0)
 
 
 def ledger_key(work: Work) -> Key:
@@ -105,7 +103,7 @@ def send_text(work: Work) -> str:
     """Wait a moment, as real work would take it, then call the text gateway once."""
     time.sleep(work.payload["pace"] / 1000)
     text = {"tenant": work.tenant_id, "operation": work.operation_id, "to": work.payload["number"]}
-    with http(base_url=address_of("gateway"), timeout=20.0) as client:
+    with http(base_url=url_of("gateway"), timeout=20.0) as client:
         single_attempt(work, lambda: client.post("/texts", json=text).raise_for_status())
     return "accepted"
 

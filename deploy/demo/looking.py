@@ -38,7 +38,7 @@ class Installation:
     environment: Mapping[str, str]
 
 
-def look(broker_url: str, *, folder: Path, port: int, say: Say) -> None:
+def run_shadow(broker_url: str, *, folder: Path, port: int, say: Say) -> None:
     """Watch the application of this broker until Ctrl-C. Raises: ServerFailed."""
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     variables = {"FENCEWATCH_SHADOW_URL": broker_url}

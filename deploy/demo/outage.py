@@ -9,10 +9,10 @@ import time
 
 import django
 import httpx
-from django.db import connections
 
-from fencewatch.demo.company import address_of
+from fencewatch.demo.company import url_of
 from fencewatch.demo.producer import USING, Producer
+from fencewatch.workitems.db.statements import fetch_value
 
 PAYOUTS = 70
 MAX_SECONDS = 120
@@ -28,7 +28,7 @@ def main() -> None:
         del os.environ[name]  # with the settings of the pages, it would need their keys too
     os.environ.setdefault("DJANGO_SETTINGS_MODULE", "fencewatch.dashboard.settings")
     django.setup()
-    control = f"{address_of('payments')}/control"
+    control = f"{url_of('payments')}/control"
     httpx.post(control, json={"kind": "down", "times": REQUESTS}, timeout=5).raise_for_status()
     print(f"The payment API is down. Sending {PAYOUTS} payouts ...", flush=True)
     try:
@@ -49,9 +49,7 @@ def send(payouts: int) -> None:
 
 def unknown() -> int:
     """How many payouts are unknown."""
-    with connections[USING].cursor() as cursor:
-        cursor.execute(COUNT)
-        return int(cursor.fetchone()[0])
+    return int(fetch_value(COUNT, using=USING))
 
 
 if __name__ == "__main__":

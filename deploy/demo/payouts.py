@@ -6,7 +6,7 @@ from datetime import date, timedelta
 import httpx
 
 from fencewatch.demo import end_with_parent  # noqa: F401  # connects its signal
-from fencewatch.demo.company import address_of
+from fencewatch.demo.company import url_of
 from fencewatch.demo.schemas import MONEY, TEXT, schema
 from fencewatch.workitems.jobs.definition import KeyRecord
 from fencewatch.workitems.jobs.reconcile import Answer, did_not_happen, happened
@@ -19,7 +19,7 @@ API_SECONDS = 2.5  # the client's time-out, so short that a call and a look-up f
 
 
 def payments_client() -> httpx.Client:
-    return http(base_url=address_of("payments"), timeout=API_SECONDS)
+    return http(base_url=url_of("payments"), timeout=API_SECONDS)
 
 
 def find_payment(work: Work) -> Answer:

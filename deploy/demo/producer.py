@@ -10,7 +10,7 @@ import os
 import random
 import time
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 import django
@@ -20,7 +20,8 @@ from django.db import DatabaseError, connections, transaction
 
 from fencewatch.demo.company import TENANTS
 from fencewatch.demo.programs import QUEUE
-from fencewatch.demo.schedule import Turn
+from fencewatch.demo.schedule import Interval
+from fencewatch.workitems.db.statements import fetch_all, fetch_value
 from fencewatch.workitems.errors import UnknownTenant
 from fencewatch.workitems.telemetry import export as trace_export
 
@@ -31,7 +32,7 @@ FILLED_ITEMS = 150
 PER_SECOND_WHILE_FILLING = 3.5
 PER_SECOND = 1.0
 MAX_QUEUED = 400  # with more queued items the shops send nothing
-MAX_WAITING_FOR_PEOPLE = 150  # per state, since the demo may run for days without a person
+MAX_WAITING_FOR_USERS = 150  # per state, since the demo may run for days without a person
 SERIES = {"refund": "billing.refund", "posting": "ledger.post", "payout": "payout.send", "text": "sms.notify"}
 ASSISTANT = "assistant.offer"
 APP = "voucher.send"
@@ -71,27 +72,27 @@ class Producer:
         self._last: Order | None = None
         self._is_full: dict[str, bool] = {}
         self._has_few_items = True
-        self._count_turn = Turn(first=0, every=3)
-        self._turns = {
-            self.send_unknown_version: Turn(first=3, every=45),
-            self.send_hash_mismatch: Turn(first=5, every=60),
-            self.send_truncated: Turn(first=7, every=70),
-            self.send_without_payload: Turn(first=9, every=80),
-            self.send_outside_schema: Turn(first=11, every=90),
-            self.send_unregistered: Turn(first=4, every=900),
-            self.send_refund_of_disputed_invoice: Turn(first=6, every=60),
-            self.send_again: Turn(first=8, every=20),
-            self.send_conflict: Turn(first=10, every=30),
-            self.send_legacy: Turn(first=1, every=5),
-            self.send_offer: Turn(first=2, every=50),
-            self.send_gibberish: Turn(first=6, every=120),
-            self.send_with_new_id: Turn(first=12, every=600),
+        self._count_interval = Interval(first=0, every=3)
+        self._intervals = {
+            self.send_unknown_version: Interval(first=3, every=45),
+            self.send_hash_mismatch: Interval(first=5, every=60),
+            self.send_truncated: Interval(first=7, every=70),
+            self.send_without_payload: Interval(first=9, every=80),
+            self.send_outside_schema: Interval(first=11, every=90),
+            self.send_unregistered: Interval(first=4, every=900),
+            self.send_refund_of_disputed_invoice: Interval(first=6, every=60),
+            self.send_again: Interval(first=8, every=20),
+            self.send_conflict: Interval(first=10, every=30),
+            self.send_legacy: Interval(first=1, every=5),
+            self.send_offer: Interval(first=2, every=50),
+            self.send_gibberish: Interval(first=6, every=120),
+            self.send_with_new_id: Interval(first=12, every=600),
         }
 
     def run(self) -> None:
         while True:
             try:
-                self.take_turn()
+                self.send_next()
             except (DatabaseError, UnknownTenant):  # somebody may just have erased the tenant
                 connections[USING].close()
                 time.sleep(1)
@@ -99,9 +100,9 @@ class Producer:
             # Customers order at random moments, so this producer waits a random time between two operations.
             time.sleep(self._random.expovariate(PER_SECOND_WHILE_FILLING if is_filling else PER_SECOND))
 
-    def take_turn(self) -> None:
+    def send_next(self) -> None:
         """Send one correct operation, and the special ones that are due."""
-        if self._count_turn.is_due():
+        if self._count_interval.is_due():
             self._count_items()
         if self._is_full.get("queued"):
             return
@@ -111,8 +112,8 @@ class Producer:
         else:
             self._last = order
             self.send(order)
-        for send, turn in self._turns.items():
-            if turn.is_due():
+        for send, interval in self._intervals.items():
+            if interval.is_due():
                 send()
 
     def _count_items(self) -> None:
@@ -128,23 +129,19 @@ class Producer:
             self._has_few_items = cursor.fetchone()[0] < FILLED_ITEMS
         limits = {
             "queued": MAX_QUEUED,
-            "quarantined": MAX_WAITING_FOR_PEOPLE,
-            "failed_terminal": MAX_WAITING_FOR_PEOPLE,
+            "quarantined": MAX_WAITING_FOR_USERS,
+            "failed_terminal": MAX_WAITING_FOR_USERS,
         }
         self._is_full = {state: counts.get(state, 0) >= limit for state, limit in limits.items()}
 
     # -- correct operations -------------------------------------------------------------------------------------------
     def _tenant(self) -> str:
         """One of the tenants that nobody has erased."""
-        with connections[USING].cursor() as cursor:
-            cursor.execute(
-                "SELECT t FROM unnest(%s::text[]) t WHERE fencewatch.takes_work(t)",
-                [[tenant.tenant_id for tenant in TENANTS]],
-            )
-            found = [tenant_id for (tenant_id,) in cursor.fetchall()]
+        query = "SELECT t FROM unnest(%s::text[]) t WHERE fencewatch.takes_work(t)"
+        found = fetch_all(query, [[tenant.tenant_id for tenant in TENANTS]], using=USING)
         if not found:
             raise UnknownTenant
-        return str(self._random.choice(found))
+        return str(self._random.choice(found)[0])
 
     def order(self, *, series: str | None = None) -> Order:
         """Make the next operation of a tenant. Each tenant has its own numbers, so several tenants use the same ids."""
@@ -168,13 +165,13 @@ class Producer:
         )
 
     def _next_number(self, tenant_id: str, series: str) -> int:
-        with connections[USING].cursor() as cursor:
-            cursor.execute(
-                "INSERT INTO demo.numbering AS n (tenant_id, series, latest) VALUES (%s, %s, 1001)"
-                " ON CONFLICT (tenant_id, series) DO UPDATE SET latest = n.latest + 1 RETURNING latest",
-                [tenant_id, series],
-            )
-            return int(cursor.fetchone()[0])
+        number: int = fetch_value(
+            "INSERT INTO demo.numbering AS n (tenant_id, series, latest) VALUES (%s, %s, 1001)"
+            " ON CONFLICT (tenant_id, series) DO UPDATE SET latest = n.latest + 1 RETURNING latest",
+            [tenant_id, series],
+            using=USING,
+        )
+        return number
 
     def send(
         self,
@@ -246,14 +243,7 @@ class Producer:
         if self._is_full.get("quarantined"):
             return
         order = self.order(series=self._random.choice(["posting", "payout"]))
-        self.send(
-            Order(
-                tenant_id=order.tenant_id,
-                operation_id=order.operation_id,
-                job_type=order.job_type,
-                payload=order.payload | members,
-            )
-        )
+        self.send(replace(order, payload=order.payload | members))
 
     def send_hash_mismatch(self) -> None:
         if not self._is_full.get("quarantined"):
@@ -277,14 +267,7 @@ class Producer:
         """Send a job type that no worker has registered, as a newer release of the shop would."""
         order = self.order(series="posting")
         number = order.operation_id.partition("-")[2]
-        self.send(
-            Order(
-                tenant_id=order.tenant_id,
-                operation_id=f"loyalty-{number}",
-                job_type="loyalty.credit",
-                payload=order.payload,
-            )
-        )
+        self.send(replace(order, operation_id=f"loyalty-{number}", job_type="loyalty.credit"))
 
     def send_refund_of_disputed_invoice(self) -> None:
         if not self._is_full.get("failed_terminal"):

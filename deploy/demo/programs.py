@@ -221,19 +221,11 @@ def _server(name: str, *, port: int, record: Path, environment: Mapping[str, str
 
 
 def _workers(name: str, *, processes: int, modules: str, environment: Mapping[str, str]) -> Program:
+    celery = ("-m", "celery", "--app", "fencewatch.dashboard.celery")
     options = ("--concurrency", str(processes), "--without-gossip", "--without-mingle", "--loglevel", "WARNING")
     return Program(
         name=name,
-        arguments=(
-            "-m",
-            "celery",
-            "--app",
-            "fencewatch.dashboard.celery",
-            "worker",
-            *options,
-            "--hostname",
-            f"{name.replace(' ', '-')}@%h",
-        ),
+        arguments=(*celery, "worker", *options, "--hostname", f"{name.replace(' ', '-')}@%h"),
         environment={**environment, "FENCEWATCH_JOB_MODULES": modules},
         # If the demo itself ends, the kernel kills these workers: their children may be paused and then ignore SIGTERM.
         ending=signal.SIGKILL,

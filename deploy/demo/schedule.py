@@ -11,7 +11,7 @@ SLOWDOWN = 4.0
 
 
 @dataclass(kw_only=True)
-class Turn:
+class Interval:
     """An event that is due `first` seconds after the start, and then about every `every` seconds."""
 
     first: float

@@ -17,14 +17,14 @@ from django.core.management import call_command
 from django.db import connections
 
 from fencewatch.demo import keys
-from fencewatch.demo.company import ANY_KEY, LEDGER_TABLE, PEOPLE, REGION, TABLES, TENANTS, Person, address_of
+from fencewatch.demo.company import ANY_KEY, LEDGER_TABLE, PEOPLE, REGION, TABLES, TENANTS, Person, url_of
 
 if TYPE_CHECKING:
     from types_boto3_dynamodb import DynamoDBClient
 
 # What the company's people stated about their job types. Nobody has reviewed the data of the newest one yet, so it is a
 # no-go until udo confirms that he did.
-STATED = {
+ATTESTATIONS = {
     "end_to_end_owner": "{owner}",
     "runbook": "{runbooks}",
     "alert_route": "omar, by the overview",
@@ -52,8 +52,8 @@ def main() -> None:
     _print_step("tenants, people, job types")
     _add_company(demo_keys)
     call_command("sync_job_types", stdout=sys.stderr)
-    _state_who_answers()
-    make_ledger(dynamodb(region=REGION, endpoint=address_of("ledger"), access_key=ANY_KEY, secret_key=ANY_KEY))
+    _add_attestations()
+    make_ledger(dynamodb(region=REGION, endpoint=url_of("ledger"), access_key=ANY_KEY, secret_key=ANY_KEY))
     _print_step("static files")
     call_command("collectstatic", interactive=False, verbosity=0)
 
@@ -90,7 +90,7 @@ def _add_company(demo_keys: keys.Keys) -> None:
             add_membership(user_id=user_id, tenant_id=tenant_id, role=person.role)
 
 
-def _state_who_answers() -> None:
+def _add_attestations() -> None:
     from fencewatch.workitems.alerting.runbooks import site
     from fencewatch.workitems.models import JobType, Statement
     from fencewatch.workitems.readiness.attestations import Stated, confirm_by_command
@@ -101,7 +101,7 @@ def _state_who_answers() -> None:
     said = [
         Stated(job_type=row.name, kind=kind, says=says.format(owner=row.owner, runbooks=f"{site()}runbooks/"))
         for row in JobType.objects.using("owner").exclude(name=LEGACY)
-        for kind, says in STATED.items()
+        for kind, says in ATTESTATIONS.items()
         if (row.name, kind) != NOT_REVIEWED
     ]
     confirm_by_command(said, months=12)

@@ -49,7 +49,7 @@ VARIABLES = {
 END_SECONDS = 3.0
 
 
-def people_of(options: Sequence[str]) -> dict[str, list[str]]:
+def parse_users(options: Sequence[str]) -> dict[str, list[str]]:
     """The tenants of each person, from options of the form NAME=TENANT. Raises: CannotWatch."""
     people: dict[str, list[str]] = {}
     for option in options:
@@ -94,7 +94,7 @@ def watch(
         ):
             mirror = Mirror(connection, longest_claim_seconds=longest_claim_seconds)
             mirror.add_tenants(tenant for tenants in people.values() for tenant in tenants)
-            passwords = _add_people(connection, people)
+            passwords = _add_users(connection, people)
             os.environ["FENCEWATCH_ENV_FILE"] = installed.environment["FENCEWATCH_ENV_FILE"]
             variables = environment_file.needed_by("pages", {**environment_file.read(), **installed.environment})
             with _polling(Poller(source, Reader(source, names), mirror, say=say), ends=ends):
@@ -139,7 +139,7 @@ def _erase(folder: Path) -> None:
     shutil.rmtree(folder, ignore_errors=True)
 
 
-def _add_people(connection: psycopg.Connection[Any], people: Mapping[str, Sequence[str]]) -> dict[str, str]:
+def _add_users(connection: psycopg.Connection[Any], people: Mapping[str, Sequence[str]]) -> dict[str, str]:
     """Add people who may only look at their tenants. Returns new passwords for all, also for the first person."""
     for name, tenants in people.items():
         connection.execute(

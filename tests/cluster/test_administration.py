@@ -13,7 +13,7 @@ from fencewatch.dashboard.people.host_sign_in import HostAccounts
 from fencewatch.dashboard.people.sign_in import NotNow
 from fencewatch.workitems.cluster.sharding import metadata_sync
 from fencewatch.workitems.db import shards
-from fencewatch.workitems.db.guards.host_user_grants import people_rights
+from fencewatch.workitems.db.guards.host_user_grants import grant_statements
 from fencewatch.workitems.db.tenancy import add_membership, remove_membership
 from fencewatch.workitems.readiness.doctor.sharding import examine_all
 from fencewatch.workitems.states import State
@@ -159,7 +159,7 @@ def test_people_of_a_project_are_followed_from_every_database(three: Three) -> N
     main, columns = three.superusers["main"], ["id", "name", "password"]
     main.execute("CREATE TABLE public.staff (id int, name text, password text)")
     main.execute("INSERT INTO staff VALUES (7, 'ada', %s)", [make_password(PASSWORD)])
-    main.execute(people_rights("public.staff", columns).encode())
+    main.execute(grant_statements("public.staff", columns).encode())
     hashers = ["django.contrib.auth.hashers.Argon2PasswordHasher"]
     with override_settings(PEOPLE_TABLE="public.staff", PEOPLE_COLUMNS=columns, PASSWORD_HASHERS=hashers):
         with shards.on_shard("east"):

@@ -38,7 +38,7 @@ def _patient(monkeypatch: pytest.MonkeyPatch) -> None:
     """A busy machine is no slow database."""
     monkeypatch.setattr(fan_out, "GRACE_SECONDS", 60)
     monkeypatch.setattr(fan_out, "SECONDS", 60)
-    monkeypatch.setattr(shards, "MOMENT_SECONDS", 60)
+    monkeypatch.setattr(shards, "SHORT_GRACE_SECONDS", 60)
 
 
 @pytest.fixture
@@ -250,7 +250,7 @@ def test_a_database_that_is_slow_or_silent_holds_nobody_up(
         assert count(three, "pg_locks WHERE NOT granted")[0], "the page came while main was still being asked"
     assert "main is too slow" in text(answer)
     assert set(items_in(answer)) == {items["east"], items["west"]}
-    monkeypatch.setattr(shards, "MOMENT_SECONDS", 0.5)
+    monkeypatch.setattr(shards, "SHORT_GRACE_SECONDS", 0.5)
     monkeypatch.setattr(availability, "SILENT_SECONDS", 2)
     with three.silent("east"):
         assert missing_in(omar.get("/")) == ["east"]

@@ -19,7 +19,7 @@ def _patient(monkeypatch: pytest.MonkeyPatch) -> None:
     """A busy machine is no slow database."""
     monkeypatch.setattr(fan_out, "GRACE_SECONDS", 60)
     monkeypatch.setattr(fan_out, "SECONDS", 60)
-    monkeypatch.setattr(shards, "MOMENT_SECONDS", 60)
+    monkeypatch.setattr(shards, "SHORT_GRACE_SECONDS", 60)
 
 
 def test_old_links_the_search_and_open_forms_lead_to_the_new_database(three: Three) -> None:

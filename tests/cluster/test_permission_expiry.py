@@ -121,7 +121,7 @@ def test_one_database_has_no_limit(superuser: Any) -> None:
 
 def test_pages_say_why_they_refuse_and_heal_without_a_keeper(three: Three, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(fan_out, "GRACE_SECONDS", 60)
-    monkeypatch.setattr(shards, "MOMENT_SECONDS", 60)
+    monkeypatch.setattr(shards, "SHORT_GRACE_SECONDS", 60)
     add_job_type()
     spread(three)
     with shards.on_shard("east"):

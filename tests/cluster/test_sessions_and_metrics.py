@@ -32,7 +32,7 @@ def test_a_database_that_lacks_a_session_signs_nobody_out_by_answering_first(
     key = signed_in(add_person("omar", None)).cookies[settings.SESSION_COOKIE_NAME].value
     for added_later in ("east", "west"):
         three.superusers[added_later].execute("DELETE FROM django_session")
-    monkeypatch.setattr(shards, "MOMENT_SECONDS", 0)
+    monkeypatch.setattr(shards, "SHORT_GRACE_SECONDS", 0)
     monkeypatch.setattr(sessions, "SECONDS", 60)
     with ThreadPoolExecutor() as threads, three.superusers["main"].transaction():
         three.superusers["main"].execute("LOCK django_session")

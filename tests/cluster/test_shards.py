@@ -42,7 +42,7 @@ def test_a_silent_database_is_waited_for_once_and_its_threads_become_free(
     shards.query_each(its_name, seconds=30)
     with three.silent("west"):
         assert shards.query_each(its_name, seconds=0.1, among=["west"]).missing == {"west": "slow"}
-        wait_until(lambda: availability.is_away("west") and not availability._in_use, what="the question ended")
+        wait_until(lambda: availability.is_unreachable("west") and not availability._in_use, what="the question ended")
         assert shards.query_each(its_name, seconds=3600).missing == {"west": "away"}
 
 

@@ -28,7 +28,7 @@ from tests.fixtures.several import Three
 @pytest.mark.long
 def test_pages_health_and_doctor_name_it(three: Three, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(fan_out, "GRACE_SECONDS", 60)  # a busy machine is no slow database
-    monkeypatch.setattr(shards, "MOMENT_SECONDS", 60)
+    monkeypatch.setattr(shards, "SHORT_GRACE_SECONDS", 60)
     omar = signed_in(add_person("omar", None))
     metadata_sync.sync()
     suspend(three.superusers["east"])

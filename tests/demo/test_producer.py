@@ -18,5 +18,5 @@ def test_the_shops_send_nothing_while_enough_is_queued(
         enqueue(tenants[0], f"op-{number}")
     shops = producer.Producer()
     for _ in range(3):
-        shops.take_turn()
+        shops.send_next()
     assert superuser.execute("SELECT count(*) FROM work_item").fetchone() == (2,)

@@ -208,14 +208,14 @@ def test_a_role_with_tenants_is_no_drift_and_may_run_a_worker(
     for alias in ("worker", "keeper"):
         monkeypatch.setitem(connections[alias].settings_dict, "USER", user)
         monkeypatch.setitem(connections[alias].settings_dict, "PASSWORD", password)
-    assert checks.role_fault("worker") is None
+    assert checks.role_problem("worker") is None
     assert "is a member of fencewatch_worker" in (_refusal("keeper") or "")
     connections.close_all()
 
 
 def _refusal(alias: str) -> str | None:
     try:
-        return checks.role_fault(alias)
+        return checks.role_problem(alias)
     except checks.ImproperlyConfigured as error:
         return str(error)
 

@@ -4,7 +4,7 @@ from argparse import ArgumentTypeError
 
 import pytest
 
-from fencewatch.workitems.text.times import duration_in, moment_of
+from fencewatch.workitems.text.times import duration_in, parse_time
 
 SPELLINGS = {
     "2026-03-01 14:30:00": [
@@ -21,7 +21,7 @@ SPELLINGS = {
 
 def test_spellings_with_one_meaning_are_read() -> None:
     for right, spellings in SPELLINGS.items():
-        assert {text: str(moment_of(text)) for text in spellings} == dict.fromkeys(spellings, right)
+        assert {text: str(parse_time(text)) for text in spellings} == dict.fromkeys(spellings, right)
 
 
 @pytest.mark.parametrize(
@@ -33,7 +33,7 @@ def test_spellings_with_one_meaning_are_read() -> None:
 )
 def test_others_are_refused(text: str) -> None:
     with pytest.raises(ValueError):
-        moment_of(text)
+        parse_time(text)
 
 
 def test_a_duration_may_have_a_unit() -> None:

@@ -22,30 +22,32 @@ from fencewatch.workitems.conf.databases import NAME_KEY
 log = logging.getLogger(__name__)
 
 SILENT_SECONDS = 3
-AGAIN_SECONDS = 0.5
+RETRY_SECONDS = 0.5
 
 _lock = threading.Lock()
-_examined: set[str] = set()
-_away: set[str] = set()
+_probing: set[str] = set()
+_unreachable: set[str] = set()
 _in_use: dict[object, tuple[str, list[Any]]] = {}
 
 
-def is_away(name: str) -> bool:
+def is_unreachable(name: str) -> bool:
     """Whether the database did not answer when it was last tried."""
-    return name in _away
+    return name in _unreachable
 
 
-def is_doubted(name: str) -> bool:
+def is_suspect(name: str) -> bool:
     """Whether the database is away, or this process is just finding that out."""
-    return name in _examined
+    return name in _probing
 
 
-def examine(name: str, *, lost_connection: bool) -> None:
+def start_probe(name: str, *, lost_connection: bool) -> None:
     """Find out in the background whether the database is away, and go on trying until it is back."""
     with _lock:
-        if name not in _examined:
-            _examined.add(name)
-            threading.Thread(target=_watch, args=(name, lost_connection), name=f"tries {name}", daemon=True).start()
+        if name not in _probing:
+            _probing.add(name)
+            threading.Thread(
+                target=_probe_until_reachable, args=(name, lost_connection), name=f"probes {name}", daemon=True
+            ).start()
 
 
 @contextlib.contextmanager
@@ -59,31 +61,31 @@ def interruptible(name: str, used: list[Any]) -> Iterator[None]:
         del _in_use[key]
 
 
-def _watch(name: str, lost_connection: bool) -> None:
+def _probe_until_reachable(name: str, lost_connection: bool) -> None:
     try:
-        while (aliases := _aliases(name)) and (found := _try(aliases[0])) != "answers":
-            if name not in _away:
+        while (aliases := _aliases(name)) and (found := _probe(aliases[0])) != "ok":
+            if name not in _unreachable:
                 log.warning("the database %s is away", name)
-            _away.add(name)
+            _unreachable.add(name)
             if found == "silent":
                 _interrupt(name)
-            time.sleep(AGAIN_SECONDS)
-        if lost_connection or name in _away:
+            time.sleep(RETRY_SECONDS)
+        if lost_connection or name in _unreachable:
             for alias in aliases:
                 # Its connections are dead, and it waits longer and longer before it makes new ones.
                 connections[alias].close_pool()  # type: ignore[attr-defined]
-        if name in _away:
+        if name in _unreachable:
             log.warning("the database %s is back", name)
     finally:
-        _away.discard(name)
-        _examined.discard(name)
+        _unreachable.discard(name)
+        _probing.discard(name)
 
 
 def _aliases(name: str) -> list[str]:
     return sorted(alias for alias, one in list(connections.settings.items()) if one.get(NAME_KEY) == name)
 
 
-def _try(alias: str) -> Literal["answers", "refuses", "silent"]:
+def _probe(alias: str) -> Literal["ok", "refused", "silent"]:
     given = connections[alias].get_connection_params() | {"connect_timeout": SILENT_SECONDS}
     try:
         with contextlib.closing(psycopg.connect(**given)) as connection, selectors.DefaultSelector() as selector:
@@ -95,11 +97,11 @@ def _try(alias: str) -> Literal["answers", "refuses", "silent"]:
                     return "silent"
                 session.consume_input()
             result = session.get_result()
-            return "answers" if result and result.status == psycopg.pq.ExecStatus.TUPLES_OK else "refuses"
+            return "ok" if result and result.status == psycopg.pq.ExecStatus.TUPLES_OK else "refused"
     except psycopg.errors.ConnectionTimeout:
         return "silent"
     except psycopg.Error:
-        return "refuses"
+        return "refused"
 
 
 def _interrupt(name: str) -> None:

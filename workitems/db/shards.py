@@ -32,7 +32,7 @@ __all__ = [
     "watched",
 ]
 
-MOMENT_SECONDS = 0.5  # a `grace` for questions that take no time
+SHORT_GRACE_SECONDS = 0.5  # a `grace` for questions that take no time
 MAX_THREADS = 64  # for each database; with so many open questions it counts as slow
 IDLE_SECONDS = 30  # after which a thread ends, with its connections
 
@@ -51,7 +51,7 @@ def is_sharded() -> bool:
 
 def current_shard() -> str:
     """The database to which the ordinary aliases lead in this thread."""
-    return getattr(_thread, "inside", "") or _own()
+    return getattr(_thread, "shard", "") or _own()
 
 
 def shown_name() -> str:
@@ -62,7 +62,7 @@ def shown_name() -> str:
 def alias(role: str, name: str) -> str:
     """The alias of a role, such as `worker`, in this database."""
     if name == _own() != current_shard():
-        raise RuntimeError(f"no alias leads to {name} inside {current_shard()}: use inside({name!r})")
+        raise RuntimeError(f"no alias reaches {name} while on shard {current_shard()}: use on_shard({name!r})")
     return role if name == _own() else f"{role}@{name}"
 
 
@@ -77,11 +77,11 @@ def on_shard(name: str) -> Iterator[None]:
     if before == _own():
         _thread.own = former
     wanted = _thread.own if name == _own() else {role: connections[f"{role}@{name}"] for role in former}
-    _lead_to(name, wanted)
+    _rebind_aliases(name, wanted)
     try:
         yield
     finally:
-        _lead_to(before, former)
+        _rebind_aliases(before, former)
 
 
 @contextlib.contextmanager
@@ -91,8 +91,8 @@ def watched(name: str) -> Iterator[None]:
         yield
 
 
-def _lead_to(name: str, by_role: dict[str, Any]) -> None:
-    _thread.inside = name
+def _rebind_aliases(name: str, by_role: dict[str, Any]) -> None:
+    _thread.shard = name
     for role, connection in by_role.items():
         connections[role] = connection
 
@@ -116,7 +116,7 @@ class ShardResults[Found]:
 
 
 def query_each[Found](
-    asks: Callable[[], Found],
+    function: Callable[[], Found],
     *,
     seconds: float,
     among: Iterable[str] | None = None,
@@ -134,68 +134,70 @@ def query_each[Found](
         if own.settings_dict["OPTIONS"].get("pool") and not own.in_atomic_block:
             own.close()  # back into the pool: if all who wait kept one, none would be left to answer them
     wanted = tuple(names() if among is None else among)
-    asked = {
-        name: _askers.setdefault(name, _Askers(name)).ask(asks) for name in wanted if not availability.is_away(name)
+    futures = {
+        name: _pools.setdefault(name, _ThreadPool(name)).submit(function)
+        for name in wanted
+        if not availability.is_unreachable(name)
     }
-    until, waiting = time.monotonic() + seconds, set(asked.values())
+    until, waiting = time.monotonic() + seconds, set(futures.values())
     while waiting and time.monotonic() < until:
         done, waiting = wait(waiting, timeout=until - time.monotonic(), return_when=FIRST_COMPLETED)
         if grace is not None and any(not one.exception() and suffices(one.result()) for one in done):
             until = min(until, time.monotonic() + grace)
-    answers = ShardResults[Found]({}, {})
+    results = ShardResults[Found]({}, {})
     for name in wanted:
         try:
-            if name in asked:
-                answers.found[name] = asked[name].result(timeout=0)
+            if name in futures:
+                results.found[name] = futures[name].result(timeout=0)
             else:
-                answers.missing[name] = "away"
+                results.missing[name] = "away"
         except (TimeoutError, OperationalError, InterfaceError) as error:
             is_slow = isinstance(error, TimeoutError) or isinstance(error.__cause__, QueryCanceled | LockNotAvailable)
-            answers.missing[name] = "slow" if is_slow else "away"
-            availability.examine(name, lost_connection=not is_slow)
-    return answers
+            results.missing[name] = "slow" if is_slow else "away"
+            availability.start_probe(name, lost_connection=not is_slow)
+    return results
 
 
-class _Askers:
+class _ThreadPool:
     """The threads that ask one database. Unlike those of an executor, they do not keep the process from ending."""
 
     def __init__(self, name: str) -> None:
         self._name = name
-        self._questions = queue.SimpleQueue[tuple[Callable[[], Any], Future[Any]]]()
+        self._tasks = queue.SimpleQueue[tuple[Callable[[], Any], Future[Any]]]()
         self._idle, self._unstarted = threading.Semaphore(0), threading.Semaphore(MAX_THREADS)
 
-    def ask[Found](self, asks: Callable[[], Found]) -> Future[Found]:
-        answer, context = Future[Found](), contextvars.copy_context()
+    def submit[Found](self, function: Callable[[], Found]) -> Future[Found]:
+        future, context = Future[Found](), contextvars.copy_context()
         if not self._idle.acquire(blocking=False):
             if not self._unstarted.acquire(blocking=False):
-                answer.set_exception(TimeoutError())
-                return answer
-            threading.Thread(target=self._serve, name=f"asks {self._name}", daemon=True).start()
-        self._questions.put((lambda: context.run(asks), answer))
-        return answer
+                future.set_exception(TimeoutError())
+                return future
+            threading.Thread(target=self._serve, name=f"queries {self._name}", daemon=True).start()
+        self._tasks.put((lambda: context.run(function), future))
+        return future
 
     def _serve(self) -> None:
         while True:
             try:
-                self._answer(*self._questions.get(timeout=IDLE_SECONDS))
+                self._call(*self._tasks.get(timeout=IDLE_SECONDS))
             except queue.Empty:
                 if self._idle.acquire(blocking=False):  # otherwise a question is on its way
                     break
         self._unstarted.release()
         connections.close_all()
 
-    def _answer(self, asks: Callable[[], Any], answer: Future[Any]) -> None:
+    def _call(self, function: Callable[[], Any], future: Future[Any]) -> None:
         try:
             try:
                 with watched(self._name):
-                    found = asks()
+                    found = function()
             finally:
                 close_old_connections()
                 self._idle.release()
         except BaseException as error:  # noqa: BLE001
-            answer.set_exception(error)
+            future.set_exception(error)
         else:
-            answer.set_result(found)
+            future.set_result(found)
 
 
-_askers: dict[str, _Askers] = {}
+_pools: dict[str, _ThreadPool] = {}

@@ -5,7 +5,9 @@ from typing import Any
 
 from django.db import connections, models, transaction
 
+from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.audit_context import audit_context
+from fencewatch.workitems.db.statements import execute, fetch_value
 from fencewatch.workitems.identifiers import check_tenant_id, pads, tenant_digest
 
 ROLES = ("viewer", "operator", "approver", "auditor")
@@ -17,7 +19,7 @@ class Router:
     """A separate database role reads and writes users and sessions. Only the owner migrates."""
 
     def db_for_read(self, model: type[models.Model], **hints: Any) -> str:
-        return "accounts" if model._meta.app_label in _ACCOUNT_APPS else "default"
+        return "accounts" if model._meta.app_label in _ACCOUNT_APPS else DASHBOARD
 
     def db_for_write(self, model: type[models.Model], **hints: Any) -> str:
         return self.db_for_read(model)
@@ -37,8 +39,7 @@ def add_tenant(*, tenant_id: str, label: str = "", using: str = "owner") -> byte
     check_tenant_id(tenant_id)
     key = secrets.token_bytes(_KEY_BYTES)
     inner, outer = pads(key)
-    with connections[using].cursor() as cursor:
-        cursor.execute("SELECT fencewatch.add_tenant(%s, %s, %s, %s)", [tenant_id, label, inner, outer])
+    execute("SELECT fencewatch.add_tenant(%s, %s, %s, %s)", [tenant_id, label, inner, outer], using=using)
     return tenant_digest(key, tenant_id=tenant_id)
 
 
@@ -48,9 +49,7 @@ def label_tenant(*, tenant_id: str, label: str, using: str = "owner") -> bool:
     Raises: BadIdentifier; django.db.IntegrityError for a label that is the id or is longer than 60 characters.
     """
     check_tenant_id(tenant_id)
-    with connections[using].cursor() as cursor:
-        cursor.execute("UPDATE fencewatch.tenant SET label = %s WHERE tenant_id = %s", [label, tenant_id])
-        return bool(cursor.rowcount)
+    return execute("UPDATE fencewatch.tenant SET label = %s WHERE tenant_id = %s", [label, tenant_id], using=using) > 0
 
 
 def add_membership(*, user_id: int, tenant_id: str | None, role: str, reason: str = "", using: str = "owner") -> bool:
@@ -116,9 +115,8 @@ def withdraw_worker(*, role: str, tenant_id: str | None, reason: str = "", using
 
 def _administer(function: str, arguments: list[Any], *, reason: str, using: str) -> bool | None:
     marks = ", ".join(["%s"] * len(arguments))
-    with audit_context(reason=reason, using=using), connections[using].cursor() as cursor:
-        cursor.execute(f"SELECT fencewatch.{function}({marks})", arguments)
-        (changed,) = cursor.fetchone()
+    with audit_context(reason=reason, using=using):
+        changed = fetch_value(f"SELECT fencewatch.{function}({marks})", arguments, using=using)
     return None if changed is None else bool(changed)
 
 

@@ -83,7 +83,7 @@ class Sorter:
 
     def _usable(self) -> list[str]:
         now = time.monotonic()
-        return [name for name in self._names if self._rests_until[name] <= now and not availability.is_doubted(name)]
+        return [name for name in self._names if self._rests_until[name] <= now and not availability.is_suspect(name)]
 
     def _read(self) -> None:
         for name in self._usable():
@@ -152,15 +152,15 @@ class Sorter:
     def _in(self, name: str) -> Iterator[None]:
         """Work in a database. If that fails, it rests: the longer it has held the others up, the longer."""
         started = time.monotonic()
-        alarm = Timer(SLOW_SECONDS, availability.examine, [name], {"lost_connection": False})
+        alarm = Timer(SLOW_SECONDS, availability.start_probe, [name], {"lost_connection": False})
         alarm.start()
         try:
             with shards.watched(name), _not_again_while_away(name, connections[self._using]):
                 yield
         except Unavailable:
-            lost = 0.0 if availability.is_away(name) else time.monotonic() - started
+            lost = 0.0 if availability.is_unreachable(name) else time.monotonic() - started
             self._rests_until[name] = time.monotonic() + min(AGAIN_SECONDS + 4 * lost, LONGEST_REST_SECONDS)
-            availability.examine(name, lost_connection=True)
+            availability.start_probe(name, lost_connection=True)
         finally:
             alarm.cancel()
 
@@ -171,7 +171,7 @@ def _not_again_while_away(name: str, connection: Any) -> Iterator[None]:
     connect = connection.connect
 
     def unless_away() -> None:
-        if availability.is_away(name):
+        if availability.is_unreachable(name):
             raise OperationalError(f"the database {name} is away")
         connect()
 

@@ -7,9 +7,10 @@ from typing import Any
 from django.core.management.base import CommandError
 from django.db import connections, transaction
 
-from fencewatch.workitems.db.guards import locks
+from fencewatch.workitems.db.guards import execute_script, locks
+from fencewatch.workitems.db.statements import fetch_row, fetch_value
 from fencewatch.workitems.migrating.dependents import TRIGGERS
-from fencewatch.workitems.migrating.tables import OnlineOperation, execute, with_archive, with_work_table_locked
+from fencewatch.workitems.migrating.tables import OnlineOperation, with_archive, with_work_table_locked
 
 PAGES = 32  # of the table in each transaction: some hundred items, for which workers wait meanwhile
 PAUSE = 0.25  # after a step, as a part of its duration
@@ -20,6 +21,9 @@ _IS_BACKFILL = (
 )
 _ON_UPDATE = 16  # the bit in pg_trigger.tgtype
 _CONDITION = re.compile(r"(?: WHEN (\(.*\)))? EXECUTE FUNCTION ", re.DOTALL)
+_COLUMN = """
+SELECT format_type(atttypid, atttypmod), attnum FROM pg_attribute WHERE attrelid = %s::regclass AND attname = %s
+"""
 _SIZE = """
 SELECT max(pg_relation_size(c.oid)) / current_setting('block_size')::int
   FROM pg_class c
@@ -39,13 +43,7 @@ class Backfill(OnlineOperation):
         self.table, self.column, self.value = table, column, value
 
     def run(self, *, using: str) -> None:
-        with connections[using].cursor() as cursor:
-            cursor.execute(
-                "SELECT format_type(atttypid, atttypmod), attnum FROM pg_attribute"
-                " WHERE attrelid = %s::regclass AND attname = %s",
-                [f"fencewatch.{self.table}", self.column],
-            )
-            kind, position = cursor.fetchone()
+        kind, position = fetch_row(_COLUMN, [f"fencewatch.{self.table}", self.column], using=using)
         value = f"({self.value})::{kind}"
         with_work_table_locked(lambda cursor: self._prepare(cursor, value, position=position), using=using)
         for table in with_archive(self.table):
@@ -53,7 +51,7 @@ class Backfill(OnlineOperation):
 
     def _prepare(self, cursor: Any, value: str, *, position: int) -> None:
         function = f"fencewatch.backfill_{self.table}_{position}"
-        execute(
+        execute_script(
             cursor,
             f"CREATE OR REPLACE FUNCTION {function}() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER"  # noqa: S608
             " SET search_path = pg_catalog, fencewatch, pg_temp AS $fill$ #variable_conflict use_column\n"
@@ -62,7 +60,7 @@ class Backfill(OnlineOperation):
         for table in with_archive(self.table):
             _let_backfills_pass(cursor, table, self.column)
             # Triggers run in the order of their names: this one after the guard, and after those of earlier columns.
-            execute(
+            execute_script(
                 cursor,
                 f"CREATE OR REPLACE TRIGGER zz_fill_{position:04} BEFORE INSERT OR UPDATE ON {table} FOR EACH ROW"
                 f" WHEN (NOT {_IS_BACKFILL}) EXECUTE FUNCTION {function}();"
@@ -81,9 +79,7 @@ class Backfill(OnlineOperation):
                         " installed release goes on working. Run this command again when those are over."
                     )
                 time.sleep(0.2)
-            with connections[using].cursor() as cursor:
-                cursor.execute(_SIZE, {"table": table})
-                (size,) = cursor.fetchone()
+            size = fetch_value(_SIZE, {"table": table}, using=using)
             for first in range(0, size, PAGES):
                 started = time.monotonic()
                 rows = f"ctid >= '({first},0)' AND ctid < '({first + PAGES},0)' AND {unfilled}"
@@ -103,7 +99,7 @@ def drop_triggers(cursor: Any) -> None:
         " WHERE pronamespace = 'fencewatch'::regnamespace AND proname ~ '^backfill_.*_[0-9]+$'"
     )
     for (function,) in cursor.fetchall():
-        execute(cursor, f"DROP FUNCTION {function} CASCADE")
+        execute_script(cursor, f"DROP FUNCTION {function} CASCADE")
 
 
 def _let_backfills_pass(cursor: Any, table: str, column: str) -> None:
@@ -111,25 +107,25 @@ def _let_backfills_pass(cursor: Any, table: str, column: str) -> None:
     triggers = (
         f"SELECT dropped, made FROM ({TRIGGERS}) t WHERE tgrelid = '{table}'::regclass AND tgtype & {_ON_UPDATE} > 0"  # noqa: S608
     )
-    for dropped, made in execute(cursor, triggers).fetchall():
+    for dropped, made in execute_script(cursor, triggers).fetchall():
         if _SETTING not in made:
             exempting = _CONDITION.sub(
                 lambda was: f" WHEN ({was[1] or 'true'} AND NOT {_IS_BACKFILL}) EXECUTE FUNCTION ", made, count=1
             )
-            execute(cursor, f"{dropped}; {exempting}")
+            execute_script(cursor, f"{dropped}; {exempting}")
     cursor.execute("SELECT row_security_active(%s), has_column_privilege(%s, %s, 'UPDATE')", [table, table, column])
     hides_rows, may_update = cursor.fetchone()
     if hides_rows:
-        execute(cursor, f"DROP POLICY IF EXISTS backfill ON {table}")
-        execute(cursor, f"CREATE POLICY backfill ON {table} TO fencewatch_owner USING {_IS_BACKFILL}")
+        execute_script(cursor, f"DROP POLICY IF EXISTS backfill ON {table}")
+        execute_script(cursor, f"CREATE POLICY backfill ON {table} TO fencewatch_owner USING {_IS_BACKFILL}")
     if not may_update:
-        execute(cursor, f"GRANT UPDATE ({column}) ON {table} TO fencewatch_owner")
+        execute_script(cursor, f"GRANT UPDATE ({column}) ON {table} TO fencewatch_owner")
 
 
 def _as_backfill(statement: str, *, using: str) -> int:
     """Run a statement in a transaction of its own, and return its count of rows."""
     with transaction.atomic(using=using), connections[using].cursor() as cursor:
-        execute(cursor, f"SET LOCAL {_SETTING} = on")
-        rows = int(execute(cursor, statement).rowcount)
-        execute(cursor, f"SET LOCAL {_SETTING} = off")  # the caller may have a transaction around this one
+        execute_script(cursor, f"SET LOCAL {_SETTING} = on")
+        rows = int(execute_script(cursor, statement).rowcount)
+        execute_script(cursor, f"SET LOCAL {_SETTING} = off")  # the caller may have a transaction around this one
     return rows

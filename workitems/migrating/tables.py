@@ -8,7 +8,7 @@ from django.db import connections, transaction
 from django.db.migrations.operations.base import Operation
 from psycopg.errors import DependentObjectsStillExist, FeatureNotSupported
 
-from fencewatch.workitems.db.guards import locks
+from fencewatch.workitems.db.guards import execute_script, locks
 from fencewatch.workitems.migrating.dependents import without_dependents
 
 # Tells a column that an interrupted run has added from one that an adopted table had under the same name.
@@ -49,10 +49,10 @@ class AlterTable(OnlineOperation):
         def alter(cursor: Any) -> None:
             try:
                 with transaction.atomic(using=using):
-                    execute(cursor, self.sql)
+                    execute_script(cursor, self.sql)
             except (DependentObjectsStillExist, FeatureNotSupported):
                 with without_dependents(cursor):
-                    execute(cursor, self.sql)
+                    execute_script(cursor, self.sql)
 
         with_work_table_locked(alter, using=using)
 
@@ -74,8 +74,8 @@ class AddColumn(OnlineOperation):
             )
             found = cursor.fetchone()
             if found is None:
-                execute(cursor, f"ALTER TABLE {table} ADD COLUMN {self.column} {self.definition}")
-                execute(cursor, f"COMMENT ON COLUMN {table}.{self.column} IS '{_OUR_COLUMN}'")
+                execute_script(cursor, f"ALTER TABLE {table} ADD COLUMN {self.column} {self.definition}")
+                execute_script(cursor, f"COMMENT ON COLUMN {table}.{self.column} IS '{_OUR_COLUMN}'")
             elif found[0] != _OUR_COLUMN:
                 raise CommandError(
                     f"{table} has a column {self.column} of your own, and this version needs that name. Rename yours, and"
@@ -106,8 +106,8 @@ def create_index(name: str, statement: str, *, using: str) -> bool:
         if found is not None and found[0]:
             return False
         if found is not None:  # an invalid index from a run that was stopped
-            execute(cursor, f"DROP {way}fencewatch.{name}")
-        execute(cursor, statement.replace("INDEX ", way, 1))
+            execute_script(cursor, f"DROP {way}fencewatch.{name}")
+        execute_script(cursor, statement.replace("INDEX ", way, 1))
     return True
 
 
@@ -121,13 +121,8 @@ def with_work_table_locked(step: Callable[[Any], None], *, using: str) -> None:
 
     def attempt() -> None:
         with transaction.atomic(using=using), connections[using].cursor() as cursor:
-            execute(cursor, "SET LOCAL lock_timeout = '3s'; LOCK TABLE fencewatch.work_item")
-            execute(cursor, "SET LOCAL lock_timeout = '300ms'")
+            execute_script(cursor, "SET LOCAL lock_timeout = '3s'; LOCK TABLE fencewatch.work_item")
+            execute_script(cursor, "SET LOCAL lock_timeout = '300ms'")
             step(cursor)
 
     locks.retrying(attempt, using=using)
-
-
-def execute(cursor: Any, text: str) -> Any:
-    """Run one or more statements without parameters, so that % is no placeholder. Returns psycopg's cursor."""
-    return cursor.connection.execute(text.encode())

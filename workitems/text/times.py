@@ -27,7 +27,7 @@ _DURATION = re.compile(r"([0-9]{1,9}(?:\.[0-9]{1,9})?|\.[0-9]{1,9}) ?([a-z]*)")
 _SECONDS = {"seconds": 1, "minutes": 60, "hours": 3_600, "days": 86_400, "weeks": 604_800}
 
 
-def moment_of(typed: str) -> datetime:
+def parse_time(typed: str) -> datetime:
     """A time in ISO 8601 or in another spelling that has one meaning. It has a time zone only if the text names one.
 
     Raises: ValueError, also if day and month could be swapped.

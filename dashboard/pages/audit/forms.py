@@ -12,7 +12,7 @@ from fencewatch.dashboard.people.access import Tenant
 from fencewatch.workitems.audit.entries import COMMAND, OUTCOMES, EntryFilters
 from fencewatch.workitems.queries.scope import BadFilter
 from fencewatch.workitems.text.invisible import plain
-from fencewatch.workitems.text.times import EXAMPLE, in_utc, moment_of
+from fencewatch.workitems.text.times import EXAMPLE, in_utc, parse_time
 from fencewatch.workitems.verbs import VERBS
 
 FIELDS = ("from", "to", "actor", "verb", "outcome", "tenant", "item", "batch")
@@ -44,7 +44,7 @@ class MomentInput(forms.DateTimeInput):
     def format_value(self, value: Any) -> str | None:
         """The text for a browser; None for an invalid time."""
         try:
-            return in_utc(moment_of(str(value))).strftime("%Y-%m-%dT%H:%M:%S") if value else None
+            return in_utc(parse_time(str(value))).strftime("%Y-%m-%dT%H:%M:%S") if value else None
         except (ValueError, OverflowError):
             return None
 
@@ -58,7 +58,7 @@ class MomentField(forms.CharField):
         """Raises: ValidationError."""
         try:
             text = super().clean(value)
-            return in_utc(moment_of(text)) if text else None
+            return in_utc(parse_time(text)) if text else None
         except (ValueError, OverflowError, forms.ValidationError):
             raise forms.ValidationError(WRITE_A_TIME) from None
 

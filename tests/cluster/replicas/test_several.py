@@ -32,7 +32,7 @@ TENANTS = {"main": "tenant-north", "east": "tenant-orient", "west": "tenant-occi
 
 @pytest.fixture
 def claims(three: Three, ada: Any, monkeypatch: pytest.MonkeyPatch) -> dict[str, protocol.Claim]:
-    for module, limit in ((fan_out, "GRACE_SECONDS"), (fan_out, "SECONDS"), (shards, "MOMENT_SECONDS")):
+    for module, limit in ((fan_out, "GRACE_SECONDS"), (fan_out, "SECONDS"), (shards, "SHORT_GRACE_SECONDS")):
         monkeypatch.setattr(module, limit, 60)  # a busy machine is no slow database
     add_job_type(lease=600)
     three.add_tenant(TENANTS["east"], label="Orient", to="east")

@@ -17,7 +17,7 @@ from fencewatch.dashboard.people import sign_in, tokens
 from fencewatch.dashboard.people.access import operator_context
 from fencewatch.workitems.accounts import host_users, passwords
 from fencewatch.workitems.db.guards import drift
-from fencewatch.workitems.db.guards.host_user_grants import people_rights
+from fencewatch.workitems.db.guards.host_user_grants import grant_statements
 from fencewatch.workitems.errors import PeopleUnreadable
 from tests.factories.people import add_person
 from tests.fixtures.cluster import Database, signed_in_as
@@ -44,7 +44,7 @@ def add(superuser: Any, monkeypatch: pytest.MonkeyPatch) -> Iterator[Add]:
     """The table of the other project, and a function that adds accounts to it."""
     monkeypatch.setattr(PBKDF2PasswordHasher, "iterations", 1000)
     superuser.execute(ACCOUNTS)
-    superuser.execute(people_rights(TABLE, COLUMNS).encode())
+    superuser.execute(grant_statements(TABLE, COLUMNS).encode())
 
     def add_account(email: str = ADA, *, hasher: str = "default", encoded: str | None = None) -> None:
         superuser.execute(
@@ -100,7 +100,7 @@ def test_the_key_may_be_a_number_or_a_text_and_the_active_flag_missing(
     key: str, columns: list[str], add: Add, superuser: Any
 ) -> None:
     superuser.execute(f"ALTER TABLE accounts_user DROP key, ADD key {key}")
-    superuser.execute(people_rights(TABLE, columns).encode())
+    superuser.execute(grant_statements(TABLE, columns).encode())
     add()
     with override_settings(PEOPLE_COLUMNS=columns):
         assert is_open(signed_in())
@@ -185,7 +185,7 @@ def test_people_whose_names_were_erased_stay_signed_in(add: Add, superuser: Any)
 def test_sixteen_first_sign_ins_at_once_make_one_row(add: Add, at_once: AtOnce) -> None:
     add()
     person = host_users.find(ADA)
-    assert len(set(at_once(*[partial(host_users.remember, person)] * 16, using="accounts"))) == 1
+    assert len(set(at_once(*[partial(host_users.upsert, person)] * 16, using="accounts"))) == 1
 
 
 def test_an_earlier_account_of_fencewatch_neither_signs_in_nor_hands_its_roles_on(
@@ -276,9 +276,9 @@ def test_the_script_of_the_roles_gives_the_rights_which_are_no_drift(
     add: Add, capsys: pytest.CaptureFixture[str]
 ) -> None:
     call_command("roles")
-    assert people_rights(TABLE, COLUMNS) in capsys.readouterr().out
+    assert grant_statements(TABLE, COLUMNS) in capsys.readouterr().out
     assert drift.differences() == ()
 
 
 def test_names_of_tables_and_columns_are_quoted() -> None:
-    assert 'GRANT SELECT ("a""b", "c; --") ON "Main"."x;y" TO' in people_rights("Main.x;y", ['a"b', "c; --"])
+    assert 'GRANT SELECT ("a""b", "c; --") ON "Main"."x;y" TO' in grant_statements("Main.x;y", ['a"b', "c; --"])

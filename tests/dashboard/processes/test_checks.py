@@ -60,7 +60,7 @@ def signs_in(probe: str, monkeypatch: pytest.MonkeyPatch) -> Any:
 
 @pytest.mark.parametrize("alias", ALIASES)
 def test_the_roles_of_the_script_are_accepted(database: Database, alias: str) -> None:
-    assert safe_roles.role_fault(alias) is None
+    assert safe_roles.role_problem(alias) is None
     assert check_roles(databases=[alias]) == []
 
 
@@ -108,7 +108,7 @@ def test_djangos_check_command_reports_an_unsafe_role(
     superuser: Any, database: Database, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     sentence = "the role postgres in FENCEWATCH_WEB_DATABASE_URL is a superuser"
-    monkeypatch.setattr(checks, "role_fault", lambda alias: sentence)
+    monkeypatch.setattr(checks, "role_problem", lambda alias: sentence)
     assert check_roles(databases=["default"]) == [Error(sentence, id="fencewatch.E001")]
     with pytest.raises(SystemCheckError, match="the role postgres in"):
         call_command("check", databases=["default"])

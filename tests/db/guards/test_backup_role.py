@@ -55,7 +55,7 @@ def test_rows_that_a_policy_of_the_project_would_hide_are_named() -> None:
 
 def test_another_database_of_the_server_stays_closed() -> None:
     with changed(script("nightly")) as cursor:
-        assert (backup.lacking(cursor), readers(cursor)) == ([], [])
+        assert (backup.missing_grants(cursor), readers(cursor)) == ([], [])
 
 
 def test_more_than_reading_is_drift() -> None:

@@ -9,7 +9,7 @@ ROLE = "fencewatch_backup"
 POLICY = "backup_read"
 
 # Roles belong to the whole server. USAGE on our schema shows that this database is meant.
-_LACKING = f"""
+_MISSING_GRANTS = f"""
 SELECT concat_ws('; ',
            CASE WHEN NOT has_schema_privilege(b.oid, n.oid, 'USAGE')
                 THEN format('GRANT USAGE ON SCHEMA %I TO {ROLE}', n.nspname) END,
@@ -28,13 +28,13 @@ SELECT concat_ws('; ',
 """  # noqa: S608 - constants
 
 
-def lacking(cursor: Any) -> list[str]:
+def missing_grants(cursor: Any) -> list[str]:
     """For each of our tables that a backup cannot read whole, the statements of the owner that let it."""
-    cursor.execute(_LACKING)
+    cursor.execute(_MISSING_GRANTS)
     return [statements for (statements,) in cursor.fetchall() if statements]
 
 
-def is_given(name: str, detail: str) -> bool:
+def is_expected(name: str, detail: str) -> bool:
     """Return whether `fencewatch backup allow` makes this line of the catalog."""
     if name.startswith(f"rights of {ROLE} on "):
         return detail == ("USAGE" if " on schema " in name else "SELECT")

@@ -6,7 +6,7 @@ No model has raw identifiers or payloads, so no page can read them by mistake.
 from django.apps import apps
 
 
-def page_rights() -> str:
+def dashboard_grants() -> str:
     """The GRANT statements for the models of `workitems`."""
     return "\n".join(
         f"GRANT SELECT ({', '.join(str(field.column) for field in model._meta.concrete_fields)})"

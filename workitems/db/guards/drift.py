@@ -97,8 +97,8 @@ def compare(*, using: str = "owner") -> tuple[tuple[Difference, ...], list[str]]
         cursor.execute(sql("db/guards/adopted_objects.sql"))  # with the same search path
         for name in {name for (name,) in cursor.fetchall()} - wanted.keys():
             found.pop(name, None)
-        found = {name: detail for name, detail in found.items() if not backup.is_given(name, detail)}
-        weaker = _pass_over_superuser(cursor, found, wanted)
+        found = {name: detail for name, detail in found.items() if not backup.is_expected(name, detail)}
+        weaker = _excuse_superuser_objects(cursor, found, wanted)
     differing = tuple(
         Difference(object=name, live=found.get(name), wanted=wanted.get(name))
         for name in sorted(found.keys() | wanted.keys())
@@ -107,7 +107,7 @@ def compare(*, using: str = "owner") -> tuple[tuple[Difference, ...], list[str]]
     return differing, weaker
 
 
-def _pass_over_superuser(cursor: Any, found: dict[str, str], wanted: dict[str, str]) -> list[str]:
+def _excuse_superuser_objects(cursor: Any, found: dict[str, str], wanted: dict[str, str]) -> list[str]:
     """If no superuser has run the script of the roles here, take the objects that only they can make as found."""
     if any("()" in found.get(name, "") for name in _OF_SERVER):
         return []

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from psycopg import sql
 
 
-def people_rights(table: str, columns: Sequence[str]) -> str:
+def grant_statements(table: str, columns: Sequence[str]) -> str:
     """The statements that let the role of accounts read these columns of the table, and nothing else of it.
 
     The table's owner runs them, or a DBA. `table` has the form schema.table.

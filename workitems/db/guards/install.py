@@ -8,8 +8,9 @@ from django.db import connections, transaction
 from django.db.migrations.executor import MigrationExecutor
 from psycopg import ProgrammingError
 
-from fencewatch.workitems.db.guards import PACKAGE, backup, drift, locks, rights, sql, versions
-from fencewatch.workitems.db.guards.dashboard_grants import page_rights
+from fencewatch.workitems.db.guards import PACKAGE, backup, drift, execute_script, locks, rights, sql, versions
+from fencewatch.workitems.db.guards.dashboard_grants import dashboard_grants
+from fencewatch.workitems.db.statements import execute
 from fencewatch.workitems.verbs.rules import verb_functions_rights, verbs_function
 
 _CLEAR = "db/guards/clear.sql"
@@ -101,8 +102,7 @@ FILES = (
 
 def make_schema(*, using: str) -> None:
     """Make the schema for all tables of Fencewatch and Django. The owner's search_path names no other schema."""
-    with connections[using].cursor() as cursor:
-        cursor.execute("CREATE SCHEMA IF NOT EXISTS fencewatch")
+    execute("CREATE SCHEMA IF NOT EXISTS fencewatch", using=using)
 
 
 def fingerprint() -> str:
@@ -146,7 +146,7 @@ def install(*, using: str = "owner", again: bool = False) -> bool:
     def attempt(*, keeps_functions: bool) -> bool:
         with transaction.atomic(using=using), connections[using].cursor() as cursor:
             # Another version may install at this moment. Those who only read do not wait for this lock.
-            _run(cursor, "SET LOCAL lock_timeout = '3s'; LOCK TABLE fencewatch.installed IN EXCLUSIVE MODE")
+            execute_script(cursor, "SET LOCAL lock_timeout = '3s'; LOCK TABLE fencewatch.installed IN EXCLUSIVE MODE")
             if versions.is_newer(using=using):
                 return False
             if not again and _installed_version(cursor) == fingerprint():
@@ -154,7 +154,7 @@ def install(*, using: str = "owner", again: bool = False) -> bool:
                 return False
             raised = "" if again else _raised_fence_base(cursor)
             install_files(cursor, keeps_functions=keeps_functions)
-            _run(cursor, raised)
+            execute_script(cursor, raised)
         return True
 
     try:
@@ -213,13 +213,13 @@ def install_files(cursor: Any, *, keeps_functions: bool) -> None:
     """
     known = rights.known_verbs(cursor)
     cursor.execute("SELECT set_config('fencewatch.keeps_functions', %s, true)", ["on" if keeps_functions else ""])
-    _run(cursor, sql(_CLEAR))
+    execute_script(cursor, sql(_CLEAR))
     signatures = _SIGNATURE.findall(drift.MANIFEST.read_text(encoding="utf-8"))
     cursor.execute(_DROP_CHANGED, [[" ".join(signature) for signature in signatures]])
-    _run(cursor, cursor.fetchone()[0] or "")
+    execute_script(cursor, cursor.fetchone()[0] or "")
     install_while_written(cursor)
     install_on_work_table(cursor)
-    _run(cursor, _DROP_FORMER)
+    execute_script(cursor, _DROP_FORMER)
     rights.give_new(cursor, known=known)
 
 
@@ -229,28 +229,23 @@ def install_while_written(cursor: Any) -> None:
     cursor.execute("SET LOCAL check_function_bodies = off")  # functions of one file call those of another
     if _installed_version(cursor) is None:
         rights.give_first(cursor)
-    _run(cursor, verbs_function())
+    execute_script(cursor, verbs_function())
     for name in FILES[1:]:
-        _run(cursor, _ON_ITEMS.sub("", sql(name)))
-    _run(cursor, verb_functions_rights())
-    _run(cursor, page_rights())
+        execute_script(cursor, _ON_ITEMS.sub("", sql(name)))
+    execute_script(cursor, verb_functions_rights())
+    execute_script(cursor, dashboard_grants())
 
 
 def install_on_work_table(cursor: Any) -> None:
     """Install the triggers and policies of the work table and of what its triggers read, after everything else."""
-    _run(cursor, "\n".join(found[0] for name in FILES[1:] for found in _ON_ITEMS.finditer(sql(name))))
-    _run(cursor, ";\n".join(backup.lacking(cursor)))
+    execute_script(cursor, "\n".join(found[0] for name in FILES[1:] for found in _ON_ITEMS.finditer(sql(name))))
+    execute_script(cursor, ";\n".join(backup.missing_grants(cursor)))
     cursor.execute(
         "INSERT INTO fencewatch.installed (fingerprint) VALUES (%s)"
         " ON CONFLICT (only_row) DO UPDATE SET fingerprint = excluded.fingerprint, at = clock_timestamp()",
         [fingerprint()],
     )
     versions.write(cursor)
-
-
-def _run(cursor: Any, text: str) -> None:
-    # The cursor of psycopg runs several statements at once, and takes % as it is.
-    cursor.connection.execute(text.encode())
 
 
 # Set by adopt on its own connection, for the migrations that it runs.

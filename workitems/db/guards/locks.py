@@ -5,8 +5,10 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 
 from django.core.management.base import CommandError
-from django.db import Error, OperationalError, connections
+from django.db import Error, OperationalError
 from psycopg.errors import DeadlockDetected, LockNotAvailable
+
+from fencewatch.workitems.db.statements import execute, fetch_all, fetch_value
 
 PATIENCE_SECONDS = 60.0  # for the tables, while others use them
 LOCK_ERRORS = (LockNotAvailable, DeadlockDetected)
@@ -45,15 +47,12 @@ def retrying[T](step: Callable[[], T], *, using: str) -> T:
 
 def _let_others_finish(*, using: str, deadline: float) -> None:
     """Wait for the transactions that have our tables now. This asks for no lock, so nobody waits behind it."""
-    with connections[using].cursor() as cursor:
-        cursor.execute(_HOLDERS)
-        holders = set(cursor.fetchall())
-        while time.monotonic() < deadline:
-            time.sleep(0.5)  # those that waited behind the last attempt go first
-            cursor.execute(_HOLDERS)
-            holders &= set(cursor.fetchall())
-            if not holders:
-                return
+    holders = set(fetch_all(_HOLDERS, using=using))
+    while time.monotonic() < deadline:
+        time.sleep(0.5)  # let the sessions that queued behind the last attempt go first
+        holders &= set(fetch_all(_HOLDERS, using=using))
+        if not holders:
+            return
     named = f" (pid in pg_stat_activity: {', '.join(sorted(pid for _, pid in holders))})" if holders else ""
     raise CommandError(
         f"Long transactions, such as a dump, hold tables of Fencewatch{named}. The installed release goes on working."
@@ -64,10 +63,8 @@ def _let_others_finish(*, using: str, deadline: float) -> None:
 @contextmanager
 def timeout(duration: str, *, using: str) -> Iterator[None]:
     """Give the session this lock_timeout for a while. "0" waits without a limit."""
-    with connections[using].cursor() as cursor:
-        cursor.execute("SHOW lock_timeout")
-        (before,) = cursor.fetchone()
-        cursor.execute("SELECT set_config('lock_timeout', %s, false)", [duration])
+    before = fetch_value("SHOW lock_timeout", using=using)
+    execute("SELECT set_config('lock_timeout', %s, false)", [duration], using=using)
     try:
         yield
     finally:
@@ -80,13 +77,9 @@ def advisory_lock(name: str, *, using: str, while_waiting: Callable[[], None]) -
 
     This polls: a statement that waits for the lock would deadlock with the holder's CREATE INDEX CONCURRENTLY.
     """
-    with connections[using].cursor() as cursor:
-        while True:
-            cursor.execute("SELECT pg_try_advisory_lock(hashtextextended(%s, 0))", [name])
-            if cursor.fetchone()[0]:
-                break
-            while_waiting()
-            time.sleep(0.5)
+    while not fetch_value("SELECT pg_try_advisory_lock(hashtextextended(%s, 0))", [name], using=using):
+        while_waiting()
+        time.sleep(0.5)
     try:
         yield
     finally:
@@ -95,5 +88,5 @@ def advisory_lock(name: str, *, using: str, while_waiting: Callable[[], None]) -
 
 def _finally(statement: str, value: str, *, using: str) -> None:
     # A lost session has nothing left to undo, and the error that ended it says more than this one.
-    with suppress(Error), connections[using].cursor() as cursor:
-        cursor.execute(statement, [value])
+    with suppress(Error):
+        execute(statement, [value], using=using)

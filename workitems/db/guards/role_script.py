@@ -7,12 +7,13 @@ import re
 import secrets
 from collections.abc import Mapping
 
+from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.guards import sql
 
 # Which alias holds the password of which role in roles.sql.
 ALIASES = {
     "migrator": "owner",
-    "web": "default",
+    "web": DASHBOARD,
     "accounts": "accounts",
     "worker": "worker",
     "reconciler": "reconciler",

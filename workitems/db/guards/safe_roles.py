@@ -14,18 +14,19 @@ from django.db import OperationalError, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.signals import connection_created
 
+from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.guards import versions
 
 # The variable of each database alias. The owner's alias is missing, because migrations need more rights.
 VARIABLES = {
-    "default": "FENCEWATCH_WEB_DATABASE_URL",
+    DASHBOARD: "FENCEWATCH_WEB_DATABASE_URL",
     "accounts": "FENCEWATCH_ACCOUNTS_DATABASE_URL",
     "worker": "FENCEWATCH_WORKER_DATABASE_URL",
     "reconciler": "FENCEWATCH_RECONCILER_DATABASE_URL",
     "keeper": "FENCEWATCH_KEEPER_DATABASE_URL",
     "intake": "FENCEWATCH_INTAKE_DATABASE_URL",
 }
-READERS = ("default", "accounts")  # roles that must not write the work table
+READERS = (DASHBOARD, "accounts")  # roles that must not write the work table
 
 # A member of a role counts as that role, because SET ROLE is always possible. The most serious answer comes first.
 ROLE = """
@@ -58,7 +59,7 @@ log = logging.getLogger(__name__)
 _passed: set[tuple[str, ...]] = set()  # roles and databases that passed the check
 
 
-def role_fault(alias: str) -> str | None:
+def role_problem(alias: str) -> str | None:
     """Why the role of an alias must not be used, or None if it is fine.
 
     It connects without the connection pool. A pool starts threads, and the server forks later: a lock that such a
@@ -67,10 +68,10 @@ def role_fault(alias: str) -> str | None:
     connection = connections[alias].copy()
     connection.settings_dict["OPTIONS"].pop("pool", None)
     with closing(connection), connection.cursor() as cursor:
-        return _role_fault(alias, cursor)
+        return _role_problem(alias, cursor)
 
 
-def _role_fault(alias: str, cursor: Any) -> str | None:
+def _role_problem(alias: str, cursor: Any) -> str | None:
     cursor.execute(ROLE, [alias in READERS, alias == "worker"])
     role, why = cursor.fetchone()
     if why is None:
@@ -89,15 +90,15 @@ def refuse_bad_role(connection: BaseDatabaseWrapper, **ignored: Any) -> None:
     alias = connection.alias
     if alias not in VARIABLES:
         return
-    asked = (alias, *(str(connection.settings_dict[part]) for part in ("HOST", "PORT", "NAME", "USER")))
-    if asked in _passed:
+    target = (alias, *(str(connection.settings_dict[part]) for part in ("HOST", "PORT", "NAME", "USER")))
+    if target in _passed:
         return
     with connection.cursor() as cursor:
-        why = _role_fault(alias, cursor)
+        why = _role_problem(alias, cursor)
     if why is not None:
         connection.close()
         raise ImproperlyConfigured(why)
-    _passed.add(asked)
+    _passed.add(target)
 
 
 def listen() -> None:
@@ -112,7 +113,7 @@ def require_safe_roles(*aliases: str) -> None:
     """
     for alias in aliases:
         try:
-            why = role_fault(alias) or (versions.why_not_run(alias) if alias == aliases[0] else None)
+            why = role_problem(alias) or (versions.why_not_run(alias) if alias == aliases[0] else None)
         except ImproperlyConfigured as error:
             _stop(str(error))
         except OperationalError:

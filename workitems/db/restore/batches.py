@@ -1,8 +1,7 @@
 """The step of `fencewatch restored` for batches."""
 
-from django.db import connections
-
 from fencewatch.workitems.db.restore.epochs import Epoch
+from fencewatch.workitems.db.statements import execute
 
 
 def pause(*, using: str, epoch: Epoch) -> list[str]:
@@ -13,12 +12,10 @@ def pause(*, using: str, epoch: Epoch) -> list[str]:
     """
     if epoch.kind != "lossy":
         return []
-    with connections[using].cursor() as cursor:
-        cursor.execute(
-            "UPDATE fencewatch.batch SET stage = 'paused', due_at = clock_timestamp(),"
-            " holds_until = clock_timestamp() + interval '1 hour' WHERE stage = 'running'"
-        )
-        paused = cursor.rowcount
-    return [f"Batches that ran at the time of the backup are paused ({paused:,}). Resume or cancel them."] * bool(
-        paused
+    paused = execute(
+        "UPDATE fencewatch.batch SET stage = 'paused', due_at = clock_timestamp(),"
+        " holds_until = clock_timestamp() + interval '1 hour' WHERE stage = 'running'",
+        using=using,
     )
+    line = f"Batches that ran at the time of the backup are paused ({paused:,}). Resume or cancel them."
+    return [line] if paused else []

@@ -6,12 +6,12 @@ from dataclasses import dataclass, fields
 from datetime import datetime
 from typing import Literal
 
-from django.db import connections
 from django.utils.module_loading import import_string
 
 from fencewatch.workitems.db.audit_context import audit_context
 from fencewatch.workitems.db.restore import marks
 from fencewatch.workitems.db.restore.mark_file import MarkFile
+from fencewatch.workitems.db.statements import execute, fetch_row, fetch_value
 
 type Kind = Literal["first", "lossy", "proved", "claimed"]
 
@@ -19,7 +19,6 @@ RESEND_HOURS = 24.0
 # Other packages mend their part in the transaction that starts an epoch, and so before any claim. Each function takes
 # `using` and `epoch`, and returns lines for the administrator. An error undoes everything.
 STEPS: tuple[str, ...] = (
-    # the import paths of functions
     "fencewatch.workitems.audit.new_epoch.step",
     "fencewatch.workitems.cluster.moving.restore.learn",
     "fencewatch.workitems.db.restore.batches.pause",
@@ -50,30 +49,24 @@ class Epoch:
 def current(*, using: str = "owner") -> Epoch:
     """The present epoch."""
     names = [one.name for one in fields(Epoch)]
-    with connections[using].cursor() as cursor:
-        cursor.execute(f"SELECT {', '.join(names)} FROM fencewatch.epoch ORDER BY number DESC LIMIT 1")  # noqa: S608
-        return Epoch(**dict(zip(names, cursor.fetchone(), strict=True)))
+    row = fetch_row(f"SELECT {', '.join(names)} FROM fencewatch.epoch ORDER BY number DESC LIMIT 1", using=using)  # noqa: S608
+    return Epoch(**dict(zip(names, row, strict=True)))
 
 
 def began_on_this_server(*, using: str = "owner") -> bool:
     """True if somebody has started an epoch since the server started."""
-    with connections[using].cursor() as cursor:
-        cursor.execute(
-            "SELECT EXISTS (SELECT FROM fencewatch.epoch WHERE number > 1 AND started_at > pg_postmaster_start_time())"
-        )
-        return bool(cursor.fetchone()[0])
+    query = "SELECT EXISTS (SELECT FROM fencewatch.epoch WHERE number > 1 AND started_at > pg_postmaster_start_time())"
+    return bool(fetch_value(query, using=using))
 
 
 def why_unproved(*, using: str = "owner") -> str:
     """Why the file of marks does not prove that the database has lost no work; empty if it does."""
-    with connections[using].cursor() as cursor:
-        cursor.execute("SELECT installation FROM fencewatch.this_run()")
-        file = MarkFile(cursor.fetchone()[0] or "", creates=False)
-        if not file.marks or not file.is_original:
-            return _UNPROVED["copied" if file.marks else "no_mark"]
-        newest = max(file.marks, key=lambda mark: mark.at)
-        cursor.execute("SELECT fencewatch.why_unproved(%s::jsonb, %s)", [json.dumps(newest._asdict()), file.host])
-        return _UNPROVED.get(cursor.fetchone()[0], "")
+    file = MarkFile(fetch_value("SELECT installation FROM fencewatch.this_run()", using=using) or "", creates=False)
+    if not file.marks or not file.is_original:
+        return _UNPROVED["copied" if file.marks else "no_mark"]
+    newest = json.dumps(max(file.marks, key=lambda mark: mark.at)._asdict())
+    why = fetch_value("SELECT fencewatch.why_unproved(%s::jsonb, %s)", [newest, file.host], using=using)
+    return _UNPROVED.get(why, "")
 
 
 def start(
@@ -91,12 +84,13 @@ def start(
     `without`: other databases of the installation that are not asked.
     Raises: IntegrityError if that epoch has begun already.
     """
-    with audit_context(reason=reason, using=using), connections[using].cursor() as cursor:
-        cursor.execute(
+    with audit_context(reason=reason, using=using):
+        execute(
             "SELECT fencewatch.start_epoch(%s, %s, make_interval(secs => %s), %s)",
             [after or current(using=using).number, kind, resend_hours * 3600, lost_since],
+            using=using,
         )
-        cursor.execute("SELECT set_config('fencewatch.without', %s, true)", [" ".join(without)])
+        execute("SELECT set_config('fencewatch.without', %s, true)", [" ".join(without)], using=using)
         epoch = current(using=using)
         lines = [line for step in STEPS for line in import_string(step)(using=using, epoch=epoch)]
     marks.check_in(using=using, force=True)  # so that the next restore is noticed, even before a worker has run
@@ -105,12 +99,11 @@ def start(
 
 def suspend(*, reason: str = "", using: str = "owner") -> None:
     """Let nothing act until a new epoch starts."""
-    with audit_context(reason=reason, using=using), connections[using].cursor() as cursor:
-        cursor.execute("SELECT fencewatch.suspend('by_hand')")
+    with audit_context(reason=reason, using=using):
+        execute("SELECT fencewatch.suspend('by_hand')", using=using)
 
 
 def end_resend_period(*, reason: str = "", using: str = "owner") -> bool:
     """Take new operations as new from now on. Returns False if no resend period runs."""
-    with audit_context(reason=reason, using=using), connections[using].cursor() as cursor:
-        cursor.execute("SELECT fencewatch.end_resend_period()")
-        return bool(cursor.fetchone()[0])
+    with audit_context(reason=reason, using=using):
+        return bool(fetch_value("SELECT fencewatch.end_resend_period()", using=using))

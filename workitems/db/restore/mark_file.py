@@ -61,11 +61,11 @@ class MarkFile:
 
     def __init__(self, installation: str, *, creates: bool) -> None:
         self.marks: list[Mark] = []
-        self.host, self.is_original, self.fault = _PROCESS, False, ""
+        self.host, self.is_original, self.error = _PROCESS, False, ""
         self._descriptor, self._offset = -1, -1
         self._path = path()
         if self._path is None:
-            self.fault = "FENCEWATCH_MARK_FILE names no file, and there is no fencewatch.env to keep one beside."
+            self.error = "FENCEWATCH_MARK_FILE names no file, and there is no fencewatch.env to keep one beside."
             return
         try:
             self._open(self._path, creates=creates)
@@ -87,7 +87,7 @@ class MarkFile:
 
     def write(self, mark: Mark, *, syncs: bool = False) -> None:
         """Replace the line. `syncs`: wait until the disk has it."""
-        if self.fault or self._descriptor < 0:
+        if self.error or self._descriptor < 0:
             return
         words = (*mark._replace(item=mark.item or "-"), int(time.time()))  # noqa: TID251 (the clock of files)
         line = " ".join(map(str, words)).ljust(LINE_BYTES - 1).encode() + b"\n"
@@ -131,4 +131,4 @@ class MarkFile:
             return file.tell() - LINE_BYTES
 
     def _fail(self, error: OSError) -> None:
-        self.fault = f"{self._path} cannot be written: {error.strerror}."
+        self.error = f"{self._path} cannot be written: {error.strerror}."

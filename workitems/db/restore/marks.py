@@ -82,8 +82,8 @@ def _keep(known: _Known, mark: Mark, file: MarkFile) -> None:
         mark = mark._replace(item=last.item, fence=last.fence)
     is_news = known.mark is None or known.mark.signature != mark.signature
     file.write(mark, syncs=is_news)
-    if file.fault and mark_file.path() and file.fault != (known.file and known.file.fault):
-        log.warning("a restore may go unnoticed. %s", file.fault)
+    if file.error and mark_file.path() and file.error != (known.file and known.file.error):
+        log.warning("a restore may go unnoticed. %s", file.error)
     known.mark, known.file, known.clock_offset = mark, file, mark.at - time.monotonic_ns() // 1000
 
 
@@ -111,6 +111,6 @@ def forget() -> None:
     _by_connection.clear()
 
 
-def file_fault() -> str:
+def file_error() -> str:
     """Why this process cannot keep a file of marks; empty if it can. A missing file is created."""
-    return MarkFile("", creates=True).fault
+    return MarkFile("", creates=True).error

@@ -7,7 +7,7 @@ from django.conf import settings
 from django.core.management.base import CommandError
 from django.db import connections
 
-from fencewatch.workitems.accounts.host_users import number_of
+from fencewatch.workitems.accounts.host_users import user_id_of
 from fencewatch.workitems.db.tenancy import ROLES, add_membership, remove_membership
 from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.management.cross_shard import MainShardCommand
@@ -32,7 +32,7 @@ class Command(MainShardCommand):
         if options["verb"] == "list":
             self._list()
             return
-        user_id = number_of(options["username"], also_deleted=options["verb"] == "remove")
+        user_id = user_id_of(options["username"], also_deleted=options["verb"] == "remove")
         if user_id is None:
             where = settings.PEOPLE_TABLE and f"{settings.PEOPLE_COLUMNS[1]} in {settings.PEOPLE_TABLE} has the names"
             make = "make one with `fencewatch createsuperuser --database accounts`"

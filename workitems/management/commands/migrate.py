@@ -51,5 +51,5 @@ class Command(PlainCommand, migrate.Command):
             with connections[using].cursor() as cursor:
                 if options["as_template"]:  # parallel tests run in copies of this database, which are no restores
                     cursor.execute("UPDATE fencewatch.epoch SET installation = NULL, identity = NULL")
-                if options["verbosity"] and placeholder.is_there(cursor):
+                if options["verbosity"] and placeholder.exists(cursor):
                     self.stdout.write(placeholder.UNDONE)

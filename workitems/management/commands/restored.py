@@ -16,7 +16,7 @@ from fencewatch.workitems.db.restore import epochs, marks
 from fencewatch.workitems.db.restore.epochs import Epoch, Kind
 from fencewatch.workitems.maintenance.per_shard import served
 from fencewatch.workitems.management.terminal import PlainCommand
-from fencewatch.workitems.text.times import duration_in, moment_of
+from fencewatch.workitems.text.times import duration_in, parse_time
 
 MAX_HOURS = 24 * 90
 MAX_REASON = 2000
@@ -158,7 +158,7 @@ def _hours(text: str) -> float:
 
 def _moment(text: str) -> datetime:
     try:
-        moment = moment_of(text)
+        moment = parse_time(text)
     except ValueError:
         moment = None
     if moment is None or moment.tzinfo is None or not datetime(2000, 1, 1, tzinfo=UTC) < moment < datetime.now(UTC):

@@ -6,7 +6,7 @@ import psycopg
 from django.conf import settings
 from django.core.management.base import CommandError, CommandParser
 
-from fencewatch.workitems.db.guards.host_user_grants import people_rights
+from fencewatch.workitems.db.guards.host_user_grants import grant_statements
 from fencewatch.workitems.db.guards.role_script import ALIASES, script
 from fencewatch.workitems.management.terminal import PlainCommand
 
@@ -35,7 +35,7 @@ class Command(PlainCommand):
         except ValueError as error:
             raise CommandError(str(error)) from None
         if settings.PEOPLE_TABLE:
-            text += people_rights(settings.PEOPLE_TABLE, settings.PEOPLE_COLUMNS)
+            text += grant_statements(settings.PEOPLE_TABLE, settings.PEOPLE_COLUMNS)
         if not execute:
             self.write_script(text)
             return

@@ -16,7 +16,7 @@ from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
 from fencewatch.workitems.cluster.sharding import metadata_sync
 from fencewatch.workitems.db.guards import install, placeholder
-from fencewatch.workitems.db.guards.host_user_grants import people_rights
+from fencewatch.workitems.db.guards.host_user_grants import grant_statements
 from fencewatch.workitems.db.restore import marks
 from fencewatch.workitems.db.tenancy import add_tenant, install_context_key
 from fencewatch.workitems.errors import FencewatchError
@@ -151,7 +151,7 @@ class Command(SettingUp):
         format_1.forget_search_paths(variables)
         self._connect(variables)
         with connections["owner"].cursor() as cursor:
-            if placeholder.is_there(cursor):
+            if placeholder.exists(cursor):
                 raise CommandError(placeholder.UNDONE)
         self.stdout.write("Making the tables ...")
         call_command("migrate", verbosity=0)
@@ -226,7 +226,7 @@ class Command(SettingUp):
     def _give_people(self, project: Project | None, name: str) -> None:
         """Let people sign in with the accounts of the project, and give the first of them all roles."""
         assert project is not None
-        rights = people_rights(settings.PEOPLE_TABLE, settings.PEOPLE_COLUMNS)
+        rights = grant_statements(settings.PEOPLE_TABLE, settings.PEOPLE_COLUMNS)
         with psycopg.connect(make_conninfo(**project.connection), connect_timeout=5) as connection:
             connection.execute(rights.encode())
         for role in ALL_ROLES:
@@ -256,7 +256,7 @@ def _refuse_plain_table(at: dict[str, str]) -> None:
     with database_setup.administrator(at) as connection, suppress(psycopg.errors.InsufficientPrivilege):
         if install.awaits_adoption(connection.cursor()):
             raise CommandError(install.UNADOPTED)
-        if placeholder.is_there(connection.cursor()):
+        if placeholder.exists(connection.cursor()):
             raise CommandError(placeholder.UNDONE)
 
 

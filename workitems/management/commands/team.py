@@ -6,7 +6,7 @@ from typing import Any
 from django.core.management.base import CommandError
 from django.db import connections
 
-from fencewatch.workitems.accounts.host_users import number_of
+from fencewatch.workitems.accounts.host_users import user_id_of
 from fencewatch.workitems.db.tenancy import add_to_team, remove_from_team
 from fencewatch.workitems.management.cross_shard import MainShardCommand
 
@@ -35,7 +35,7 @@ class Command(MainShardCommand):
             self.stderr.write(f"Teams without people: {', '.join(empty)}. Nobody can decide about their payloads.")
 
     def _change(self, options: dict[str, Any]) -> None:
-        user_id = number_of(options["username"], also_deleted=options["verb"] == "remove")
+        user_id = user_id_of(options["username"], also_deleted=options["verb"] == "remove")
         if user_id is None:
             raise CommandError("there is no such user. `fencewatch member list` shows all people with a role.")
         name, team, reason = options["username"], options["team"], options["reason"]

@@ -76,7 +76,7 @@ def after_hand_over[Found](call: Callable[[], Found]) -> Found:
 
 def _ask[Found](call: Callable[[], Found], *, among: Iterable[str], seconds: float) -> dict[str, Found]:
     return shards.query_each(
-        call, seconds=seconds, among=[name for name in among if not availability.is_doubted(name)]
+        call, seconds=seconds, among=[name for name in among if not availability.is_suspect(name)]
     ).found
 
 

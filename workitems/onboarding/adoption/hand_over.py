@@ -15,7 +15,7 @@ NAME_WORKERS = "Name each role that the table's workers and producers sign in as
 # Without USAGE on the schema, to_regclass would fail.
 IS_MOVED = (
     "(EXISTS (SELECT FROM pg_tables WHERE schemaname = 'fencewatch' AND tablename = 'work_item')"
-    f" AND NOT {placeholder.IS_THERE})"
+    f" AND NOT {placeholder.EXISTS})"
 )
 
 

@@ -106,7 +106,7 @@ def our_constraints() -> dict[str, str]:
 def stage(cursor: Any) -> str:
     """How far the adoption is: `untouched`, `begun` or `adopted`; `own` if Fencewatch has made the work table."""
     cursor.execute("SELECT to_regclass('fencewatch.work_item') IS NOT NULL")
-    if not cursor.fetchone()[0] or placeholder.is_there(cursor):
+    if not cursor.fetchone()[0] or placeholder.exists(cursor):
         return "untouched"
     if install.awaits_adoption(cursor):
         return "begun"

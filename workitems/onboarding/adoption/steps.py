@@ -8,8 +8,8 @@ from typing import Any
 
 from django.db import connections, transaction
 
-from fencewatch.workitems.db.guards import install, sql
-from fencewatch.workitems.migrating.tables import create_index, execute
+from fencewatch.workitems.db.guards import execute_script, install, sql
+from fencewatch.workitems.migrating.tables import create_index
 from fencewatch.workitems.onboarding.adoption import template
 from fencewatch.workitems.onboarding.adoption.inspection import (
     COLUMNS,
@@ -55,15 +55,15 @@ def move(*, using: str, say: Say) -> None:
 
     def step(cursor: Any) -> None:
         names = columns(cursor)
-        for_view = [statement for (statement,) in execute(cursor, _FOR_VIEW)]
+        for_view = [statement for (statement,) in execute_script(cursor, _FOR_VIEW)]
         cursor.execute("ALTER TABLE public.work_item SET SCHEMA fencewatch")
-        execute(
+        execute_script(
             cursor,
             "CREATE VIEW public.work_item WITH (security_invoker = true)"
             f" AS SELECT {', '.join(map(quoted, names))} FROM fencewatch.work_item",
         )
         for statement in for_view:
-            execute(cursor, statement)
+            execute_script(cursor, statement)
         # Roles that join the workers later find the view first. The table's own rights still bind them.
         cursor.execute("GRANT SELECT, INSERT, UPDATE ON public.work_item TO fencewatch_worker")
         hide(cursor, names)

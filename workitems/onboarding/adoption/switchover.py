@@ -5,9 +5,8 @@ from collections.abc import Sequence
 from typing import Any
 
 from fencewatch.workitems.db.audit_context import audit_context
-from fencewatch.workitems.db.guards import install
+from fencewatch.workitems.db.guards import execute_script, install
 from fencewatch.workitems.migrating import backfill
-from fencewatch.workitems.migrating.tables import execute
 from fencewatch.workitems.onboarding.adoption.inspection import columns, quoted
 from fencewatch.workitems.onboarding.adoption.locks import Say, patiently
 from fencewatch.workitems.onboarding.adoption.rows import UNFILLED
@@ -77,7 +76,7 @@ def catch_up(*, workers: Sequence[str], using: str = "owner", say: Say) -> None:
         if new := [name for name in own if name not in shown and name.removeprefix("own_") not in shown]:
             listed, _, table = query.rpartition("FROM")
             listed += "".join(f", {quoted(name)} " for name in new)
-            execute(
+            execute_script(
                 cursor, f"CREATE OR REPLACE VIEW public.work_item WITH (security_invoker = true) AS {listed}FROM{table}"
             )
             hide(cursor, new)

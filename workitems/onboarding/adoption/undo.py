@@ -16,9 +16,9 @@ import psycopg
 from django.db import IntegrityError, connections, transaction
 
 from fencewatch.workitems.db.audit_context import audit_context
-from fencewatch.workitems.db.guards import formats, install, placeholder, versions
+from fencewatch.workitems.db.guards import execute_script, formats, install, placeholder, versions
 from fencewatch.workitems.db.guards import locks as waiting
-from fencewatch.workitems.migrating.tables import create_index, execute
+from fencewatch.workitems.migrating.tables import create_index
 from fencewatch.workitems.onboarding.adoption import (
     hand_over,
     locks,
@@ -46,7 +46,7 @@ _ONLY_BACK = (
 _PLACE = "SELECT current_database()::text, pg_postmaster_start_time()"
 _STAGE = f"""
 SELECT c.relkind = 'v', pg_get_userbyid(c.relowner) = '{OUR_OWNER}', clock_timestamp(),
-       to_regclass('fencewatch.work_item') IS NULL OR {placeholder.IS_THERE},
+       to_regclass('fencewatch.work_item') IS NULL OR {placeholder.EXISTS},
        EXISTS (SELECT FROM pg_namespace n, aclexplode(n.nspacl) a
                 WHERE n.oid = c.relnamespace AND a.grantee = '{OUR_OWNER}'::regrole)
   FROM pg_class c
@@ -125,7 +125,7 @@ def _look(cursor: Any, *, using: str) -> Found | None:
     if (stage := cursor.fetchone()) is None:
         raise CannotAdopt(NOT_ADOPTED)
     is_moved, is_ours, at, is_away, has_roles = stage
-    if not is_ours and not has_roles and placeholder.is_there(cursor):
+    if not is_ours and not has_roles and placeholder.exists(cursor):
         return None
     if is_moved == is_away or not (is_ours or (is_away and has_roles)):
         raise CannotAdopt(NOT_ADOPTED)
@@ -173,11 +173,11 @@ def _give_back(found: Found, *, using: str, say: Say) -> None:
     elif found.is_ours:
         with _reading(using) as cursor:
             records.save(cursor, found.original)
-            execute(cursor, ";\n".join(undo_grants.for_now(cursor, found.original)))
+            execute_script(cursor, ";\n".join(undo_grants.for_now(cursor, found.original)))
     with _reading(using) as cursor:
         if names := undo_table.to_validate(cursor, found.original):  # as in steps.py, they become valid under a lock
             validations = ", ".join(f"VALIDATE CONSTRAINT {quoted(name)}" for name in names)
-            execute(cursor, f"ALTER TABLE public.work_item {validations}")
+            execute_script(cursor, f"ALTER TABLE public.work_item {validations}")
             patiently(lambda cursor: None, using=using, say=say, table="public.work_item")
     if found.keeps_log:
         undo_placeholder.put_in_place(using=using)
@@ -217,7 +217,7 @@ def _move_out(found: Found, *, using: str, say: Say) -> None:
                 )
         records.save(cursor, found.original)
         undo_table.give_back(cursor, found.original)
-        execute(cursor, ";\n".join(undo_grants.for_now(cursor, found.original)))
+        execute_script(cursor, ";\n".join(undo_grants.for_now(cursor, found.original)))
         cursor.execute("SELECT to_regclass('fencewatch.adoption') IS NOT NULL")
         if cursor.fetchone()[0]:
             cursor.execute("DELETE FROM fencewatch.adoption")

@@ -5,7 +5,7 @@ from typing import Any
 
 from psycopg.sql import Literal
 
-from fencewatch.workitems.migrating.tables import execute
+from fencewatch.workitems.db.guards import execute_script
 from fencewatch.workitems.onboarding.adoption.original import Original, ours
 
 # Rows that the guard and the policies keep from a plain claim: the condition, what it means, and the next step. A row
@@ -137,7 +137,7 @@ def suspects(cursor: Any, *, since: datetime) -> str:
 def under_the_guard(cursor: Any, *, since: datetime) -> list[str]:
     """The reasons that a table has once the guard binds it. `since` is a moment that has passed."""
     cases = " ".join(f"WHEN {condition} THEN {number}" for number, (condition, _, _) in enumerate(_KEPT_BACK))
-    found = execute(
+    found = execute_script(
         cursor,
         "SELECT why, job_type, count(*), max(available_at) AT TIME ZONE 'UTC'"
         f"  FROM (SELECT CASE {cases} END AS why, job_type, available_at FROM fencewatch.work_item"
@@ -149,4 +149,4 @@ def under_the_guard(cursor: Any, *, since: datetime) -> list[str]:
         f" {_KEPT_BACK[why][2].format(due=due)}."
         for why, job_type, count, due in found
     ]
-    return reasons + [reason for (reason,) in execute(cursor, _OTHERS)]
+    return reasons + [reason for (reason,) in execute_script(cursor, _OTHERS)]

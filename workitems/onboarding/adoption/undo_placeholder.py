@@ -8,8 +8,8 @@ from typing import Any
 from django.db import connections, transaction
 from django.db.migrations.executor import MigrationExecutor
 
-from fencewatch.workitems.db.guards import install, locks, placeholder, sql
-from fencewatch.workitems.migrating.tables import AddIndex, AlterTable, OnlineOperation, execute
+from fencewatch.workitems.db.guards import execute_script, install, locks, placeholder, sql
+from fencewatch.workitems.migrating.tables import AddIndex, AlterTable, OnlineOperation
 
 # What belongs to single items, or counts them. Items lose their numbers, so nothing would find or remove it any more.
 OF_ITEMS = (
@@ -37,7 +37,7 @@ def put_in_place(*, using: str) -> None:
             cursor.execute("SELECT to_regclass('fencewatch.work_item') IS NULL")
             if not cursor.fetchone()[0]:
                 return
-            execute(cursor, sql("migrations/0001/work_item.sql"))
+            execute_script(cursor, sql("migrations/0001/work_item.sql"))
             cursor.execute(f"ALTER TABLE work_item ADD CONSTRAINT {placeholder.MARK} CHECK (false)")
             cursor.execute("SELECT relid::text FROM pg_partition_tree('work_event')")
             for (part,) in cursor.fetchall():  # the rules bring these triggers back
@@ -59,7 +59,7 @@ def take_away(*, using: str) -> bool:
 
     def drop() -> None:
         with transaction.atomic(using=using), connections[using].cursor() as cursor:
-            execute(cursor, sql("db/guards/clear.sql"))
+            execute_script(cursor, sql("db/guards/clear.sql"))
             cursor.execute("DROP TABLE fencewatch.work_item")
             cursor.execute("UPDATE fencewatch.installed SET fingerprint = ''")
             # Without policies, even the owner would see no row. Installing the rules forces row security again.
@@ -67,7 +67,7 @@ def take_away(*, using: str) -> bool:
                 "SELECT string_agg(format('ALTER TABLE %s NO FORCE ROW LEVEL SECURITY', oid::regclass), '; ')"
                 "  FROM pg_class WHERE relnamespace = 'fencewatch'::regnamespace AND relforcerowsecurity"
             )
-            execute(cursor, cursor.fetchone()[0])
+            execute_script(cursor, cursor.fetchone()[0])
 
     with connections[using].cursor() as cursor:
         if not had_rules(cursor):
@@ -75,7 +75,7 @@ def take_away(*, using: str) -> bool:
         cursor.execute("SELECT to_regclass('fencewatch.work_item') IS NULL")
         if cursor.fetchone()[0]:  # an undo was stopped, and the old items' history may still be there
             put_in_place(using=using)
-        if placeholder.is_there(cursor):
+        if placeholder.exists(cursor):
             locks.retrying(drop, using=using)
     return True
 

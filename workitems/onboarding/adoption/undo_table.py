@@ -5,8 +5,7 @@ from typing import Any
 
 from django.db import connections, transaction
 
-from fencewatch.workitems.db.guards import backup, locks
-from fencewatch.workitems.migrating.tables import execute
+from fencewatch.workitems.db.guards import backup, execute_script, locks
 from fencewatch.workitems.onboarding.adoption.inspection import columns, literal, quoted
 from fencewatch.workitems.onboarding.adoption.locks import Say
 from fencewatch.workitems.onboarding.adoption.original import (
@@ -112,7 +111,7 @@ def give_back(cursor: Any, original: Original) -> None:
         "DROP VIEW public.work_item",
         # PostgreSQL 16 keeps the rights on a dropped column, and nobody could revoke them later.
         *(f"REVOKE ALL ON {TABLE} FROM {quoted(role)}" for role in sorted(our_roles - {OUR_OWNER, backup.ROLE})),
-        *(statement for _, statement in execute(cursor, _DROP_RULES).fetchall()),
+        *(statement for _, statement in execute_script(cursor, _DROP_RULES).fetchall()),
         f"ALTER TABLE {TABLE} DISABLE ROW LEVEL SECURITY, NO FORCE ROW LEVEL SECURITY",
         *(f"DROP INDEX fencewatch.{name}" for name in _added(live["indexes"], original["indexes"], "index")),
         *_constraints(live, original),
@@ -120,7 +119,7 @@ def give_back(cursor: Any, original: Original) -> None:
         *_settings(live, original),
         f"ALTER TABLE {TABLE} SET SCHEMA public",
     ]
-    execute(cursor, ";\n".join(statements))
+    execute_script(cursor, ";\n".join(statements))
 
 
 def _added(live: list[str], original: list[str], kind: str) -> list[str]:

@@ -130,5 +130,5 @@ def open_tables(*, using: str = "owner") -> None:
 
     with connections[using].cursor() as cursor:
         cursor.execute(f"GRANT USAGE ON SCHEMA fencewatch TO {backup.ROLE}")
-        for statements in backup.lacking(cursor):
+        for statements in backup.missing_grants(cursor):
             locks.retrying(lambda: run(statements), using=using)  # noqa: B023 - it is called at once

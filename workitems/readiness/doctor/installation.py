@@ -17,7 +17,7 @@ from psycopg.conninfo import make_conninfo
 from fencewatch.workitems.alerting.notifications.descriptions import EVERYWHERE
 from fencewatch.workitems.conf import environment, options
 from fencewatch.workitems.db.guards import drift, install, placeholder, preconditions, sql, versions
-from fencewatch.workitems.db.guards.safe_roles import VARIABLES, role_fault
+from fencewatch.workitems.db.guards.safe_roles import VARIABLES, role_problem
 from fencewatch.workitems.identifiers import pads
 from fencewatch.workitems.models import JobType
 from fencewatch.workitems.onboarding.project import database_setup, description, environment_file, host
@@ -112,7 +112,7 @@ def _roles() -> Findings:
         if not connections.settings.get(alias, {}).get("USER"):
             continue
         try:
-            why = role_fault(alias)
+            why = role_problem(alias)
         except DatabaseError as error:
             yield _refusal(alias, error)
         else:
@@ -153,7 +153,7 @@ def _clocks() -> Findings:
 
 
 def _other_programs() -> Findings:
-    if ask(f"SELECT {placeholder.IS_THERE}")[0]:  # everybody has these rights again
+    if ask(f"SELECT {placeholder.EXISTS}")[0]:  # everybody has these rights again
         return
     # The script for the DBA names these roles too, if it runs again.
     (neighbours,) = re.findall(r"neighbours := (ARRAY\(.*?\));", sql("db/guards/roles.sql"), re.DOTALL)
@@ -172,7 +172,7 @@ def _other_programs() -> Findings:
 def _tables() -> Findings:
     executor = MigrationExecutor(connections["owner"])
     waiting = executor.migration_plan(executor.loader.graph.leaf_nodes())
-    if ask(f"SELECT {placeholder.IS_THERE}")[0]:
+    if ask(f"SELECT {placeholder.EXISTS}")[0]:
         yield Finding("note", placeholder.UNDONE)
     elif waiting and not executor.loader.applied_migrations:
         yield Finding("WRONG", "this database has no tables of Fencewatch yet.", "fencewatch setup")

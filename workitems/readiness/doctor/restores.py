@@ -32,7 +32,7 @@ def _file_fault() -> str:
     """This creates no file: one of the doctor's user might be closed to the workers."""
     file = mark_file.path()
     if file is None or os.path.exists(file):
-        return mark_file.MarkFile("", creates=False).fault
+        return mark_file.MarkFile("", creates=False).error
     return "" if os.access(file.parent, os.W_OK) else f"{file} cannot be created."
 
 

@@ -4,7 +4,7 @@ from typing import Any
 
 from django.core.management.base import CommandError
 
-from fencewatch.demo.looking import look
+from fencewatch.demo.looking import run_shadow
 from fencewatch.demo.servers import ServerFailed
 from fencewatch.workitems.management.terminal import PlainCommand
 
@@ -25,7 +25,7 @@ class Command(PlainCommand):
             raise CommandError("name the broker of the application, such as redis://cache:6379/0")
         folder = Path.home() / ".cache" / "fencewatch-shadow"
         try:
-            look(broker_url, folder=folder, port=port, say=self._say)
+            run_shadow(broker_url, folder=folder, port=port, say=self._say)
         except ServerFailed as error:
             raise CommandError(str(error)) from None
 

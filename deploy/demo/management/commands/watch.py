@@ -5,7 +5,7 @@ from typing import Any
 from django.core.management.base import CommandError
 
 from fencewatch.demo.servers import ServerFailed
-from fencewatch.demo.watching import people_of, watch
+from fencewatch.demo.watching import parse_users, watch
 from fencewatch.workitems.management.terminal import PlainCommand
 from fencewatch.workitems.onboarding.watch.source import CannotWatch, address_of
 from fencewatch.workitems.onboarding.watch.table import names_of
@@ -48,7 +48,7 @@ class Command(PlainCommand):
                 names_of(
                     options["table"], columns=options["column"], states=options["state"], time_zone=options["time_zone"]
                 ),
-                people=people_of(options["person"]),
+                people=parse_users(options["person"]),
                 longest_claim_seconds=options["longest_claim"],
                 home=Path.home() / ".cache" / "fencewatch-watch",
                 port=options["port"],
