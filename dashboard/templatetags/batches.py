@@ -10,7 +10,7 @@ from django.utils.safestring import SafeString
 from fencewatch.dashboard.templatetags.states import state_word
 from fencewatch.workitems.models import Batch
 from fencewatch.workitems.operations.messages import refusal_message
-from fencewatch.workitems.queries.batches import ABLE, Part, Progress, kind_of
+from fencewatch.workitems.queries.batches import ELIGIBLE, Part, Progress, kind_of
 from fencewatch.workitems.verbs import VERBS
 
 register = template.Library()
@@ -132,7 +132,7 @@ def became(part: Part | Any, batch: Batch) -> str:
 def will_be(forecast: str, batch: Batch, length: str = "") -> str:
     """What a batch will do to items with this forecast. `short`: for a list of items."""
     verb = VERBS[batch.verb]
-    if length == "short" and forecast in ABLE:
+    if length == "short" and forecast in ELIGIBLE:
         return "will be done" if forecast == "acts" else "will be asked about first"
     if forecast == "acts" and batch.verb == "redrive":
         return "It is known that this did not happen, so it runs again."

@@ -7,7 +7,7 @@ import pytest
 from django.db import DatabaseError, DataError
 
 from fencewatch.dashboard.people.access import operator_context
-from fencewatch.workitems.operations.actions import press, press_on_item
+from fencewatch.workitems.operations.actions import submit_action, submit_item_action
 from fencewatch.workitems.states import State
 from fencewatch.workitems.verbs import ITEM_VERBS
 from tests.factories.actions import WHY, audit_entries, seen
@@ -28,7 +28,7 @@ def test_no_function_is_called_that_is_not_a_verb(ada: Any, tenants: tuple[str, 
     assert verbs < functions
     for name in (*sorted(functions - verbs), "search", "timeline", "Revoke", 'revoke"', "", None):
         with pytest.raises(DatabaseError, match="there is no such verb"), operator_context(ada.pk, writes=True):
-            press(name, reason=WHY, token=uuid4(), using="default")  # type: ignore[arg-type]
+            submit_action(name, reason=WHY, token=uuid4(), using="default")  # type: ignore[arg-type]
     assert superuser.execute("SELECT count(*) FROM audit_entry WHERE actor = %s", [ada.pk]).fetchone() == (0,)
 
 
@@ -36,13 +36,13 @@ def test_a_verb_about_an_item_needs_one(tenants: tuple[str, str], superuser: Any
     eve = add_person("eve", None, role="operator")
     for verb in ITEM_VERBS:
         with operator_context(eve.pk, writes=True):
-            answer = press(verb, subject="operation_id", reason=WHY, token=uuid4(), using="default")
+            answer = submit_action(verb, subject="operation_id", reason=WHY, token=uuid4(), using="default")
         assert (answer.outcome, answer.because) == ("refused", "no_such_item"), verb
 
 
 def test_input_with_a_nul_is_refused_before_it_reaches_the_server(ada: Any, tenants: tuple[str, str]) -> None:
     with pytest.raises(DataError, match="cannot contain NUL"), operator_context(ada.pk, writes=True):
-        press("replace", given={"operation": "order-4711\0"}, reason=WHY, token=uuid4(), using="default")
+        submit_action("replace", given={"operation": "order-4711\0"}, reason=WHY, token=uuid4(), using="default")
 
 
 def test_a_form_cannot_name_a_stored_payload(pia: Any, tenants: tuple[str, str], superuser: Any) -> None:
@@ -51,7 +51,7 @@ def test_a_form_cannot_name_a_stored_payload(pia: Any, tenants: tuple[str, str],
     item = make_item(State.QUARANTINED, tenants[0])
     kept = {"operation": "new", "ref": row(tenants[0])["payload_ref"], "hash": HASH.hex()}
     with operator_context(pia.pk, writes=True):
-        answer = press_on_item("replace", item.op_digest, seen(tenants[0]), given=kept, using="default")
+        answer = submit_item_action("replace", item.op_digest, seen(tenants[0]), given=kept, using="default")
     assert (answer.outcome, answer.because) == ("refused", "payload_unfit")
     assert [entry[2:4] for entry in audit_entries(superuser, "replace")] == [("refused", "payload_unfit")]
     assert superuser.execute("SELECT count(*) FROM work_item").fetchone() == (1,)
@@ -64,7 +64,7 @@ def test_an_item_gives_no_right_over_its_whole_job_type(tenants: tuple[str, str]
     item = make_item(State.QUEUED, tenants[0])
     for verb, given in (("hold", {"hours": 4}), ("release_hold", {})):
         with operator_context(otto.pk, writes=True):
-            answer = press(
+            answer = submit_action(
                 verb, item=item.op_digest, subject=JOB_TYPE, given=given, reason=WHY, token=uuid4(), using="default"
             )
         assert (answer.outcome, answer.because) == ("refused", "not_permitted"), verb
@@ -83,7 +83,7 @@ def test_an_item_gives_no_right_over_another_teams_refusals(tenants: tuple[str, 
         "SELECT encode(tenant_digest, 'hex') FROM tenant WHERE tenant_id = %s", [tenants[0]]
     ).fetchone()
     with operator_context(pia.pk, writes=True):
-        answer = press(
+        answer = submit_action(
             "see_to",
             item=item.op_digest,
             subject="other.job",

@@ -1,4 +1,4 @@
-"""The work table and what belongs to it, as pages read it: nothing here writes."""
+"""Read-only Django models over the tables that the dashboard reads. SQL defines the tables. Start with work.py."""
 
 from fencewatch.workitems.models.decisions import (
     ActionToken,

@@ -1,4 +1,4 @@
-"""What people and machines decided or found out about items, as pages read it."""
+"""Read-only models for reconciles, payload checks, approvals, batches and refused input."""
 
 from django.db import models
 
@@ -7,7 +7,7 @@ from fencewatch.workitems.models.work import ReadOnlyModel
 
 
 class ReconcileRun(ReadOnlyModel):
-    """One question to the authoritative system about an item, or one verdict of a person."""
+    """One reconcile (a lookup of an item's effect in the target system), or a user's manual verdict."""
 
     run_id = models.BigIntegerField(primary_key=True)
     item_id = models.BigIntegerField()
@@ -29,8 +29,7 @@ class ReconcileRun(ReadOnlyModel):
 
     objects = TenantQuerySet["ReconcileRun"].as_manager()
 
-    class Meta:
-        managed = False
+    class Meta(ReadOnlyModel.Meta):
         db_table = '"fencewatch"."reconcile_run"'
 
     def __str__(self) -> str:
@@ -38,7 +37,7 @@ class ReconcileRun(ReadOnlyModel):
 
 
 class ActionToken(ReadOnlyModel):
-    """The first answer to a form, for the person who sent it."""
+    """An action's idempotency token with its stored first result, visible to the user who sent it."""
 
     token = models.UUIDField(primary_key=True)
     user_id = models.BigIntegerField()
@@ -55,8 +54,7 @@ class ActionToken(ReadOnlyModel):
 
     objects = ReadOnlyQuerySet["ActionToken"].as_manager()
 
-    class Meta:
-        managed = False
+    class Meta(ReadOnlyModel.Meta):
         db_table = '"fencewatch"."action_token"'
 
     def __str__(self) -> str:
@@ -64,7 +62,7 @@ class ActionToken(ReadOnlyModel):
 
 
 class PayloadCheck(ReadOnlyModel):
-    """One check of an item's payload."""
+    """One validation of an item's payload against its hash and schema."""
 
     check_id = models.BigIntegerField(primary_key=True)
     item_id = models.BigIntegerField()
@@ -85,8 +83,7 @@ class PayloadCheck(ReadOnlyModel):
 
     objects = TenantQuerySet["PayloadCheck"].as_manager()
 
-    class Meta:
-        managed = False
+    class Meta(ReadOnlyModel.Meta):
         db_table = '"fencewatch"."payload_check"'
 
     def __str__(self) -> str:
@@ -94,7 +91,7 @@ class PayloadCheck(ReadOnlyModel):
 
 
 class Replacement(ReadOnlyModel):
-    """Which operation replaced which."""
+    """The link between a replaced operation and its replacement."""
 
     replaced_digest = models.BinaryField(primary_key=True)
     new_digest = models.BinaryField()
@@ -104,8 +101,7 @@ class Replacement(ReadOnlyModel):
 
     objects = TenantQuerySet["Replacement"].as_manager()
 
-    class Meta:
-        managed = False
+    class Meta(ReadOnlyModel.Meta):
         db_table = '"fencewatch"."replacement"'
 
     def __str__(self) -> str:
@@ -113,7 +109,7 @@ class Replacement(ReadOnlyModel):
 
 
 class SecondPersonRequest(ReadOnlyModel):
-    """A verb that takes two persons, as the first one requested it."""
+    """A request for a second user to approve an action on an item."""
 
     request_id = models.UUIDField(primary_key=True)
     item_id = models.BigIntegerField()
@@ -137,8 +133,7 @@ class SecondPersonRequest(ReadOnlyModel):
 
     objects = TenantQuerySet["SecondPersonRequest"].as_manager()
 
-    class Meta:
-        managed = False
+    class Meta(ReadOnlyModel.Meta):
         db_table = '"fencewatch"."second_person_request"'
 
     def __str__(self) -> str:
@@ -146,7 +141,7 @@ class SecondPersonRequest(ReadOnlyModel):
 
 
 class TeamMember(ReadOnlyModel):
-    """A team of which this person is a member."""
+    """The current user's membership of a producer team."""
 
     pk = models.CompositePrimaryKey("user_id", "team")
     user_id = models.BigIntegerField()
@@ -154,8 +149,7 @@ class TeamMember(ReadOnlyModel):
 
     objects = ReadOnlyQuerySet["TeamMember"].as_manager()
 
-    class Meta:
-        managed = False
+    class Meta(ReadOnlyModel.Meta):
         db_table = '"fencewatch"."team_member"'
 
     def __str__(self) -> str:
@@ -163,7 +157,7 @@ class TeamMember(ReadOnlyModel):
 
 
 class EnqueueConflict(ReadOnlyModel):
-    """An enqueue of a known operation with another payload."""
+    """A refused enqueue whose operation id already exists with another payload."""
 
     pk = models.CompositePrimaryKey("op_digest", "offered_hash")
     op_digest = models.BinaryField()
@@ -178,8 +172,7 @@ class EnqueueConflict(ReadOnlyModel):
 
     objects = TenantQuerySet["EnqueueConflict"].as_manager()
 
-    class Meta:
-        managed = False
+    class Meta(ReadOnlyModel.Meta):
         db_table = '"fencewatch"."enqueue_conflict"'
 
     def __str__(self) -> str:
@@ -187,7 +180,7 @@ class EnqueueConflict(ReadOnlyModel):
 
 
 class Twin(ReadOnlyModel):
-    """An item with the same payload as an earlier one, but another operation id."""
+    """A suspected duplicate: an item with an earlier item's payload but a different operation id."""
 
     op_digest = models.BinaryField(primary_key=True)
     first_digest = models.BinaryField()
@@ -197,8 +190,7 @@ class Twin(ReadOnlyModel):
 
     objects = TenantQuerySet["Twin"].as_manager()
 
-    class Meta:
-        managed = False
+    class Meta(ReadOnlyModel.Meta):
         db_table = '"fencewatch"."twin"'
 
     def __str__(self) -> str:
@@ -206,7 +198,7 @@ class Twin(ReadOnlyModel):
 
 
 class IntakeRejected(ReadOnlyModel):
-    """A message that could not become an item."""
+    """An incoming message that the intake could not turn into an item."""
 
     rejected_id = models.BigIntegerField(primary_key=True)
     tenant_digest = models.BinaryField(null=True)
@@ -222,8 +214,7 @@ class IntakeRejected(ReadOnlyModel):
 
     objects = TenantQuerySet["IntakeRejected"].as_manager()
 
-    class Meta:
-        managed = False
+    class Meta(ReadOnlyModel.Meta):
         db_table = '"fencewatch"."intake_rejected"'
 
     def __str__(self) -> str:
@@ -231,7 +222,7 @@ class IntakeRejected(ReadOnlyModel):
 
 
 class NoticeChannel(ReadOnlyModel):
-    """A channel of notices, and since when its messages fail. Its addresses are only in a file."""
+    """The delivery status of a notification channel. Its URLs and recipients are stored only in a file."""
 
     channel = models.TextField(primary_key=True)
     tried_at = models.DateTimeField(null=True)
@@ -240,8 +231,7 @@ class NoticeChannel(ReadOnlyModel):
 
     objects = NoticeChannelQuerySet["NoticeChannel"].as_manager()
 
-    class Meta:
-        managed = False
+    class Meta(ReadOnlyModel.Meta):
         db_table = '"fencewatch"."notice_channel"'
 
     def __str__(self) -> str:
@@ -249,7 +239,7 @@ class NoticeChannel(ReadOnlyModel):
 
 
 class Batch(ReadOnlyModel):
-    """One verb for many items."""
+    """A batch, which applies one action to many items."""
 
     batch_id = models.UUIDField(primary_key=True)
     verb = models.TextField()
@@ -275,8 +265,7 @@ class Batch(ReadOnlyModel):
 
     objects = ReadOnlyQuerySet["Batch"].as_manager()
 
-    class Meta:
-        managed = False
+    class Meta(ReadOnlyModel.Meta):
         db_table = '"fencewatch"."batch"'
 
     def __str__(self) -> str:
@@ -284,7 +273,7 @@ class Batch(ReadOnlyModel):
 
 
 class BatchItem(ReadOnlyModel):
-    """One item of a batch: as it was frozen, what was expected, and what became of it."""
+    """One item of a batch, with its state and fence when it was added, its forecast and its result."""
 
     pk = models.CompositePrimaryKey("batch_id", "place")
     batch_id = models.UUIDField()
@@ -303,8 +292,7 @@ class BatchItem(ReadOnlyModel):
 
     objects = TenantQuerySet["BatchItem"].as_manager()
 
-    class Meta:
-        managed = False
+    class Meta(ReadOnlyModel.Meta):
         db_table = '"fencewatch"."batch_item"'
 
     def __str__(self) -> str:

@@ -1,4 +1,4 @@
-"""Whether job types are safe to run, as pages read it. Nothing of this belongs to a tenant."""
+"""Read-only models for the readiness of job types: checks, attestations and drills. None is tenant-specific."""
 
 from django.db import models
 
@@ -7,7 +7,7 @@ from fencewatch.workitems.models.work import ReadOnlyModel
 
 
 class ControlCheck(ReadOnlyModel):
-    """The last result of one check of a job type. `passed` is None if it could not be checked."""
+    """The last result of one readiness check of a job type. `passed` is None if the check could not run."""
 
     pk = models.CompositePrimaryKey("job_type", "code")
     job_type = models.TextField()
@@ -19,8 +19,7 @@ class ControlCheck(ReadOnlyModel):
 
     objects = ReadOnlyQuerySet["ControlCheck"].as_manager()
 
-    class Meta:
-        managed = False
+    class Meta(ReadOnlyModel.Meta):
         db_table = '"fencewatch"."control_check"'
 
     def __str__(self) -> str:
@@ -28,7 +27,7 @@ class ControlCheck(ReadOnlyModel):
 
 
 class Statement(ReadOnlyModel):
-    """What a person stated about a job type, and until when it counts."""
+    """A user's attestation about a job type, such as its owner or runbook, with an expiry date."""
 
     statement_id = models.BigIntegerField(primary_key=True)
     job_type = models.TextField()
@@ -40,8 +39,7 @@ class Statement(ReadOnlyModel):
 
     objects = ReadOnlyQuerySet["Statement"].as_manager()
 
-    class Meta:
-        managed = False
+    class Meta(ReadOnlyModel.Meta):
         db_table = '"fencewatch"."statement"'
 
     def __str__(self) -> str:
@@ -49,7 +47,7 @@ class Statement(ReadOnlyModel):
 
 
 class Drill(ReadOnlyModel):
-    """How one fault of a drill ended."""
+    """The result of one injected fault in a drill."""
 
     pk = models.CompositePrimaryKey("drill_id", "fault")
     drill_id = models.UUIDField()
@@ -63,8 +61,7 @@ class Drill(ReadOnlyModel):
 
     objects = ReadOnlyQuerySet["Drill"].as_manager()
 
-    class Meta:
-        managed = False
+    class Meta(ReadOnlyModel.Meta):
         db_table = '"fencewatch"."drill"'
 
     def __str__(self) -> str:

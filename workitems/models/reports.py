@@ -1,4 +1,4 @@
-"""Reports of providers, as pages read them: a person sees the own files, and none of their keys."""
+"""Read-only models for uploaded provider reports. Users see only their own uploads, and no keys from them."""
 
 from django.db import models
 
@@ -7,7 +7,7 @@ from fencewatch.workitems.models.work import ReadOnlyModel
 
 
 class Report(ReadOnlyModel):
-    """One file of a provider, and the time that it covers."""
+    """An uploaded provider report, and the period that it covers."""
 
     report_id = models.UUIDField(primary_key=True)
     job_type = models.TextField()
@@ -22,12 +22,11 @@ class Report(ReadOnlyModel):
     covers_from = models.DateTimeField(null=True)
     covers_until = models.DateTimeField(null=True)
     lines_matched = models.IntegerField(null=True)
-    basis = models.JSONField(null=True)  # null: not compared yet, or by the rules of an earlier release
+    basis = models.JSONField(null=True)  # null if not compared yet, or compared by an earlier release's rules
 
     objects = ReadOnlyQuerySet["Report"].as_manager()
 
-    class Meta:
-        managed = False
+    class Meta(ReadOnlyModel.Meta):
         db_table = '"fencewatch"."report"'
 
     def __str__(self) -> str:
@@ -35,7 +34,7 @@ class Report(ReadOnlyModel):
 
 
 class ReportPart(ReadOnlyModel):
-    """A sealed part of a file."""
+    """One encrypted chunk of an uploaded report."""
 
     pk = models.CompositePrimaryKey("report_id", "number")
     report_id = models.UUIDField()
@@ -44,8 +43,7 @@ class ReportPart(ReadOnlyModel):
 
     objects = ReadOnlyQuerySet["ReportPart"].as_manager()
 
-    class Meta:
-        managed = False
+    class Meta(ReadOnlyModel.Meta):
         db_table = '"fencewatch"."report_part"'
 
     def __str__(self) -> str:
@@ -53,7 +51,7 @@ class ReportPart(ReadOnlyModel):
 
 
 class ReportItem(ReadOnlyModel):
-    """What a file says about one unknown item."""
+    """The finding of a provider report for one unknown item."""
 
     pk = models.CompositePrimaryKey("report_id", "op_digest")
     report_id = models.UUIDField()
@@ -65,8 +63,7 @@ class ReportItem(ReadOnlyModel):
 
     objects = TenantQuerySet["ReportItem"].as_manager()
 
-    class Meta:
-        managed = False
+    class Meta(ReadOnlyModel.Meta):
         db_table = '"fencewatch"."report_item"'
 
     def __str__(self) -> str:
@@ -74,7 +71,7 @@ class ReportItem(ReadOnlyModel):
 
 
 class ReportColumns(ReadOnlyModel):
-    """What the columns of files with these headings mean."""
+    """The saved column mapping for a job type's reports that have these headings."""
 
     pk = models.CompositePrimaryKey("job_type", "headings")
     job_type = models.TextField()
@@ -85,8 +82,7 @@ class ReportColumns(ReadOnlyModel):
 
     objects = ReadOnlyQuerySet["ReportColumns"].as_manager()
 
-    class Meta:
-        managed = False
+    class Meta(ReadOnlyModel.Meta):
         db_table = '"fencewatch"."report_columns"'
 
     def __str__(self) -> str:

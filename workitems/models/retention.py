@@ -1,4 +1,4 @@
-"""Retention, as pages read it: rules, counts, legal holds and erasures. None of them has an identifier."""
+"""Read-only models for retention rules, counts, legal holds and erasures. None exposes a raw identifier."""
 
 from django.db import models
 
@@ -7,7 +7,7 @@ from fencewatch.workitems.models.work import ReadOnlyModel
 
 
 class RetentionRule(ReadOnlyModel):
-    """How long one kind of data is kept, and who answers for that."""
+    """The retention period for one kind of data, and the owner who is responsible for it."""
 
     pk = models.CompositePrimaryKey("kind", "job_type", "state")
     kind = models.TextField()
@@ -18,8 +18,7 @@ class RetentionRule(ReadOnlyModel):
 
     objects = ReadOnlyQuerySet["RetentionRule"].as_manager()
 
-    class Meta:
-        managed = False
+    class Meta(ReadOnlyModel.Meta):
         db_table = '"fencewatch"."retention_rule"'
 
     def __str__(self) -> str:
@@ -27,15 +26,14 @@ class RetentionRule(ReadOnlyModel):
 
 
 class RetentionRound(ReadOnlyModel):
-    """When retention last went through the work table."""
+    """The single row that records when retention last scanned the whole work table."""
 
     only_row = models.BooleanField(primary_key=True)
     counted_at = models.DateTimeField(null=True)
 
     objects = ReadOnlyQuerySet["RetentionRound"].as_manager()
 
-    class Meta:
-        managed = False
+    class Meta(ReadOnlyModel.Meta):
         db_table = '"fencewatch"."retention_round"'
 
     def __str__(self) -> str:
@@ -43,7 +41,7 @@ class RetentionRound(ReadOnlyModel):
 
 
 class RetentionCount(ReadOnlyModel):
-    """Ended items of one job type and state, as the last whole round counted them. For people who see all tenants."""
+    """Finished items of one job type and state, as of retention's last full scan. For users who see all tenants."""
 
     pk = models.CompositePrimaryKey("under_way", "job_type", "state")
     under_way = models.BooleanField()
@@ -57,8 +55,7 @@ class RetentionCount(ReadOnlyModel):
 
     objects = ReadOnlyQuerySet["RetentionCount"].as_manager()
 
-    class Meta:
-        managed = False
+    class Meta(ReadOnlyModel.Meta):
         db_table = '"fencewatch"."retention_count"'
 
     def __str__(self) -> str:
@@ -66,7 +63,7 @@ class RetentionCount(ReadOnlyModel):
 
 
 class LegalHold(ReadOnlyModel):
-    """What nobody may remove: a tenant, or one of its operations."""
+    """A legal hold, which blocks the removal of a tenant's data or of one operation."""
 
     hold_id = models.BigIntegerField(primary_key=True)
     tenant_digest = models.BinaryField()
@@ -79,8 +76,7 @@ class LegalHold(ReadOnlyModel):
 
     objects = ReadOnlyQuerySet["LegalHold"].as_manager()
 
-    class Meta:
-        managed = False
+    class Meta(ReadOnlyModel.Meta):
         db_table = '"fencewatch"."legal_hold"'
 
     def __str__(self) -> str:
@@ -88,7 +84,7 @@ class LegalHold(ReadOnlyModel):
 
 
 class Erasure(ReadOnlyModel):
-    """What a person asked to erase, and how far that is."""
+    """A request to erase a tenant or some of its operations, with its progress."""
 
     erasure_id = models.UUIDField(primary_key=True)
     tenant_digest = models.BinaryField()
@@ -110,8 +106,7 @@ class Erasure(ReadOnlyModel):
 
     objects = ReadOnlyQuerySet["Erasure"].as_manager()
 
-    class Meta:
-        managed = False
+    class Meta(ReadOnlyModel.Meta):
         db_table = '"fencewatch"."erasure"'
 
     def __str__(self) -> str:
@@ -119,5 +114,5 @@ class Erasure(ReadOnlyModel):
 
     @property
     def standing(self) -> str:
-        """Its stage; but it has not ended until each database that the tenant has left has done its part."""
+        """The erasure's stage, with `ended` reported as `owed` until each of the tenant's former shards confirms."""
         return "owed" if self.stage == "ended" and not all(self.elsewhere.values()) else self.stage

@@ -1,4 +1,4 @@
-"""What was seen of Celery applications, as pages read it. Nothing of this belongs to a tenant."""
+"""Read-only models for shadow mode, which observes existing Celery applications. None is tenant-specific."""
 
 from django.db import models
 
@@ -7,7 +7,7 @@ from fencewatch.workitems.models.work import ReadOnlyModel
 
 
 class ShadowApplication(ReadOnlyModel):
-    """An application that is watched, or was. The key for digests of its task ids is not for pages."""
+    """A Celery application that shadow mode watches or has watched. Its digest key is deliberately not a field."""
 
     application = models.TextField(primary_key=True)
     watcher = models.UUIDField(null=True)
@@ -16,8 +16,7 @@ class ShadowApplication(ReadOnlyModel):
 
     objects = ReadOnlyQuerySet["ShadowApplication"].as_manager()
 
-    class Meta:
-        managed = False
+    class Meta(ReadOnlyModel.Meta):
         db_table = '"fencewatch"."shadow_application"'
 
     def __str__(self) -> str:
@@ -25,7 +24,7 @@ class ShadowApplication(ReadOnlyModel):
 
 
 class ShadowPeriod(ReadOnlyModel):
-    """A time in which an application was watched without a gap."""
+    """A period during which shadow mode watched an application without interruption."""
 
     pk = models.CompositePrimaryKey("application", "began_at")
     application = models.TextField()
@@ -34,8 +33,7 @@ class ShadowPeriod(ReadOnlyModel):
 
     objects = ReadOnlyQuerySet["ShadowPeriod"].as_manager()
 
-    class Meta:
-        managed = False
+    class Meta(ReadOnlyModel.Meta):
         db_table = '"fencewatch"."shadow_period"'
 
     def __str__(self) -> str:
@@ -43,7 +41,7 @@ class ShadowPeriod(ReadOnlyModel):
 
 
 class ShadowTask(ReadOnlyModel):
-    """What was seen of one task. Durations are in seconds."""
+    """Shadow mode's statistics for one Celery task. Durations are in seconds."""
 
     pk = models.CompositePrimaryKey("application", "task")
     application = models.TextField()
@@ -61,8 +59,7 @@ class ShadowTask(ReadOnlyModel):
 
     objects = ReadOnlyQuerySet["ShadowTask"].as_manager()
 
-    class Meta:
-        managed = False
+    class Meta(ReadOnlyModel.Meta):
         db_table = '"fencewatch"."shadow_task"'
 
     def __str__(self) -> str:
@@ -70,7 +67,7 @@ class ShadowTask(ReadOnlyModel):
 
 
 class ShadowFinding(ReadOnlyModel):
-    """An operation that went wrong, with its runs."""
+    """An operation that shadow mode saw run twice, overlap, end late or get lost, with its runs."""
 
     finding_id = models.UUIDField(primary_key=True)
     application = models.TextField()
@@ -85,8 +82,7 @@ class ShadowFinding(ReadOnlyModel):
 
     objects = ReadOnlyQuerySet["ShadowFinding"].as_manager()
 
-    class Meta:
-        managed = False
+    class Meta(ReadOnlyModel.Meta):
         db_table = '"fencewatch"."shadow_finding"'
 
     def __str__(self) -> str:

@@ -1,7 +1,7 @@
-"""What pages may read, as the ORM sees it. Nothing here writes.
+"""Read-only models for tenants, job types, items, events and workers.
 
-The database gives the role of the pages no right to write, and these models refuse it earlier. Raw tenant ids,
-operation ids and payload references have no field.
+The dashboard's database role has no write privilege on these tables; the models just fail earlier. Raw tenant ids,
+operation ids and payload references have no fields.
 """
 
 import datetime
@@ -14,16 +14,17 @@ from fencewatch.workitems.states import LEGACY, State
 
 
 class ReadOnlyModel(models.Model):
-    """A row that pages read."""
+    """The base class for unmanaged models whose `save` and `delete` raise ReadOnly."""
 
     class Meta:
         abstract = True
+        managed = False
 
     save = save_base = delete = asave = adelete = refuse
 
 
 class Tenant(ReadOnlyModel):
-    """A tenant, by its digest and the name that people gave it."""
+    """A tenant, identified by its digest, with an optional display label."""
 
     tenant_digest = models.BinaryField(primary_key=True)
     label = models.TextField()
@@ -31,8 +32,7 @@ class Tenant(ReadOnlyModel):
 
     objects = TenantQuerySet["Tenant"].as_manager()
 
-    class Meta:
-        managed = False
+    class Meta(ReadOnlyModel.Meta):
         db_table = '"fencewatch"."tenant"'
 
     def __str__(self) -> str:
@@ -40,7 +40,7 @@ class Tenant(ReadOnlyModel):
 
 
 class Membership(ReadOnlyModel):
-    """A person's role in one tenant, or in all of them if `tenant_digest` is null."""
+    """A user's role in one tenant, or in all tenants if `tenant_digest` is null."""
 
     membership_id = models.BigIntegerField(primary_key=True)
     user_id = models.BigIntegerField()
@@ -49,8 +49,7 @@ class Membership(ReadOnlyModel):
 
     objects = ReadOnlyQuerySet["Membership"].as_manager()
 
-    class Meta:
-        managed = False
+    class Meta(ReadOnlyModel.Meta):
         db_table = '"fencewatch"."membership"'
 
     def __str__(self) -> str:
@@ -58,14 +57,14 @@ class Membership(ReadOnlyModel):
 
 
 class JobTypes(models.Manager["JobType"]):
-    """The job types of the code. The copy that a drill makes of one for a minute is left out."""
+    """A manager that hides the temporary job type copies that drills create."""
 
     def get_queryset(self) -> ReadOnlyQuerySet["JobType"]:
         return ReadOnlyQuerySet(self.model, using=self._db).exclude(name__endswith=" (drill)")
 
 
 class JobType(ReadOnlyModel):
-    """A job type as the code registered it."""
+    """A registered job type and its configuration."""
 
     name = models.TextField(primary_key=True)
     target = models.TextField()
@@ -111,8 +110,7 @@ class JobType(ReadOnlyModel):
 
     objects = JobTypes()
 
-    class Meta:
-        managed = False
+    class Meta(ReadOnlyModel.Meta):
         db_table = '"fencewatch"."job_type"'
 
     def __str__(self) -> str:
@@ -120,16 +118,16 @@ class JobType(ReadOnlyModel):
 
     @property
     def answers_last_seconds(self) -> int:
-        """How long an answer or a payload check counts, as in `fencewatch.answer_valid`."""
+        """The seconds for which a verdict or payload check stays valid. Mirrors `fencewatch.answer_valid`."""
         return max(self.answer_valid_seconds, 14_400 if self.name == LEGACY else 0)
 
     def outdates(self, *, job_type: str, asked_at: datetime.datetime) -> bool:
-        """Return whether a machine's answer is from before the file of job types changed."""
+        """Return whether an automatic verdict or check predates this job type's current declaration in a file."""
         return job_type != self.name or (self.declared_at is not None and asked_at < self.declared_at)
 
 
 class Item(ReadOnlyModel):
-    """An item, by its digest. It is in the work table or in the archive."""
+    """The columns that live and archived items share. The primary key is the operation's digest."""
 
     op_digest = models.BinaryField(primary_key=True)
     tenant_digest = models.BinaryField()
@@ -167,7 +165,7 @@ class Item(ReadOnlyModel):
     traceparent = models.TextField(null=True)
     pending_since = models.DateTimeField(null=True)
 
-    # A job type that nobody registered has no row: null=True makes this a left join, so its items stay in sight.
+    # An unregistered job type has no row. null=True makes this a left join, so that its items stay visible.
     registered = models.ForeignObject(
         JobType, on_delete=models.DO_NOTHING, from_fields=["job_type"], to_fields=["name"], null=True, related_name="+"
     )
@@ -188,29 +186,27 @@ class Item(ReadOnlyModel):
 
     @property
     def full_digest(self) -> str:
-        """The digest for links."""
+        """The full digest in hex, as used in URLs."""
         return full(bytes(self.op_digest))
 
 
 class WorkItem(Item):
-    """An item in the work table."""
+    """An item in the live work table."""
 
     objects = WorkItemQuerySet["WorkItem"].as_manager()
 
-    class Meta:
-        managed = False
+    class Meta(ReadOnlyModel.Meta):
         db_table = '"fencewatch"."work_item"'
 
 
 class ArchivedItem(Item):
-    """A finished item that has left the work table."""
+    """A finished item that has been moved to the archive table."""
 
     archived_at = models.DateTimeField()
 
     objects = TenantQuerySet["ArchivedItem"].as_manager()
 
-    class Meta:
-        managed = False
+    class Meta(ReadOnlyModel.Meta):
         db_table = '"fencewatch"."archived_item"'
 
 
@@ -232,8 +228,7 @@ class WorkEvent(ReadOnlyModel):
 
     objects = TenantQuerySet["WorkEvent"].as_manager()
 
-    class Meta:
-        managed = False
+    class Meta(ReadOnlyModel.Meta):
         db_table = '"fencewatch"."work_event"'
 
     def __str__(self) -> str:
@@ -241,15 +236,14 @@ class WorkEvent(ReadOnlyModel):
 
 
 class ItemKey(ReadOnlyModel):
-    """That there is an item with this digest. The raw key in the same row has no field."""
+    """The index entry of an item's digest. The raw operation id in the same row is deliberately not a field."""
 
     op_digest = models.BinaryField(primary_key=True)
     tenant_digest = models.BinaryField()
 
     objects = TenantQuerySet["ItemKey"].as_manager()
 
-    class Meta:
-        managed = False
+    class Meta(ReadOnlyModel.Meta):
         db_table = '"fencewatch"."item_key"'
 
     def __str__(self) -> str:
@@ -257,15 +251,14 @@ class ItemKey(ReadOnlyModel):
 
 
 class FormerDigest(ReadOnlyModel):
-    """A digest that an item had under an earlier key. Pages see it as long as old links are valid."""
+    """An item's digest from before a key rotation, visible for as long as old links stay valid."""
 
     former = models.BinaryField(primary_key=True)
     op_digest = models.BinaryField()
 
     objects = ReadOnlyQuerySet["FormerDigest"].as_manager()
 
-    class Meta:
-        managed = False
+    class Meta(ReadOnlyModel.Meta):
         db_table = '"fencewatch"."former_digest"'
 
     def __str__(self) -> str:
@@ -273,7 +266,7 @@ class FormerDigest(ReadOnlyModel):
 
 
 class WorkerPresence(ReadOnlyModel):
-    """The last report of a worker. What it holds is counted from the items that a person may see."""
+    """A worker's last presence report. Its claims are not stored here, but counted from the visible items."""
 
     worker = models.TextField(primary_key=True)
     started_at = models.DateTimeField()
@@ -284,8 +277,7 @@ class WorkerPresence(ReadOnlyModel):
 
     objects = ReadOnlyQuerySet["WorkerPresence"].as_manager()
 
-    class Meta:
-        managed = False
+    class Meta(ReadOnlyModel.Meta):
         db_table = '"fencewatch"."worker_presence"'
 
     def __str__(self) -> str:

@@ -1,8 +1,8 @@
-"""The verbs, as Python calls them inside a signed context that may write. The database decides and answers.
+"""Python wrappers for operator actions. The database validates and applies each one, and returns its result.
 
-Each verb acts on the state and the fence that the person saw. It needs a reason and the token of a form or of a
-command. The same token with the same input gets the first answer again, and changes nothing.
-See docs/reference/states-and-actions.md, "Operator actions".
+Call them inside a writable signed context. An action on an item applies only if the item still has the state and fence
+that the user saw. Each request carries an idempotency token: repeating it with the same input returns the first result
+and changes nothing. See docs/reference/states-and-actions.md, "Operator actions".
 """
 
 from collections.abc import Mapping
@@ -16,16 +16,18 @@ import psycopg
 from django.db import connections
 from psycopg.rows import class_row
 
+from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.db.statements import fetch_all, fetch_row, fetch_value
 from fencewatch.workitems.models import WorkItem
 from fencewatch.workitems.telemetry import traces
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class ActionResult:
-    """The answer to a verb: `applied`, `changed`, `refused` or `busy`, the reason, and the item's state and fence now.
+    """The result of an operator action: `applied`, `changed`, `refused` or `busy`, with a reason code in `because`.
 
-    `state_now` and `fence_now` are None if the person may not see the item, or if the verb is about something else.
-    `repeated`: the form was sent before, and this is its first answer.
+    `state_now` and `fence_now` are None if the user may not see the item, or if the action is not on an item.
+    `repeated` is true if the token was used before and this is the stored first result.
     """
 
     outcome: str
@@ -37,9 +39,9 @@ class ActionResult:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Offer:
-    """Whether a verb can be used on an item now: `because` is None, or the reason why not.
+    """The availability of one action on an item. `because` is the refusal code, or None if the action is allowed.
 
-    `settles_at`: of an unknown item, from when on nothing that was sent can still be under way.
+    For an unknown item, `settles_at` is the time after which no earlier call can still be in flight.
     """
 
     verb: str
@@ -49,81 +51,72 @@ class Offer:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class ExpectedState:
-    """What a person saw of an item when the form was made, the person's reason, and the form's token."""
+    """The item's state and fence as the user saw them, with the user's reason and the form's idempotency token."""
 
     state: str
     fence: int
     reason: str
-    token: UUID | None  # None: no form was made for this person; the database refuses and records it
+    token: UUID | None  # None if no form was issued to this user; the database then refuses and audits
 
 
-def reveal(op_digest: bytes, *, field: str, reason: str, token: UUID | None, using: str = "default") -> ActionResult:
-    """Ask to see one field of an item. After this transaction has committed, `revealed` returns it for a minute."""
-    return press("reveal", item=op_digest, subject=field, reason=reason, token=token, using=using)
+def reveal(op_digest: bytes, *, field: str, reason: str, token: UUID | None, using: str = DASHBOARD) -> ActionResult:
+    """Request access to one hidden field of an item. After commit, `revealed` returns its value for one minute."""
+    return submit_action("reveal", item=op_digest, subject=field, reason=reason, token=token, using=using)
 
 
-def revealed(token: UUID, *, using: str = "default") -> str | None:
-    """The value that a reveal of this person allowed.
-
-    Call this in a later transaction; after a minute it returns None.
-    """
-    with connections[using].cursor() as cursor:
-        cursor.execute("SELECT fencewatch.revealed(%s)", [token])
-        value = cursor.fetchone()[0]
+def revealed(token: UUID, *, using: str = DASHBOARD) -> str | None:
+    """Return the value unlocked by a committed `reveal` of this user, or None once its minute has passed."""
+    value = fetch_value("SELECT fencewatch.revealed(%s)", [token], using=using)
     return None if value is None else str(value)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class RevealedPayload:
-    """A payload that a reveal allowed: its bytes, or where another store has them."""
+    """A revealed payload. `body` is None if the bytes are in an external store, under `payload_ref`."""
 
     tenant_id: str
     payload_ref: str
     body: bytes | None
 
 
-def revealed_payload(token: UUID, *, using: str = "default") -> RevealedPayload | None:
-    """The payload that a reveal of this person allowed.
-
-    Call this in a later transaction; after a minute it returns None.
-    """
-    with connections[using].cursor() as cursor:
-        cursor.execute("SELECT tenant_id, payload_ref, body FROM fencewatch.revealed_payload(%s)", [token])
-        row = cursor.fetchone()
+def revealed_payload(token: UUID, *, using: str = DASHBOARD) -> RevealedPayload | None:
+    """Return the payload unlocked by a committed `reveal` of this user, or None once its minute has passed."""
+    row = fetch_row("SELECT tenant_id, payload_ref, body FROM fencewatch.revealed_payload(%s)", [token], using=using)
     if row is None:
         return None
     return RevealedPayload(tenant_id=row[0], payload_ref=row[1], body=None if row[2] is None else bytes(row[2]))
 
 
 def hold(
-    job_type: str, *, seen_until: datetime | None, hours: int, reason: str, token: UUID | None, using: str = "default"
+    job_type: str, *, seen_until: datetime | None, hours: int, reason: str, token: UUID | None, using: str = DASHBOARD
 ) -> ActionResult:
-    """Put a job type on hold for some hours, at most 720. Running claims go on."""
+    """Stop new claims of a job type for up to 720 hours. Items that are already claimed keep running."""
     given = {"seen_until": seen_until, "hours": hours}
-    return press("hold", subject=job_type, given=given, reason=reason, token=token, using=using)
+    return submit_action("hold", subject=job_type, given=given, reason=reason, token=token, using=using)
 
 
 def release_hold(
-    job_type: str, *, seen_until: datetime | None, reason: str, token: UUID | None, using: str = "default"
+    job_type: str, *, seen_until: datetime | None, reason: str, token: UUID | None, using: str = DASHBOARD
 ) -> ActionResult:
-    """End the hold that the page showed."""
+    """Release a job type's hold, provided that it still ends at `seen_until`."""
     given = {"seen_until": seen_until}
-    return press("release_hold", subject=job_type, given=given, reason=reason, token=token, using=using)
+    return submit_action("release_hold", subject=job_type, given=given, reason=reason, token=token, using=using)
 
 
-def offers(op_digest: bytes, *, using: str = "default") -> tuple[Offer, ...]:
-    """For each verb, why this person cannot use it on an item now. Empty if the person may not see the item."""
-    with connections[using].cursor() as cursor:
-        cursor.execute("SELECT verb, because, settles_at FROM fencewatch.offers(%s)", [op_digest])
-        return tuple(Offer(verb=verb, because=because, settles_at=at) for verb, because, at in cursor.fetchall())
+def offers(op_digest: bytes, *, using: str = DASHBOARD) -> tuple[Offer, ...]:
+    """Return the availability of each action on an item for this user. Empty if the user may not see the item."""
+    rows = fetch_all("SELECT verb, because, settles_at FROM fencewatch.offers(%s)", [op_digest], using=using)
+    return tuple(Offer(verb=verb, because=because, settles_at=at) for verb, because, at in rows)
 
 
-def press_on_item(verb: str, op_digest: bytes, seen: ExpectedState, **more: Any) -> ActionResult:
-    """Use a verb on the item that a person saw. `more` takes the other arguments of `press`."""
-    return press(verb, item=op_digest, state=seen.state, fence=seen.fence, reason=seen.reason, token=seen.token, **more)
+def submit_item_action(verb: str, op_digest: bytes, seen: ExpectedState, **more: Any) -> ActionResult:
+    """Perform an action on an item if its state and fence still match `seen`. `more` is passed to `submit_action`."""
+    return submit_action(
+        verb, item=op_digest, state=seen.state, fence=seen.fence, reason=seen.reason, token=seen.token, **more
+    )
 
 
-def press(
+def submit_action(
     verb: str,
     *,
     item: bytes | None = None,
@@ -137,11 +130,11 @@ def press(
     token: UUID | None,
     using: str,
 ) -> ActionResult:
-    """Use a verb through the database function `fencewatch.act`. The file act.sql says what each value means."""
+    """Perform an action through the SQL function `fencewatch.act`. act.sql documents the arguments."""
     inputs = [None if text is None else str(text) for pair in (given or {}).items() for text in pair]
     values = [verb, item, state, fence, subject, inputs, body, reason, evidence, token]
-    # Django writes parameters into the text of a statement. Then pg_stat_activity would show a new operation's id or
-    # payload.
+    # Bind parameters on the server. Django interpolates them into the SQL text, where pg_stat_activity would expose a
+    # new operation's id or payload.
     database = connections[using]
     database.ensure_connection()
     with (
@@ -155,7 +148,7 @@ def press(
 
 
 def _span(verb: str, item: bytes | None, *, using: str) -> AbstractContextManager[Any]:
-    """The span of a verb, in a process that is traced. Only there it asks for the item's trace."""
+    """Return the tracing span for an action. The item's trace context is queried only if tracing is enabled."""
     found = None
     if item is not None and traces.tracer() is not None:
         found = WorkItem.objects.using(using).for_all().by_digest(item).values_list("job_type", "traceparent").first()

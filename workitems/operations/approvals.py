@@ -1,27 +1,26 @@
-"""Decisions about payloads, and of second persons. The database decides and answers, as in `actions`."""
+"""Validation of replacement payloads, and decisions on two-person approval requests."""
 
 import json
 from collections.abc import Mapping
 from typing import Any
 from uuid import UUID
 
-from django.db import connections
-
+from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.db.statements import fetch_row
 from fencewatch.workitems.jobs.payloads import Unparseable, faults, parse, version_of
 from fencewatch.workitems.jobs.payloads.explanations import broken_rule, unreadable
 from fencewatch.workitems.jobs.payloads.json_errors import why_unparseable
-from fencewatch.workitems.operations.actions import ActionResult, press
+from fencewatch.workitems.operations.actions import ActionResult, submit_action
 from fencewatch.workitems.verbs import ON_REQUESTS
 
 DECISIONS = tuple(verb.code for verb in ON_REQUESTS)
-"""How a request can end: another person agrees or declines, or the requester withdraws it."""
+"""The actions that close an approval request: agree, decline and withdraw."""
 
 
-def payload_faults(op_digest: bytes, body: bytes, *, using: str = "default") -> tuple[str, ...]:
-    """What is wrong with a new payload for an item's job type, in words. Empty: a worker could use it.
+def payload_faults(op_digest: bytes, body: bytes, *, using: str = DASHBOARD) -> tuple[str, ...]:
+    """Validate a new payload against the schemas of an item's job type, and return the error messages.
 
-    If the table has no schema yet (`known_versions`), only the form is checked. The worker checks the payload again
-    anyway.
+    If no schema is registered yet, only the JSON syntax is checked. The worker validates the payload again anyway.
     """
     try:
         value = parse(body)
@@ -38,35 +37,26 @@ def payload_faults(op_digest: bytes, body: bytes, *, using: str = "default") -> 
     return tuple(broken_rule(fault.path, fault.rule, fault.detail) for fault in faults(value, schemas[version]))
 
 
-def known_versions(op_digest: bytes, *, using: str = "default") -> tuple[int, ...]:
-    """The payload versions for which an item's job type has a schema. Empty if the table has none yet."""
+def known_versions(op_digest: bytes, *, using: str = DASHBOARD) -> tuple[int, ...]:
+    """Return the payload versions for which an item's job type has a registered schema."""
     return tuple(sorted(_schemas(op_digest, using=using)))
 
 
 def _schemas(op_digest: bytes, *, using: str) -> Mapping[int, Any]:
-    with connections[using].cursor() as cursor:
-        cursor.execute(
-            "SELECT t.schemas::text FROM fencewatch.work_item i JOIN fencewatch.job_type t ON t.name = i.job_type"
-            " WHERE i.ctid = ANY ((SELECT fencewatch.places_of(%s::bytea[]))::tid[])",
-            [[op_digest]],
-        )
-        row = cursor.fetchone()
+    sql = (
+        "SELECT t.schemas::text FROM fencewatch.work_item i JOIN fencewatch.job_type t ON t.name = i.job_type"
+        " WHERE i.ctid = ANY ((SELECT fencewatch.places_of(%s::bytea[]))::tid[])"
+    )
+    row = fetch_row(sql, [[op_digest]], using=using)
     return {int(version): schema for version, schema in json.loads(row[0]).items()} if row else {}
 
 
-def decide(
-    request_id: UUID,
-    decision: str,
-    *,
-    reason: str,
-    token: UUID | None,
-    using: str = "default",
-) -> ActionResult:
-    """Agree to a request, which carries out its verb; decline it; or withdraw one's own request.
+def decide(request_id: UUID, decision: str, *, reason: str, token: UUID | None, using: str = DASHBOARD) -> ActionResult:
+    """Agree to, decline or withdraw an approval request.
 
-    If a verb was carried out, the answer is that of the verb. A request is decided once: a later decision gets
-    `changed` and `decided_already`.
+    Agreeing performs the requested action and returns that action's result. A request is decided once; later decisions
+    return `changed` with `decided_already`.
     """
     if decision not in DECISIONS:
         return ActionResult(outcome="refused", because="no_such_request")
-    return press(decision, given={"request": request_id}, reason=reason, token=token, using=using)
+    return submit_action(decision, given={"request": request_id}, reason=reason, token=token, using=using)

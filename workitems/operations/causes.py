@@ -1,8 +1,9 @@
-"""Take a cause and give it back. The database decides and answers, as in `actions`."""
+"""The actions that assign a cause (a group of items with the same problem) to a user, and unassign it."""
 
 from uuid import UUID
 
-from fencewatch.workitems.operations.actions import ActionResult, press
+from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.operations.actions import ActionResult, submit_action
 
 
 def take(
@@ -14,19 +15,19 @@ def take(
     note: str,
     later: int,
     token: UUID | None,
-    using: str = "default",
+    using: str = DASHBOARD,
 ) -> ActionResult:
-    """Show colleagues that this person looks after a cause.
+    """Assign a cause on the overview to this user.
 
-    `later`: for how many hours it stands at the end of the overview; 0: not at all.
+    `later` snoozes the cause: it moves to the end of the overview for that many hours (0 for no snooze).
     """
     given = {"state": state, "because": because, "fault": fault, "note": note, "later": later}
-    return press("take", subject=job_type, given=given, reason=None, token=token, using=using)
+    return submit_action("take", subject=job_type, given=given, reason=None, token=token, using=using)
 
 
 def leave(
-    job_type: str, *, state: str, because: str, fault: str, token: UUID | None, using: str = "default"
+    job_type: str, *, state: str, because: str, fault: str, token: UUID | None, using: str = DASHBOARD
 ) -> ActionResult:
-    """Give a cause back."""
+    """Remove this user's assignment to a cause."""
     given = {"state": state, "because": because, "fault": fault}
-    return press("leave", subject=job_type, given=given, reason=None, token=token, using=using)
+    return submit_action("leave", subject=job_type, given=given, reason=None, token=token, using=using)

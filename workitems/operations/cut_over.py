@@ -1,4 +1,4 @@
-"""Cut over: a job runs its own code instead of the Celery task that it replaces, and back. See docs/migrate/cutover.md."""
+"""The cut-over from a Celery task to the job that replaces it, and the way back. See docs/migrate/cutover.md."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -7,63 +7,55 @@ from uuid import UUID
 
 from django.db import connections
 
+from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.audit_context import audit_context
-from fencewatch.workitems.operations.actions import ActionResult, press
+from fencewatch.workitems.db.statements import fetch_row, fetch_value
+from fencewatch.workitems.operations.actions import ActionResult, submit_action
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Replacing:
-    """How a job type stands that replaces a Celery task.
-
-    `switched_at`: None if it still runs as it did at first. `clean_since`: None if the shadow is not clean, or does not
-    watch the task. `drilled_at`: None if the drill has not passed. `missing`: codes of what should come before the
-    cut-over. `reasons`: usual ones of the job type.
-    """
+    """The cut-over status of a job type that replaces a Celery task."""
 
     name: str
     task: str
     is_cut_over: bool
-    switched_at: datetime | None
-    clean_since: datetime | None
-    drilled_at: datetime | None
-    missing: Sequence[str]
-    reasons: Sequence[str]
+    switched_at: datetime | None  # None if it was never switched
+    clean_since: datetime | None  # None if shadow mode has findings for the task, or does not watch it
+    drilled_at: datetime | None  # None if the drill has not passed
+    missing: Sequence[str]  # codes of the unmet preconditions
+    reasons: Sequence[str]  # the job type's suggested reasons
 
 
-def replacing(*, using: str = "default") -> tuple[Replacing, ...]:
-    """The job types that replace a Celery task, by name."""
+def replacing(*, using: str = DASHBOARD) -> tuple[Replacing, ...]:
+    """Return the cut-over status of each job type that replaces a Celery task, sorted by name."""
     with connections[using].cursor() as cursor:
         cursor.execute("SELECT * FROM fencewatch.cut_overs()")
         names = [column.name for column in cursor.description or ()]
         return tuple(Replacing(**dict(zip(names, row, strict=True))) for row in cursor.fetchall())
 
 
-def may_switch(*, using: str = "default") -> tuple[datetime, bool]:
-    """The database's clock, and whether the person of the signed context may cut over and switch back."""
-    with connections[using].cursor() as cursor:
-        cursor.execute(
-            "SELECT clock_timestamp(),"
-            " fencewatch.person_may('cut_over', NULL) AND fencewatch.person_may('switch_back', NULL)"
-        )
-        at, may = cursor.fetchone()
+def may_switch(*, using: str = DASHBOARD) -> tuple[datetime, bool]:
+    """Return the database time, and whether the current user may both cut over and switch back."""
+    sql = "SELECT clock_timestamp(), fencewatch.person_may('cut_over', NULL) AND fencewatch.person_may('switch_back', NULL)"
+    at, may = fetch_row(sql, using=using)
     return at, bool(may)
 
 
 def switch(
     verb: str, job_type: str, *, seen_at: datetime | None, anyway: str, reason: str, token: UUID | None
 ) -> ActionResult:
-    """Use `cut_over` or `switch_back`, if the job type was last switched when the page says so."""
+    """Perform `cut_over` or `switch_back`, provided that the job type's last switch is still the one at `seen_at`."""
     given = {"seen_at": seen_at, "anyway": anyway}
-    return press(verb, subject=job_type, given=given, reason=reason, token=token, using="default")
+    return submit_action(verb, subject=job_type, given=given, reason=reason, token=token, using=DASHBOARD)
 
 
 def switch_by_command(job_type: str, *, to_old: bool, anyway: bool, reason: str, using: str = "owner") -> str | None:
-    """The same for the command line. None: done. Otherwise the code of the reason why not."""
-    with audit_context(reason=reason, using=using), connections[using].cursor() as cursor:
-        cursor.execute(
-            "SELECT fencewatch.switch_by_command(%s, %s, (SELECT r.switched_at FROM fencewatch.cut_overs() r"
-            " WHERE r.name = %s), %s, %s)",
-            [job_type, to_old, job_type, anyway, reason],
-        )
-        because = cursor.fetchone()[0]
+    """Cut over or switch back from the command line. Return the refusal code, or None on success."""
+    sql = (
+        "SELECT fencewatch.switch_by_command(%s, %s, (SELECT r.switched_at FROM fencewatch.cut_overs() r"
+        " WHERE r.name = %s), %s, %s)"
+    )
+    with audit_context(reason=reason, using=using):
+        because = fetch_value(sql, [job_type, to_old, job_type, anyway, reason], using=using)
     return None if because is None else str(because)

@@ -1,14 +1,15 @@
-"""Records that a failover lost nothing. One person proposes a record with evidence, and another confirms it."""
+"""Records stating that a failover lost no commits. One user proposes a record with evidence; a second confirms it."""
 
 from dataclasses import dataclass
 from datetime import datetime
 
-from django.db import connections
+from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.db.statements import fetch_all, fetch_row
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class FailoverResult:
-    """The outcome `applied`, `changed`, `refused` or `busy`, and a code for the reason if nothing was done."""
+    """The result of a change to a failover record: `applied`, or `changed`, `refused` or `busy` with a reason code."""
 
     outcome: str
     because: str | None
@@ -16,13 +17,13 @@ class FailoverResult:
 
     @property
     def sentence(self) -> str:
-        """The answer in words, with the next step."""
+        """The result as a message for the user, including the next step."""
         return "Done." if self.because is None else _SENTENCES.get(self.because, self.because)
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
+@dataclass(frozen=True, slots=True)
 class Failover:
-    """One record about the failover between two timelines."""
+    """A record stating that the failover between two PostgreSQL timelines was lossless."""
 
     failover_id: int
     from_timeline: int
@@ -47,39 +48,35 @@ _SENTENCES = {
 }
 
 
-def propose(*, since: int, until: int, reason: str, evidence: str, using: str = "default") -> FailoverResult:
-    """Propose that nothing was lost between two timelines. Call it inside a signed context."""
-    with connections[using].cursor() as cursor:
-        cursor.execute("SELECT * FROM fencewatch.propose_lossless(%s, %s, %s, %s)", [since, until, reason, evidence])
-        outcome, because, made = cursor.fetchone()
-    return FailoverResult(outcome=outcome, because=because, failover_id=made)
+def propose(*, since: int, until: int, reason: str, evidence: str, using: str = DASHBOARD) -> FailoverResult:
+    """Propose that the failover between two timelines lost no commits. Call inside a signed context."""
+    sql = "SELECT * FROM fencewatch.propose_lossless(%s, %s, %s, %s)"
+    outcome, because, failover_id = fetch_row(sql, [since, until, reason, evidence], using=using)
+    return FailoverResult(outcome=outcome, because=because, failover_id=failover_id)
 
 
-def confirm(failover_id: int, *, reason: str, using: str = "default") -> FailoverResult:
-    """Confirm another person's proposal. Call it inside a signed context."""
+def confirm(failover_id: int, *, reason: str, using: str = DASHBOARD) -> FailoverResult:
+    """Confirm another user's proposal that a failover was lossless. Call inside a signed context."""
     return _decide("confirm_lossless", failover_id, reason, using)
 
 
-def withdraw(failover_id: int, *, reason: str, using: str = "default") -> FailoverResult:
-    """Withdraw a proposal or a confirmed record. After that, claims ask the target first again."""
+def withdraw(failover_id: int, *, reason: str, using: str = DASHBOARD) -> FailoverResult:
+    """Withdraw a proposed or confirmed record. Items from before the failover must then reconcile before running."""
     return _decide("withdraw_lossless", failover_id, reason, using)
 
 
 def _decide(verb: str, failover_id: int, reason: str, using: str) -> FailoverResult:
-    with connections[using].cursor() as cursor:
-        cursor.execute(f"SELECT * FROM fencewatch.{verb}(%s, %s)", [failover_id, reason])  # noqa: S608 - two fixed names
-        outcome, because = cursor.fetchone()
+    sql = f"SELECT * FROM fencewatch.{verb}(%s, %s)"  # noqa: S608 - two fixed names
+    outcome, because = fetch_row(sql, [failover_id, reason], using=using)
     return FailoverResult(outcome=outcome, because=because)
 
 
-def everything(*, using: str = "default") -> list[Failover]:
-    """All records, newest first. Empty for people who do not see all tenants."""
-    with connections[using].cursor() as cursor:
-        cursor.execute(
-            "SELECT f.failover_id, f.from_timeline, f.to_timeline, f.proposed_at,"
-            " CASE WHEN f.withdrawn_at IS NOT NULL THEN 'withdrawn' WHEN f.confirmed_at IS NOT NULL THEN 'confirmed'"
-            " WHEN f.expires_at <= (SELECT clock_timestamp()) THEN 'expired' ELSE 'proposed' END"
-            " FROM fencewatch.lossless_failover f ORDER BY f.failover_id DESC LIMIT 200"
-        )
-        names = ("failover_id", "from_timeline", "to_timeline", "proposed_at", "status")
-        return [Failover(**dict(zip(names, row, strict=True))) for row in cursor.fetchall()]
+def everything(*, using: str = DASHBOARD) -> list[Failover]:
+    """Return the newest 200 failover records, newest first. Empty unless the user sees all tenants."""
+    sql = (
+        "SELECT f.failover_id, f.from_timeline, f.to_timeline, f.proposed_at,"
+        " CASE WHEN f.withdrawn_at IS NOT NULL THEN 'withdrawn' WHEN f.confirmed_at IS NOT NULL THEN 'confirmed'"
+        " WHEN f.expires_at <= (SELECT clock_timestamp()) THEN 'expired' ELSE 'proposed' END"
+        " FROM fencewatch.lossless_failover f ORDER BY f.failover_id DESC LIMIT 200"
+    )
+    return [Failover(*row) for row in fetch_all(sql, using=using)]

@@ -1,4 +1,4 @@
-"""Sentences for the codes that the database returns: why a verb is refused or not available, and what to do."""
+"""User-facing messages for the database's refusal codes. Each says why an action was refused and what to do next."""
 
 from collections.abc import Sequence
 
@@ -6,7 +6,7 @@ from fencewatch.workitems.verbs import VERBS
 
 _FAULTS_SHOWN = 5
 
-# Codes of several verbs. The codes of one verb and of its inputs are in the table of the verbs (workitems/verbs).
+# Codes shared by several actions. Codes specific to one action or input are declared with it in workitems/verbs.
 _BECAUSE = {
     "no_such_item": "There is no such item, or you may not see it.",
     "no_such_job_type": "There is no job type with this name.",
@@ -61,14 +61,14 @@ _BECAUSE |= {
 
 
 def refusal_message(because: str | None) -> str:
-    """The sentence for a code that the database returned. A code without a sentence is shown as words."""
+    """Return the message for a refusal code. An unknown code is returned with spaces for underscores."""
     return "" if because is None else _BECAUSE.get(because, because.replace("_", " "))
 
 
 def locked_by_worker(*, is_stalled: bool) -> str:
-    """Why a claimed item whose worker writes its effect in an open transaction of this database cannot be changed now.
+    """Return the message for an item that is row-locked by its worker's open transaction.
 
-    PostgreSQL ends the transaction of a frozen worker soon after its lease.
+    PostgreSQL terminates a frozen worker's transaction soon after the lease expires.
     """
     if is_stalled:
         return "Its frozen worker still locks it, so nothing was done. Try again in a minute."
@@ -76,7 +76,7 @@ def locked_by_worker(*, is_stalled: bool) -> str:
 
 
 def unfit(faults: Sequence[str]) -> str:
-    """Why a new payload was refused, and the next step."""
+    """Return the message for a rejected replacement payload, listing its first validation errors."""
     if not faults:
         return refusal_message("payload_unfit")
     shown = "; ".join(faults[:_FAULTS_SHOWN])

@@ -1,10 +1,11 @@
-"""Use a verb on an item, with whatever input it takes, from a page or the command line. The database decides."""
+"""The entry point that the dashboard and the command line share for performing an action on an item."""
 
 from collections.abc import Mapping
 from typing import Any
 
+from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.jobs.payloads import LIMIT_BYTES
-from fencewatch.workitems.operations.actions import ActionResult, ExpectedState, press_on_item
+from fencewatch.workitems.operations.actions import ActionResult, ExpectedState, submit_item_action
 from fencewatch.workitems.operations.approvals import payload_faults
 from fencewatch.workitems.operations.messages import refusal_message, unfit
 from fencewatch.workitems.text.invisible import misleading_in
@@ -13,49 +14,39 @@ from fencewatch.workitems.verbs.row import Process
 from fencewatch.workitems.worker.tasks import ask_on_commit, check_on_commit, wake_on_commit
 
 type Given = Mapping[str, str | int | bytes]
-"""What the inputs of a verb hold, by name."""
+"""The values of an action's inputs, by input name."""
 NOTHING: Given = {}
 
 
 def perform_action(
-    verb: str,
-    op_digest: bytes,
-    seen: ExpectedState,
-    given: Given = NOTHING,
-    *,
-    using: str = "default",
+    verb: str, op_digest: bytes, seen: ExpectedState, given: Given = NOTHING, *, using: str = DASHBOARD
 ) -> ActionResult:
-    """Use a verb on the item as the person saw it."""
+    """Perform an action on an item, provided that its state and fence still match `seen`."""
     parts = _parts(op_digest, given, using=using)
-    return press_on_item(verb, op_digest, seen, **parts, using=using)
+    return submit_item_action(verb, op_digest, seen, **parts, using=using)
 
 
 def request_agreement(
-    verb: str,
-    op_digest: bytes,
-    seen: ExpectedState,
-    given: Given = NOTHING,
-    *,
-    using: str = "default",
+    verb: str, op_digest: bytes, seen: ExpectedState, given: Given = NOTHING, *, using: str = DASHBOARD
 ) -> ActionResult:
-    """Ask another person to agree to a verb that takes two. It will act only on exactly what `seen` says."""
+    """Request a second user's approval for an action. The request holds only for the state and fence in `seen`."""
     parts = _parts(op_digest, given, using=using)
-    return press_on_item("request", op_digest, seen, subject=verb, **parts, using=using)
+    return submit_item_action("request", op_digest, seen, subject=verb, **parts, using=using)
 
 
 def wake_for(verb: str) -> None:
-    """Wake the processes that have something to do now that the verb was applied."""
+    """Wake the workers, reconcilers or payload checkers that have work after this action commits."""
     wakes = VERBS[verb].wakes
     if wakes is Process.RECONCILERS:
         ask_on_commit()
     elif wakes is Process.CHECKERS:
         check_on_commit()
     elif wakes is Process.WORKERS:
-        wake_on_commit(using="default")
+        wake_on_commit(using=DASHBOARD)
 
 
 def because_of(answer: ActionResult, op_digest: bytes, given: Given) -> str:
-    """Why nothing was done, in words. For a new payload or operation id, also what is wrong with it."""
+    """Return the message for a refused action, with the validation errors of a new payload or operation id."""
     body = given.get("payload")
     if answer.because == "payload_unfit" and isinstance(body, bytes) and len(body) <= LIMIT_BYTES:
         return unfit(payload_faults(op_digest, body))
@@ -69,10 +60,10 @@ def _fault_of_id(given: Given) -> str:
 
 
 def _parts(op_digest: bytes, given: Given, *, using: str) -> dict[str, Any]:
-    """Split the input into a payload, evidence and the rest, as `press` takes them.
+    """Split an action's inputs into the `given`, `body` and `evidence` arguments of `submit_action`.
 
-    A payload with faults becomes no bytes, and such an id a space: the database then refuses it, and writes an audit
-    entry.
+    An invalid payload is replaced by empty bytes and an invalid operation id by a space, so that the database refuses
+    the action and audits the refusal.
     """
     rest = dict(given)
     body, evidence = rest.pop("payload", None), rest.pop("evidence", None)

@@ -1,9 +1,10 @@
-"""Mark refused messages and conflicts as seen. The database decides and answers, as in `actions`."""
+"""The action that marks rejected messages and enqueue conflicts as seen, which removes them from the inbox."""
 
 from datetime import datetime
 from uuid import UUID
 
-from fencewatch.workitems.operations.actions import ActionResult, press
+from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.operations.actions import ActionResult, submit_action
 
 
 def see_to(
@@ -15,11 +16,11 @@ def see_to(
     shown: int,
     shown_until: datetime | None,
     token: UUID | None,
-    using: str = "default",
+    using: str = DASHBOARD,
 ) -> ActionResult:
-    """Mark the refused messages of one line as seen; or its conflicts at enqueue, if `source` is None.
+    """Mark one inbox line of rejected messages as seen, or of enqueue conflicts if `source` is None.
 
-    It marks at most `shown` of them, and none that came after `shown_until`.
+    At most `shown` entries are marked, and none newer than `shown_until`.
     """
     given = {
         "tenant": None if tenant is None else tenant.hex(),
@@ -28,4 +29,4 @@ def see_to(
         "shown": shown,
         "shown_until": shown_until,
     }
-    return press("see_to", subject=job_type, given=given, reason=None, token=token, using=using)
+    return submit_action("see_to", subject=job_type, given=given, reason=None, token=token, using=using)

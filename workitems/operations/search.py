@@ -1,7 +1,4 @@
-"""Search by a raw operation id.
-
-It is masked on its way to the database, since only the database has the tenants' keys.
-"""
+"""Search by raw operation id. Only the database can compute its digest, so the id is masked and sent there."""
 
 import datetime
 import hmac
@@ -9,8 +6,8 @@ import secrets
 import unicodedata
 from dataclasses import dataclass
 
-from django.db import connections
-
+from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.db.statements import fetch_row
 from fencewatch.workitems.errors import BadIdentifier
 from fencewatch.workitems.identifiers import check_operation_id
 from fencewatch.workitems.text.invisible import plain, visible
@@ -23,9 +20,9 @@ _NONCE = 16
 
 @dataclass(frozen=True, kw_only=True)
 class Searched:
-    """The answer to a search: `applied`, `refused` or `busy`, the reason, and at most `MOST` digests of items.
+    """The result of a search: `applied`, `refused` or `busy`, a reason code, and up to `MOST` item digests.
 
-    `ended_state` and `ended_at` belong to an item that retention has removed.
+    `ended_state` and `ended_at` are set if the item was found but retention has already removed it.
     """
 
     outcome: str
@@ -36,22 +33,16 @@ class Searched:
     ended_at: datetime.datetime | None = None
 
 
-def search(text: str, *, key: bytes, using: str = "default") -> Searched:
-    """Find items by the operation id that a person pasted, in each of its forms.
+def search(text: str, *, key: bytes, using: str = DASHBOARD) -> Searched:
+    """Find items by a pasted operation id, trying each spelling from `forms_of`.
 
-    `key` is the key that signs contexts. This runs inside a signed context that may write, since it leaves an audit
-    entry.
-
-    Raises: BadIdentifier for a text that cannot be an operation id. The message does not repeat it.
+    `key` is the context signing key. Call inside a writable signed context, because the search is audited. Raises
+    BadIdentifier, without echoing the text, if it cannot be an operation id.
     """
     nonce = secrets.token_bytes(_NONCE)
     masked = [mask(form, key=key, nonce=nonce, place=place) for place, form in enumerate(forms_of(text), start=1)]
-    with connections[using].cursor() as cursor:
-        cursor.execute(
-            "SELECT outcome, because, hits, ended_state, ended_at FROM fencewatch.search(%s::bytea[], %s)",
-            [masked, nonce],
-        )
-        outcome, because, hits, ended_state, ended_at = cursor.fetchone()
+    sql = "SELECT outcome, because, hits, ended_state, ended_at FROM fencewatch.search(%s::bytea[], %s)"
+    outcome, because, hits, ended_state, ended_at = fetch_row(sql, [masked, nonce], using=using)
     return Searched(
         outcome=outcome,
         because=because,
@@ -63,7 +54,7 @@ def search(text: str, *, key: bytes, using: str = "default") -> Searched:
 
 
 def mask(text: str, *, key: bytes, nonce: bytes, place: int) -> bytes:
-    """XOR with a keystream that is used once. `fencewatch.unmask` reverses it."""
+    """XOR a text with a single-use HMAC keystream. The SQL function `fencewatch.unmask` reverses this."""
     octets = text.encode()
     blocks = range((len(octets) + _BLOCK - 1) // _BLOCK)
     stream = b"".join(
@@ -74,10 +65,9 @@ def mask(text: str, *, key: bytes, nonce: bytes, place: int) -> bytes:
 
 
 def forms_of(text: str) -> list[str]:
-    """The forms in which an operation may have been stored that a person typed or pasted: at most eight, and the most
-    literal one first.
+    """Return up to eight spellings under which a pasted operation id may be stored, the literal one first.
 
-    Raises: BadIdentifier.
+    They differ in Unicode normalisation, whitespace and invisible characters. Raises BadIdentifier.
     """
     bare = text.strip()
     check_operation_id(bare)

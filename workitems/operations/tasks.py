@@ -1,4 +1,4 @@
-"""The keeper's task for batches. It carries no data. If it is lost, the next beat replaces it; two may run at once."""
+"""The keeper's periodic task that runs batches. It takes no arguments, so skipped or concurrent runs are harmless."""
 
 import logging
 import time
@@ -8,6 +8,7 @@ from django.db import connections
 
 from fencewatch.version import __version__
 from fencewatch.workitems.conf import options
+from fencewatch.workitems.db.statements import fetch_row
 from fencewatch.workitems.worker import tasks
 from fencewatch.workitems.worker.runner import never
 
@@ -15,29 +16,27 @@ log = logging.getLogger(__name__)
 
 
 def batches() -> None:
-    """Carry out the batches that are due. If several keepers do this, each has another batch at any moment."""
+    """Run the batches that are due. Concurrent keepers never work on the same batch at the same time."""
     connections["keeper"].close_if_unusable_or_obsolete()
     try:
-        turns = carry_out(seconds=options.WAKE_BUDGET_SECONDS, stop=lambda: tasks.shutting_down())
-        if turns:
-            log.info("batches: %d items had their turn", turns)
+        processed = carry_out(seconds=options.WAKE_BUDGET_SECONDS, stop=lambda: tasks.shutting_down())
+        if processed:
+            log.info("batches: processed %d items", processed)
     except Exception as error:
         log.error("the batches ended early", exc_info=error)
 
 
 def carry_out(*, seconds: float, stop: Callable[[], bool] = never, using: str = "keeper") -> int:
-    """Carry out the batches that are due, for so many seconds. Returns how many items had their turn."""
-    ends_at, turns = time.monotonic() + seconds, 0
+    """Run due batches for up to `seconds`, and return the number of items processed."""
+    ends_at, processed = time.monotonic() + seconds, 0
     while not stop():
-        with connections[using].cursor() as cursor:
-            cursor.execute("SELECT acted, pause FROM fencewatch.run_batch(%s)", [__version__])
-            acted, pause = cursor.fetchone()
+        acted, pause = fetch_row("SELECT acted, pause FROM fencewatch.run_batch(%s)", [__version__], using=using)
         if acted:
-            turns += acted
-            # Most verbs ask a question first.
+            processed += acted
+            # Most actions start with a reconcile or a payload check, so wake those processes too.
             for wake in (tasks.publish, tasks.publish_reconcile, tasks.publish_check):
                 wake()
         if pause is None or time.monotonic() + max(pause, 0) > ends_at:
             break
-        time.sleep(max(pause, 0 if acted is not None else 0.5))  # another keeper may have the batch that is due
-    return turns
+        time.sleep(max(pause, 0 if acted is not None else 0.5))  # another keeper may hold the due batch
+    return processed

@@ -1,4 +1,4 @@
-"""Requests to a second person: which verbs wait for one, who may decide, and what was decided."""
+"""Queries for two-person approval requests: the open ones, who may decide them, and recent decisions."""
 
 import datetime
 from collections.abc import Mapping, Sequence
@@ -8,9 +8,11 @@ from uuid import UUID
 
 from django.db.models import BooleanField, F, Func, Q
 
+from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.db.statements import fetch_all, fetch_value
 from fencewatch.workitems.identifiers import full, show
 from fencewatch.workitems.models import SecondPersonRequest, WorkItem
-from fencewatch.workitems.queries.reading import database_clock, run, select, stamp_of
+from fencewatch.workitems.queries.reading import database_clock, select, stamp_of
 from fencewatch.workitems.queries.scope import Scope
 
 SHOWN = 200
@@ -21,7 +23,7 @@ LATELY = datetime.timedelta(days=7)
 
 @dataclass(frozen=True, kw_only=True)
 class Request:
-    """One request to a second person. `refusal`: why this person cannot decide; None: the person can."""
+    """A two-person approval request. `refusal` is the code that bars this user from deciding, or None."""
 
     request_id: UUID
     full: str
@@ -41,23 +43,23 @@ class Request:
     ended_at: datetime.datetime | None
     ended_by: int | None
     ended_why: str | None
-    status: str  # waits, void (the requester lost the right), expired, overtaken, agreed, declined, withdrawn
+    status: str  # waits, void (requester lost permission), expired, overtaken, agreed, declined, withdrawn
     refusal: str | None
 
     @property
     def waits(self) -> bool:
-        """Whether somebody can still decide."""
+        """True if the request is still open."""
         return self.status == "waits"
 
     @property
     def is_yours_to_decide(self) -> bool:
-        """Whether this person can decide now."""
+        """True if the request is open and this user may decide it."""
         return self.waits and self.refusal is None
 
 
 @dataclass(frozen=True, kw_only=True)
 class RequestDecision:
-    """What is known about an item with a request. `person`: who gave this verdict; None: the system itself."""
+    """A verdict on the item of an approval request. `person` is None if the target system gave it."""
 
     person: int | None
     verdict: str
@@ -67,7 +69,7 @@ class RequestDecision:
 
 @dataclass(frozen=True, kw_only=True)
 class Requests:
-    """Requests that wait, and decisions of the last week, at one moment of the database's clock."""
+    """The open approval requests and the last week's decisions, as of database time `at`."""
 
     at: datetime.datetime
     waiting: tuple[Request, ...]
@@ -76,28 +78,28 @@ class Requests:
 
     @property
     def yours(self) -> tuple[Request, ...]:
-        """Requests that this person can decide."""
+        """The open requests that this user may decide."""
         return tuple(request for request in self.waiting if request.refusal is None)
 
     @property
     def asked(self) -> tuple[Request, ...]:
-        """Requests that this person made."""
+        """The open requests that this user sent."""
         return tuple(request for request in self.waiting if request.refusal == "own_request")
 
     @property
     def others(self) -> tuple[Request, ...]:
-        """Requests that wait for somebody else."""
+        """The open requests that this user neither sent nor may decide."""
         return tuple(request for request in self.waiting if request.refusal not in (None, "own_request"))
 
     @property
     def stamp(self) -> str:
-        """A text that changes whenever something shown changes; see `stamp_of`."""
+        """A hash of the displayed data, which polling uses to detect changes."""
         shown = (*self.waiting, *self.decided)
         return stamp_of(self.at, [(request.request_id, request.status, request.refusal) for request in shown])
 
 
 def requests(scope: Scope) -> Requests:
-    """The requests that `scope` may see. The oldest waiting one and the newest decision come first."""
+    """Return the approval requests in `scope`: open ones oldest first, decided ones newest first."""
     at = database_clock()
     objects = SecondPersonRequest.objects
     visible = objects.for_all() if scope.sees_all else objects.for_tenants(scope.tenants)
@@ -118,23 +120,23 @@ def requests(scope: Scope) -> Requests:
 
 
 def answers_to(found: Sequence[Request]) -> Mapping[UUID, Sequence[RequestDecision]]:
-    """The answers that a person has to know before deciding on these requests."""
+    """Return, by request id, the verdicts that the approver should see before deciding."""
     sql = (
         "SELECT r, a.person, a.verdict, a.at, a.words FROM unnest(%(requests)s::uuid[]) r, fencewatch.evidence_for(r) a"
     )
     answers: dict[UUID, list[RequestDecision]] = {request.request_id: [] for request in found}
-    for request, person, verdict, at, words in run(sql, {"requests": list(answers)}):
+    for request, person, verdict, at, words in fetch_all(sql, {"requests": list(answers)}, using=DASHBOARD):
         answers[request].append(RequestDecision(person=person, verdict=verdict, at=at, words=words))
     return answers
 
 
 def requests_to_decide() -> int:
-    """How many requests and batches this person can decide now."""
-    return int(run(_TO_DECIDE, {})[0][0])
+    """Count the approval requests, batches and erasures that this user may decide now."""
+    return int(fetch_value(_TO_DECIDE, using=DASHBOARD))
 
 
 def requests_of(item: WorkItem, *, at: datetime.datetime) -> tuple[Request, ...]:
-    """The newest requests about an item, the newest first. `at` is the database's clock."""
+    """Return an item's latest approval requests, newest first. `at` is the database time."""
     rest = f"WHERE i.op_digest = %(item)s AND i.tenant_digest = %(tenant)s ORDER BY i.requested_at DESC LIMIT {OF_ITEM}"
     return _requests(select(SecondPersonRequest, rest, {"item": item.op_digest, "tenant": item.tenant_digest}), at=at)
 
@@ -148,14 +150,14 @@ def _requests(found: Sequence[SecondPersonRequest], *, at: datetime.datetime) ->
         bytes(digest): (state, fence) for digest, state, fence in items.values_list("op_digest", "state", "fence")
     }
     sql = "SELECT r, fencewatch.bars_from_deciding(r) FROM unnest(%(requests)s::uuid[]) r"
-    refusal = dict(run(sql, {"requests": [row.request_id for row in not_ended]}))
+    refusal = dict(fetch_all(sql, {"requests": [row.request_id for row in not_ended]}, using=DASHBOARD))
     return tuple(_request(row, present.get(bytes(row.op_digest)), refusal.get(row.request_id), at) for row in found)
 
 
 def _request(
     row: SecondPersonRequest, present: tuple[str, int] | None, refusal: str | None, at: datetime.datetime
 ) -> Request:
-    """A request for pages. `present` is the item's state and fence now."""
+    """Build a `Request` from its row. `present` is the item's current state and fence."""
     status = row.ended_as
     if status is None:
         changed = present != (row.state, row.fence)

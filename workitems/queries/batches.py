@@ -1,4 +1,4 @@
-"""Batches for the pages: what was expected of each item, and what became of it."""
+"""Queries for batches: each item's forecast and result, and the batch's overall progress."""
 
 import datetime
 from collections.abc import Iterator
@@ -17,18 +17,18 @@ SHOWN = 100  # items on one page
 LATELY = datetime.timedelta(days=30)
 
 KINDS = ("done", "under_way", "waiting", "changed", "refused", "failed")
-"""The classes of a batch's items, in the order of its bar. Each item is in exactly one."""
+"""The result categories of batch items, in the order of the progress bar. Each item is in exactly one."""
 
-ABLE = ("acts", "asks")  # the forecasts of items that will have a turn
+ELIGIBLE = ("acts", "asks")  # forecasts of the items that the batch will process
 _RESULTS = {"under_way": ("asking", "running")}
 _NOT_DONE = ("waiting", "changed", "refused", "failed")
 
 
 @dataclass(frozen=True, kw_only=True)
 class Part:
-    """Items with the same forecast, or with the same result and reason."""
+    """The number of a batch's items that share a forecast, or a result and reason."""
 
-    key: str  # the forecast or the class
+    key: str  # the forecast or the result category
     count: int
     result: str = ""
     because: str | None = None
@@ -45,7 +45,7 @@ class Member:
     job_type: str
     state: str
     fence: int
-    verdict: str | None  # from a provider's file
+    verdict: str | None  # from a provider's report
     forecast: str | None
     result: str
     because: str | None
@@ -54,60 +54,60 @@ class Member:
 
 @dataclass(frozen=True, kw_only=True)
 class Progress:
-    """A batch at one moment of the database's clock."""
+    """A batch's progress as of database time `at`."""
 
     batch: Batch
     at: datetime.datetime
-    kinds: tuple[Part, ...]  # how many items each class has; together, all of them
+    kinds: tuple[Part, ...]  # item counts by result category
     expected: tuple[Part, ...]  # by forecast
     became: tuple[Part, ...]  # by result
-    cautions: tuple[str, ...] = ()  # what the job types of its items warn of before its verb
+    cautions: tuple[str, ...] = ()  # warnings about this action from the items' job types
 
     @property
     def unexamined(self) -> int:
-        """How many items have no forecast yet."""
+        """The number of items that have no forecast yet."""
         return sum(part.count for part in self.expected if not part.key)
 
     @property
-    def able(self) -> int:
-        """How many items will have a turn."""
-        return sum(part.count for part in self.expected if part.key in ABLE)
+    def eligible_count(self) -> int:
+        """The number of items that the batch will process."""
+        return sum(part.count for part in self.expected if part.key in ELIGIBLE)
 
     @property
     def done(self) -> int:
-        """How many items have a good outcome."""
+        """The number of items for which the action succeeded."""
         return sum(part.count for part in self.kinds if part.key == "done")
 
     @property
     def waits_for_first(self) -> bool:
-        """Whether the others wait for the outcomes of the first items."""
+        """True while the batch waits for the results of its first (canary) items before processing the rest."""
         begun = sum(part.count for part in self.kinds if part.key != "waiting")
         return self.batch.stage == "running" and begun <= self.batch.first_items < self.batch.items
 
     @property
     def left(self) -> int:
-        """How many items were not done, so that a new batch can take them."""
+        """The number of items that are waiting, changed, refused or failed. A new batch can retry them."""
         return sum(part.count for part in self.kinds if part.key in _NOT_DONE)
 
     @property
     def stamp(self) -> str:
-        """A text that changes whenever something shown changes; see `stamp_of`."""
+        """A hash of the displayed data, which polling uses to detect changes."""
         return stamp_of(self.at, self.batch.stage, self.expected, self.became)
 
 
 def batches() -> tuple[Batch, ...]:
-    """The batches of the last month that people started, the newest first."""
+    """Return the started batches of the last 30 days, newest first."""
     since = database_clock() - LATELY
     return tuple(Batch.objects.filter(made_at__gt=since, started_at__isnull=False).order_by("-started_at")[:SHOWN])
 
 
 def asked() -> tuple[Batch, ...]:
-    """The batches that wait for a second person, the oldest first."""
+    """Return the batches that await a second approver, oldest first."""
     return tuple(Batch.objects.filter(stage="asked").order_by("started_at")[:SHOWN])
 
 
 def waiting_batch(item_id: int) -> Batch | None:
-    """The batch in which an item still has to have its turn."""
+    """Return an unfinished batch that has yet to process this item, or None."""
     rest = (
         "WHERE i.stage IN ('asked', 'running', 'paused', 'stopped') AND i.batch_id IN"
         " (SELECT b.batch_id FROM fencewatch.batch_item b WHERE b.item_id = %(item)s AND b.result = 'waiting')"
@@ -117,7 +117,7 @@ def waiting_batch(item_id: int) -> Batch | None:
 
 
 def progress(batch_id: UUID) -> Progress | None:
-    """What was expected and what became of the items. None: there is no such batch, or this person may not see it."""
+    """Return a batch's forecasts and results, or None if it does not exist or this user may not see it."""
     batch = Batch.objects.filter(batch_id=batch_id).first()
     if batch is None:
         return None
@@ -142,12 +142,12 @@ def progress(batch_id: UUID) -> Progress | None:
 
 
 def kind_of(result: str) -> str:
-    """The class of a result."""
+    """Return the category in `KINDS` to which a batch item's result belongs."""
     return next((kind for kind, results in _RESULTS.items() if result in results), result)
 
 
 def members(batch: Batch, *, show_only: str = "", after: int = 0, take: int = SHOWN) -> tuple[Member, ...]:
-    """The items after this place, at most `take`: all of them, or those of one class or one forecast."""
+    """Return up to `take` batch items after position `after`. `show_only` filters by result category or forecast."""
     found = BatchItem.objects.filter(batch_id=batch.batch_id, place__gt=after)
     if show_only in KINDS:
         found = found.filter(result__in=_RESULTS.get(show_only, (show_only,)))
@@ -176,13 +176,11 @@ def members(batch: Batch, *, show_only: str = "", after: int = 0, take: int = SH
 
 
 def digests_left(batch_id: UUID, *, step: int) -> Iterator[list[bytes]]:
-    """The items of a batch that were not done, some at a time."""
+    """Yield the digests of a batch's waiting, changed, refused and failed items, in chunks of `step`."""
     after = 0
     while True:
-        found = BatchItem.objects.filter(batch_id=batch_id, place__gt=after, result__in=_NOT_DONE).order_by("place")[
-            :step
-        ]
-        rows = list(found.values_list("place", "op_digest"))
+        found = BatchItem.objects.filter(batch_id=batch_id, place__gt=after, result__in=_NOT_DONE).order_by("place")
+        rows = list(found.values_list("place", "op_digest")[:step])
         if not rows:
             return
         after = rows[-1][0]

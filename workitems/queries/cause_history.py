@@ -1,4 +1,4 @@
-"""What people did about causes: who has taken them, and how the last batch of the same items ended."""
+"""Operator activity on the overview's causes: who is assigned to each, and its open and last finished batch."""
 
 import datetime
 from collections import defaultdict
@@ -7,34 +7,31 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from uuid import UUID
 
-from fencewatch.workitems.db.statements import statements
-from fencewatch.workitems.queries.reading import run
+from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.db.statements import fetch_all, statements
 
-COUNTED = 10_000  # the items of a larger batch are not counted each time
+COUNTED = 10_000  # results are not counted for batches larger than this
 _SQL = Path(__file__).with_name("causes.sql")
 
 type Key = tuple[str, str, str, str]
-"""What a cause is: the state, the job type, the outcome code and the fault."""
+"""The identity of a cause: state, job type, outcome code and fault."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class Mark:
-    """A person has taken a cause. `is_whole`: for every tenant that the reader sees.
-
-    `is_replaced`: another person has taken it over, and only the note still counts.
-    """
+    """A user's assignment to a cause on the overview."""
 
     person: int
     at: datetime.datetime
     later_until: datetime.datetime | None
     note: str
-    is_whole: bool
-    is_replaced: bool = False
+    is_whole: bool  # it covers every tenant that the viewer sees
+    is_replaced: bool = False  # another user has taken over, so only the note is shown
 
 
 @dataclass(frozen=True, kw_only=True)
 class LastTime:
-    """The last finished batch for a list. `done`: how many items have a good outcome; None: not counted."""
+    """The last finished batch for an item list. `done` counts its successes, or is None if the batch is too large."""
 
     batch_id: UUID
     verb: str
@@ -45,7 +42,7 @@ class LastTime:
 
 @dataclass(frozen=True, kw_only=True)
 class OpenBatch:
-    """A batch for a list that has begun and has not ended."""
+    """A started, unfinished batch for an item list."""
 
     batch_id: UUID
     made_by: int
@@ -53,9 +50,10 @@ class OpenBatch:
 
 
 def marks() -> Mapping[Key, list[Mark]]:
-    """Who has taken which causes, as far as this person may know, the newest first."""
+    """Return the assignments that this user may see, by cause, newest first."""
     found = defaultdict(list)
-    for name, state, because, fault, person, at, later_until, note, is_whole in run(statements(_SQL)["taken"], {}):
+    rows = fetch_all(statements(_SQL)["taken"], using=DASHBOARD)
+    for name, state, because, fault, person, at, later_until, note, is_whole in rows:
         mark = Mark(person=person, at=at, later_until=later_until, note=note, is_whole=is_whole)
         found[state, name, because, fault].append(mark)
     return found
@@ -64,10 +62,10 @@ def marks() -> Mapping[Key, list[Mark]]:
 def valid_marks(
     found: Iterable[Mark], *, since: datetime.datetime, at: datetime.datetime
 ) -> tuple[tuple[Mark, ...], bool]:
-    """The marks that still count for a cause, and whether it stands at the end of the overview.
+    """Return the assignments that still apply to a cause, and whether the cause is snoozed.
 
-    A mark for every tenant of the reader replaces older ones, of which only the notes stay. A mark ends with the items
-    that its person saw: if all of them are new, nobody has taken them, unless the person wanted to see the cause later.
+    An assignment that covers all the viewer's tenants supersedes older ones, of which only the notes remain. An
+    assignment older than all current items has lapsed, unless its snooze is still running.
     """
     shown: list[Mark] = []
     stands_later = is_replaced = False
@@ -82,14 +80,16 @@ def valid_marks(
 
 
 def open_batches(queries: Iterable[str]) -> Mapping[str, OpenBatch]:
-    """The newest open batches for these lists, by the query string of the list."""
-    rows = run(statements(_SQL)["open_batches"], {"queries": sorted(set(queries))})
+    """Return the newest unfinished batch of each item list, keyed by the list's query string."""
+    rows = fetch_all(statements(_SQL)["open_batches"], {"queries": sorted(set(queries))}, using=DASHBOARD)
     return {query: OpenBatch(batch_id=found, made_by=person, stage=stage) for query, found, person, stage in rows}
 
 
 def last_times(queries: Iterable[str]) -> Mapping[str, LastTime]:
-    """The last finished batches for these lists, by the query string of the list."""
-    rows = run(statements(_SQL)["last_times"], {"queries": sorted(set(queries)), "counted": COUNTED})
+    """Return the last finished batch of each item list, keyed by the list's query string."""
+    rows = fetch_all(
+        statements(_SQL)["last_times"], {"queries": sorted(set(queries)), "counted": COUNTED}, using=DASHBOARD
+    )
     return {
         query: LastTime(batch_id=batch_id, verb=verb, ended_at=ended_at, items=items, done=done)
         for query, batch_id, verb, ended_at, items, done in rows

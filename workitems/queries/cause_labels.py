@@ -1,11 +1,11 @@
-"""What went wrong for a group of items, in plain words. Every page, notice and command uses this function."""
+"""Readable labels for outcome codes and faults, shared by the dashboard, notifications and commands."""
 
 import re
 
 from fencewatch.workitems.jobs.payloads.explanations import quarantined_because
 from fencewatch.workitems.states import State, Target
 
-NO_CODE = "-"  # stands in addresses for items without an outcome code
+NO_CODE = "-"  # represents a missing outcome code in URLs
 
 _SYSTEM = {Target.A: "database", Target.B: "store", Target.C: "API"}
 _CODES = {
@@ -27,7 +27,7 @@ _FAILED = {
     "attempts_used_up": "all attempts are used up",
     "refused_by_webhook": "a webhook said that it failed",
 }
-# What stands after `ambiguous:`: the class of the exception that a handler ended with, or the target's answer.
+# Patterns for the suffix of `ambiguous:` codes, which is the handler's exception class or the target's response.
 _KINDS = (
     (r"http_(\d+)", "the {system} answered {}"),
     (r"refused_(.+)", "the {system} refused it ({}), but an earlier call may have acted"),
@@ -52,10 +52,9 @@ _KINDS = (
 
 
 def went_wrong(state: str, code: str | None, fault: str = "", *, target: str = "") -> str:
-    """What went wrong for items in a state, such as `the call timed out`.
+    """Return a readable label, such as `the call timed out`, for a state, outcome code and fault.
 
-    `state` can also be `stalled`. `code` is the outcome code that the items store, and `fault` their fault. `target` is
-    the target of their job type. An unknown code is returned as it is.
+    `state` may also be `stalled`. `target` is the job type's target. An unrecognised code is returned unchanged.
     """
     if state == "stalled":
         return "the worker stopped or stands still"

@@ -1,7 +1,7 @@
-"""Causes: what went wrong for items of one job type, how many wait for it, who is next, and who has taken it.
+"""The overview's causes: groups of items of one job type that need attention for the same reason.
 
-An outage has many faces: some calls time out, others get an error. So all unknown items of a job type are one cause, and
-`kinds` says what went wrong for how many of them.
+One outage produces several outcome codes (some calls time out, others get an error), so all unknown items of a job type
+form a single cause. Its `kinds` break it down by code.
 """
 
 import datetime
@@ -14,8 +14,9 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlencode
 
+from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db import shards
-from fencewatch.workitems.db.statements import statements
+from fencewatch.workitems.db.statements import fetch_all, statements
 from fencewatch.workitems.queries.cause_history import (
     LastTime,
     Mark,
@@ -28,7 +29,7 @@ from fencewatch.workitems.queries.cause_history import (
 from fencewatch.workitems.queries.cause_labels import went_wrong
 from fencewatch.workitems.queries.item import NextAsk
 from fencewatch.workitems.queries.job_facts import JobFacts, facts_of, registered_types
-from fencewatch.workitems.queries.reading import Parts, run
+from fencewatch.workitems.queries.reading import Parts
 from fencewatch.workitems.queries.scope import Filters
 from fencewatch.workitems.queries.waiting import FEW, Tally
 from fencewatch.workitems.states import SideEffect, State
@@ -37,18 +38,18 @@ from fencewatch.workitems.verbs import VERBS
 SHOWN = 30  # causes on the overview
 STALLED = "stalled"
 _IN_FLIGHT = ("lapsed", "without_progress")
-_BY_ITSELF = 7  # the urgency of claims that a worker takes over
-_SOON = datetime.timedelta(minutes=1)  # most claims whose lease ran out are taken over within this time
+_BY_ITSELF = 7  # the urgency of claims that another worker will take over unaided
+_SOON = datetime.timedelta(minutes=1)  # most expired leases are taken over within this time
 
 _SQL = Path(__file__).with_name("causes.sql")
-_query_of = functools.lru_cache(maxsize=1024)(urlencode)  # a page asks for each of them many times
+_query_of = functools.lru_cache(maxsize=1024)(urlencode)  # one request encodes each query many times
 
 
 @dataclass(frozen=True, kw_only=True)
 class Cause:
-    """What went wrong for items of one job type.
+    """A problem shared by items of one job type.
 
-    `state` is a state or `stalled`. `because` is an outcome code, `-` for none, or empty for all of them.
+    `state` is an item state or `stalled`. `because` is an outcome code, `-` for no code, or empty for any code.
     """
 
     facts: JobFacts
@@ -58,14 +59,14 @@ class Cause:
 
     @property
     def words(self) -> str:
-        """What went wrong, such as `the call timed out`."""
+        """The cause's readable label, such as `the call timed out`."""
         if self.state == State.UNKNOWN and not self.because:
             return "it is not known whether they took effect"
         return went_wrong(self.state, self.because, self.fault, target=self.facts.target)
 
     @property
     def verb(self) -> str:
-        """What a person can do for all of these items; empty: nothing."""
+        """The action that suits all items of this cause, or empty if there is none."""
         match self.state:
             case State.UNKNOWN:
                 return "redrive" if self.facts.reconciles else "verdict"
@@ -77,7 +78,7 @@ class Cause:
 
     @property
     def filters(self) -> Mapping[str, str]:
-        """The filters of the list that has exactly these items."""
+        """The list filters that select exactly this cause's items."""
         if self.state == STALLED:
             return {"stalled": "yes", "type": self.facts.name}
         named = {"state": self.state, "type": self.facts.name, "because": self.because, "fault": self.fault}
@@ -85,30 +86,25 @@ class Cause:
 
     @property
     def key(self) -> str:
-        """A short text that differs for each cause."""
+        """A short hash that identifies the cause."""
         return hashlib.sha256(self.query.encode()).hexdigest()[:20]
 
     @property
     def query(self) -> str:
-        """The query string of that list."""
+        """The URL query string of the list of this cause's items."""
         return _query_of(tuple(self.filters.items()))
 
 
 @dataclass(frozen=True, kw_only=True)
 class Kind(Cause):
-    """How many items of a cause have the same outcome code and fault."""
+    """The number of a cause's items that share one outcome code and fault."""
 
     count: int
 
 
 @dataclass(frozen=True, kw_only=True)
 class Waiting(Cause):
-    """The items that wait because of one cause. `kinds`: the most frequent first.
-
-    `is_mine`: this person can do something for them. `next_ask`: when the schedule asks about the first of them.
-    `left_to_people`: it no longer asks about the oldest. `in_decision`: it does not ask while a request or a batch
-    waits. `last_time`: how the last batch of the whole cause ended. `open_batch`: one that is under way.
-    """
+    """A cause as the overview shows it, with its counts, reconcile schedule, assignments and batches."""
 
     count: int
     is_cut: bool
@@ -116,32 +112,32 @@ class Waiting(Cause):
     latest: datetime.datetime
     begun: int
     of_tenants: frozenset[bytes]
-    oldest: tuple[bytes, ...]  # the digests of a few of them
-    kinds: tuple[Kind, ...]
+    oldest: tuple[bytes, ...]  # digests of the oldest few items
+    kinds: tuple[Kind, ...]  # most frequent first
     urgency: int
-    is_mine: bool = False
-    next_ask: NextAsk | None = None
-    left_to_people: bool | None = None  # None: that took too long to find out
-    in_decision: bool = False
+    is_mine: bool = False  # this user may act on the items
+    next_ask: NextAsk | None = None  # the earliest scheduled reconcile of the oldest items
+    left_to_people: bool | None = None  # an old item has no scheduled reconcile; None if the query timed out
+    in_decision: bool = False  # an open request or batch suspends scheduled reconciles
     marks: tuple[Mark, ...] = ()
-    is_later: bool = False
+    is_later: bool = False  # snoozed
     last_time: LastTime | None = None
     open_batch: OpenBatch | None = None
     database: str = field(default_factory=shards.shown_name)
 
     @property
     def count_text(self) -> str:
-        """`67`, or `67+` if there may be more."""
+        """The count for display: `67`, or `67+` if there may be more."""
         return f"{self.count:,}{'+' if self.is_cut else ''}"
 
     @property
     def tenants(self) -> int:
-        """How many tenants have such items."""
+        """The number of affected tenants."""
         return len(self.of_tenants)
 
     @property
     def shown(self) -> tuple[object, ...]:
-        """What pages say about it, for their stamp."""
+        """The displayed values that go into the overview's change-detection hash."""
         numbers = (self.count_text, self.begun, self.tenants, [(kind.because, kind.count) for kind in self.kinds])
         schedule = (self.next_ask, self.left_to_people, self.in_decision)
         people = (self.marks, self.is_later, self.last_time, self.open_batch)
@@ -149,12 +145,12 @@ class Waiting(Cause):
 
     @property
     def people(self) -> list[int]:
-        """Who has taken it, or clears it with a batch."""
+        """The ids of the users who are assigned to the cause or run a batch for it."""
         return [*(mark.person for mark in self.marks), *([self.open_batch.made_by] if self.open_batch else [])]
 
     @property
     def next_owner(self) -> str:
-        """Who owns the next step."""
+        """The owner of the next step, such as on-call or the producer team."""
         if self.state != STALLED:
             return self.facts.next_owner(State(self.state))
         return self.facts.next_owner(State.CLAIMED) if self.urgency == _BY_ITSELF else "On-call"
@@ -163,7 +159,7 @@ class Waiting(Cause):
 def causes(
     tallies: Sequence[Tally], *, cut: Container[str], at: datetime.datetime, parts: Parts
 ) -> tuple[Waiting, ...]:
-    """The causes of everything that waits, the most urgent first. `cut`: the states that have more than the tallies."""
+    """Group tallies into causes, most urgent first. `cut` names the states whose tallies are incomplete."""
     groups: dict[tuple[str, str, str, str], list[Tally]] = defaultdict(list)
     for tally in tallies:
         kind = ("", "") if tally.condition == State.UNKNOWN else (tally.because, tally.fault)
@@ -190,15 +186,15 @@ def causes(
 
 
 def for_person(found: Sequence[Waiting]) -> tuple[Waiting, ...]:
-    """The same causes, first those for which the person of the signed context can do something."""
+    """Flag the causes on which the current user may act, and sort them first. Snoozed causes stay last."""
 
     def right(cause: Cause) -> tuple[str, str]:
-        """A verb, and the job type if its team decides."""
+        """Return the permission that a cause needs: its action, and the job type if the action is team-bound."""
         return cause.verb, cause.facts.name if VERBS[cause.verb].by_team else ""
 
     asked = sorted({right(cause) for cause in found if cause.verb})
     params = {"verbs": [verb for verb, _ in asked], "job_types": [name for _, name in asked]}
-    open_to = {(verb, name): tenants for verb, name, tenants in (_run("open_to", params) if asked else [])}
+    open_to = {(verb, name): tenants for verb, name, tenants in (_query("open_to", params) if asked else [])}
 
     def is_mine(cause: Waiting) -> bool:
         if not cause.verb or cause.urgency == _BY_ITSELF:
@@ -211,7 +207,7 @@ def for_person(found: Sequence[Waiting]) -> tuple[Waiting, ...]:
 
 
 def cause_of(filters: Filters) -> Cause | None:
-    """The cause whose items a list with these filters shows; None if it shows others too."""
+    """Return the cause that these list filters select, or None if they do not select exactly one."""
     if len(filters.job_types) != 1 or filters.closed or filters.pending:
         return None
     if filters.stalled:
@@ -269,7 +265,7 @@ def _kinds(cause: Cause, tallies: Sequence[Tally]) -> tuple[Kind, ...]:
 
 
 def _urgency(tally: Tally, facts: JobFacts) -> int:
-    """1 is the most urgent: an effect that may have happened and that nobody can take back."""
+    """Rank a tally from 1 (most urgent: an irreversible effect that may have happened) to 8."""
     match tally.condition, tally.begun > 0:
         case "unknown", True:
             return 1 if facts.side_effect in ("", SideEffect.IRREVERSIBLE) else 4
@@ -287,7 +283,7 @@ def _urgency(tally: Tally, facts: JobFacts) -> int:
 
 
 def _scheduled(shown: Sequence[Waiting]) -> list[Waiting]:
-    """Add what the schedule does by itself."""
+    """Add each cause's automatic reconcile schedule."""
     asked = {one.key: one.oldest for one in shown if one.state == State.UNKNOWN and one.facts.reconciles}
     due = _next_asks([item for items in asked.values() for item in items])
 
@@ -301,20 +297,20 @@ def _scheduled(shown: Sequence[Waiting]) -> list[Waiting]:
 
 
 def _with_batches(shown: Sequence[Waiting]) -> list[Waiting]:
-    """Add the batch for the same cause that is under way, and how the last one ended."""
+    """Add each cause's open batch and last finished batch."""
     queries = [one.query for one in shown]
     ended, begun = last_times(queries), open_batches(queries)
     return [replace(one, last_time=ended.get(one.query), open_batch=begun.get(one.query)) for one in shown]
 
 
 def _next_asks(items: list[bytes]) -> dict[bytes, NextAsk | None]:
-    """When the schedule asks about these items next. None: not before a person has decided."""
-    rows = _run("next_asks", {"items": items}) if items else []
+    """Return each item's next scheduled reconcile, or None for an item that awaits a user's decision."""
+    rows = _query("next_asks", {"items": items}) if items else []
     return {
         bytes(item): None if at is None else NextAsk(due_at=at, number=number, at_most=most)
         for item, at, number, most in rows
     }
 
 
-def _run(name: str, params: dict[str, Any]) -> list[tuple[Any, ...]]:
-    return run(statements(_SQL)[name], params)
+def _query(name: str, params: dict[str, Any]) -> list[tuple[Any, ...]]:
+    return fetch_all(statements(_SQL)[name], params, using=DASHBOARD)

@@ -1,20 +1,20 @@
--- What pages say about causes beside their numbers, which overview.sql counts.
+-- Details for the overview's causes: permissions, reconcile schedule, assignments and batches.
 
 -- name: open_to
--- In which tenants this person may use each verb; null: in every one. With a job type, the verb may belong to its team.
--- Always one row for each verb and job type.
+-- The tenants in which this user may perform each action; null means all. A job type is given for team-bound actions.
+-- Always one row per action and job type.
 SELECT v.verb, v.job_type,
        CASE WHEN v.job_type <> '' AND fencewatch.refused_everywhere(v.verb, v.job_type) IS NOT NULL THEN '{}'
             WHEN NOT fencewatch.person_may(v.verb, NULL) THEN fencewatch.tenants_open_to(v.verb) END
   FROM unnest(%(verbs)s::text[], %(job_types)s::text[]) AS v (verb, job_type);
 
 -- name: next_asks
--- When the schedule asks about these items next. An item without a row is left to people.
+-- The next automatic reconcile of each item. An item without a row is left to operators.
 SELECT n.item, n.due_at, n.number, n.at_most FROM fencewatch.next_asks(%(items)s::bytea[]) n;
 
 -- name: taken
--- The causes that people have taken, as far as this person may know, the newest first. The last column tells whether
--- the cause was taken for every tenant that this person sees.
+-- The assignments to causes that this user may see, newest first. The last column is true if the assignment covers
+-- every tenant that this user sees.
 SELECT t.job_type, t.state, t.because, t.fault, t.person, t.taken_at, t.later_until, t.note,
        t.tenants IS NULL
        OR NOT (SELECT fencewatch.context_sees_all()) AND t.tenants @> (SELECT fencewatch.context_tenants())
@@ -23,7 +23,7 @@ SELECT t.job_type, t.state, t.because, t.fault, t.person, t.taken_at, t.later_un
  LIMIT 1000;
 
 -- name: open_batches
--- For each of these lists, the newest batch that a person has started and that has not ended.
+-- The newest started, unfinished batch of each item list.
 SELECT DISTINCT ON (b.chosen_by ->> 'query') b.chosen_by ->> 'query', b.batch_id, b.made_by, b.stage
   FROM fencewatch.batch b
  WHERE b.chosen_by ->> 'query' = ANY (%(queries)s::text[])
@@ -33,8 +33,8 @@ SELECT DISTINCT ON (b.chosen_by ->> 'query') b.chosen_by ->> 'query', b.batch_id
  ORDER BY b.chosen_by ->> 'query', b.made_at DESC;
 
 -- name: last_times
--- For each of these lists, the batch that ended last within a month, and how many of its items have a good outcome;
--- null: it has too many to count them each time.
+-- The last batch of each item list that finished within 30 days, and its number of successes (null if the batch is too
+-- large to count).
 SELECT b.query, b.batch_id, b.verb, b.ended_at, b.items,
        CASE WHEN b.items <= %(counted)s
             THEN (SELECT count(*) FROM fencewatch.batch_item i WHERE i.batch_id = b.batch_id AND i.result = 'done') END

@@ -1,4 +1,4 @@
-"""Cursors: where a list goes on, as a signed text that is valid for one list only."""
+"""Signed cursors for keyset pagination. Each is valid only for the list that issued it."""
 
 import datetime
 from dataclasses import dataclass
@@ -15,7 +15,7 @@ class BadCursor(FencewatchError):
 
 @dataclass(frozen=True, kw_only=True, order=True)
 class Position:
-    """A place between two rows: after the row with this time and digest, or before it if `back`."""
+    """A keyset position in a list: just after the row with this time and digest, or just before it if `back`."""
 
     since: datetime.datetime
     digest: bytes
@@ -23,20 +23,14 @@ class Position:
 
 
 def seal(position: Position, *, of_list: str) -> str:
-    """The position as text.
-
-    `of_list` names the list with its filters and order; the text is valid for no other list.
-    """
+    """Encode a position as a signed cursor. `of_list` identifies the list, with its filters and order."""
     return signing.dumps(
         [position.since.isoformat(), position.digest.hex(), int(position.back)], salt=f"fencewatch.cursor.{of_list}"
     )
 
 
 def unseal(cursor: str, *, of_list: str) -> Position:
-    """Read a position from its text.
-
-    Raises: BadCursor if the text was changed, or belongs to another list.
-    """
+    """Decode a cursor. Raise BadCursor if it was tampered with or belongs to another list."""
     if len(cursor) > 500:
         raise BadCursor
     try:

@@ -1,14 +1,13 @@
-"""Items that are known to have happened twice (protocol/late_outcomes.sql)."""
+"""Queries for double effects: items known to have taken effect more than once (see protocol/late_outcomes.sql)."""
 
 import datetime
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from django.db import connections
-
+from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.db.statements import fetch_all, fetch_value
 from fencewatch.workitems.identifiers import full
-from fencewatch.workitems.queries.reading import run
 from fencewatch.workitems.queries.scope import CAP
 
 RUNBOOK = "happened-twice"
@@ -16,7 +15,7 @@ RUNBOOK = "happened-twice"
 
 @dataclass(frozen=True, kw_only=True)
 class DoubleEffect:
-    """The double effect of one item. `at`: when it became known."""
+    """The record that an item took effect more than once. `at` is when this was detected."""
 
     effects: int
     at: datetime.datetime
@@ -25,18 +24,18 @@ class DoubleEffect:
 
     @property
     def is_open(self) -> bool:
-        """True until a person has closed it."""
+        """True until a user closes the double effect."""
         return self.closed_at is None
 
     @property
     def title(self) -> str:
-        """`Happened twice`, or the number of effects if there were more."""
+        """The heading: `Happened twice`, `Happened 3 times` and so on."""
         return "Happened twice" if self.effects == 2 else f"Happened {self.effects} times"
 
 
 @dataclass(frozen=True, kw_only=True)
 class OpenDoubles:
-    """The open double effects of one job type. `oldest`: the digests of up to five items."""
+    """A summary of one job type's open double effects. `oldest` holds the digests of up to five items."""
 
     job_type: str
     count: int
@@ -47,14 +46,14 @@ class OpenDoubles:
 
     @classmethod
     def of(cls, row: Sequence[Any]) -> "OpenDoubles":
-        """From a row of `fencewatch.open_doubles`."""
+        """Build the summary from a row of `fencewatch.open_doubles`."""
         job_type, count, since, newest, oldest, owner = row
         digests = tuple(full(bytes(digest)) for digest in oldest)
         return cls(job_type=job_type, count=count, since=since, newest=newest, oldest=digests, owner=owner)
 
     @property
     def title(self) -> str:
-        """`3 items of payout happened twice`."""
+        """The heading, such as `3 items of payout happened twice`."""
         count = f"{CAP:,}+" if self.count > CAP else f"{self.count:,}"
         return f"{count} item{'s' * (self.count > 1)} of {self.job_type} happened twice"
 
@@ -65,13 +64,12 @@ class OpenDoubles:
 
 
 def open_doubles(tenants: list[bytes] | None, *, using: str) -> tuple[OpenDoubles, ...]:
-    """The open double effects of these tenants or of all, by job type, the oldest first."""
+    """Return the open double effects per job type, oldest first. `tenants=None` means all tenants."""
     found = "fencewatch.doubles_to_tell" if using == "keeper" else "fencewatch.open_doubles"
-    with connections[using].cursor() as cursor:
-        cursor.execute(f"SELECT * FROM {found}(%s::bytea[]) ORDER BY since", [tenants])  # noqa: S608
-        return tuple(map(OpenDoubles.of, cursor.fetchall()))
+    rows = fetch_all(f"SELECT * FROM {found}(%s::bytea[]) ORDER BY since", [tenants], using=using)  # noqa: S608
+    return tuple(map(OpenDoubles.of, rows))
 
 
 def may_close_double(tenant: bytes) -> bool:
-    """True if the person of the signed context may close double effects of this tenant."""
-    return bool(run("SELECT fencewatch.person_may('close_double', %(tenant)s)", {"tenant": tenant})[0][0])
+    """Return whether the current user may close this tenant's double effects."""
+    return bool(fetch_value("SELECT fencewatch.person_may('close_double', %s)", [tenant], using=DASHBOARD))

@@ -1,7 +1,7 @@
--- Twins of the last week, as pages read them. Each statement reads at most %(read)s rows, the newest of each tenant.
+-- Suspected duplicates of the last week. Each query reads at most the newest %(read)s rows per tenant.
 
 -- name: producers
--- How many twins the producers of each job type made, at most %(read)s for a tenant, and when the last one came.
+-- The number of suspected duplicates per job type (up to %(read)s per tenant), and the time of the latest.
 SELECT t.job_type, count(*), max(t.at)
   FROM unnest(%(tenants)s::bytea[]) AS own (tenant)
  CROSS JOIN LATERAL (SELECT w.job_type, w.at FROM fencewatch.twin w
@@ -12,7 +12,7 @@ SELECT t.job_type, count(*), max(t.at)
  ORDER BY max(t.at) DESC, t.job_type;
 
 -- name: groups
--- Items with the same payload: how many, and the digests of the first and the newest ones. Zero rows: there are none.
+-- Groups of items with the same payload: their size, and the digests of the original and the newest duplicates.
 SELECT t.job_type, count(*) + 1, array_prepend(t.first_digest, (array_agg(t.op_digest ORDER BY t.at DESC))[:%(named)s])
   FROM unnest(%(tenants)s::bytea[]) AS own (tenant)
  CROSS JOIN LATERAL (SELECT w.job_type, w.first_digest, w.op_digest, w.at FROM fencewatch.twin w

@@ -1,4 +1,4 @@
-"""Find items by a digest that a person pasted. A full digest leads to one item, a short one to a list."""
+"""Lookup of items by a pasted digest. A full digest identifies one item; a short one is a prefix search."""
 
 import datetime
 import re
@@ -21,15 +21,15 @@ _FULL = re.compile(r"[0-9a-fA-F]{64}")
 
 @dataclass(frozen=True, kw_only=True)
 class Wanted:
-    """The digest that was pasted: complete, or its first characters in base32."""
+    """A parsed digest: either the full hex form, or a short base32 prefix."""
 
     full: str = ""
     short: str = ""
-    has_prefix: bool = False  # the text began with op_, so it is surely a digest
+    has_prefix: bool = False  # the text began with op_, so it is certainly a digest
 
     @property
     def range(self) -> tuple[bytes, bytes]:
-        """The first and the last digest with this beginning."""
+        """The lowest and highest digest that start with the short prefix."""
         bare = self.short.removeprefix("op_").replace("-", "")
         value = 0
         for character in bare:
@@ -41,7 +41,7 @@ class Wanted:
 
 @dataclass(frozen=True, kw_only=True)
 class Found:
-    """The items whose digests have this beginning: at most `MOST`. `more`: there are others."""
+    """Up to `MOST` items that match a search. `more` is true if further matches exist."""
 
     rows: tuple[Row, ...]
     at: datetime.datetime
@@ -49,7 +49,7 @@ class Found:
 
 
 def read(text: str) -> Wanted | None:
-    """Read a pasted digest. None: the text is no digest. Spaces, hyphens and what copying adds do not matter."""
+    """Parse a pasted digest, ignoring spaces, hyphens and invisible characters. Return None if it is not a digest."""
     bare = re.sub(r"[\s-]", "", plain(text))
     if _FULL.fullmatch(bare):
         return Wanted(full=bare.lower())
@@ -61,10 +61,7 @@ def read(text: str) -> Wanted | None:
 
 
 def current(scope: Scope, digest: bytes) -> bytes | None:
-    """The digest by which an item is found today: this one, or the one that replaced it while old links are valid.
-
-    None: there is no such item in this scope.
-    """
+    """Return an item's current digest, following a key rotation while old links are valid. None if not in `scope`."""
     if _whose(scope).filter(op_digest=digest).exists():
         return digest
     moved = FormerDigest.objects.filter(former=digest).values_list("op_digest", flat=True).first()
@@ -74,15 +71,15 @@ def current(scope: Scope, digest: bytes) -> bytes | None:
 
 
 def listed(digests: Sequence[bytes], *, more: bool) -> Found:
-    """These items, as a list."""
+    """Load the items with these digests as a search result."""
     at = database_clock()
     return Found(rows=rows_of(digests, at=at), at=at, more=more)
 
 
 def find(scope: Scope, wanted: Wanted) -> Found:
-    """The items in `scope` with this beginning, in the order of their digests.
+    """Return the items in `scope` whose digest starts with the prefix, in digest order.
 
-    This asks for a range and not with LIKE, which cannot use the index under row security.
+    This uses a range condition, because LIKE cannot use the index under row-level security.
     """
     first, last = wanted.range
     inside = _whose(scope).filter(op_digest__gte=first, op_digest__lte=last).order_by("op_digest")

@@ -1,4 +1,4 @@
-"""Follow-ups: the claims of an item that is pending at its provider. Pages show a run of them as one line."""
+"""Follow-ups: claims that only poll the provider about a pending item. The history collapses consecutive ones."""
 
 import datetime
 from collections.abc import Sequence
@@ -12,9 +12,9 @@ from fencewatch.workitems.states import PENDING, RATE_LIMITED, State
 
 @dataclass(frozen=True, kw_only=True)
 class Line:
-    """A line of the history: one event, or a run of follow-ups that have left the item pending.
+    """One line of an item's history: a single event, or consecutive follow-ups that left the item pending.
 
-    `event` is the newest event of the line and `first` the oldest. `is_withdrawn`: it is a stamp that was taken back.
+    `event` is the line's newest event and `first` its oldest. `is_withdrawn` marks an effect stamp that was withdrawn.
     """
 
     event: Event
@@ -25,13 +25,13 @@ class Line:
 
 
 def marked(claims: Sequence[ClaimEpisode], events: Sequence[Event], item: Any) -> list[ClaimEpisode]:
-    """The claims of a stored item, with their follow-ups and withdrawn stamps. Both lists have the newest first."""
+    """Flag the claims that were follow-ups or withdrew their effect stamp. Both sequences are newest first."""
     fences = _follow_ups(events, item.pending_since)
     return [replace(one, follow_ups=int(one.fence in fences), is_withdrawn=_is_withdrawn(one, item)) for one in claims]
 
 
 def folded(claims: Sequence[ClaimEpisode]) -> tuple[ClaimEpisode, ...]:
-    """Marked claims, with one for each run of follow-ups that have changed nothing."""
+    """Collapse consecutive follow-up claims that left the item pending into one claim. Expects `marked` claims."""
     found: list[ClaimEpisode] = []
     for is_run, group in groupby(claims, key=_changed_nothing):
         run = list(group)
@@ -40,7 +40,7 @@ def folded(claims: Sequence[ClaimEpisode]) -> tuple[ClaimEpisode, ...]:
 
 
 def lines_of(events: Sequence[Event], claims: Sequence[ClaimEpisode], *, folds: bool) -> list[Line]:
-    """The lines for these events, by the marked claims. All three have the newest first."""
+    """Build history lines from events and `marked` claims, all newest first. `folds` collapses follow-ups."""
     quiet = {claim.fence for claim in claims if folds and _changed_nothing(claim)}
     withdrawn = {claim.fence for claim in claims if claim.is_withdrawn}
     found: list[Line] = []
@@ -58,7 +58,7 @@ def lines_of(events: Sequence[Event], claims: Sequence[ClaimEpisode], *, folds: 
 
 
 def _follow_ups(events: Sequence[Event], pending_since: datetime.datetime | None) -> set[int]:
-    """The fences of the claims that found the item pending. A takeover is none: it tells of a lost worker."""
+    """Return the fences of the claims that found the item pending. Takeovers are excluded: they mean a lost worker."""
     fences = set()
     # The events may begin in the middle of a long history.
     is_cut = bool(events) and events[-1].verb not in FIRST
@@ -76,7 +76,10 @@ def _changed_nothing(claim: ClaimEpisode) -> bool:
 
 
 def _is_withdrawn(claim: ClaimEpisode, item: Any) -> bool:
-    """No event tells this. The item's stamp does, or an end that the guard allows only to a claim without a stamp."""
+    """Infer whether a claim withdrew its effect stamp, which no event records.
+
+    The evidence is the item's current stamp, or an ending that the guard allows only for an unstamped claim.
+    """
     if claim.begun_at is None:
         return False
     if item.effect_fence is None or item.effect_fence < claim.fence:

@@ -1,4 +1,4 @@
-"""The history of one item: its events, and the claims that they tell of."""
+"""An item's history: its events, and the claims reconstructed from them."""
 
 import datetime
 from collections.abc import Iterable, Sequence
@@ -10,15 +10,15 @@ from fencewatch.workitems.queries.reading import select
 from fencewatch.workitems.states import PENDING, State
 
 EVENTS_SHOWN = 100
-LATE = {"late_outcome", "rejected"}  # a worker's claim, no change
-FIRST = ("enqueue", "quarantine")  # what a history begins with, unless the item is older than its history
+LATE = {"late_outcome", "rejected"}  # reports from a worker that lost its claim; they change nothing
+FIRST = ("enqueue", "quarantine")  # the first event of a history, unless the item predates its history
 _NOT_EVIDENCE = {"by", "run", "lease_until"}
-EVENTS_READ = 500  # how far back claims are told apart
+EVENTS_READ = 500  # claims are reconstructed from this many recent events
 
 
 @dataclass(frozen=True, kw_only=True)
 class Event:
-    """One change of the item. `detail` is a reconcile's verdict and evidence."""
+    """One event in an item's history. For a reconcile, `detail` holds the verdict and evidence."""
 
     event_id: int
     at: datetime.datetime
@@ -33,30 +33,30 @@ class Event:
 
     @property
     def is_by_webhook(self) -> bool:
-        """True if a webhook has ended the item, or has contradicted how it ended."""
+        """True if a webhook ended the item or contradicted its outcome."""
         return self.verb == "webhook" or bool(self.contradicts_with)
 
     @property
     def contradicts_with(self) -> str:
-        """The state that a webhook has named for an item that had ended otherwise; empty for any other event."""
+        """The state reported by a webhook that contradicts the item's outcome; empty for other events."""
         is_report = self.verb == "late_outcome" and isinstance(self.detail, dict)
         return str(self.detail.get("webhook", "")) if is_report else ""
 
     @property
     def by(self) -> int | None:
-        """The person whose decision it was; None for what machines do."""
+        """The id of the user who caused the event, or None for an automatic event."""
         return self.detail.get("by") if isinstance(self.detail, dict) else None
 
     @property
     def shown_state(self) -> str:
-        """The state that it led to; `closed` where a person ended the item, which is no failure."""
+        """The resulting state for display, including `pending`, and `closed` if a user ended the item."""
         if self.state_after == State.QUEUED and self.outcome_code == PENDING:
             return PENDING
         return "closed" if self.state_after == State.FAILED_TERMINAL and self.by is not None else self.state_after
 
     @property
     def evidence(self) -> Any:
-        """What is worth reading of `detail`: not who, which stands beside it."""
+        """The part of `detail` to display, without the user id and internal bookkeeping."""
         if self.is_by_webhook:
             return None
         if not isinstance(self.detail, dict):
@@ -65,27 +65,23 @@ class Event:
 
     @property
     def is_late(self) -> bool:
-        """True for a late report of a worker that had lost the item. Its consequences are another event."""
+        """True for a report from a worker that had lost its claim. Any resulting change is a separate event."""
         return self.verb in LATE
 
     @property
     def tried(self) -> str:
-        """The verb whose write found no row, in a late report."""
+        """For a late report, the write that the worker attempted and the fence rejected, such as `complete`."""
         return str(self.detail.get("tried", "")) if self.is_late and isinstance(self.detail, dict) else ""
 
     @property
     def is_news(self) -> bool:
-        """True for a late outcome that says something new (protocol/late_outcomes.sql)."""
+        """True for a late outcome that adds new information (see protocol/late_outcomes.sql)."""
         return self.verb == "late_outcome" and bool(self.tried) and "no_news" not in self.detail
 
 
 @dataclass(frozen=True, kw_only=True)
 class ClaimEpisode:
-    """One claim, from its start to the event that ended it.
-
-    `follow_ups`: it stands for so many claims of an item that was pending; 0 for any other claim.
-    `is_withdrawn`: it has stamped an effect, and has taken the stamp back because it had certainly done nothing.
-    """
+    """One claim of an item, from its start to the event that ended it."""
 
     fence: int
     worker: str | None
@@ -96,22 +92,22 @@ class ClaimEpisode:
     ended_at: datetime.datetime | None = None
     ended_by: str | None = None
     outcome_code: str | None = None
-    follow_ups: int = 0
-    is_withdrawn: bool = False
+    follow_ups: int = 0  # how many polls of a pending item this entry represents; 0 for an ordinary claim
+    is_withdrawn: bool = False  # the worker withdrew its effect stamp, being certain that it had not acted
 
     @property
     def is_over(self) -> bool:
-        """Whether the claim has ended."""
+        """True if the claim has ended."""
         return self.ended_at is not None
 
     @property
     def seconds(self) -> float | None:
-        """How long it lasted. None: it has not ended."""
+        """The claim's duration in seconds, or None if it has not ended."""
         return None if self.ended_at is None else max(0.0, (self.ended_at - self.claimed_at).total_seconds())
 
 
 def history_of(of_item: Any, *, before: int | None) -> tuple[Sequence[Event], Sequence[Event]]:
-    """The newest events, and those that the page shows."""
+    """Return an item's newest events, and the page of events older than the event id `before`."""
     newest = _events(of_item, before=None, limit=EVENTS_READ + 1)
     return newest, newest if before is None else _events(of_item, before=before, limit=EVENTS_SHOWN + 1)
 
@@ -124,10 +120,9 @@ def _events(of_item: Any, *, before: int | None, limit: int) -> Sequence[Event]:
 
 
 def claims_of(events: Iterable[Event]) -> tuple[ClaimEpisode, ...]:
-    """The claims in these events, which come oldest first. The newest claim is first.
+    """Reconstruct an item's claims, newest first, from its events, oldest first.
 
-    A claim ends with the event that leaves `claimed`, with a takeover, or when the fence rises. A late report of a lost
-    claim ends nothing.
+    A claim ends when the item leaves `claimed`, is taken over, or gets a higher fence. Late reports are ignored.
     """
     claims: list[ClaimEpisode] = []
     for event in events:

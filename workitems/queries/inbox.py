@@ -1,4 +1,4 @@
-"""The inbox of producer teams: one line for each fault, with the number of its items, and refused messages."""
+"""The producer teams' inbox: quarantined items grouped by fault, first-run approvals, and rejected messages."""
 
 import datetime
 import functools
@@ -7,31 +7,29 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any
 
+from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db import shards
-from fencewatch.workitems.db.statements import statements
+from fencewatch.workitems.db.statements import fetch_all, fetch_value, statements
 from fencewatch.workitems.queries.cause_labels import NO_CODE
 from fencewatch.workitems.queries.duplicates import Producer, producers
 from fencewatch.workitems.queries.job_facts import JobFacts, facts_of, registered_types
 from fencewatch.workitems.queries.payload_checks import CheckRun, newest_checks
-from fencewatch.workitems.queries.reading import database_clock, in_parts, run, stamp_of
+from fencewatch.workitems.queries.reading import database_clock, in_parts, stamp_of
 from fencewatch.workitems.queries.refusals import NAMED, Conflict, Refused, Rejected, refused
 from fencewatch.workitems.queries.rows import Row, rows_of
 from fencewatch.workitems.queries.scope import CAP, Scope
 from fencewatch.workitems.queries.waiting import tallies
 from fencewatch.workitems.states import State
 
-SHOWN = 100  # items of a group that one page decides about
-HOPS = 2_000  # groups of all tenants together that the inbox looks at
+SHOWN = 100  # items per page of a group
+HOPS = 2_000  # maximum groups scanned, across all tenants
 
 _SQL = Path(__file__).with_name("inbox.sql")
 
 
 @dataclass(frozen=True, kw_only=True)
 class Group:
-    """Items of one job type with the same fault.
-
-    `first_run`: nothing is wrong, but their first run needs an approval.
-    """
+    """An inbox line: items of one job type that share a fault or, if `first_run`, await first-run approval."""
 
     facts: JobFacts
     reason: str
@@ -45,13 +43,13 @@ class Group:
 
     @property
     def count_text(self) -> str:
-        """`1,234` or `10,000+`."""
+        """The count for display: `1,234` or `10,000+`."""
         return f"{self.count:,}{'+' if self.capped else ''}"
 
 
 @dataclass(frozen=True, kw_only=True)
 class GroupName:
-    """What the items of one group have in common."""
+    """The key that identifies an inbox group."""
 
     job_type: str
     reason: str
@@ -61,7 +59,7 @@ class GroupName:
 
 @dataclass(frozen=True, kw_only=True)
 class Inbox:
-    """What waits for producer teams at one moment of the database's clock. `teams`: whose; empty: of every team."""
+    """The inbox of the given producer teams (of all, if `teams` is empty), as of database time `at`."""
 
     at: datetime.datetime
     teams: tuple[str, ...]
@@ -70,16 +68,16 @@ class Inbox:
     conflicts: tuple[Refused[Conflict], ...]
     rejected: tuple[Refused[Rejected], ...]
     twins: tuple[Producer, ...]
-    left_out: tuple[str, ...]  # the parts that took too long
+    left_out: tuple[str, ...]  # sections that timed out
 
     @property
     def is_empty(self) -> bool:
-        """Whether there is nothing to decide and nothing to mark as seen."""
+        """True if all sections loaded and there is nothing to decide or mark as seen."""
         return not (self.groups or self.first_runs or self.conflicts or self.rejected or self.left_out)
 
     @functools.cached_property
     def stamp(self) -> str:
-        """A text that changes whenever something shown changes; see `stamp_of`."""
+        """A hash of the displayed data, which polling uses to detect changes."""
         waiting = [
             (g.database, g.facts.name, g.reason, g.fault, g.count, g.oldest_at)
             for g in (*self.groups, *self.first_runs)
@@ -91,20 +89,20 @@ class Inbox:
 
 @dataclass(frozen=True, kw_only=True)
 class Member:
-    """One item of a group, with the newest check of its payload."""
+    """One item of an inbox group, with its latest payload check."""
 
     row: Row
     payload_check: CheckRun | None
 
     @property
     def seen(self) -> str:
-        """The value of a tick: the item as it is shown, wherever it is in the list."""
+        """The value of the item's checkbox: its digest and the fence that the user saw."""
         return f"{self.row.full}:{self.row.fence}"
 
 
 @dataclass(frozen=True, kw_only=True)
 class Members:
-    """The oldest items of a group. `more`: there are others."""
+    """The oldest items of an inbox group. `more` is true if the group has further items."""
 
     at: datetime.datetime
     facts: JobFacts
@@ -116,7 +114,7 @@ class Members:
 
     @property
     def understood(self) -> int:
-        """How many of them have a check that an approval can use now."""
+        """The number of these items with a passed payload check that is still valid for approval."""
         return sum(
             1
             for member in self.members
@@ -125,7 +123,7 @@ class Members:
 
 
 def inbox(scope: Scope, teams: tuple[str, ...] = ()) -> Inbox:
-    """What waits for these producer teams, or for all. It is the same for all people with this scope."""
+    """Return the inbox of these producer teams, or of all. The result depends on the scope, not on the user."""
     at = database_clock()
     tenants = tenants_of(scope)
     params = {"tenants": tenants, "hops": HOPS, "cap": CAP, "named": NAMED}
@@ -133,9 +131,9 @@ def inbox(scope: Scope, teams: tuple[str, ...] = ()) -> Inbox:
     facts = _Facts(teams)
     with in_parts() as parts:
         quarantined = parts.read("invalid payloads", lambda: _quarantined(scope)) or []
-        first_runs = parts.read("first runs", lambda: _run("first_runs", params)) or []
-        conflicts = parts.read("conflicts", lambda: _run("conflicts", params)) or []
-        rejected = parts.read("refused messages", lambda: _run("rejected", params)) or []
+        first_runs = parts.read("first runs", lambda: _query("first_runs", params)) or []
+        conflicts = parts.read("conflicts", lambda: _query("conflicts", params)) or []
+        rejected = parts.read("refused messages", lambda: _query("rejected", params)) or []
         twins = parts.read("twins", lambda: producers(tenants)) or ()
     return Inbox(
         at=at,
@@ -150,30 +148,22 @@ def inbox(scope: Scope, teams: tuple[str, ...] = ()) -> Inbox:
 
 
 def _quarantined(scope: Scope) -> list[tuple[Any, ...]]:
-    """The groups of quarantined items, in the form of the statement `first_runs`."""
+    """Return the groups of quarantined items, with the same columns as the query `first_runs`."""
     found, _ = tallies(scope, [State.QUARANTINED], most=HOPS)
+    reasons = {NO_CODE: ""}
     return [
-        (
-            one.job_type,
-            "" if one.because == NO_CODE else one.because,
-            one.fault,
-            one.count,
-            one.since,
-            len(one.tenants),
-            False,
-        )
-        for one in found
+        (t.job_type, reasons.get(t.because, t.because), t.fault, t.count, t.since, len(t.tenants), False) for t in found
     ]
 
 
 def digests(scope: Scope, group: GroupName, *, take: int) -> list[bytes]:
-    """The digests of a group's oldest items."""
+    """Return the digests of an inbox group's oldest items."""
     params = {"tenants": tenants_of(scope), "take": take, "because": group.reason or NO_CODE, **asdict(group)}
-    return [bytes(digest) for (digest,) in _run("first_run_members" if group.first_run else "members", params)]
+    return [bytes(digest) for (digest,) in _query("first_run_members" if group.first_run else "members", params)]
 
 
 def members(scope: Scope, group: GroupName) -> Members:
-    """The oldest items of one group, at most SHOWN, each with the newest check of its payload."""
+    """Return the oldest `SHOWN` items of an inbox group, each with its latest payload check."""
     at = database_clock()
     digests_found = digests(scope, group, take=SHOWN + 1)
     rows = rows_of(digests_found[:SHOWN], at=at)
@@ -190,18 +180,18 @@ def members(scope: Scope, group: GroupName) -> Members:
 
 
 def refusals(verbs: Sequence[str], *, job_type: str) -> Mapping[str, str | None]:
-    """For each verb, why this person cannot use it on any item of a job type. None: the person may in some tenant."""
+    """Map each action to the code that bars this user from it for a job type, or None if some tenant allows it."""
     asked = "SELECT v, fencewatch.refused_everywhere(v, %(job_type)s) FROM unnest(%(verbs)s::text[]) v"
-    return dict(run(asked, {"verbs": list(verbs), "job_type": job_type}))
+    return dict(fetch_all(asked, {"verbs": list(verbs), "job_type": job_type}, using=DASHBOARD))
 
 
 def may_see_to() -> bool:
-    """Whether this person may mark refusals as seen in any tenant."""
-    return bool(run("SELECT fencewatch.may_somewhere('see_to')", {})[0][0])
+    """Return whether this user may mark rejected messages and conflicts as seen in any tenant."""
+    return bool(fetch_value("SELECT fencewatch.may_somewhere('see_to')", using=DASHBOARD))
 
 
 class _Facts:
-    """The job types by name, read once, and whether a team of the person owns them."""
+    """The job types, loaded once, with a filter for those that belong to the given producer teams."""
 
     def __init__(self, teams: Sequence[str]) -> None:
         self._teams = set(teams)
@@ -232,11 +222,11 @@ class _Facts:
 
 
 def tenants_of(scope: Scope) -> list[bytes]:
-    """The digests of the tenants that a person may see."""
+    """Return the digests of all tenants in `scope`."""
     if not scope.sees_all:
         return list(scope.tenants)
-    return [digest for (digest,) in run("SELECT tenant_digest FROM fencewatch.tenant", {})]
+    return [digest for (digest,) in fetch_all("SELECT tenant_digest FROM fencewatch.tenant", using=DASHBOARD)]
 
 
-def _run(name: str, params: dict[str, Any]) -> list[tuple[Any, ...]]:
-    return run(statements(_SQL)[name], params)
+def _query(name: str, params: dict[str, Any]) -> list[tuple[Any, ...]]:
+    return fetch_all(statements(_SQL)[name], params, using=DASHBOARD)

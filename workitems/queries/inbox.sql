@@ -1,5 +1,5 @@
--- What waits for producer teams. The numbers of quarantined items are kept (waiting.sql). For the rest, each statement
--- goes along an index from one group to the next, and counts a group only up to the cap.
+-- Queries for the producer teams' inbox. Quarantined items are counted in waiting.sql. The other counts skip-scan an
+-- index from group to group, and count each group only up to the cap.
 
 -- name: members
 -- The digests of a group's items, the oldest first.
@@ -65,8 +65,8 @@ SELECT found.op_digest
  LIMIT %(take)s;
 
 -- name: conflicts
--- Enqueues that were refused because the operation has another payload or job type, and that nobody has marked as seen:
--- by tenant and job type, how many up to the cap, from when to when, and the newest of them.
+-- Unseen enqueue conflicts (same operation id, different payload or job type) by tenant and job type: the capped count,
+-- the time range and the newest entries.
 WITH RECURSIVE step AS (
     SELECT head.*
       FROM unnest(%(tenants)s::bytea[]) AS own (tenant)
@@ -109,8 +109,8 @@ SELECT h.tenant_digest, h.job_type, '', '', counted.refusals, counted.oldest_at,
  ORDER BY counted.oldest_at, h.job_type;
 
 -- name: rejected
--- Messages that could not become items, and that nobody has marked as seen, in the same form, and also by source and
--- reason. Messages without a tenant have ''.
+-- Unseen rejected messages, with the same columns as `conflicts`, also grouped by source and reason. The tenant is ''
+-- if the message had none.
 WITH RECURSIVE step AS (
     SELECT head.*
       FROM unnest(%(tenants_or_none)s::bytea[]) AS own (tenant)

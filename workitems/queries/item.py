@@ -1,4 +1,4 @@
-"""One item: what it is, who owns the next step, how a duplicate is prevented, and what happened to it."""
+"""The data for an item's detail page: its state, history, reconciles, approvals and related items."""
 
 import datetime
 import functools
@@ -6,6 +6,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
+from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.db.statements import fetch_all
 from fencewatch.workitems.identifiers import full, show
 from fencewatch.workitems.models import Batch, WorkItem
 from fencewatch.workitems.queries.approval_requests import Request, requests_of
@@ -30,7 +32,7 @@ from fencewatch.workitems.queries.lost_claims import (
     weightiest_outcome,
 )
 from fencewatch.workitems.queries.payload_checks import CheckRun, newest_check, waits_for_producer
-from fencewatch.workitems.queries.reading import database_clock, in_parts, run, stamp_of
+from fencewatch.workitems.queries.reading import database_clock, in_parts, stamp_of
 from fencewatch.workitems.queries.reconcile_runs import Run, runs_of
 from fencewatch.workitems.queries.rows import Row, rows_of
 from fencewatch.workitems.queries.scope import Scope
@@ -39,7 +41,7 @@ from fencewatch.workitems.states import State
 
 @dataclass(frozen=True, kw_only=True)
 class NextAsk:
-    """When the schedule asks the system about an unknown item next. It is try `number` of `at_most`."""
+    """The next automatic reconcile of an unknown item, which is try `number` of `at_most`."""
 
     due_at: datetime.datetime
     number: int
@@ -48,16 +50,16 @@ class NextAsk:
 
 @dataclass(frozen=True, kw_only=True)
 class Item(Row):
-    """An item as its own page shows it."""
+    """An item with everything that its detail page shows."""
 
     at: datetime.datetime
-    left_out: tuple[str, ...]  # the parts that took too long
+    left_out: tuple[str, ...]  # sections that timed out
     has_history: bool
-    has_details: bool  # the fields that have a default
+    has_details: bool  # the fields with defaults were loaded
     payload_hash: str
     reference_digest: str = ""
     reference_short: str = ""
-    provider_references: tuple[tuple[str, int], ...] = ()  # short digests, with the fence that noted each; newest first
+    provider_references: tuple[tuple[str, int], ...] = ()  # (short digest, fence that recorded it), newest first
     available_at: datetime.datetime
     claimed_at: datetime.datetime | None
     first_effect_at: datetime.datetime | None
@@ -66,44 +68,44 @@ class Item(Row):
     claims: tuple[ClaimEpisode, ...]
     claims_cut: bool
     events: tuple[Event, ...]
-    lines: tuple[Line, ...]  # the history as its page shows it
-    older_events: int | None  # than those of `lines`
-    contradiction: Event | None  # a webhook that has named the other outcome
-    late_outcome: Event | None  # of a worker, if it bears on how the item stands
-    earlier_workers: tuple[EarlierWorker, ...] = ()  # that may still act for an unknown item
+    lines: tuple[Line, ...]  # the history, with follow-ups collapsed
+    older_events: int | None  # the event id from which the next page of history continues
+    contradiction: Event | None  # a webhook that reported the opposite outcome
+    late_outcome: Event | None  # a worker's late report, if it is relevant to the current state
+    earlier_workers: tuple[EarlierWorker, ...] = ()  # workers that may still act on an unknown item
     double: DoubleEffect | None = None
     runs: tuple[Run, ...] = ()  # newest first
-    next_ask: NextAsk | None = None  # None: nobody asks by itself, so people decide
-    payload_check: CheckRun | None = None  # the newest look at its payload
-    requests: tuple[Request, ...] = ()  # of a second person, newest first
-    replaced_by: str = ""  # the digest of the operation that took its place; empty: none did
-    replaces: str = ""  # and of the one whose place it took
-    twin_of: Row | None = None  # the earlier item with the same payload; None: it is no twin
-    batch: Batch | None = None  # in which it still has to have its turn
-    has_errors: bool  # what a handler or a reconciler raised is on record, for a reveal
-    began_before_history: bool  # it came with a table that was adopted: what it did before is not on record
+    next_ask: NextAsk | None = None  # None if no automatic reconcile is scheduled
+    payload_check: CheckRun | None = None  # the latest one
+    requests: tuple[Request, ...] = ()  # approval requests, newest first
+    replaced_by: str = ""  # digest of the operation that replaced this one, or empty
+    replaces: str = ""  # digest of the operation that this one replaced, or empty
+    twin_of: Row | None = None  # for a suspected duplicate, the earlier item with the same payload
+    batch: Batch | None = None  # a batch that has yet to process this item
+    has_errors: bool  # a handler's or reconciler's exception is stored and can be revealed
+    began_before_history: bool  # the item predates the table's adoption, so its early history is missing
 
     @property
     def has_foreign_worker(self) -> bool:
-        """Whether a worker that stamps no `begin` has the item now."""
+        """True if the item is claimed by a foreign worker, which does not record `begin`."""
         return self.lease_owner is not None and self.stamping_fence != self.fence
 
     @property
     def last_worker(self) -> str:
-        """The worker of its newest claim; empty if that is not on record."""
+        """The worker of the item's latest claim, or empty if none is recorded."""
         changes = (event for event in self.events if not event.is_late)
         return next((event.worker for event in changes if event.worker and event.state_before == State.CLAIMED), "")
 
     @property
     def attempts_before_history(self) -> int:
-        """How many claims an adopted item had before its history begins."""
+        """The number of times an adopted item was claimed before its history began."""
         if not self.began_before_history:
             return 0
         return self.claims[-1].attempt - 1 if self.claims else self.attempts
 
     @property
     def foreign_limits(self) -> tuple[str, ...]:
-        """What is not known about an item that a worker of another program had, or may claim."""
+        """Caveats to display if a foreign worker has claimed, or may claim, this item."""
         limits = []
         if self.foreign_claimed:
             limits.append(
@@ -119,12 +121,12 @@ class Item(Row):
 
     @property
     def claim_count(self) -> int:
-        """How many claims `claims` stands for."""
+        """The total number of claims, counting each collapsed follow-up."""
         return sum(claim.follow_ups or 1 for claim in self.claims)
 
     @property
     def contradiction_words(self) -> str:
-        """The sentence about a webhook that contradicts the outcome; empty if there is none."""
+        """The message about a webhook that contradicts the item's outcome, or empty if there is none."""
         if self.contradiction is None:
             return ""
         if self.contradiction.contradicts_with == State.SUCCEEDED:
@@ -133,20 +135,17 @@ class Item(Row):
 
     @property
     def key_is_over(self) -> bool:
-        """Whether no worker claims it, because the key record of its job type ran out."""
+        """True if the job type's key record has expired, which stops all claims."""
         return self.facts.key_is_over(self.at)
 
     @functools.cached_property
     def stamp(self) -> str:
-        """A text that changes whenever something shown changes; see `stamp_of`."""
+        """A hash of the displayed data, which polling uses to detect changes."""
         newest = self.events[0].event_id if self.events else 0
         shown = (self.condition, self.fence, self.attempts, self.max_attempts, self.lease_expires_at, self.progress)
         asked = [(run.run_id, run.status, run.valid_until) for run in self.runs[:2]]
-        looked = self.payload_check and (
-            self.payload_check.check_id,
-            self.payload_check.status,
-            self.payload_check.valid_until,
-        )
+        check = self.payload_check
+        looked = check and (check.check_id, check.status, check.valid_until)
         requested = [(request.request_id, request.status) for request in self.requests[:3]]
         more = (self.facts.held_until, self.next_ask, self.provider_references, self.batch, self.left_out)
         beside = (self.stored.paused_until, self.double, self.earlier_workers)
@@ -156,7 +155,7 @@ class Item(Row):
 
     @property
     def _ages(self) -> bool:
-        """Whether time alone changes its page: sentences name durations, or a verb waits for the settle time."""
+        """True if the page changes with time alone, because it shows durations or an action awaits the settle time."""
         if self.state is State.UNKNOWN:
             settles = (self.facts.lease_seconds or 0) + (self.facts.settle_seconds or 60)
             return self.failed_over or self.age_seconds <= settles
@@ -164,19 +163,16 @@ class Item(Row):
 
     @property
     def newest_run(self) -> Run | None:
-        """The run that is under way, or the last one."""
+        """The running or most recent reconcile, or None."""
         return self.runs[0] if self.runs else None
 
     @property
     def answer(self) -> Run | None:
-        """The answer that a decision can use now."""
+        """The reconcile whose `did_not_happen` verdict is still valid for a redrive or abandon, or None."""
         return next((run for run in self.runs if run.counts), None)
 
     def since_seen(self, *, state: str, fence: int) -> tuple[Event, ...]:
-        """What has changed since the item had this state and fence, the newest first.
-
-        If it never had them, the newest three changes.
-        """
+        """Return the events since the item had this state and fence, newest first; the last three if it never had."""
         newer: list[Event] = []
         for event in self.events:
             if event.is_late:
@@ -188,10 +184,10 @@ class Item(Row):
 
 
 def item(scope: Scope, digest: bytes, *, before_event: int | None = None) -> Item | None:
-    """The item with this digest. None: there is no such item in this scope.
+    """Return the item with this digest, or None if `scope` has no such item.
 
-    `before_event` pages through its history: only events with a lower number, the newest first, 100 at a time.
-    Without it, each run of follow-ups is one line.
+    `before_event` pages through the history: up to 100 events with a lower id, newest first. Follow-ups are collapsed
+    only on the first page.
     """
     at = database_clock()
     row = next(iter(rows_of([digest], at=at)), None)
@@ -238,7 +234,7 @@ def item(scope: Scope, digest: bytes, *, before_event: int | None = None) -> Ite
 
 
 def _bearing(late: Event | None, row: Row, events: Sequence[Event]) -> Event | None:
-    """The late outcome, unless the item has ended in a way that agrees with it."""
+    """Return a late outcome, unless it is irrelevant or agrees with how the item ended."""
     if late is None or not row.facts.may_act_late:
         return None
     if row.state is State.SUCCEEDED:
@@ -250,7 +246,7 @@ def _bearing(late: Event | None, row: Row, events: Sequence[Event]) -> Event | N
 
 
 def _details(found: Any, silent: Sequence[str], *, at: datetime.datetime) -> dict[str, Any]:
-    """The fields of Item that come from other tables, beside its history."""
+    """Load the `Item` fields that come from other tables, apart from the history."""
     asked = (
         "SELECT fencewatch.reference_digest(own.digest), p.digests, p.fences, n.due_at, n.number, n.at_most,"
         " (SELECT t.first_digest FROM fencewatch.twin t WHERE t.op_digest = own.digest),"
@@ -262,7 +258,9 @@ def _details(found: Any, silent: Sequence[str], *, at: datetime.datetime) -> dic
         " LEFT JOIN LATERAL fencewatch.next_asks(ARRAY[own.digest]) n ON true"
         " LEFT JOIN fencewatch.double_effect d ON d.op_digest = own.digest"
     )
-    (answer,) = run(asked, {"digest": found.op_digest, "starts": [start_of(name) for name in silent], "at": at})
+    (answer,) = fetch_all(
+        asked, {"digest": found.op_digest, "starts": [start_of(name) for name in silent], "at": at}, using=DASHBOARD
+    )
     reference, digests, fences, due_at, number, at_most, first_twin, running, effects, since, closed_at, closer = answer
     at_provider = tuple((show(noted, prefix="ref"), fence) for noted, fence in zip(digests, fences, strict=True))
     replaced_by, replaces = _links(found)
@@ -284,12 +282,12 @@ def _details(found: Any, silent: Sequence[str], *, at: datetime.datetime) -> dic
 
 
 def _links(of_item: WorkItem) -> tuple[str, str]:
-    """The digests of the operation that replaced this one, and of the one that it replaced; empty if there is none."""
+    """Return the digests of this item's replacement and of the item that it replaced; each is empty if absent."""
     own = bytes(of_item.op_digest)
     sql = (
         "SELECT replaced_digest, new_digest FROM fencewatch.replacement"
         " WHERE tenant_digest = %(tenant)s AND %(own)s::bytea IN (replaced_digest, new_digest)"
     )
-    pairs = run(sql, {"tenant": of_item.tenant_digest, "own": own})
+    pairs = fetch_all(sql, {"tenant": of_item.tenant_digest, "own": own}, using=DASHBOARD)
     after = next((full(new) for replaced, new in pairs if replaced == own), "")
     return after, next((full(replaced) for replaced, new in pairs if new == own), "")

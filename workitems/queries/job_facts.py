@@ -1,4 +1,4 @@
-"""Facts of job types: what the table says of an item's kind of work, and whether it is on hold."""
+"""Job type metadata for display: configuration, hold status, duplicate risk and warnings."""
 
 import datetime
 from collections.abc import Iterable, Sequence
@@ -9,7 +9,7 @@ from fencewatch.workitems.models.querysets import DatabaseClock
 from fencewatch.workitems.queries.reading import select
 from fencewatch.workitems.states import DUPLICATE_RISK, LEGACY, TARGET_NAME, State, Target, next_owner
 
-_NO_CEILING = 2**31 - 1  # what a job type from a file stores without one
+_NO_CEILING = 2**31 - 1  # stored for a file-declared job type that has no attempts ceiling
 _UNREAD = (
     "Fencewatch could not read the payload. Look at it where your producer keeps it, and compare its hash with the one"
     " on the item's page."
@@ -26,7 +26,7 @@ _EARLIER = (
 
 @dataclass(frozen=True, kw_only=True)
 class JobFacts:
-    """What the job_type table says of an item's type. Without a row, `registered` is false."""
+    """A job type's row in the `job_type` table. If there is no row, `registered` is false."""
 
     name: str
     registered: bool
@@ -55,7 +55,7 @@ class JobFacts:
     held_until: datetime.datetime | None = None
     held_reason: str = ""
     held_by: int | None = None
-    drops_repeats: bool | None = None  # False: nobody has said that its API does. Then it has no key window
+    drops_repeats: bool | None = None  # False if the API is not declared to deduplicate; it then has no key window
     key_window_seconds: int | None = None
     key_scope: str = ""
     key_mismatch: str = ""
@@ -63,40 +63,40 @@ class JobFacts:
     key_verified_by: str = ""
     key_verified_on: datetime.date | None = None
     key_expires_on: datetime.date | None = None
-    declared_at: datetime.datetime | None = None  # by a file; None: the job type is from code
+    declared_at: datetime.datetime | None = None  # when a file declared it; None for a job type defined in code
     operation_prefix: str | None = None
     payload_ref_prefix: str | None = None
     reads_payloads: bool | None = None
 
     @property
     def is_foreign(self) -> bool:
-        """True if only workers of other programs run it."""
+        """True if only foreign workers (those of other programs) run this job type."""
         return self.name == LEGACY or self.declared_at is not None
 
     @property
     def has_unread_payloads(self) -> bool:
-        """True if Fencewatch cannot read its payloads, so that an approval rests on two persons."""
+        """True if Fencewatch cannot read this job type's payloads, so approving one needs two users."""
         return self.is_foreign and not self.reads_payloads
 
     @property
     def is_reconciled_by_hand(self) -> bool:
-        """True if a reconcile means that a person asks the other system, and records its answer."""
+        """True if a user must reconcile manually, by checking the target system and recording the result."""
         return self.is_foreign and not self.reconciles
 
     @property
     def may_act_late(self) -> bool:
-        """True if the call of a worker that has lost its claim can still have an effect that matters."""
+        """True if a worker that lost its claim can still cause an effect that matters."""
         return self.target not in (Target.A, Target.E) and not (self.target == Target.B and self.reconciles)
 
     @property
     def can_repeat(self) -> bool:
-        """True if nothing is known to stop a second call."""
+        """True if nothing is known to deduplicate a repeated call to the target."""
         return self.target in (Target.D, Target.F) or self.drops_repeats is False
 
     def caution(self, verb: str, *, claims: int = 2) -> str:
-        """The warning that people get before they use a verb; empty: none.
+        """Return the warning to show before an action on this job type, or an empty string.
 
-        `claims`: how often the item was claimed. The default is for several items at once.
+        `claims` is how often the item was claimed. The default suits a batch.
         """
         if verb == "approve":
             is_unsafe = self.is_foreign and self.target in (Target.C, Target.D) and claims > 1
@@ -117,17 +117,17 @@ class JobFacts:
 
     @property
     def other_system(self) -> str:
-        """The system in which it acts, by its owner if the job type names one."""
+        """A phrase for the target system, naming its owner if the job type has one."""
         return "the other system" if self.system_owner == "on-call" else f"the system of {self.system_owner}"
 
     @property
     def key_window(self) -> str:
-        """How long a type C provider remembers a key: `24 h` or `7 days`."""
+        """The time for which a type C provider remembers an idempotency key, such as `24 h` or `7 days`."""
         return _window(self.key_window_seconds or 0)
 
     @property
     def duplicate_risk(self) -> str:
-        """What prevents a duplicate effect, or that nothing does."""
+        """A sentence that says what, if anything, prevents a duplicate effect for this job type."""
         if not self.registered:
             return "Not known: no job type of this name is registered"
         if self.target == Target.D and self.foreign_claims:
@@ -139,34 +139,34 @@ class JobFacts:
 
     @property
     def holds_twins(self) -> bool:
-        """Whether an item of this job type waits for approval only if it is a twin."""
+        """True if only this job type's suspected duplicates need approval before their first run."""
         return bool(self.hold_twins_seconds) and not self.approve_first_run
 
     @property
     def held_from(self) -> str:
-        """Where a hold came from that no person pressed."""
+        """A phrase for the origin of a hold that no dashboard user placed: a failed check, or the command line."""
         return "by a check" if self.held_reason.startswith("A check failed: ") else "from the command line"
 
     def key_is_over(self, at: datetime.datetime) -> bool:
-        """Whether the key record ran out, so that nothing of this job type is claimed. `at` is the database's clock."""
+        """Return whether the key record has expired at database time `at`, which stops all claims of this job type."""
         return self.key_expires_on is not None and self.key_expires_on <= at.date()
 
     def next_owner(self, state: State) -> str:
-        """Who owns the next step of an item in `state`."""
+        """Return the owner of the next step for an item in `state`."""
         if not self.registered and state is not State.SUCCEEDED:
             return "On-call: no job type of this name is registered"
         return next_owner(state, owner=self.owner, producer_team=self.producer_team, system_owner=self.system_owner)
 
 
 def _window(seconds: int) -> str:
-    """`24 h` or `7 days`: how long a provider remembers a key, in the provider's usual unit."""
+    """Format an idempotency key window as providers usually state it, such as `24 h` or `7 days`."""
     if seconds % 86_400 == 0 and seconds > 172_800:
         return f"{seconds // 86_400} days"
     return f"{seconds // 3600} h" if seconds >= 3600 else f"{seconds // 60} min"
 
 
 def facts_of(name: str, registered: JobType | None) -> JobFacts:
-    """The facts of a job type by its row, or of a name without one."""
+    """Build `JobFacts` from a job type's row, or placeholder facts for an unregistered name."""
     if registered is None:
         return JobFacts(name=name, registered=False)
     taken = {
@@ -183,20 +183,20 @@ def facts_of(name: str, registered: JobType | None) -> JobFacts:
 
 
 def registered_types(names: Iterable[str] | None = None) -> dict[str, JobType]:
-    """The rows of these job types or of all, in the order of their names. The copies that drills make are left out."""
+    """Return these job types (or all) by name, in name order, without the temporary copies that drills create."""
     which = "true" if names is None else "i.name = ANY (%(names)s::text[])"
     found = select(JobType, f"WHERE {which} ORDER BY i.name", {"names": list(names or ())})
     return {row.name: row for row in found if not row.name.endswith(" (drill)")}
 
 
 def hold_of(name: str) -> JobFacts | None:
-    """The facts of a job type that is on hold now; None where workers claim it."""
+    """Return a job type's facts if it is on hold now, otherwise None."""
     held = JobType.objects.filter(name=name, held_until__gt=DatabaseClock()).first()
     return None if held is None else facts_of(name, held)
 
 
 def held_words(facts: JobFacts) -> str:
-    """Until when a job type is on hold, and why."""
+    """Return a sentence that says until when a job type is on hold, and why."""
     until = f"{facts.held_until:%H:%M} UTC on {facts.held_until:%d %B}" if facts.held_until else ""
     because = f": “{facts.held_reason}”" if facts.held_reason else ""
     return f"Its job type is on hold until {until}{because}."

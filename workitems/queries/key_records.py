@@ -1,11 +1,13 @@
-"""Key records that run out soon, or already have. From then on nothing of their job type is claimed."""
+"""Queries for key records that have expired or soon will.
+
+A key record documents a provider's idempotency key guarantee. Once it expires, its job type is no longer claimed.
+"""
 
 import datetime
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from django.db import DEFAULT_DB_ALIAS
-
+from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.models import JobType
 from fencewatch.workitems.queries.job_facts import JobFacts, facts_of
 from fencewatch.workitems.queries.lists import counted
@@ -17,7 +19,7 @@ WARN_BEFORE = datetime.timedelta(days=30)
 
 @dataclass(frozen=True, kw_only=True)
 class EndingKey:
-    """The key record of a job type. `waiting`: how many of its items are queued, if it ran out."""
+    """An expired or expiring key record. Once it has expired, `waiting` counts the job type's queued items."""
 
     facts: JobFacts
     is_over: bool
@@ -25,20 +27,20 @@ class EndingKey:
 
     @property
     def waiting_text(self) -> str:
-        """`1,234`, `10,000+`, or nothing if it was not counted."""
+        """The queued count for display: `1,234`, `10,000+`, or empty if not counted."""
         if self.waiting is None:
             return ""
         return f"{CAP:,}+" if self.waiting > CAP else f"{self.waiting:,}"
 
 
-def ending_facts(*, at: datetime.datetime, using: str = DEFAULT_DB_ALIAS) -> list[JobFacts]:
-    """The job types whose key record ran out or will within 30 days, the earliest first. `at`: the database's clock."""
+def ending_facts(*, at: datetime.datetime, using: str = DASHBOARD) -> list[JobFacts]:
+    """Return the job types whose key record has expired or expires within 30 days of `at`, earliest first."""
     ending = JobType.objects.using(using).filter(key_expires_on__lte=at.date() + WARN_BEFORE)
     return [facts_of(row.name, row) for row in ending.order_by("key_expires_on", "name")]
 
 
 def ending_keys(scope: Scope, *, at: datetime.datetime) -> Sequence[EndingKey]:
-    """The same, with the items that wait because of it."""
+    """Return the expired and expiring key records, with the number of queued items that each expired one blocks."""
     return [
         EndingKey(
             facts=facts,

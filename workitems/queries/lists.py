@@ -1,4 +1,4 @@
-"""Lists of items: pages by keyset, and a limited count with the same filters."""
+"""Item lists with keyset pagination and a capped count."""
 
 import datetime
 import functools
@@ -7,10 +7,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from fencewatch.workitems.db.statements import statements
+from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.db.statements import fetch_all, fetch_row, statements
 from fencewatch.workitems.models import JobType
 from fencewatch.workitems.queries.cursors import Position, seal, unseal
-from fencewatch.workitems.queries.reading import database_clock, in_parts, run, stamp_of
+from fencewatch.workitems.queries.reading import database_clock, in_parts, stamp_of
 from fencewatch.workitems.queries.rows import Row, rows_of
 from fencewatch.workitems.queries.scope import (
     ANY_TIME,
@@ -28,15 +29,15 @@ from fencewatch.workitems.states import State
 SIZE = 50  # rows on a page
 
 _SQL = Path(__file__).with_name("overview.sql")
-_KEPT = "SELECT *, because AS outcome_code FROM fencewatch.waiting_count"  # so that conditions on items fit
+_KEPT = "SELECT *, because AS outcome_code FROM fencewatch.waiting_count"  # aliased so that item filters apply
 
 
 @dataclass(frozen=True, kw_only=True)
 class Page:
-    """One page of a list. `next_cursor` leads to the next page and `previous_cursor` back; None if there is none."""
+    """One page of an item list. Each cursor is None if there is no page in that direction."""
 
     rows: tuple[Row, ...]
-    times: dict[bytes, datetime.datetime]  # by which the rows are sorted
+    times: dict[bytes, datetime.datetime]  # each row's sort key, by digest
     at: datetime.datetime
     filters: Filters
     next_cursor: str | None
@@ -47,23 +48,20 @@ class Page:
 
     @property
     def count_text(self) -> str:
-        """`1,234`, `10,000+`, or `not counted in time`."""
+        """The count for display: `1,234`, `10,000+`, or `not counted in time`."""
         if self.count is None:
             return "not counted in time"
         return f"{self.count:,}{'+' if self.capped else ''}"
 
     @functools.cached_property
     def stamp(self) -> str:
-        """A text that changes whenever something shown changes; see `stamp_of`."""
+        """A hash of the displayed data, which polling uses to detect changes."""
         shown = (self.count, self.capped, self.next_cursor is None, self.previous_cursor is None)
         return stamp_of(self.at, *(_without_clock(row) for row in self.rows), *shown, bucket_seconds=60)
 
 
 def items(scope: Scope, filters: Filters, cursor: str | None = None, size: int = SIZE) -> Page:
-    """One page of the items that `scope` may see and that fit `filters`.
-
-    Raises: BadCursor for a cursor that was changed or belongs to other filters.
-    """
+    """Return one page of the items in `scope` that match `filters`. Raise BadCursor for an invalid cursor."""
     allowed = scope.only(filters.tenant)
     position = None if cursor is None else unseal(cursor, of_list=filters.name)
     at = database_clock()
@@ -91,7 +89,7 @@ def items(scope: Scope, filters: Filters, cursor: str | None = None, size: int =
 
 
 def digests(scope: Scope, filters: Filters, *, most: int, step: int) -> Iterator[list[bytes]]:
-    """The digests of the items that the list has with these filters: at most `most`, in steps."""
+    """Yield the digests of up to `most` items that match `filters`, in chunks of `step`."""
     at = database_clock()
     ranges, params = _ranges(scope.only(filters.tenant), filters, at=at)
     position, left = None, most
@@ -105,31 +103,21 @@ def digests(scope: Scope, filters: Filters, *, most: int, step: int) -> Iterator
 
 
 def counted(scope: Scope, filters: Filters, *, at: datetime.datetime) -> int:
-    """How many items there are. If there are too many to count them, one more than were counted."""
+    """Count the items that match `filters`. If the count hits the cap, add one to signal that there are more."""
     ranges, params = _ranges(scope, filters, at=at)
     count, are_more = _count(scope, ranges, filters, params)
     return count + are_more
 
 
 def open_kinds() -> list[str]:
-    """The job types that have open work, registered or not."""
-    return [kind for (kind,) in run(statements(_SQL)["open_kinds"], {})]
+    """Return the job types, registered or not, that have queued or claimed items."""
+    return [kind for (kind,) in fetch_all(statements(_SQL)["open_kinds"], using=DASHBOARD)]
 
 
 def _without_clock(row: Row) -> tuple[object, ...]:
     held = (row.condition, row.fence, row.attempts, row.progress, row.lease_owner, row.lease_expires_at)
-    return (
-        row.digest,
-        row.state,
-        row.begun,
-        row.next_owner,
-        row.facts.held_until,
-        row.stored.paused_until,
-        row.since,
-        row.effect_at,
-        row.outcome_code,
-        held,
-    )
+    times = (row.facts.held_until, row.stored.paused_until, row.since, row.effect_at)
+    return row.digest, row.state, row.begun, row.next_owner, *times, row.outcome_code, held
 
 
 def _ranges(
@@ -154,8 +142,8 @@ def _ranges(
 
 
 def _of_types(filters: Filters) -> tuple[str, list[str]]:
-    """The job types that the filters name, by name or by target, as a condition on `i` and its list."""
-    if not filters.targets and len(filters.job_types) == 1:  # PostgreSQL 16 searches more indexes by `=` than by ANY
+    """Translate the job type and target filters into an SQL condition on `i` and its `types` parameter."""
+    if not filters.targets and len(filters.job_types) == 1:  # PostgreSQL 16 can use more indexes for `=` than ANY
         return "i.job_type = (%(types)s::text[])[1]", list(filters.job_types)
     if not filters.targets:
         return "i.job_type = ANY (%(types)s::text[])", list(filters.job_types)
@@ -178,7 +166,7 @@ def _keys(
     position: Position | None,
     take: int,
 ) -> list[tuple[datetime.datetime, bytes]]:
-    """Up to `take` keys after the position in the order of the list, or before it if the position goes back."""
+    """Return up to `take` sort keys after `position` in list order, or before it when paging backwards."""
     descending = (filters.order == "newest") != (position is not None and position.back)
     arms = []
     for index_range, conditions in ranges:
@@ -193,15 +181,18 @@ def _keys(
     order = f"ORDER BY since {way}, op_digest {way} LIMIT %(take)s"
     sql = f"SELECT since, op_digest FROM ({merged}) i {order}"  # noqa: S608
     ends = {"since": position.since, "digest": position.digest} if position else {}
-    return [(since, bytes(digest)) for since, digest in run(sql, {**params, **ends, "take": take})]
+    return [
+        (since, bytes(digest)) for since, digest in fetch_all(sql, {**params, **ends, "take": take}, using=DASHBOARD)
+    ]
 
 
 def _count(
     scope: Scope, ranges: Sequence[tuple[IndexRange, list[str]]], filters: Filters, params: dict[str, Any]
 ) -> tuple[int, bool]:
-    """How many items there are, and whether there are more than that.
+    """Return the number of matching items, and whether the count was capped.
 
-    The database keeps the number of items that wait for a person. Others are counted up to the cap.
+    Unknown, quarantined and failed items come from maintained counters where the filters allow. Others are counted up
+    to `CAP`.
     """
     is_kept = not filters.closed and filters.begun is None
     kept, arms = ["0"], []
@@ -212,14 +203,15 @@ def _count(
         else:
             arms.append(f"({count_arm(index_range, conditions)})")
     others = f"SELECT FROM ({' UNION ALL '.join(arms)}) i LIMIT {CAP + 1}" if arms else "SELECT WHERE false"
-    ((waiting, found),) = run(f"SELECT ({' + '.join(kept)})::bigint, count(*) FROM ({others}) i", params)  # noqa: S608
+    sql = f"SELECT ({' + '.join(kept)})::bigint, count(*) FROM ({others}) i"  # noqa: S608
+    waiting, found = fetch_row(sql, params, using=DASHBOARD)
     return waiting + min(found, CAP), found > CAP
 
 
 def count_arm(index_range: IndexRange, conditions: Sequence[str]) -> str:
-    """SQL for the rows of a range, up to one more than the cap.
+    """Return SQL that selects up to `CAP` + 1 rows of each index range, for counting.
 
-    With an order, and a limit that it cannot see, the planner goes along the index and does not read the whole range.
+    The ORDER BY and a LIMIT hidden in a subquery make the planner use an index scan that stops early.
     """
     return index_range.each("1 AS one", conditions, f"ORDER BY {index_range.since} LIMIT (SELECT {CAP + 1})")
 
@@ -229,7 +221,7 @@ def _cursor(end: tuple[datetime.datetime, bytes], filters: Filters, *, back: boo
 
 
 def spell_window(hours: int) -> str:
-    """`24 h`, `7 d` or `Any time`."""
+    """Format a list's time window as `24 h`, `7 d` or `Any time`."""
     if hours == ANY_TIME:
         return "Any time"
     return f"{hours} h" if hours < 48 else f"{hours // 24} d"

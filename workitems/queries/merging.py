@@ -1,6 +1,6 @@
-"""What several databases answered to the same question, as one answer. Each function gets at least one.
+"""Functions that merge per-shard query results into one. Each needs at least one result.
 
-Ages are counted from the latest of their clocks.
+The merged result carries the latest of the shards' clocks.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -17,7 +17,7 @@ from fencewatch.workitems.queries.rates import Rate, Rates
 
 
 def overviews(found: Sequence[Overview]) -> Overview:
-    """Numbers are added. A cause stays with its database, because a batch does."""
+    """Merge the shards' overviews. Counts are summed; causes stay separate, because a batch runs on one shard."""
     tiles = [[tile for one in found for tile in one.tiles if tile.key == key] for key in THRESHOLDS]
     rates = [one.rates for one in found if one.rates]
     return Overview(
@@ -30,7 +30,7 @@ def overviews(found: Sequence[Overview]) -> Overview:
 
 
 def inboxes(found: Sequence[Inbox]) -> Inbox:
-    """The lines of all of them."""
+    """Merge the shards' inboxes by combining their lines."""
     if len(found) == 1:
         return found[0]
     lines = ("groups", "first_runs", "conflicts", "rejected")
@@ -45,14 +45,14 @@ def inboxes(found: Sequence[Inbox]) -> Inbox:
 
 
 def findings(found: Sequence[find.Found]) -> find.Found:
-    """The items of a search. While a tenant moves, two databases may have the same one."""
+    """Merge the shards' search results, dropping the duplicates that exist while a tenant moves between shards."""
     rows = tuple({row.digest: row for one in found for row in one.rows}.values())
     more = len(rows) > find.MOST or any(one.more for one in found)
     return find.Found(rows=rows[: find.MOST], at=max(one.at for one in found), more=more)
 
 
 def pages(found: Sequence[Page], cursor: str | None, *, size: int = SIZE) -> Page:
-    """One page of a list, from the page at the same cursor in each database."""
+    """Merge the pages that the shards returned for the same cursor into one page."""
     if len(found) == 1:
         return found[0]
     times = {digest: since for one in found for digest, since in one.times.items()}
@@ -88,10 +88,10 @@ def one_page[Row](
     of_list: str,
     size: int = SIZE,
 ) -> tuple[tuple[Row, ...], str | None, str | None]:
-    """The rows next to the cursor, and the cursors onward and back. `cursors`: those two of each database."""
+    """Return the rows nearest the cursor, with the next and previous cursors. `cursors` has that pair per shard."""
     back = cursor is not None and unseal(cursor, of_list=of_list).back
     near = sorted(rows, key=place, reverse=newest_first != back)
-    # Rows of two databases can have the same place. A cursor could not point between them.
+    # Rows from two shards can tie on position. Keep ties together, since a cursor cannot point between them.
     taken = near[:size] + [row for row in near[size:] if place(row) == place(near[size - 1])]
     is_cut, shown = len(taken) < len(near), tuple(taken[::-1] if back else taken)
     if not shown:

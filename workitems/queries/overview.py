@@ -1,6 +1,6 @@
-"""The overview: what needs somebody now. Its numbers come from one snapshot, so they agree with each other.
+"""The overview's data: tiles, causes and rates, read from one snapshot so that the numbers agree.
 
-Pages can import `items`, `item` and their types from here too.
+This module also re-exports `items`, `item` and their types.
 """
 
 import datetime
@@ -10,7 +10,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from fencewatch.workitems.db.statements import statements
+from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.db.statements import fetch_all, fetch_row, statements
 from fencewatch.workitems.queries.causes import Waiting, causes
 from fencewatch.workitems.queries.cursors import BadCursor
 from fencewatch.workitems.queries.history import ClaimEpisode, Event
@@ -18,7 +19,7 @@ from fencewatch.workitems.queries.item import Item, item
 from fencewatch.workitems.queries.job_facts import JobFacts, facts_of, registered_types
 from fencewatch.workitems.queries.lists import Page, count_arm, items, open_kinds
 from fencewatch.workitems.queries.rates import Rates, rates
-from fencewatch.workitems.queries.reading import database_clock, in_parts, run, stamp_of
+from fencewatch.workitems.queries.reading import database_clock, in_parts, stamp_of
 from fencewatch.workitems.queries.rows import Row, spell
 from fencewatch.workitems.queries.scope import (
     BEGUN,
@@ -61,9 +62,9 @@ __all__ = [
     "spell",
 ]
 
-OF_EACH_TYPE = 100  # so many stalled claims of each job type are read, even if others have reached the cap
+OF_EACH_TYPE = 100  # stalled claims read per job type, even if other types have used up the cap
 
-# The tiles in their order. One is marked if its oldest item is older than this, in seconds. None: it is never marked.
+# The tiles in display order, with the age in seconds beyond which the oldest item is flagged (None: never).
 THRESHOLDS: Mapping[str, float | None] = {
     "stalled": 60,
     "unknown": 15 * 60,
@@ -81,7 +82,7 @@ _SQL = Path(__file__).with_name("overview.sql")
 
 @dataclass(frozen=True, kw_only=True)
 class Tile:
-    """A number, and the age of its oldest item. `begun`: how many of these items may have acted."""
+    """An overview tile: an item count and the age of the oldest item. `begun` counts those that may have acted."""
 
     key: str
     count: int
@@ -93,47 +94,47 @@ class Tile:
 
     @property
     def over_threshold(self) -> bool:
-        """Whether the oldest item is older than it should be."""
+        """True if the oldest item is older than the tile's threshold."""
         return self.threshold_seconds is not None and (self.oldest_seconds or 0.0) > self.threshold_seconds
 
     @property
     def count_text(self) -> str:
-        """`1,234` or `10,000+`."""
+        """The count for display: `1,234` or `10,000+`."""
         return f"{self.count:,}{'+' if self.capped else ''}"
 
 
 @dataclass(frozen=True, kw_only=True)
 class Overview:
-    """What needs somebody now, at one moment of the database's clock."""
+    """The overview's tiles, causes and rates, as of database time `at`."""
 
     at: datetime.datetime
     tiles: tuple[Tile, ...]
     causes: tuple[Waiting, ...]
     rates: Rates | None
-    left_out: tuple[str, ...]  # the parts that took too long; their tiles and causes are missing
+    left_out: tuple[str, ...]  # sections that timed out; their tiles and causes are missing
 
     def tile(self, key: str) -> Tile:
-        """The tile with this key."""
+        """Return the tile with this key."""
         return next(tile for tile in self.tiles if tile.key == key)
 
     @property
     def pending(self) -> Tile | None:
-        """The items that are pending at their provider; None if there are none, or they were not counted."""
+        """The tile of items pending at their provider, or None if there are none or the query timed out."""
         return next((tile for tile in self.tiles if tile.key == "pending" and tile.count), None)
 
     @property
     def is_waiting(self) -> bool:
-        """Whether an item needs a decision. For failures, nobody waits."""
+        """True if any item needs a user's decision. Failed items do not count."""
         return any(cause.state != State.FAILED_TERMINAL for cause in self.causes)
 
     @property
     def is_calm(self) -> bool:
-        """Whether it is known that nothing waits for a person."""
+        """True if every section loaded and nothing needs a user's attention."""
         return not self.left_out and not self.is_waiting and not self.tile("unregistered").count
 
     @property
     def stamp(self) -> str:
-        """A text that changes whenever something shown changes; see `stamp_of`."""
+        """A hash of the displayed data, which polling uses to detect changes."""
         tiles = [
             (tile.key, tile.count, tile.capped, tile.oldest_at, tile.begun, tile.over_threshold) for tile in self.tiles
         ]
@@ -146,7 +147,7 @@ type _Counted = tuple[list[Tile], list[Tally]]
 
 
 def overview(scope: Scope) -> Overview:
-    """The overview of the items in `scope`. It is the same for all people with this scope; see `causes.for_person`."""
+    """Return the overview for `scope`. It does not depend on the user; `causes.for_person` personalises it."""
     at = database_clock()
     params = functools.cache(lambda: scope.params | {"at": at, "kinds": open_kinds() if scope.sees_all else []})
     with in_parts() as parts:
@@ -163,23 +164,23 @@ def overview(scope: Scope) -> Overview:
 
 
 def job_types() -> tuple[JobFacts, ...]:
-    """Every registered job type, by name: for filters and explanations."""
+    """Return the facts of every registered job type, sorted by name."""
     return tuple(facts_of(name, row) for name, row in registered_types().items())
 
 
 def pauses() -> Mapping[str, tuple[datetime.datetime, datetime.datetime]]:
-    """The job types whose provider has asked for a pause that still lasts: since when, and until when."""
+    """Return the start and end of each active pause that a provider's rate limit imposes, by job type."""
     sql = "SELECT job_type, since, until FROM fencewatch.rate_limit WHERE until > fencewatch.page_clock()"
-    return {name: (since, until) for name, since, until in run(sql, {})}
+    return {name: (since, until) for name, since, until in fetch_all(sql, using=DASHBOARD)}
 
 
 def may_hold() -> tuple[datetime.datetime, Mapping[str, bool]]:
-    """The database's clock, and whether the person of the signed context may put job types on hold and release them."""
+    """Return the database time, and whether the current user may hold and release job types."""
     sql = (
         "SELECT fencewatch.page_clock(), fencewatch.person_may('hold', NULL),"
         " fencewatch.person_may('release_hold', NULL)"
     )
-    ((at, hold, release),) = run(sql, {})
+    at, hold, release = fetch_row(sql, using=DASHBOARD)
     return at, {"hold": hold, "release_hold": release}
 
 
@@ -191,13 +192,13 @@ def _waiting(scope: Scope, *, at: datetime.datetime) -> _Counted:
             f"oldest_{state}": range_of(state, scope).head(columns="i.updated_at AS since", take="1")
             for state in WAITING
         }
-        oldest = dict(run(statements(_SQL)["oldest"].format(**heads), scope.params))
+        oldest = dict(fetch_all(statements(_SQL)["oldest"].format(**heads), scope.params, using=DASHBOARD))
     of_states = {state.value: totals.get(state, Total()) for state in WAITING}
     return [_tile(key, total.count, oldest.get(key), total.begun, at=at) for key, total in of_states.items()], found
 
 
 def _claimed(scope: Scope, params: dict[str, Any]) -> _Counted:
-    """The tiles of claims, and the tallies of those that are stalled."""
+    """Return the tiles for claimed and stalled items, and the tallies of the stalled ones."""
     flight = range_of(State.CLAIMED, scope)
     columns = f"i.job_type, i.tenant_digest, {LAPSED} AS lapsed, {STALLED_SINCE} AS since, {BEGUN} AS begun"
     stalled = functools.partial(flight.each, columns, [STALLED])
@@ -206,7 +207,9 @@ def _claimed(scope: Scope, params: dict[str, Any]) -> _Counted:
         first = stalled(f"ORDER BY i.claimed_at LIMIT {OF_EACH_TYPE}")
         more = stalled(f"ORDER BY i.claimed_at OFFSET {OF_EACH_TYPE} LIMIT (SELECT {CAP})")  # as count_arm
         sample = f"({first}) UNION ALL ({more} LIMIT {CAP})"
-    found = [Tally(*row) for row in run(statements(_SQL)["stalled"].format(stalled=sample), params)]
+    found = [
+        Tally(*row) for row in fetch_all(statements(_SQL)["stalled"].format(stalled=sample), params, using=DASHBOARD)
+    ]
     is_cut = sum(one.count for one in found) > CAP
 
     def tile(key: str, of: Sequence[Tally]) -> Tile:
@@ -215,7 +218,7 @@ def _claimed(scope: Scope, params: dict[str, Any]) -> _Counted:
 
     oldest = flight.each("i.claimed_at AS since", (), "ORDER BY i.claimed_at LIMIT 1")
     sql = statements(_SQL)["claimed"].format(claimed=count_arm(flight, ()), oldest=oldest)
-    ((count, since),) = run(sql, params | {"cap": CAP})
+    ((count, since),) = fetch_all(sql, params | {"cap": CAP}, using=DASHBOARD)
     tiles = [
         tile("stalled", found),
         tile("without_progress", [one for one in found if one.condition == "without_progress"]),
@@ -242,7 +245,7 @@ def _queued(scope: Scope, params: dict[str, Any]) -> list[Tile]:
             f"ORDER BY {queue.since} LIMIT {CAP + 1}",
         ),
     )
-    (row,) = run(sql, params | {"cap": CAP})
+    (row,) = fetch_all(sql, params | {"cap": CAP}, using=DASHBOARD)
     return [
         _tile(key, min(count, CAP), since, None, at=params["at"], capped=count > CAP)
         for key, (count, since) in {"queued": row[:2], "unregistered": row[2:4], "pending": row[4:]}.items()

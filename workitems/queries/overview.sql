@@ -1,10 +1,9 @@
--- Statements of the overview that the ORM cannot express well. `{...}` is replaced by ranges of one index each, for all
--- tenants or for some (scope.py). Each of them stops at the cap, so that the work is limited however many items there
--- are. All statements compare with %(at)s, one reading of the database's clock, so that the numbers on a page agree.
+-- Queries for the overview. Each `{...}` is replaced by an index range scan from scope.py that stops at the cap, so the
+-- cost is bounded. All queries use %(at)s, a single reading of the database clock, so that their numbers agree.
 
 -- name: open_kinds
--- The job types that have open work, registered or not. This goes from one job type to the next, along the two indexes
--- that begin with them.
+-- The job types, registered or not, that have queued or claimed items. Skip-scans the two indexes that start with the
+-- job type.
 (WITH RECURSIVE walk (kind) AS (
     (SELECT i.job_type
        FROM fencewatch.work_item i
@@ -52,11 +51,11 @@ SELECT CASE WHEN c.lapsed THEN 'lapsed' ELSE 'without_progress' END, c.job_type,
  ORDER BY c.lapsed DESC, c.job_type;
 
 -- name: claimed
--- How many items are claimed, and since when the oldest of them is. Always one row.
+-- The capped number of claimed items, and the time of the oldest claim. Always one row.
 SELECT (SELECT count(*) FROM (SELECT FROM ({claimed}) i LIMIT %(cap)s + 1) c), (SELECT min(i.since) FROM ({oldest}) i);
 
 -- name: oldest
--- Since when the oldest item of each state has been in it. Always three rows.
+-- The time at which the oldest unknown, quarantined and failed item entered that state. Always three rows.
 SELECT 'unknown', (SELECT min(i.since) FROM ({oldest_unknown}) i)
 UNION ALL
 SELECT 'quarantined', (SELECT min(i.since) FROM ({oldest_quarantined}) i)
@@ -64,8 +63,8 @@ UNION ALL
 SELECT 'failed_terminal', (SELECT min(i.since) FROM ({oldest_failed_terminal}) i);
 
 -- name: queue
--- The backlog: how many items, when the first one fell due, how many have an unregistered job type, and since when.
--- Then how many are pending at their provider, with those that workers ask about now, and since when. Always one row.
+-- The capped count and oldest time of: queued items, queued items of unregistered job types, and items pending at their
+-- provider (including those being polled). Always one row.
 SELECT (SELECT count(*) FROM (SELECT FROM ({queued}) i LIMIT %(cap)s + 1) q),
        (SELECT min(i.since) FILTER (WHERE i.since <= %(at)s) FROM ({oldest_queued}) i),
        unregistered.number, unregistered.oldest,
@@ -77,8 +76,8 @@ SELECT (SELECT count(*) FROM (SELECT FROM ({queued}) i LIMIT %(cap)s + 1) q),
          WHERE NOT EXISTS (SELECT FROM fencewatch.job_type j WHERE j.name = s.job_type)) unregistered;
 
 -- name: rates
--- Takeovers, claims, quarantines and results: of the last hour, of the last five minutes, and of the hour before the
--- last. Then when the keeper last counted. Always these three rows.
+-- Takeovers, claims, quarantines and results, and the time of the keeper's last count. Always three rows: the last
+-- hour, the last five minutes, and the hour before the last.
 SELECT coalesce(sum(m.takeovers), 0), coalesce(sum(m.claims), 0), coalesce(sum(m.quarantines), 0),
        coalesce(sum(m.results), 0), (SELECT nullif(c.up_to, '-infinity') FROM fencewatch.counted c)
   FROM (VALUES (1, interval '1 hour', interval '0'), (2, '5 minutes', '0'), (3, '2 hours', '1 hour'))

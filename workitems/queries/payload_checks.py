@@ -1,4 +1,4 @@
-"""Payload checks: what a check found in a payload, and for how long its result counts."""
+"""Queries for payload checks: their findings, and how long a passed check stays valid for approval."""
 
 import datetime
 from collections.abc import Mapping, Sequence
@@ -11,9 +11,9 @@ from fencewatch.workitems.states import State
 
 @dataclass(frozen=True, kw_only=True)
 class CheckRun:
-    """One check of one payload. `started_by`: the person; None: the schedule.
+    """One check of an item's payload. `started_by` is the user's id, or None for a scheduled check.
 
-    `findings` hold paths, rules, types and lengths, but no value.
+    `findings` holds paths, rules, types and lengths, never payload values.
     """
 
     check_id: int
@@ -28,21 +28,21 @@ class CheckRun:
     hash_found: str
     size_bytes: int | None
     findings: Mapping[str, Any]
-    valid_until: datetime.datetime | None  # until when an approval may use it; None: not at all
+    valid_until: datetime.datetime | None  # until when an approval can rely on it; None if it cannot
 
     @property
     def is_under_way(self) -> bool:
-        """Whether the check waits for a process, or is running."""
+        """True if the check is queued or running."""
         return self.status in ("waits", "checks")
 
     @property
     def understood(self) -> bool:
-        """Whether the payload had the enqueued bytes, and the code of that time understood it."""
+        """True if the check passed: the payload matched its hash and was valid for the code deployed at the time."""
         return self.status == "checked" and self.reason is None
 
     @property
     def faults(self) -> Sequence[Mapping[str, str]]:
-        """Every path and rule that was broken, as far as they were kept."""
+        """The recorded validation errors, each with a path and a rule."""
         if self.findings.get("faults"):
             return tuple(self.findings["faults"])
         if self.findings.get("rule"):
@@ -51,29 +51,29 @@ class CheckRun:
 
     @property
     def fault(self) -> str:
-        """The fault as an item stores it: `/version known 7`."""
+        """The validation error in the format of an item's `fault` column, such as `/version known 7`."""
         return " ".join(str(self.findings[part]) for part in ("path", "rule", "found") if part in self.findings)
 
     @property
     def structure(self) -> Any:
-        """The payload's keys, types and lengths. None: it could not be read."""
+        """The payload's keys, types and lengths, or None if it could not be read."""
         return self.findings.get("structure")
 
 
 def waits_for_producer(item: Any) -> bool:
-    """Whether a producer team has to decide about an item: it is quarantined, or its first run needs an approval."""
+    """Return whether an item awaits its producer team: it is quarantined, or needs first-run approval."""
     return bool(item.state == State.QUARANTINED or item.start_when_approved is not None)
 
 
 def newest_check(item: WorkItem, *, at: datetime.datetime) -> CheckRun | None:
-    """The newest check of an item's payload. None: there is none. `at` is the database's clock."""
+    """Return an item's latest payload check, or None. `at` is the database time."""
     found = PayloadCheck.objects.for_tenants([bytes(item.tenant_digest)]).filter(item_id=item.item_id)
     newest = found.order_by("-check_id").first()
     return None if newest is None else _check_run(newest, item, at)
 
 
 def newest_checks(items: Sequence[Any], *, at: datetime.datetime) -> Mapping[int, CheckRun]:
-    """The newest check of each of these items, by the item's number."""
+    """Return the latest payload check of each of these items, by item id."""
     if not items:
         return {}
     tenants = list({bytes(item.tenant_digest) for item in items})
@@ -84,17 +84,7 @@ def newest_checks(items: Sequence[Any], *, at: datetime.datetime) -> Mapping[int
 
 def _check_run(check: PayloadCheck, item: Any, at: datetime.datetime) -> CheckRun:
     status = check.ended_as or ("expired" if check.expires_at <= at else "checks" if check.checked_at else "waits")
-    plain = (
-        "check_id",
-        "fence",
-        "started_at",
-        "started_by",
-        "checked_at",
-        "expires_at",
-        "ended_at",
-        "reason",
-        "size_bytes",
-    )
+    plain = set(CheckRun.__dataclass_fields__) - {"status", "hash_found", "findings", "valid_until"}
     return CheckRun(
         **{name: getattr(check, name) for name in plain},
         status=status,

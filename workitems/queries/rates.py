@@ -1,15 +1,15 @@
-"""Rates of the last hour and their trend, from the sums by minute that the keeper writes (alerting/metrics/counting.sql)."""
+"""Takeover and quarantine rates, from the keeper's per-minute totals (see alerting/metrics/counting.sql)."""
 
 import datetime
 from dataclasses import dataclass
 from pathlib import Path
 
-from fencewatch.workitems.db.statements import statements
-from fencewatch.workitems.queries.reading import run
+from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.db.statements import fetch_all, statements
 from fencewatch.workitems.queries.scope import Scope
 
-TAKEOVER_THRESHOLD = 0.05  # as a part of all claims
-QUARANTINE_THRESHOLD = 0.01  # as a part of all ended claims
+TAKEOVER_THRESHOLD = 0.05  # fraction of all claims
+QUARANTINE_THRESHOLD = 0.01  # fraction of all ended claims
 LATE = datetime.timedelta(minutes=1)  # the keeper counts every five seconds
 
 _SQL = Path(__file__).with_name("overview.sql")
@@ -17,7 +17,7 @@ _SQL = Path(__file__).with_name("overview.sql")
 
 @dataclass(frozen=True, kw_only=True)
 class Rate:
-    """A share within the last hour, and its trend."""
+    """A ratio over the last hour, with the last five minutes and the previous hour for comparison."""
 
     part: int
     whole: int
@@ -29,28 +29,28 @@ class Rate:
 
     @property
     def lately(self) -> float | None:
-        """The share of the last 5 minutes."""
+        """The ratio over the last five minutes."""
         return _share(self.part_lately, self.whole_lately)
 
     @property
     def before(self) -> float | None:
-        """The share of the hour before."""
+        """The ratio over the hour before the last."""
         return _share(self.part_before, self.whole_before)
 
     @property
     def share(self) -> float | None:
-        """Between 0 and 1. None: there was nothing to count."""
+        """The ratio over the last hour, from 0 to 1, or None if there was nothing to count."""
         return _share(self.part, self.whole)
 
     @property
     def over_threshold(self) -> bool:
-        """Whether the share is higher than it should be."""
+        """True if the last hour's ratio exceeds the threshold."""
         return self.share is not None and self.share > self.threshold
 
 
 @dataclass(frozen=True, kw_only=True)
 class Rates:
-    """Both rates. `is_late`: no keeper counts now. `late_since`: when one did last; None if never, or if not late."""
+    """The takeover and quarantine rates. If the keeper's totals are stale (`is_late`), `late_since` is their time."""
 
     takeovers: Rate
     quarantines: Rate
@@ -59,9 +59,9 @@ class Rates:
 
 
 def rates(scope: Scope, *, at: datetime.datetime) -> Rates:
-    """The rates of the tenants in `scope`. `at` is the database's clock."""
+    """Return the takeover and quarantine rates for the tenants in `scope`. `at` is the database time."""
     tenants = [b""] if scope.sees_all else list(scope.tenants)
-    hour, lately, before = run(statements(_SQL)["rates"], {"tenants": tenants, "at": at})
+    hour, lately, before = fetch_all(statements(_SQL)["rates"], {"tenants": tenants, "at": at}, using=DASHBOARD)
 
     def rate(part: int, whole: int, threshold: float) -> Rate:
         return Rate(

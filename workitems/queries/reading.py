@@ -1,4 +1,4 @@
-"""How pages read the database: by its clock, with plain statements, and with a time limit for each part of a page."""
+"""Helpers shared by the dashboard's queries: the database clock, fast model reads, and per-section timeouts."""
 
 import contextlib
 import datetime
@@ -8,26 +8,30 @@ import json
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from django.db import DEFAULT_DB_ALIAS, OperationalError, connections, models, router
+from django.db import OperationalError, models, router
 from psycopg.errors import LockNotAvailable, QueryCanceled
 
-PART_MILLISECONDS = 1_000  # a part of a page is left out if one of its statements takes longer
+from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.db.statements import execute, fetch_all, fetch_value
+
+PART_MILLISECONDS = 1_000  # statement timeout within a page section; a section that exceeds it is omitted
 
 
-def run(sql: str, params: dict[str, Any], *, using: str = DEFAULT_DB_ALIAS) -> list[tuple[Any, ...]]:
-    """Read rows with a statement that the ORM cannot express well."""
-    with connections[using].cursor() as cursor:
-        cursor.execute(sql, params)
-        rows: list[tuple[Any, ...]] = cursor.fetchall()
-        return rows
+def run(sql: str, params: dict[str, Any], *, using: str = DASHBOARD) -> list[tuple[Any, ...]]:
+    """Execute a query on the dashboard's connection."""
+    return fetch_all(sql, params, using=using)
 
 
 def select[Row: models.Model](model: type[Row], rest: str, params: dict[str, Any]) -> list[Row]:
-    """Read a model's rows, which `rest` calls `i`. The ORM takes longer to write such a statement than it runs."""
+    """Load model instances with raw SQL, for queries that the ORM takes longer to build than PostgreSQL to run.
+
+    `rest` is the text after the FROM clause, in which the table has the alias `i`.
+    """
     using, fields = router.db_for_read(model), model._meta.concrete_fields
     names, are_json = [field.attname for field in fields], [isinstance(field, models.JSONField) for field in fields]
     found = []
-    for row in run(f"SELECT {columns_of(model)} FROM {model._meta.db_table} i {rest}", params, using=using):  # noqa: S608
+    sql = f"SELECT {columns_of(model)} FROM {model._meta.db_table} i {rest}"  # noqa: S608
+    for row in fetch_all(sql, params, using=using):
         values = [
             json.loads(value) if is_json and value else value for value, is_json in zip(row, are_json, strict=True)
         ]
@@ -37,57 +41,51 @@ def select[Row: models.Model](model: type[Row], rest: str, params: dict[str, Any
 
 @functools.cache
 def columns_of(model: type[models.Model]) -> str:
-    """The columns that pages may read, as `i.one, i.other`."""
+    """Return a model's columns as an SQL select list on the alias `i`."""
     return ", ".join(f"i.{field.column}" for field in model._meta.concrete_fields)
 
 
 def database_clock() -> datetime.datetime:
-    """The database's clock. It is read once for everything on a page. On a replica, it is behind by the lag."""
-    return run("SELECT fencewatch.page_clock()", {})[0][0]  # type: ignore[no-any-return]
+    """Return the database time, which a page reads once for all its queries. On a replica it trails by the lag."""
+    return fetch_value("SELECT fencewatch.page_clock()", using=DASHBOARD)  # type: ignore[no-any-return]
 
 
 def stamp_of(at: datetime.datetime, *shown: object, bucket_seconds: int = 15) -> str:
-    """A short text for a page that asks for news: a hash of what is shown, and of the clock in steps.
+    """Hash a page's displayed data, so that polling can detect changes, as with an ETag.
 
-    It is made from the data and not from the newest event, because heartbeats write no event and still change a page.
-    The page is drawn anew after `bucket_seconds`, for what it shows beside `shown`.
+    The newest event id would not do, because heartbeats change a page without writing an event. The hash also changes
+    every `bucket_seconds`, to refresh anything that `shown` does not cover.
     """
     step = int(at.timestamp()) // bucket_seconds
     return hashlib.sha256(repr((step, shown)).encode()).hexdigest()[:20]
 
 
 class Parts:
-    """Reads the parts of a page. `left_out` has the names of those that took too long."""
+    """A loader for page sections that skips those that time out, and lists their names in `left_out`."""
 
     def __init__(self, milliseconds: int) -> None:
         self.left_out: tuple[str, ...] = ()
         self._milliseconds = milliseconds
 
     def read[Found](self, name: str, reads: Callable[[], Found]) -> Found | None:
-        """What `reads` returns, or None if it takes too long. It must not write."""
+        """Return the result of the read-only callable `reads`, or None if one of its statements times out."""
         try:
             return reads()
         except OperationalError as error:
             if not isinstance(error.__cause__, QueryCanceled | LockNotAvailable):
                 raise
         self.left_out += (name,)
-        # A locked table stops many parts. Each gets less time than the one before, so that the page still comes soon.
+        # One locked table blocks many sections. Shorten the timeout each time, so that the page still loads quickly.
         shorter = self._milliseconds // len(self.left_out)
-        _do(f"ROLLBACK TO parts; SET LOCAL statement_timeout = {shorter}")
+        execute(f"ROLLBACK TO parts; SET LOCAL statement_timeout = {shorter}", using=DASHBOARD)
         return None
 
 
 @contextlib.contextmanager
 def in_parts(milliseconds: int | None = None) -> Iterator[Parts]:
-    """Limit the time of each statement inside. Call it inside a transaction."""
+    """Yield a `Parts` loader, with a statement timeout set for the block. Call inside a transaction."""
     limit = milliseconds or PART_MILLISECONDS
-    with connections[DEFAULT_DB_ALIAS].cursor() as cursor:
-        cursor.execute(f"SHOW statement_timeout; SET LOCAL statement_timeout = {limit}; SAVEPOINT parts")
-        (before,) = cursor.fetchone()
+    sql = f"SHOW statement_timeout; SET LOCAL statement_timeout = {limit}; SAVEPOINT parts"
+    before = fetch_value(sql, using=DASHBOARD)
     yield Parts(limit)
-    _do(f"RELEASE parts; SET LOCAL statement_timeout = '{before}'")
-
-
-def _do(statements: str) -> None:
-    with connections[DEFAULT_DB_ALIAS].cursor() as cursor:
-        cursor.execute(statements)
+    execute(f"RELEASE parts; SET LOCAL statement_timeout = '{before}'", using=DASHBOARD)

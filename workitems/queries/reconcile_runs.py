@@ -1,4 +1,4 @@
-"""Reconcile runs: who asked the authoritative system about an item, what it answered, and for how long that counts."""
+"""Queries for an item's reconcile runs: who started each, its verdict, and how long the verdict stays valid."""
 
 import datetime
 from dataclasses import dataclass
@@ -14,7 +14,7 @@ _DEFAULT_VALID = 300  # seconds, for an item without a registered job type; the 
 
 @dataclass(frozen=True, kw_only=True)
 class Run:
-    """One reconcile of an item, or one verdict of a person, as pages show it. `started_by`: None: the schedule."""
+    """One reconcile of an item, or a user's manual verdict. `started_by` is None for a scheduled reconcile."""
 
     run_id: int
     fence: int
@@ -30,21 +30,21 @@ class Run:
     outcome_code: str | None
     evidence: Any
     redrove: bool
-    valid_until: datetime.datetime | None  # until when a redrive or an abandon may use it; None: not at all
+    valid_until: datetime.datetime | None  # until when a redrive or abandon can rely on it; None if it cannot
 
     @property
     def is_under_way(self) -> bool:
-        """Whether the run waits for a process, or is asking."""
+        """True if the reconcile is queued or running."""
         return self.status in ("waits", "asks")
 
     @property
     def counts(self) -> bool:
-        """Whether a decision can use its answer now."""
+        """True if the verdict is still valid for a redrive or abandon."""
         return self.valid_until is not None
 
 
 def runs_of(item: Any, *, at: datetime.datetime) -> tuple[Run, ...]:
-    """The newest runs of an item, the newest first. `at` is the database's clock."""
+    """Return an item's latest reconcile runs, newest first. `at` is the database time."""
     rest = f"WHERE i.item_id = %(item)s AND i.tenant_digest = %(tenant)s ORDER BY i.run_id DESC LIMIT {SHOWN}"
     found = select(ReconcileRun, rest, {"item": item.item_id, "tenant": item.tenant_digest})
     return tuple(_run(row, item, at) for row in found)

@@ -1,4 +1,4 @@
-"""Refused enqueues and messages, until somebody marks them as seen: one line for each kind, with the newest of them."""
+"""The inbox lines for enqueue conflicts and rejected messages that nobody has marked as seen."""
 
 import datetime
 from collections.abc import Callable, Sequence
@@ -9,8 +9,8 @@ from fencewatch.workitems.db import shards
 from fencewatch.workitems.identifiers import full, show
 from fencewatch.workitems.queries.scope import CAP
 
-NAMED = 5  # for each line, the newest items
-LINES = 20  # for each kind, the items that have waited longest
+NAMED = 5  # newest entries listed per line
+LINES = 20  # lines shown per kind, oldest first
 
 
 class _Named(Protocol):
@@ -20,7 +20,7 @@ class _Named(Protocol):
 
 @dataclass(frozen=True, kw_only=True)
 class Conflict:
-    """An enqueue of a known operation with another payload or job type. It was refused, and nothing changed."""
+    """An enqueue that was refused because its operation id already exists with another payload or job type."""
 
     full: str
     short: str
@@ -31,14 +31,14 @@ class Conflict:
 
     @classmethod
     def of(cls, digest: bytes, kept: bytes, offered: bytes, times: int, last_at: datetime.datetime) -> Self:
-        """From a row."""
+        """Build a conflict from the columns of the query `conflicts`."""
         hashes = {"kept_hash": bytes(kept).hex(), "offered_hash": bytes(offered).hex()}
         return cls(full=full(digest), short=show(digest), **hashes, times=times, last_at=last_at)
 
 
 @dataclass(frozen=True, kw_only=True)
 class Rejected:
-    """A message without a readable identity. Its bytes are kept."""
+    """An incoming message that could not become an item. Its bytes are stored."""
 
     number: int
     body_hash: str
@@ -48,15 +48,15 @@ class Rejected:
 
     @classmethod
     def of(cls, number: int, body_hash: bytes, size: int, times: int, last_at: datetime.datetime) -> Self:
-        """From a row."""
+        """Build a rejected message from the columns of the query `rejected`."""
         return cls(number=number, body_hash=bytes(body_hash).hex(), size_bytes=size, times=times, last_at=last_at)
 
 
 @dataclass(frozen=True, kw_only=True)
 class Refused[Kind]:
-    """One line: what was refused of a tenant and a job type for one reason, at most CAP, and the newest of them.
+    """An inbox line that counts (up to `CAP`) the refusals with one tenant, job type and reason, and lists the newest.
 
-    `tenant`: its full digest; empty if it could not be read. `source`: the intake; empty for conflicts.
+    `tenant` is the full digest, or empty if it was unreadable. `source` names the intake, and is empty for conflicts.
     """
 
     tenant: str
@@ -71,22 +71,19 @@ class Refused[Kind]:
 
     @property
     def count_text(self) -> str:
-        """`1,234`, or `10,000+` if there may be more."""
+        """The count for display: `1,234`, or `10,000+` if there may be more."""
         return f"{self.count:,}{'+' if self.count == CAP else ''}"
 
     @property
     def unnamed(self) -> int:
-        """How many there are besides the newest ones."""
+        """The number of refusals that are counted but not listed."""
         return self.count - len(self.newest)
 
 
 def refused[Kind: _Named](
     kind: type[Kind], rows: Sequence[tuple[Any, ...]], *, ours: Callable[[str], bool]
 ) -> tuple[Refused[Kind], ...]:
-    """The lines that the statements `conflicts` and `rejected` found.
-
-    A line without a job type belongs to every team.
-    """
+    """Build inbox lines from the rows of `conflicts` or `rejected`. Lines without a job type go to every team."""
     return tuple(
         Refused(
             tenant=bytes(tenant).hex(),

@@ -1,4 +1,4 @@
-"""Items as lists show them: each with its job type, its durations, and a sentence about its situation."""
+"""The display row of an item, with its job type, derived durations and status text."""
 
 import datetime
 from collections.abc import Sequence
@@ -17,9 +17,9 @@ from fencewatch.workitems.states import State, Target
 
 @dataclass(frozen=True, kw_only=True)
 class Row:
-    """An item as a list shows it. Durations are in seconds, by the database's clock."""
+    """An item as lists show it. Durations are in seconds, by the database clock."""
 
-    stored: Any = field(compare=False, repr=False)  # every column that pages may read, and `archived_at` or None
+    stored: Any = field(compare=False, repr=False)  # all columns that the dashboard may read, plus `archived_at`
     digest: bytes
     full: str
     short: str
@@ -39,7 +39,7 @@ class Row:
     age_seconds: float
     due_in_seconds: float | None
     fence: int
-    attempts: int  # those that count
+    attempts: int  # excluding claims that do not count as attempts
     max_attempts: int
     unspent: int  # claims that do not count as attempts
     lease_owner: str | None
@@ -51,36 +51,36 @@ class Row:
     outcome_code: str | None
     fault: str
     awaits_approval: bool
-    closed: bool  # a person closed it: as unresolved, or by reject, replace or abandon. This is not a failure
-    held: bool  # its job type is on hold: no worker claims it before the hold ends
-    is_pending: bool  # at the provider, since `since`; also while a worker asks about it, unless that claim is stalled
-    waits_for_pause: bool  # which its provider has asked for
+    closed: bool  # a user closed it as unresolved, or rejected, replaced or abandoned it; not a failure
+    held: bool  # its job type is on hold
+    is_pending: bool  # pending at the provider since `since`, even while a worker polls, unless that claim has stalled
+    waits_for_pause: bool  # delayed by the provider's rate limit
     updated_at: datetime.datetime
     enqueued_at: datetime.datetime
     next_owner: str
     reason: str
-    acted: str  # a sentence: whether it may have acted, and since when
+    acted: str  # a clause that says whether it may have acted, and since when
 
     @property
     def went_wrong(self) -> str:
-        """What went wrong for an unknown, quarantined or failed item."""
+        """The readable label for the problem of an unknown, quarantined or failed item."""
         return went_wrong(self.state, self.outcome_code, self.fault, target=self.facts.target)
 
     @property
     def cause(self) -> str:
-        """The same, if it says more than the outcome code and the reason do; otherwise empty."""
+        """The problem's label for an unknown or failed item, or empty if it would only repeat the outcome code."""
         has_words = self.outcome_code and self.went_wrong != self.outcome_code
         is_wrong = self.state in (State.UNKNOWN, State.FAILED_TERMINAL) and not self.ended_by_person
         return self.went_wrong if is_wrong and has_words else ""
 
     @property
     def key_window_left_seconds(self) -> float | None:
-        """How long the provider remembers the key of a type C item that has begun; negative after that."""
+        """The seconds until the provider forgets a begun type C item's idempotency key; negative afterwards."""
         return situations.key_window_left(self.stored, self.facts)
 
     @property
     def has_own_key(self) -> bool:
-        """True if it may have reached its provider under an idempotency key that Fencewatch does not know."""
+        """True if the item may have reached its provider under an idempotency key that Fencewatch does not know."""
         return self.facts.target == Target.C and self.stored.effect_system == FOREIGN and not self.facts.is_foreign
 
     @property
@@ -90,7 +90,7 @@ class Row:
 
     @property
     def duplicate_risk(self) -> str:
-        """What prevents a duplicate effect of this item, or that nothing does."""
+        """A sentence that says what, if anything, prevents a duplicate effect for this item."""
         if self.has_own_key:
             return "It may have acted under a key of its own. A retry may send it again"
         if (self.key_window_left_seconds or 1) <= 0:
@@ -99,7 +99,7 @@ class Row:
 
     @property
     def next_ask_at(self) -> datetime.datetime | None:
-        """When a worker asks about a pending item next. None: one is asking, none can, or it is not pending."""
+        """The time of a pending item's next poll. None if it is not pending, is being polled, or cannot be polled."""
         item = self.stored
         if not self.is_pending or self.state is State.CLAIMED or not self.can_ask:
             return None
@@ -107,52 +107,52 @@ class Row:
 
     @property
     def can_ask(self) -> bool:
-        """Whether a worker can find out how it stands while it is pending."""
+        """True if a worker can poll the provider for this item's status while it is pending."""
         return situations.can_ask(self.stored, self.facts)
 
     @property
     def stalled(self) -> bool:
-        """Whether it is claimed, and its lease ran out or its worker makes no progress."""
+        """True if the item is claimed and its lease has expired or its worker makes no progress."""
         return self.lapsed or self.without_progress
 
     @property
     def waits_for_hold(self) -> bool:
-        """Whether a worker would claim it, if its job type were not on hold."""
+        """True if only its job type's hold keeps workers from claiming this item."""
         return self.held and (self.lapsed or (self.state is State.QUEUED and not self.awaits_approval))
 
     @property
     def is_overdue(self) -> bool:
-        """Whether it is due for so long that a worker should have claimed it."""
+        """True if the item has been due for so long that a worker should have claimed it."""
         return self.state is State.QUEUED and not self.is_pending and self.age_seconds >= situations.LONG_DUE
 
     @property
     def begun(self) -> bool:
-        """Whether the item may have acted."""
+        """True if the item may have had an effect on its target."""
         return self.effect_fence is not None or self.foreign_claimed or self.started or self.failed_over
 
     @property
     def started(self) -> bool:
-        """Whether a handler of target D runs: after that, nobody can tell whether it acted."""
+        """True if a type D handler is running, so that nobody can tell whether it has acted."""
         return self.state is State.CLAIMED and self.facts.target == Target.D and not self.waiting
 
     @property
     def waits_for_producer(self) -> bool:
-        """Whether a producer team has to decide: it is quarantined, or its first run waits for approval."""
+        """True if the item awaits its producer team: it is quarantined, or needs first-run approval."""
         return self.state is State.QUARANTINED or self.awaits_approval
 
     @property
     def is_held_twin(self) -> bool:
-        """Whether it waits for approval only because an item with the same payload came shortly before."""
+        """True if the item awaits approval only because it is a suspected duplicate."""
         return self.awaits_approval and self.facts.holds_twins
 
     @property
     def ended_by_person(self) -> bool:
-        """Whether a person rejected, replaced or abandoned it. This is not a failure."""
+        """True if a user rejected, replaced or abandoned the item, which does not count as a failure."""
         return self.closed and self.state is State.FAILED_TERMINAL
 
     @property
     def condition(self) -> str:
-        """What pages and commands add to the state, such as `stalled` or `on hold`; empty for an ordinary item."""
+        """A qualifier shown beside the state, such as `stalled` or `on hold`; empty for an ordinary item."""
         if self.without_progress:
             return "without_progress"
         if self.lapsed:
@@ -175,10 +175,7 @@ class Row:
 
 
 def rows_of(digests: Sequence[bytes], *, at: datetime.datetime) -> tuple[Row, ...]:
-    """The rows of these digests, in this order. Items that are gone or hidden from this person are left out.
-
-    They may be in the work table or in the archive. `at` is the database's clock.
-    """
+    """Load live or archived items as rows, in the order of `digests`, skipping any missing or hidden from this user."""
     items = stored_items(digests, at=at)
     types = {item.job_type: item.registered for item in items}
     facts = {name: facts_of(name, row) for name, row in types.items()}

@@ -1,11 +1,10 @@
-"""Which items a page reads: of which tenants, by which filters, and along which index.
+"""The building blocks of item queries: tenant scope, filters and index ranges.
 
-A page reads the beginning of some index ranges and merges them. Each range holds one state, of one tenant or of one job
-type, in the order of the list. So a page reads as many rows as it shows, however many tenants a person sees and however
-many items there are.
+A list reads the head of several index ranges and merges them. Each range holds one state of one tenant or job type, in
+list order, so the cost depends on the page size and not on the number of items.
 
-The conditions below say in SQL what stalled, without progress and begun mean. `WorkItem.objects` says the
-same in the ORM, and a test compares both.
+The SQL conditions below define stalled, without progress and begun. `WorkItem.objects` has ORM equivalents, and a test
+compares the two.
 """
 
 import datetime
@@ -19,12 +18,12 @@ from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.queries.cause_labels import NO_CODE
 from fencewatch.workitems.states import State
 
-CAP = 10_000  # items that are counted one by one are counted up to here, and more are shown as 10,000+
-ANY_TIME = 1_000_000  # hours: longer than anything is kept
-WINDOWS = (1, 24, 168, 720, ANY_TIME)  # finished work of so many last hours
+CAP = 10_000  # row-by-row counts stop here and are shown as 10,000+
+ANY_TIME = 1_000_000  # hours; longer than any retention period
+WINDOWS = (1, 24, 168, 720, ANY_TIME)  # selectable time windows for finished items, in hours
 OPEN = (State.QUEUED, State.CLAIMED)
 WAITING = (State.UNKNOWN, State.QUARANTINED, State.FAILED_TERMINAL)
-CLOSED = (State.UNKNOWN, State.FAILED_TERMINAL)  # states in which a person may close an item
+CLOSED = (State.UNKNOWN, State.FAILED_TERMINAL)  # states in which a user can close an item
 UNFINISHED = (*WAITING, State.CLAIMED, State.QUEUED)
 UNREGISTERED = "?"  # shown as the target of job types that are not registered
 
@@ -37,8 +36,8 @@ _PROGRESS_DUE = (
 WITHOUT_PROGRESS = f"i.lease_expires_at >= %(at)s AND NOT i.waiting_in_worker AND {_PROGRESS_DUE} < %(at)s"
 STALLED_SINCE = f"CASE WHEN {LAPSED} THEN i.lease_expires_at ELSE {_PROGRESS_DUE} END"
 STALLED = f"({LAPSED} OR {WITHOUT_PROGRESS})"
-# A failover may have lost a claim: since the enqueue the timeline has changed, and two persons have not confirmed that
-# nothing was lost. At type A this does not matter, because the effect was lost together with the claim.
+# A failover may have lost a claim: the timeline has changed since the enqueue, and two users have not confirmed that it
+# was lossless. Types A and E are exempt; a type A effect is lost together with its claim.
 FAILED_OVER = (
     "((i.fence > 0 AND (i.fence >> 32) - i.timeline_shift <> i.enqueue_timeline"
     " AND NOT fencewatch.nothing_lost(i.enqueue_timeline, (i.fence >> 32) - i.timeline_shift)"
@@ -46,7 +45,7 @@ FAILED_OVER = (
     " AND i.enqueue_timeline <> ALL ((SELECT fencewatch.safe_timelines())::bigint[]))"
     " AND (SELECT j.target FROM fencewatch.job_type j WHERE j.name = i.job_type) IN ('A', 'E') IS NOT TRUE)"
 )
-# At type D the start of the handler counts, since nobody can say later whether it acted.
+# A type D item counts as begun once its handler starts, since nobody can tell later whether it acted.
 STARTED = (
     "(i.state = 'claimed' AND NOT i.waiting_in_worker"
     " AND (SELECT j.target FROM fencewatch.job_type j WHERE j.name = i.job_type) IS NOT DISTINCT FROM 'D')"
@@ -61,13 +60,13 @@ class BadFilter(FencewatchError):
 
 @dataclass(frozen=True, kw_only=True)
 class Scope:
-    """Whose items: those of all tenants, or of these tenants."""
+    """The tenants whose items a query may read: all of them, or those in `tenants`."""
 
     sees_all: bool = False
     tenants: tuple[bytes, ...] = ()
 
     def only(self, tenant: bytes | None) -> "Scope":
-        """This scope for one tenant only. It is empty if it does not hold that tenant."""
+        """Narrow the scope to one tenant. The result is empty if that tenant is outside the scope."""
         if tenant is None:
             return self
         if self.sees_all or tenant in self.tenants:
@@ -76,29 +75,29 @@ class Scope:
 
     @property
     def is_empty(self) -> bool:
-        """Whether nothing can be seen."""
+        """True if the scope contains no tenant."""
         return not self.sees_all and not self.tenants
 
     @property
     def condition(self) -> str:
-        """SQL that says whether a row `i` is in this scope."""
+        """The SQL condition that restricts rows of the alias `i` to this scope."""
         return "true" if self.sees_all else "i.tenant_digest = ANY (%(tenants)s::bytea[])"
 
     @property
     def params(self) -> dict[str, Any]:
-        """The parameters that the SQL of a range names."""
+        """The query parameters that `condition` and this scope's index ranges need."""
         return {"tenants": list(self.tenants)}
 
 
 @dataclass(frozen=True, kw_only=True)
 class Filters:
-    """Which items. Without a state, all unfinished ones. Ended items are listed only within a window of time."""
+    """The filters of an item list. No state means all unfinished items; succeeded ones are limited to a time window."""
 
     states: tuple[State, ...] = ()
     stalled: bool = False
     without_progress: bool = False
     pending: bool = False  # at the provider
-    closed: bool = False  # show items that a person closed instead of open ones
+    closed: bool = False  # show items that a user closed instead of open ones
     begun: bool | None = None
     job_types: tuple[str, ...] = ()
     because: str | None = None  # the exact outcome code; `-` for none
@@ -124,7 +123,7 @@ class Filters:
 
     @property
     def wanted(self) -> tuple[State, ...]:
-        """The states that are read."""
+        """The item states that these filters select."""
         if self.stalled or self.without_progress:
             return (State.CLAIMED,)
         if self.pending:
@@ -135,17 +134,17 @@ class Filters:
 
     @property
     def is_empty(self) -> bool:
-        """Whether nothing is chosen but the order, so that this means all unfinished work."""
+        """True if no filter is set, apart from order and time window."""
         return replace(self, order="newest", window_hours=WINDOWS[0]) == Filters()
 
     @property
     def name(self) -> str:
-        """A short text that differs for each set of filters. A cursor is signed for it."""
+        """A short hash of the filters, which binds a signed cursor to this list."""
         facts = {**asdict(self), "tenant": self.tenant.hex() if self.tenant else None}
         return hashlib.sha256(json.dumps(facts, sort_keys=True).encode()).hexdigest()[:16]
 
     def conditions(self, state: State) -> list[str]:
-        """What the rows of a range have to fulfil, as SQL over `i`."""
+        """Return the filters' SQL conditions on the alias `i`, for items in `state`."""
         found = []
         if state is State.SUCCEEDED:
             found.append("i.updated_at > %(window_start)s")
@@ -162,15 +161,15 @@ class Filters:
         return found
 
     def window_start(self, at: datetime.datetime) -> datetime.datetime:
-        """From when on ended items are listed. `at` is the database's clock."""
+        """Return the start of the time window for finished items. `at` is the database time."""
         return at - datetime.timedelta(hours=self.window_hours)
 
 
 @dataclass(frozen=True, kw_only=True)
 class IndexRange:
-    """One state along one index.
+    """An SQL builder that scans the items of one state along an index, once per tenant or job type.
 
-    `source` yields the ranges, `within` says which range a row `i` is in, `since` is the order.
+    `source` yields one row per range, `within` ties an item `i` to its range, and `since` is the sort column.
     """
 
     state: State
@@ -182,12 +181,12 @@ class IndexRange:
     def head(
         self, *, columns: str, conditions: Sequence[str] = (), descending: bool = False, take: str = "%(take)s"
     ) -> str:
-        """SQL for the first `take` rows of each range. Where times are equal, digests decide the order."""
+        """Return SQL for the first `take` rows of each range, sorted by time and then digest."""
         way = "DESC" if descending else "ASC"
         return self.each(columns, conditions, f"ORDER BY {self.since} {way}, i.op_digest {way} LIMIT {take}")
 
     def each(self, columns: str, conditions: Sequence[str], rest: str) -> str:
-        """SQL for rows of each range. `rest` says in which order, and how many."""
+        """Return SQL that selects from each range. `rest` holds the ORDER BY and LIMIT for one range."""
         where = " AND ".join((f"i.state = '{self.state}'", self.within, *conditions))
         rows = f"SELECT {columns} FROM fencewatch.{self.table} i WHERE {where} {rest}"  # noqa: S608
         return f"SELECT item.* FROM {self.source} CROSS JOIN LATERAL ({rows}) item"  # noqa: S608
@@ -197,17 +196,17 @@ SINCE = {State.CLAIMED: "i.claimed_at", State.QUEUED: "i.available_at"}
 
 
 def range_of(state: State, scope: Scope, *, closed: bool = False) -> IndexRange:
-    """The index range that lists `state` for `scope`.
+    """Return the index range that lists the items in `state` for `scope`.
 
-    Its SQL names `tenants`, or `kinds` (job types) for open work of all tenants. Items that a person closed have ranges
-    of their own, because nobody has to act on them.
+    Its SQL needs the parameter `tenants`, or `kinds` (job types) for the open items of all tenants. Items that a user
+    closed have separate ranges, because they need no attention.
     """
     since = SINCE.get(state, "i.updated_at")
     within = "i.attempts > 0" if state is State.CLAIMED else "true"
     if state in WAITING:
         within = "i.closed" if closed else "NOT i.closed"
     if state is State.CLAIMED and not scope.sees_all:
-        # Its index does not begin with the tenant, so it is read once and not for each tenant.
+        # This index does not start with the tenant, so scan it once instead of once per tenant.
         source, tie = "(VALUES (1)) AS part (every_tenant)", scope.condition
     elif not scope.sees_all:
         source, tie = "unnest(%(tenants)s::bytea[]) AS part (tenant)", "i.tenant_digest = part.tenant"
@@ -219,11 +218,11 @@ def range_of(state: State, scope: Scope, *, closed: bool = False) -> IndexRange:
 
 
 def pending_range(state: State, scope: Scope) -> IndexRange:
-    """The pending items among the queued or the claimed ones, by the time since when they are pending."""
+    """Return the index range of queued or claimed items that are pending at their provider, by `pending_since`."""
     if state is State.CLAIMED:
         claimed = range_of(state, scope)
         return replace(claimed, within=f"{claimed.within} AND {_PENDING}", since="i.pending_since")
-    # Their index begins with tenant and job type. This goes from one such pair to the next, whatever their sizes.
+    # The index starts with (tenant, job type). A recursive skip scan finds the distinct pairs without reading them all.
     start, further = "SELECT ''::bytea, ''::text", "(i.tenant_digest, i.job_type) > (walk.tenant, walk.kind)"
     if not scope.sees_all:
         start = "SELECT unnest(%(tenants)s::bytea[]), ''::text"
@@ -238,7 +237,7 @@ def pending_range(state: State, scope: Scope) -> IndexRange:
 
 
 def ranges_of(state: State, scope: Scope, *, closed: bool, pending: bool = False) -> tuple[IndexRange, ...]:
-    """The range in the work table, and the same one in the archive if such items go there."""
+    """Return the index range for `state` in the work table, and in the archive if such items get archived."""
     if pending:
         return (pending_range(state, scope),)
     found = range_of(state, scope, closed=closed)

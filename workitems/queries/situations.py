@@ -1,4 +1,4 @@
-"""The situation of an item in a sentence. Each function takes an item of `stored.stored_items`."""
+"""Status text and status predicates for an item, as loaded by `stored.stored_items`."""
 
 import datetime
 from typing import Any
@@ -9,7 +9,7 @@ from fencewatch.workitems.queries.job_facts import JobFacts, held_words
 from fencewatch.workitems.states import AWAY, RATE_LIMITED, State, Target
 from fencewatch.workitems.worker.provider_steps import REPEAT_PENDING_SECONDS
 
-LONG_DUE = 300  # seconds: from then on pages say that no worker has claimed the item
+LONG_DUE = 300  # seconds after which an unclaimed due item is shown as overdue
 _TWIN = "It has the same payload as an earlier operation, so it was probably sent twice. It waits for approval."
 _ENDED = {
     "rejected": "A person rejected it",
@@ -19,7 +19,7 @@ _ENDED = {
 
 
 def spell(seconds: float) -> str:
-    """A duration in words of two parts at most: `45 s`, `12 min`, `3 h 5 min`, `2 d 4 h`."""
+    """Format a duration with at most two units: `45 s`, `12 min`, `3 h 5 min`, `2 d 4 h`."""
     whole = max(0, int(seconds))
     if whole < 60:
         return f"{whole} s"
@@ -32,7 +32,7 @@ def spell(seconds: float) -> str:
 
 
 def is_held(item: Any) -> bool:
-    """Whether its job type is on hold."""
+    """Return whether an item's job type is on hold."""
     return (
         item.registered is not None
         and item.registered.held_until is not None
@@ -41,14 +41,14 @@ def is_held(item: Any) -> bool:
 
 
 def waits_for_pause(item: Any) -> bool:
-    """Whether it is queued, and is due before the end of a pause that its provider has asked for."""
+    """Return whether a queued item is delayed by a pause that its provider's rate limit imposes."""
     if item.paused_until is None or item.state != State.QUEUED or item.is_pending:
         return False
     return bool(item.available_at <= item.paused_until or item.outcome_code == RATE_LIMITED)
 
 
 def acted(item: Any) -> str:
-    """Whether it may have acted, and since when."""
+    """Return a clause that says whether an item may have had an effect, and since when."""
     if item.state == State.SUCCEEDED:
         return "it is done"
     if item.pending_since is not None and item.state != State.FAILED_TERMINAL:
@@ -72,7 +72,7 @@ def acted(item: Any) -> str:
 
 
 def reason(item: Any, *, state: State, facts: JobFacts, lapsed: bool) -> str:
-    """How the item stands, and why."""
+    """Return the text that explains an item's current state."""
     if item.is_pending:
         return _pending_reason(item, facts=facts)
     match state:
@@ -144,7 +144,7 @@ def _claimed_reason(item: Any, *, facts: JobFacts, lapsed: bool) -> str:
 
 
 def key_window_left(item: Any, facts: JobFacts) -> float | None:
-    """How many seconds the provider still remembers the key of a type C item that has begun; negative after that."""
+    """Return the seconds until the provider forgets a begun type C item's idempotency key; negative afterwards."""
     if facts.is_foreign and facts.key_window_seconds is not None and item.foreign_claimed:
         return float(facts.key_window_seconds - (item.clock - item.enqueued_at).total_seconds())
     if facts.key_window_seconds is None or item.first_effect_at is None or item.effect_system == FOREIGN:
@@ -153,7 +153,7 @@ def key_window_left(item: Any, facts: JobFacts) -> float | None:
 
 
 def can_ask(item: Any, facts: JobFacts) -> bool:
-    """Whether a worker can find out how a pending item stands: by the look-up, or at first by a repeat."""
+    """Return whether a worker can poll a pending item: by a lookup or, early on, by repeating the idempotent call."""
     asked_at = item.clock if item.state == State.CLAIMED else max(item.available_at, item.clock)
     is_early = (asked_at - item.since).total_seconds() < REPEAT_PENDING_SECONDS
     return facts.reconciles or bool(facts.drops_repeats and is_early and (key_window_left(item, facts) or 0) > 0)

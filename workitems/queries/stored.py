@@ -1,19 +1,21 @@
-"""Items by their digests, from the work table or the archive, with every column that pages may read."""
+"""The loader for raw item rows, by digest, from the work table and the archive."""
 
 import datetime
 from collections.abc import Sequence
 from types import SimpleNamespace
 from typing import Any
 
+from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.db.statements import fetch_all
 from fencewatch.workitems.models import JobType, WorkItem
-from fencewatch.workitems.queries.reading import columns_of, run, select
+from fencewatch.workitems.queries.reading import columns_of, select
 from fencewatch.workitems.queries.scope import FAILED_OVER, OPEN, WITHOUT_PROGRESS
 from fencewatch.workitems.states import State
 
 _NAMES = (
     *(column.name for column in WorkItem._meta.concrete_fields),
     *("archived_at", "label", "is_without_progress", "failed_over", "paused_since", "paused_until"),
-    "is_fence_old",  # of an unknown item: a failover or a restore since may have lost a later claim
+    "is_fence_old",  # for an unknown item: a later failover or restore may have lost a newer claim
 )
 _ROWS = f"""
 SELECT i.*, (SELECT t.label FROM fencewatch.tenant t WHERE t.tenant_digest = i.tenant_digest),
@@ -29,8 +31,8 @@ SELECT i.*, (SELECT t.label FROM fencewatch.tenant t WHERE t.tenant_digest = i.t
 
 
 def stored_items(digests: Sequence[bytes], *, at: datetime.datetime) -> list[SimpleNamespace]:
-    """The items that this person may see, each with the row of its job type as `registered`, or None."""
-    found = run(_ROWS, {"digests": list(digests), "at": at}) if digests else []
+    """Load the items that this user may see, each with its job type's row (or None) as `registered`."""
+    found = fetch_all(_ROWS, {"digests": list(digests), "at": at}, using=DASHBOARD) if digests else []
     if not found:
         return []
     items = [_stored(values, at=at) for values in found]
@@ -42,10 +44,10 @@ def stored_items(digests: Sequence[bytes], *, at: datetime.datetime) -> list[Sim
 
 
 def _stored(values: Sequence[Any], *, at: datetime.datetime) -> SimpleNamespace:
-    """The columns of an item by their names, and its durations in seconds at this time.
+    """Convert a result row to an object with named columns, and add durations in seconds as of `at`.
 
-    `since`: when it came into its state; for a claimed item its claim, for a queued one when it fell due; for
-    a pending one when the provider first said so.
+    `since` is when the item entered its state: the claim time if claimed, the due time if queued, and the provider's
+    first pending response if pending.
     """
     item = SimpleNamespace(**dict(zip(_NAMES, values, strict=True)), clock=at, lease_left=None, silent_for=None)
     item.since = item.updated_at

@@ -1,26 +1,26 @@
-"""What waits for a person, from the counts that the database keeps. They are exact, and cost the same for any number."""
+"""Exact counts of unknown, quarantined and failed items, read from maintained counters instead of a table scan."""
 
 import datetime
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from fencewatch.workitems.db.statements import statements
-from fencewatch.workitems.queries.reading import run
+from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.db.statements import fetch_all, statements
 from fencewatch.workitems.queries.scope import Scope
 from fencewatch.workitems.states import State
 
-MOST = 300  # tallies of each state, since an outcome code may differ for each item
-FEW = 5  # how many of the oldest unknown items of a job type are looked up in the schedule
+MOST = 300  # maximum tallies per state, since every item may have its own outcome code
+FEW = 5  # oldest unknown items per job type whose reconcile schedule is looked up
 
 _SQL = Path(__file__).with_name("waiting.sql")
 
 
 @dataclass(frozen=True, slots=True)
 class Tally:
-    """How many items of one job type are in one condition with the same outcome code and fault.
+    """The number of items that share a job type, condition, outcome code and fault.
 
-    `begun`: how many of them may have acted. `oldest`: of unknown items, the digests of the first few.
+    `begun` counts those that may have acted. For unknown items, `oldest` holds the digests of the oldest few.
     """
 
     condition: str
@@ -37,17 +37,19 @@ class Tally:
 
 @dataclass(frozen=True, kw_only=True)
 class Total:
-    """All items of a state, and how many of them may have acted."""
+    """The number of items in a state, and how many of them may have acted."""
 
     count: int = 0
     begun: int = 0
 
 
 def tallies(scope: Scope, states: Sequence[State], *, most: int = MOST) -> tuple[list[Tally], dict[str, Total]]:
-    """The items that wait in these states, and the total of each state, which also has those beyond `most` tallies."""
+    """Return up to `most` tallies per state, and each state's total, which includes the tallies that were cut."""
     ranges = "(VALUES (1)) AS t (everybody)" if scope.sees_all else "unnest(c.tenants) AS t (digest)"
     sql = statements(_SQL)["tallies"].format(
         own=scope.condition, ranges=ranges, within="i.attempts >= 0" if scope.sees_all else "i.tenant_digest = t.digest"
     )
-    rows = run(sql, scope.params | {"states": [state.value for state in states], "most": most, "few": FEW})
+    rows = fetch_all(
+        sql, scope.params | {"states": [state.value for state in states], "most": most, "few": FEW}, using=DASHBOARD
+    )
     return [Tally(*row[:-2]) for row in rows], {row[0]: Total(count=row[-2], begun=row[-1]) for row in rows}

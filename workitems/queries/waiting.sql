@@ -1,8 +1,8 @@
--- What waits for a person, read from the table waiting_count (alerting/metrics/waiting.sql).
+-- Counts of unknown, quarantined and failed items, from the table waiting_count (alerting/metrics/waiting.sql).
 
 -- name: tallies
--- One row for each state, job type, outcome code and fault, and with it the total of its state. Only the oldest and the
--- newest items are read, at both ends of one range of an index. Zero rows: nothing waits.
+-- One row per state, job type, outcome code and fault, with its state's total. Only the oldest and newest items are
+-- read, from the two ends of an index range. Zero rows: nothing waits.
 WITH of_tenant AS (
     SELECT i.state, i.job_type, i.because, i.fault, i.tenant_digest, sum(i.items) AS items,
            sum(i.items) FILTER (   -- as scope.BEGUN
@@ -26,8 +26,8 @@ cause AS (
     WINDOW same_state AS (PARTITION BY o.state))
 SELECT c.state, c.job_type, c.because, c.fault, c.tenants, c.items, oldest.at, newest.at, c.begun, oldest.digests,
        c.all_items, c.all_begun
-  -- At most so many of each state. The largest one of each registered job type comes first, so that nobody hides it by
-  -- a thousand outcome codes or job types.
+  -- Limit the rows per state. Each registered job type's largest group ranks first, so that a flood of distinct outcome
+  -- codes or job types cannot hide it.
   FROM (SELECT a.*,
                row_number() OVER (PARTITION BY a.state
                                   ORDER BY a.place, a.job_type NOT IN (SELECT j.name FROM fencewatch.job_type j),

@@ -1,18 +1,20 @@
-"""Workers: which are there, and what each of them holds of the tenants that a person sees."""
+"""Queries for the Workers page: the known workers, and the items that each has claimed."""
 
 import datetime
 from collections import Counter, defaultdict
 from dataclasses import dataclass
 from typing import Any
 
+from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.db.statements import fetch_all
 from fencewatch.workitems.models import WorkerPresence
 from fencewatch.workitems.queries.lists import open_kinds
-from fencewatch.workitems.queries.reading import database_clock, in_parts, run
+from fencewatch.workitems.queries.reading import database_clock, in_parts
 from fencewatch.workitems.queries.scope import CAP, Scope, range_of
 from fencewatch.workitems.states import State
 
-SILENT_AFTER = datetime.timedelta(seconds=20)  # they report every 5 seconds
-# Rows with a job type count claims. The others name a foreign worker; one of them is there even without any.
+SILENT_AFTER = datetime.timedelta(seconds=20)  # workers report every 5 seconds
+# Rows with a job type count claims. The other rows each name a foreign worker; at least one such row is returned.
 _CLAIMS = """\
 SELECT c.lease_owner, c.job_type, count(*), NULL::timestamptz, NULL::boolean FROM ({claimed}) c GROUP BY 1, 2
  UNION ALL
@@ -22,7 +24,7 @@ SELECT w.worker, NULL, NULL, w.seen_at, are_only
 
 @dataclass(frozen=True, kw_only=True)
 class Worker:
-    """A worker as it last reported. `needs_beat`: it runs under Celery. `holds`: items by job type."""
+    """A worker's last presence report. `needs_beat` is true under Celery; `holds` counts its claims by job type."""
 
     host: str
     process: str
@@ -37,7 +39,7 @@ class Worker:
 
 @dataclass(frozen=True, kw_only=True)
 class ForeignWorker:
-    """A worker of another program, as its claims show it."""
+    """A worker of another program, known only from its claims."""
 
     name: str
     seen_at: datetime.datetime
@@ -46,23 +48,23 @@ class ForeignWorker:
 
 @dataclass(frozen=True, kw_only=True)
 class Workers:
-    """All workers, silent ones first. `elsewhere`: items held by processes that are in neither list."""
+    """All workers, with unresponsive ones first. `elsewhere` counts the claims of processes in neither list."""
 
     at: datetime.datetime
     listed: tuple[Worker, ...]
     foreign: tuple[ForeignWorker, ...]
-    are_only_foreign: bool  # none of ours is needed
+    are_only_foreign: bool  # no Fencewatch worker is needed
     elsewhere: tuple[tuple[str, int], ...]
-    left_out: tuple[str, ...]  # the parts that took too long
+    left_out: tuple[str, ...]  # sections that timed out
 
     @property
     def running(self) -> int:
-        """How many have neither ended nor fallen silent."""
+        """The number of workers that have not stopped and reported recently."""
         return sum(worker.is_running for worker in self.listed)
 
 
 def workers(scope: Scope) -> Workers:
-    """The workers, and the items of `scope` that they hold. It counts the oldest 10,000 claims of each index range."""
+    """Return the workers with their claims in `scope`, counting the oldest 10,000 claims of each index range."""
     at = database_clock()
     with in_parts() as parts:
         rows = parts.read("what the workers hold", lambda: _claims(scope)) or []
@@ -109,10 +111,10 @@ def _claims(scope: Scope) -> list[tuple[Any, ...]]:
     """Count the claims by worker and job type, and find the foreign workers, in one statement."""
     claimed = range_of(State.CLAIMED, scope).head(columns="i.lease_owner, i.job_type", take=str(CAP))
     params = scope.params | ({"kinds": open_kinds()} if scope.sees_all else {})
-    return run(_CLAIMS.format(claimed=claimed), params)
+    return fetch_all(_CLAIMS.format(claimed=claimed), params, using=DASHBOARD)
 
 
 def _start_of(worker: str) -> tuple[str, str]:
-    """The host and the last part of a worker's name. Child processes share them with the process that reports."""
+    """Return the host and start id from a worker's name, which child processes share with their parent."""
     parts = worker.split("/")
     return parts[0], parts[-1]

@@ -11,7 +11,7 @@ from django.db import DEFAULT_DB_ALIAS, connections
 from fencewatch.workitems.alerting.runbooks import site
 from fencewatch.workitems.db.audit_context import audit_context
 from fencewatch.workitems.models import JobType, RetentionRule, Statement
-from fencewatch.workitems.operations.actions import ActionResult, press
+from fencewatch.workitems.operations.actions import ActionResult, submit_action
 from fencewatch.workitems.queries.key_records import WARN_BEFORE
 from fencewatch.workitems.readiness.controls import STATEMENTS
 from fencewatch.workitems.states import LEGACY
@@ -98,12 +98,12 @@ def confirm(
     names = list(dict.fromkeys(one.job_type for one in said))
     subject = f"{names[0]} and {len(names) - 1} more" if len(names) > 1 else "".join(names)
     given = {"said": _listed(said), "months": months, "seen": seen}
-    return press("confirm", subject=subject, given=given, reason=None, token=token, using=using)
+    return submit_action("confirm", subject=subject, given=given, reason=None, token=token, using=using)
 
 
 def prove(job_type: str, *, token: UUID | None, using: str = "default") -> ActionResult:
     """Let workers repeat the checks of a job type at once; '' means all of them."""
-    return press("prove", subject=job_type, reason=None, token=token, using=using)
+    return submit_action("prove", subject=job_type, reason=None, token=token, using=using)
 
 
 def confirm_by_command(said: Sequence[Stated], *, months: int, using: str = "owner") -> str | None:

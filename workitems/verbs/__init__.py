@@ -1,8 +1,8 @@
-"""The table of the verbs: everything that people can do with a button or a command.
+"""The registry of operator actions ("verbs"). Start with `Verb` in row.py.
 
-Addresses, forms, buttons, the command line, the filter of the audit log, default rights, the documents' table and what
-the database knows of the verbs (`fencewatch.verbs()`) follow from it. To add a verb for items, write its row in
-`on_call.py` or `payloads.py`, and its SQL function in `workitems/operations/`.
+URLs, forms, buttons, commands, the audit log's filter, default permissions, the manual's table and the SQL function
+`fencewatch.verbs()` are all derived from it. To add an action on items, declare it in on_call.py or payloads.py and
+write its SQL function in workitems/operations/.
 """
 
 from collections.abc import Mapping
@@ -19,16 +19,16 @@ VERBS: Mapping[str, Verb] = {
     verb.code: verb
     for verb in (*ON_ITEMS, REQUEST, *ON_REQUESTS, *ON_BATCHES, *ON_JOB_TYPES, PROVE, SEE_TO, CLOSE_DOUBLE, *ON_CAUSES)
 }
-"""Every verb by its code."""
+"""All operator actions, by code."""
 
 ITEM_VERBS = tuple(verb.code for verb in ON_ITEMS)
-"""The codes of the verbs for one item."""
+"""The codes of the actions on a single item."""
 
 TAKES_TWO = tuple(verb.code for verb in ON_ITEMS if verb.for_two)
-"""The verbs for which a job type can demand a second person."""
+"""The codes of the actions for which a job type can require two-person approval."""
 
 FOR_MANY = tuple(verb.code for verb in ON_ITEMS if verb.for_many)
-"""The verbs that a batch can use for many items."""
+"""The codes of the actions that a batch can apply."""
 
 __all__ = [
     "CLOSE_DOUBLE",
@@ -47,7 +47,7 @@ __all__ = [
 
 
 def documented() -> str:
-    """The table of the verbs for the documents, in Markdown."""
+    """Return the manual's table of actions as Markdown."""
     rows = [f"| `{verb.code}` | {verb.button} | {verb.effect} | {verb.condition} |" for verb in VERBS.values()]
-    head = "| verb | button | what it does | condition, beside the state and fence that the person saw |"
+    head = "| action | button | effect | condition, besides the state and fence that the user saw |"
     return "\n".join([head, "|---|---|---|---|", *rows])

@@ -1,4 +1,4 @@
-"""The verbs for batches: one decision about many items."""
+"""The actions that control a batch: start, approve, pause, resume and cancel."""
 
 from fencewatch.workitems.verbs.row import Process, Verb
 

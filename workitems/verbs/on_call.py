@@ -1,4 +1,4 @@
-"""What on-call staff decide about an item, in the order in which pages and documents list the verbs."""
+"""The actions that on-call operators perform on an item, in display order."""
 
 from fencewatch.workitems.states import State
 from fencewatch.workitems.verbs.row import Choice, LongText, Option, Process, Text, Verb
@@ -15,11 +15,7 @@ ON_CALL = (
         states=(State.CLAIMED,),
         wrong_state="not_claimed",
         leads_to=(State.QUEUED, State.UNKNOWN),
-        changes=(
-            "max_attempts",
-            "unspent_attempts",
-            "available_at",
-        ),
+        changes=("max_attempts", "unspent_attempts", "available_at"),
         template="revoke.html",
         reasons=("Its host is gone", "No progress for too long", "A deployment went wrong"),
         roles=("operator",),
@@ -65,11 +61,7 @@ ON_CALL = (
         " key. Where nothing stops a repeat, as at type D: a second person agrees.",
         states=(State.UNKNOWN,),
         leads_to=(State.QUEUED,),
-        changes=(
-            "max_attempts",
-            "available_at",
-            "cleared_for_attempt",
-        ),
+        changes=("max_attempts", "available_at", "cleared_for_attempt"),
         template="redrive.html",
         reasons=("The system says that it did not happen", "The cause is fixed"),
         roles=("operator",),

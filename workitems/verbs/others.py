@@ -1,4 +1,4 @@
-"""The verbs for job types, requests to a second person, refused messages, double effects, and causes."""
+"""The actions on job types, approval requests, rejected messages, double effects and causes."""
 
 from fencewatch.workitems.verbs.row import Choice, Hours, Option, Text, Verb
 

@@ -1,4 +1,4 @@
-"""What people decide about an item's payload, and how they see what pages hide."""
+"""The actions on an item's payload (check, approve, replace, reject), and the audited reveal of hidden fields."""
 
 from fencewatch.workitems.states import State
 from fencewatch.workitems.verbs.row import Choice, NewId, Option, Payload, Process, Verb
@@ -35,13 +35,7 @@ ON_PAYLOADS = (
         condition="A valid check found no fault. If Fencewatch cannot read the payload: a second person agrees.",
         states=(State.QUARANTINED,),
         leads_to=(State.QUEUED,),
-        changes=(
-            "max_attempts",
-            "unspent_attempts",
-            "available_at",
-            "start_when_approved",
-            "fault",
-        ),
+        changes=("max_attempts", "unspent_attempts", "available_at", "start_when_approved", "fault"),
         before_first_run=True,
         template="approve.html",
         reasons=("Confirmed with the producer", "The schema accepts it now"),
@@ -118,10 +112,7 @@ ON_PAYLOADS = (
         condition="The item is quarantined, or its first run waits.",
         states=(State.QUARANTINED,),
         leads_to=(State.UNKNOWN, State.FAILED_TERMINAL),
-        changes=(
-            "start_when_approved",
-            "fault",
-        ),
+        changes=("start_when_approved", "fault"),
         before_first_run=True,
         template="reject.html",
         reasons=("The producer sent it by mistake", "No longer needed"),

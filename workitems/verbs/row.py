@@ -1,4 +1,4 @@
-"""The classes for the table of the verbs: a verb, and the inputs of its form."""
+"""The classes that declare an operator action (`Verb`) and the inputs of its form."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -9,7 +9,7 @@ from fencewatch.workitems.states import State
 
 
 class Process(StrEnum):
-    """The process that continues after a verb. It is woken, so that it starts at once."""
+    """The kind of process to wake after an action, so that the follow-up work starts at once."""
 
     WORKERS = "workers"
     RECONCILERS = "reconcilers"
@@ -19,25 +19,25 @@ class Process(StrEnum):
 
 @dataclass(frozen=True, kw_only=True)
 class Input:
-    """One field of a verb's form. On the command line it is an option of the same name."""
+    """One field of an action's form, and the command-line option of the same name."""
 
     kind: ClassVar[str]
     name: str
     label: str
-    hint: str = ""  # beside the label
+    hint: str = ""  # shown beside the label
     placeholder: str = ""
     required: bool = False
-    from_file: bool = False  # on the command line, because the process list shows arguments
-    refusals: Mapping[str, str] = field(default_factory=dict)  # sentences for the database's codes about this input
+    from_file: bool = False  # the command reads it from a file, since the process list exposes arguments
+    refusals: Mapping[str, str] = field(default_factory=dict)  # messages for this input's refusal codes
 
     def read(self, typed: str) -> str | int | bytes:
-        """The value for the database."""
+        """Convert the typed text to the value that is sent to the database."""
         return typed.strip()
 
 
 @dataclass(frozen=True, kw_only=True)
 class Text(Input):
-    """One line."""
+    """A single-line text input."""
 
     kind = "text"
     max_length: int
@@ -46,52 +46,52 @@ class Text(Input):
 
 @dataclass(frozen=True, kw_only=True)
 class NewId(Text):
-    """The id of a new operation."""
+    """An input for the id of a new operation."""
 
     def read(self, typed: str) -> str:
-        """The id, without the byte order mark and the spaces of the file that it was copied from."""
+        """Return the id without the byte order mark and whitespace that copying from a file can add."""
         return typed.strip().removeprefix("\ufeff").strip()
 
 
 @dataclass(frozen=True, kw_only=True)
 class LongText(Input):
-    """Several lines."""
+    """A multi-line text input."""
 
     kind = "long_text"
     max_length: int
 
     def read(self, typed: str) -> str:
-        """The text, with its spaces and line breaks."""
+        """Return the text unchanged, keeping whitespace and line breaks."""
         return typed
 
 
 @dataclass(frozen=True, kw_only=True)
 class Payload(Input):
-    """The JSON of an operation."""
+    """An input for an operation's JSON payload."""
 
     kind = "payload"
 
     def read(self, typed: str) -> bytes:
-        """The typed bytes. Browsers send line ends as CR LF, which are changed back. A byte order mark is left out."""
+        """Return the text as UTF-8, with the browser's CR LF converted to LF and without a byte order mark."""
         return typed.removeprefix("\ufeff").replace("\r\n", "\n").encode()
 
 
 @dataclass(frozen=True, kw_only=True)
 class Hours(Input):
-    """A number of hours from a list."""
+    """An input for a number of hours, chosen from `offered` with `usual` as the default."""
 
     kind = "hours"
     offered: tuple[int, ...]
     usual: int
 
     def read(self, typed: str) -> int:
-        """The number, or -1 for an invalid one, which the database refuses."""
+        """Return the number, or -1 for invalid text so that the database refuses it."""
         return int(typed) if typed.isascii() and typed.isdecimal() and len(typed) < 5 else -1
 
 
 @dataclass(frozen=True, kw_only=True)
 class Option:
-    """One option of a choice."""
+    """One option of a `Choice` input."""
 
     value: str
     text: str
@@ -100,7 +100,7 @@ class Option:
 
 @dataclass(frozen=True, kw_only=True)
 class Choice(Input):
-    """A choice between options."""
+    """An input that selects one of several options."""
 
     kind = "choice"
     options: tuple[Option, ...]
@@ -108,35 +108,34 @@ class Choice(Input):
 
 @dataclass(frozen=True, kw_only=True)
 class Verb:
-    """One thing that a person may do. `code` is its name in addresses, on the command line, in SQL and in the audit
-    log.
+    """The declaration of an operator action. `code` is its name in URLs, commands, SQL and the audit log.
 
-    Pages offer it, and the database decides: each verb is a function of the schema `fencewatch`.
+    Each action is implemented and authorised by the SQL function of that name in the schema `fencewatch`.
     """
 
     code: str
     button: str
-    does: str  # text beside the button
-    done: str  # text after it was done
+    does: str  # short description beside the button
+    done: str  # confirmation after success
     next: str = ""  # what happens next, if the item does not show it yet
-    effect: str = ""  # for the documents: what it does
-    condition: str = ""  # for the documents: when it is allowed
-    states: tuple[State, ...] = ()  # the page shows the form in these states
-    wrong_state: str = ""  # the database's code in other states. Empty: standing.sql has a condition for this verb
-    leads_to: tuple[State, ...] = ()  # the possible states after it; empty: the state does not change
+    effect: str = ""  # for the manual: what it does
+    condition: str = ""  # for the manual: when it is allowed
+    states: tuple[State, ...] = ()  # item states in which the form is shown
+    wrong_state: str = ""  # refusal code in other states; if empty, standing.sql decides
+    leads_to: tuple[State, ...] = ()  # possible resulting states; empty if the state does not change
     changes: tuple[str, ...] = ()  # columns that it writes, besides state, fence and outcome code
     before_first_run: bool = False  # also for queued items whose first run needs approval
     inputs: tuple[Input, ...] = ()
-    consequences: tuple[str, ...] = ()  # the form lists them
-    template: str = ""  # lists them instead, if they depend on the item; in `templates/dashboard/verbs/`
+    consequences: tuple[str, ...] = ()  # listed in the form
+    template: str = ""  # in templates/dashboard/verbs/; replaces `consequences` if they depend on the item
     template_has_inputs: bool = False  # the template also contains the inputs
-    reasons: tuple[str, ...] = ()  # usual reasons, which the form suggests
-    roles: tuple[str, ...] = ()  # may use it by default; `fencewatch right` changes this
-    by_team: bool = False  # only for the producer team, if teams have people
+    reasons: tuple[str, ...] = ()  # reasons that the form suggests
+    roles: tuple[str, ...] = ()  # roles permitted by default; `fencewatch right` changes this
+    by_team: bool = False  # restricted to the producer team, if teams have members
     is_destructive: bool = False  # its button is red
-    for_two: bool = False  # a job type can demand a second person
-    for_many: bool = False  # a batch can use it for many items
+    for_two: bool = False  # a job type can require two-person approval
+    for_many: bool = False  # can be applied in a batch
     takes_reason: bool = True
-    command: str = ""  # its help text; empty: there is no command
+    command: str = ""  # command-line help; empty if there is no command
     wakes: Process | None = None
-    refusals: Mapping[str, str] = field(default_factory=dict)  # sentences for codes that only this verb gets
+    refusals: Mapping[str, str] = field(default_factory=dict)  # messages for this action's own refusal codes

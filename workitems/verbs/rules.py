@@ -1,4 +1,4 @@
-"""What follows from the table of the verbs in the database: the function `fencewatch.verbs()`, and who may call a verb."""
+"""The SQL generated from the action registry: the function `fencewatch.verbs()` and the actions' grants."""
 
 from collections.abc import Iterable
 
@@ -16,10 +16,10 @@ $$;
 
 
 def verbs_function() -> str:
-    """The SQL of `fencewatch.verbs()`: a row for each verb, in the order in which pages offer them.
+    """Return the SQL that defines `fencewatch.verbs()`, with one row per action in display order.
 
-    `on_item`: it is about one item. `on_batch`: it is about a batch of items. `has_trigger`: a trigger enters in the
-    audit log what it changed. The rest is as in `Verb`.
+    `on_item` and `on_batch` say what the action applies to. `has_trigger` means that a trigger audits its change. The
+    other columns mirror `Verb`.
     """
     rows = (
         f"('{verb.code}', {verb in ON_ITEMS}, {_array(verb.states)}, nullif('{verb.wrong_state}', ''),"
@@ -31,7 +31,7 @@ def verbs_function() -> str:
 
 
 def verb_functions_rights() -> str:
-    """The GRANT statement that lets the entrance `fencewatch.act` call the function of each verb."""
+    """Return the GRANT that lets the dispatcher `fencewatch.act` call each action's SQL function."""
     functions = ", ".join(f"fencewatch.{code}(fencewatch.press)" for code in VERBS)
     return f"GRANT EXECUTE ON FUNCTION {functions} TO fencewatch_actions;"
 

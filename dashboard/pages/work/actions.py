@@ -21,7 +21,7 @@ from fencewatch.dashboard.routing.actions import post_only
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.jobs.stores import PostgresPayloads, StoreUnreachable, payload_store
 from fencewatch.workitems.operations import actions
-from fencewatch.workitems.operations.actions import ActionResult, ExpectedState, RevealedPayload, press_on_item
+from fencewatch.workitems.operations.actions import ActionResult, ExpectedState, RevealedPayload, submit_item_action
 from fencewatch.workitems.operations.messages import locked_by_worker
 from fencewatch.workitems.operations.perform import because_of, perform_action, request_agreement, wake_for
 from fencewatch.workitems.queries import find, overview
@@ -74,7 +74,7 @@ def close_double(request: PersonRequest, digest: bytes) -> HttpResponse:
     seen = seen_by(request.POST, user_id=request.person.user_id, verb=verb, subject=digest.hex())
     now = find.current(request.person.scope, digest) or digest
     effects = request.POST.get("effects", "").replace("\x00", "")[:10]
-    answer = press_on_item(verb, now, seen, given={"effects": effects}, using=DASHBOARD)
+    answer = submit_item_action(verb, now, seen, given={"effects": effects}, using=DASHBOARD)
     if answer.outcome == "applied":
         return SeeOther(f"{reverse('item', args=[digest.hex()])}?did={seen.token}")
     return not_applied(request, digest, verb, answer, seen=seen, texts=texts_of(request.POST))

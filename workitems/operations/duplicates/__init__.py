@@ -1,1 +1,4 @@
-"""Twins: items with the same payload as an earlier one, but another operation id."""
+"""Detection of suspected duplicates: items with an earlier item's payload but a different operation id.
+
+They are called twins in SQL. Start with duplicates.sql; tasks.py only schedules it.
+"""

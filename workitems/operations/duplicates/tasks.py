@@ -1,26 +1,26 @@
-"""The keeper's task that looks for twins.
+"""The keeper's periodic task that searches for suspected duplicates.
 
-The task has no arguments. If it is left out, the next one looks further back; two at the same time do no harm.
+After a skipped run, the next one searches further back. Concurrent runs are harmless.
 """
 
 import logging
 
 from django.db import connections, transaction
 
+from fencewatch.workitems.db.statements import execute, fetch_value
+
 log = logging.getLogger(__name__)
 
-SECONDS = 60  # a search that takes longer is given up
+SECONDS = 60  # statement timeout of one search
 
 
 def find_twins() -> None:
-    """Look for twins among the items of the last minutes, and once an hour among those of the last two hours."""
+    """Search the last few minutes' items for suspected duplicates, and once an hour the last two hours' items."""
     connections["keeper"].close_if_unusable_or_obsolete()
     try:
-        with connections["keeper"].cursor() as cursor:
-            cursor.execute("SELECT fencewatch.begin_twin_search()")
-            (since,) = cursor.fetchone()
-            with transaction.atomic(using="keeper"):
-                cursor.execute("SELECT set_config('statement_timeout', %s, true)", [f"{SECONDS * 1000:.0f}ms"])
-                cursor.execute("SELECT fencewatch.find_twins(%s)", [since])
+        since = fetch_value("SELECT fencewatch.begin_twin_search()", using="keeper")
+        with transaction.atomic(using="keeper"):
+            execute("SELECT set_config('statement_timeout', %s, true)", [f"{SECONDS * 1000:.0f}ms"], using="keeper")
+            execute("SELECT fencewatch.find_twins(%s)", [since], using="keeper")
     except Exception as error:
         log.error("the search for twins ended early", exc_info=error)
