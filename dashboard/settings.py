@@ -107,7 +107,7 @@ MIDDLEWARE = [
     "django.middleware.csp.ContentSecurityPolicyMiddleware",
     "whitenoise.middleware.WhiteNoiseMiddleware",
     "fencewatch.dashboard.middleware.NoStore",
-    "fencewatch.dashboard.middleware.shard_routing.AnyDatabase",
+    "fencewatch.dashboard.middleware.shard_routing.AccountsShard",
     "django.contrib.sessions.middleware.SessionMiddleware",
     "django.middleware.common.CommonMiddleware",
     "django.middleware.csrf.CsrfViewMiddleware",
@@ -117,8 +117,8 @@ MIDDLEWARE = [
     "django.middleware.clickjacking.XFrameOptionsMiddleware",
     "django_htmx.middleware.HtmxMiddleware",
     "django_structlog.middlewares.RequestMiddleware",
-    "fencewatch.dashboard.middleware.replicas.Positions",
-    "fencewatch.dashboard.middleware.shard_routing.RightDatabase",
+    "fencewatch.dashboard.middleware.replicas.ReplicaPositions",
+    "fencewatch.dashboard.middleware.shard_routing.RouteToShard",
     "fencewatch.dashboard.middleware.SlowQueries",
     "fencewatch.dashboard.middleware.MethodNotAllowed",
 ]
@@ -222,7 +222,7 @@ SESSION_COOKIE_NAME = "fencewatch_session" if INSECURE_HTTP else "__Host-fencewa
 CSRF_COOKIE_NAME = "fencewatch_csrf" if INSECURE_HTTP else "__Host-fencewatch_csrf"
 BROWSER_COOKIE_NAME = "fencewatch_browser" if INSECURE_HTTP else "__Host-fencewatch_browser"
 DATA_UPLOAD_MAX_MEMORY_SIZE = 5 * 1024 * 1024  # a payload of 1 MiB, if a form escapes every byte
-FILE_UPLOAD_HANDLERS = ["fencewatch.dashboard.pages.common.uploads.NamelessFiles"]
+FILE_UPLOAD_HANDLERS = ["fencewatch.dashboard.pages.common.uploads.AnonymousFileUploadHandler"]
 MESSAGE_STORAGE = "django.contrib.messages.storage.session.SessionStorage"
 
 # ---------------------------------------------------------------------------------------------------------------------

@@ -1,6 +1,6 @@
-"""Middleware: the length of sessions, no caching, and pages for refused methods and slow queries.
+"""The dashboard's middleware: session timeouts, cache headers and error pages here; replicas and shards in submodules.
 
-NoStore comes right after the static files, SessionLimits right after authentication, and the others next to the views.
+Order matters: NoStore follows the static files, SessionLimits follows authentication, and the others are innermost.
 """
 
 from collections.abc import Callable
@@ -22,16 +22,14 @@ from fencewatch.dashboard.people.sessions import ACTED_AT
 from fencewatch.dashboard.people.signed_out import is_htmx
 from fencewatch.version import __version__
 
-POLL_HEADER = "X-Fencewatch-Poll"  # on requests of a page that updates itself
+POLL_HEADER = "X-Fencewatch-Poll"  # marks the requests with which a page refreshes itself
 SIGNED_IN_AT = "fencewatch_signed_in_at"
 SEEN_AT = "fencewatch_seen_at"
-TOUCH_SECONDS = 30  # sessions are written at most this often, so an idle one can end this much too early
-
-GetResponse = Callable[[HttpRequest], HttpResponseBase]
+TOUCH_SECONDS = 30  # limits session writes, so the idle timeout can come this much too early
 
 
 def is_poll(request: HttpRequest) -> bool:
-    """Whether the page updated itself, without a person."""
+    """Return whether a page sent the request to refresh itself, rather than the user."""
     return POLL_HEADER in request.headers
 
 
@@ -40,14 +38,21 @@ def _mark_poll(request: HttpRequest, log_kwargs: dict[str, Any], **ignored: Any)
     log_kwargs["is_poll"] = is_poll(request) or request.path_info == "/alive/"  # for logs.without_idle_polls
 
 
-class SessionLimits:
-    """A session ends after 15 minutes without a click, and 8 hours after the sign-in.
+class Middleware:
+    """A base class for middleware. It passes each request on unchanged."""
 
-    Requests of a page that updates itself do not extend it. Times come from the web server's clock, not the database's.
-    """
-
-    def __init__(self, get_response: GetResponse) -> None:
+    def __init__(self, get_response: Callable[[HttpRequest], HttpResponseBase]) -> None:
         self.get_response = get_response
+
+    def __call__(self, request: HttpRequest) -> HttpResponseBase:
+        return self.get_response(request)
+
+
+class SessionLimits(Middleware):
+    """Middleware that ends a session after 15 idle minutes, or 8 hours after sign-in.
+
+    Automatic polls do not count as activity. Times come from the web server's clock, not the database's.
+    """
 
     def __call__(self, request: HttpRequest) -> HttpResponseBase:
         now = timezone.now().timestamp()
@@ -74,11 +79,8 @@ class SessionLimits:
         return ""
 
 
-class NoStore:
-    """Forbids caches to store pages, and keeps a live region apart from its page."""
-
-    def __init__(self, get_response: GetResponse) -> None:
-        self.get_response = get_response
+class NoStore(Middleware):
+    """Middleware that forbids caching by default, and varies responses on cookies and on htmx's request header."""
 
     def __call__(self, request: HttpRequest) -> HttpResponseBase:
         response = self.get_response(request)
@@ -88,11 +90,8 @@ class NoStore:
         return response
 
 
-class MethodNotAllowed:
-    """Gives the answer 405 a page with text. Django's own answer is empty."""
-
-    def __init__(self, get_response: GetResponse) -> None:
-        self.get_response = get_response
+class MethodNotAllowed(Middleware):
+    """Middleware that renders an error page into Django's empty 405 responses."""
 
     def __call__(self, request: HttpRequest) -> HttpResponseBase:
         response = self.get_response(request)
@@ -101,14 +100,8 @@ class MethodNotAllowed:
         return response
 
 
-class SlowQueries:
-    """Answers 503 with an explanation if a query took too long."""
-
-    def __init__(self, get_response: GetResponse) -> None:
-        self.get_response = get_response
-
-    def __call__(self, request: HttpRequest) -> HttpResponseBase:
-        return self.get_response(request)
+class SlowQueries(Middleware):
+    """Middleware that turns `TooSlow` into a 503 response with an explanation."""
 
     def process_exception(self, request: HttpRequest, exception: Exception) -> HttpResponse | None:
         if not isinstance(exception, TooSlow):

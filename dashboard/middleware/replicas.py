@@ -1,4 +1,4 @@
-"""Where there are replicas: each page says what it was read from, and each form carries the position of its page."""
+"""Read-replica support: pages name the server that they were read from, and forms record how fresh that data was."""
 
 from dataclasses import asdict
 from typing import Any
@@ -8,26 +8,26 @@ from django.core.signing import BadSignature, Signer
 from django.http import HttpRequest, HttpResponse, HttpResponseBase
 from django.utils import timezone
 
-from fencewatch.dashboard.middleware import GetResponse
-from fencewatch.dashboard.pages.common.action_forms import lost_texts, texts_of
+from fencewatch.dashboard.middleware import Middleware
+from fencewatch.dashboard.pages.common.action_forms import orphaned_texts, texts_of
 from fencewatch.dashboard.pages.common.rendering import page
 from fencewatch.dashboard.people.sessions import ACTED_AT
-from fencewatch.dashboard.people.sources import OldForm, Source, Terms, during
+from fencewatch.dashboard.people.sources import ReadPolicy, Source, StaleForm, using_policy
 from fencewatch.dashboard.templatetags.sources import read_from
 from fencewatch.workitems.cluster.replicas.positions import with_replica
 from fencewatch.workitems.operations.messages import refusal_message
 
-CLOCKS_DIFFER_SECONDS = 10  # those of web hosts
-_SEARCH = "/work/find/"  # it is sent by POST, and acts on nothing
-# Each form that is sent by POST has this. No text of other people can look like it, since templates escape `<`.
+CLOCKS_DIFFER_SECONDS = 10  # tolerated clock skew between web hosts
+_SEARCH = "/work/find/"  # the search uses POST but changes nothing
+# Every POST form contains this field. User input cannot imitate it, because templates escape `<`.
 _CSRF = b'<input type="hidden" name="csrfmiddlewaretoken"'
 
 
-class Positions:
-    """Middleware. It gives each request `sources`, which the contexts fill: what was read of which database."""
+class ReplicaPositions(Middleware):
+    """Middleware that sets the request's `ReadPolicy` and adds the page's signed WAL positions to every POST form.
 
-    def __init__(self, get_response: GetResponse) -> None:
-        self.get_response = get_response
+    It also creates `request.sources`, in which each `operator_context` records the server that it read.
+    """
 
     def __call__(self, request: HttpRequest) -> HttpResponseBase:
         sources: dict[str, Source] = {}
@@ -36,14 +36,14 @@ class Positions:
             return self.get_response(request)
         since_action = timezone.now().timestamp() - request.session.get(ACTED_AT, 0)
         acts = request.method == "POST" and request.user.is_authenticated and not request.path.endswith(_SEARCH)
-        terms = Terms(
+        policy = ReadPolicy(
             sources=sources,
             allows_lag=since_action > settings.REPLICA_LAG_SECONDS + CLOCKS_DIFFER_SECONDS,
             is_post=request.method == "POST",
-            seen=_seen_by(request) if acts else None,
-            is_verb=acts and "token" in request.POST,  # a token is for fencewatch.act
+            seen=_submitted_positions(request) if acts else None,
+            is_action=acts and "token" in request.POST,  # only forms for fencewatch.act have a token
         )
-        with during(terms):
+        with using_policy(policy):
             response = self.get_response(request)
         if sources:
             response["Fencewatch-Source"] = read_from(sources)
@@ -52,9 +52,9 @@ class Positions:
         return response
 
     def process_exception(self, request: HttpRequest, exception: Exception) -> HttpResponse | None:
-        if not isinstance(exception, OldForm):
+        if not isinstance(exception, StaleForm):
             return None
-        context = {"why": refusal_message(str(exception)), "typed": lost_texts(texts_of(request.POST), ())}
+        context = {"why": refusal_message(str(exception)), "typed": orphaned_texts(texts_of(request.POST), ())}
         return page(request, "old_form", context, status=409)
 
 
@@ -67,8 +67,11 @@ def _field(request: HttpRequest, sources: dict[str, Source]) -> bytes:
     return f'<input type="hidden" name="position" value="{_signer(request).sign_object(seen, compress=True)}">'.encode()
 
 
-def _seen_by(request: HttpRequest) -> dict[str, dict[str, Any]] | None:
-    """The positions in a form. Empty: they are missing or forged. None: its page read no database with a replica."""
+def _submitted_positions(request: HttpRequest) -> dict[str, dict[str, Any]] | None:
+    """Return the WAL positions that a form carries, by shard.
+
+    The result is empty if they are missing or forged, and None if the form's page read no database that has a replica.
+    """
     try:
         return _signer(request).unsign_object(request.POST.get("position", "")) or None
     except BadSignature:

@@ -1,1 +1,1 @@
-"""How people sign in, and what each person may see."""
+"""Authentication and authorisation: sign-in, sessions, tokens and tenant access. Start with access.py."""

@@ -1,8 +1,8 @@
-"""What each person may see.
+"""Tenant isolation for signed-in users.
 
-The pages read the database only inside `operator_context`. It opens a transaction with a context that names the
-person's tenants. The web process signs the context, and PostgreSQL's row security checks it. The context is valid for
-one connection and for 30 seconds, so a copy of it is useless.
+The dashboard queries the database only inside `operator_context`: a transaction with a signed context that lists the
+user's tenants. The web process signs it, and PostgreSQL's row-level security verifies it. A context is valid for one
+connection and 30 seconds, so a stolen copy is useless.
 """
 
 import contextlib
@@ -12,7 +12,7 @@ import hmac
 import time
 from collections.abc import Buffer, Callable, Iterable, Iterator
 from dataclasses import dataclass
-from typing import Concatenate, Protocol
+from typing import Concatenate
 
 from django.conf import settings
 from django.db import OperationalError, connections, transaction
@@ -38,9 +38,9 @@ from fencewatch.workitems.text.invisible import plain
 
 CONTEXT_SECONDS = 30
 STATEMENT_MILLISECONDS = 5_000
-TENANTS_LISTED = 500  # the most that a filter shows
-# Sets a context, and then reads with it.
-_RIGHTS = """
+TENANTS_LISTED = 500  # the maximum in a drop-down list
+# Sets the signed context and reads the user's permissions under it, in one round trip.
+_PERMISSIONS = """
 SELECT ARRAY(SELECT m.tenant_digest FROM fencewatch.membership m WHERE m.user_id = %(person)s ORDER BY m.membership_id),
        ARRAY(SELECT m.role FROM fencewatch.membership m WHERE m.user_id = %(person)s ORDER BY m.membership_id),
        ARRAY(SELECT m.team FROM fencewatch.team_member m WHERE m.user_id = %(person)s ORDER BY m.team),
@@ -64,7 +64,7 @@ class Busy(TooSlow):
 
 @dataclass(frozen=True, kw_only=True)
 class Tenant:
-    """A tenant as pages show it, without its id."""
+    """A tenant's digest and display name, without its real id."""
 
     digest: bytes
     label: str
@@ -72,7 +72,7 @@ class Tenant:
 
     @property
     def full(self) -> str:
-        """The digest for query strings."""
+        """The full hexadecimal digest, for query strings."""
         return full(self.digest)
 
 
@@ -86,34 +86,34 @@ class Membership:
 
 @dataclass(frozen=True, kw_only=True)
 class Menu:
-    """What the frame of a page shows about a person."""
+    """The user's roles and audit permission, as shown in the page header."""
 
-    roles: tuple[tuple[str, str], ...]  # each with the name of its tenant
+    roles: tuple[tuple[str, str], ...]  # pairs of role and tenant name
     reads_audit: bool  # in at least one tenant
 
 
 @dataclass(frozen=True, kw_only=True)
 class Person:
-    """A signed-in person and the tenants that this person may see."""
+    """A signed-in user, with the user's roles and visible tenants."""
 
     user_id: int
     username: str = ""
     memberships: tuple[Membership, ...] = ()
-    teams: tuple[str, ...] = ()  # of producers
+    teams: tuple[str, ...] = ()  # producer teams
     sees_all: bool = False
-    since: float = 0.0  # by time.monotonic: when the context got its connection
+    since: float = 0.0  # time.monotonic() when the context got its connection
     source: sources.Source | None = None  # only if the database has a replica
-    suspension: str | None = None  # why the database of the context is suspended
+    suspension: str | None = None  # the reason, if the database is suspended
     is_authenticated: bool = True
 
     @property
     def roles(self) -> frozenset[str]:
-        """Every role held anywhere."""
+        """The roles that the user holds in any tenant."""
         return frozenset(membership.role for membership in self.memberships)
 
     @functools.cached_property
     def menu(self) -> Menu:
-        """It is read when the context opens; for a poll, only if something is drawn that needs it."""
+        """The data for the page header. It is loaded when the context opens, or on first use during a poll."""
         labels, reads_audit = fetch_row(
             _MENU, {"tenants": [one.tenant_digest for one in self.memberships]}, using=DASHBOARD
         )
@@ -125,7 +125,7 @@ class Person:
 
     @functools.cached_property
     def tenants(self) -> tuple[Tenant, ...]:
-        """The first tenants that this person sees, by name. Call it inside the person's context."""
+        """The first `TENANTS_LISTED` visible tenants, ordered by name. Use it inside `operator_context`."""
         sql = f"SELECT i.tenant_digest, i.label FROM fencewatch.tenant i WHERE {self.scope.condition} ORDER BY 2, 1"  # noqa: S608
         return tuple(
             _tenant(*row) for row in fetch_all(f"{sql} LIMIT {TENANTS_LISTED}", self.scope.params, using=DASHBOARD)
@@ -133,15 +133,15 @@ class Person:
 
     @functools.cached_property
     def scope(self) -> Scope:
-        """The tenants that queries for this person name."""
+        """The tenant filter for this user's queries."""
         if self.sees_all:
             return Scope(sees_all=True)
         return Scope(tenants=tuple(sorted({one.tenant_digest for one in self.memberships if one.tenant_digest})))
 
     def find_tenant(self, named: str) -> Tenant | None:
-        """The tenant with this name or digest, also if filters do not show it. None: there is none, or several.
+        """Return the visible tenant with this name or digest, or None unless exactly one matches.
 
-        Call this and `labels` inside the person's context.
+        The search is not limited to `TENANTS_LISTED`. Call this and `labels` inside `operator_context`.
         """
         is_cut = len(self.tenants) == TENANTS_LISTED
         seen = [_tenant(bytes(row.tenant_digest), row.label) for row in self._tenant_rows()] if is_cut else self.tenants
@@ -151,7 +151,7 @@ class Person:
         return found[0] if len(found) == 1 else None
 
     def labels(self, digests: Iterable[Buffer]) -> dict[bytes, str]:
-        """The names of these tenants, also if filters do not show them. One that is erased is missing."""
+        """Return the display names of these tenants, by digest. Erased tenants are omitted."""
         rows = self._tenant_rows().filter(tenant_digest__in={bytes(digest) for digest in digests})
         return {bytes(row.tenant_digest): str(row) for row in rows}
 
@@ -160,7 +160,7 @@ class Person:
 
     @functools.cached_property
     def requests_to_decide(self) -> int | None:
-        """How many requests this person may decide. None: that took too long. Outside the person's context, 0."""
+        """The number of approval requests that the user may decide: None on timeout, 0 outside a context."""
         if not connections[DASHBOARD].in_atomic_block:
             return 0
         with in_parts() as parts:
@@ -168,17 +168,17 @@ class Person:
 
 
 class PersonRequest(HttpRequest):
-    """A request inside `operator_context`."""
+    """An HTTP request with the attributes that `operator_view` adds."""
 
     person: Person
-    read_at: float  # by time.monotonic: nothing on its page was read earlier
+    read_at: float  # time.monotonic() of the oldest data on the page
     sources: dict[str, sources.Source]  # by database
 
 
 def mint(
     *, key: bytes, user_id: int, sees_all: bool, tenants: Iterable[bytes], expires_at: int, backend_pid: int
 ) -> str:
-    """A signed context: `1|user|all or some|tenant digests|expiry in epoch seconds|backend pid|hmac`."""
+    """Return a signed context: `1|user|all or some|tenant digests|expiry in epoch seconds|backend pid|hmac`."""
     digests = ",".join(sorted(tenant.hex() for tenant in tenants))
     body = f"1|{user_id}|{'all' if sees_all else 'some'}|{digests}|{expires_at}|{backend_pid}"
     return f"{body}|{hmac.new(key, body.encode(), hashlib.sha256).hexdigest()}"
@@ -188,18 +188,16 @@ def mint(
 def operator_context(
     user_id: int, *, username: str = "", writes: bool = False, is_poll: bool = False
 ) -> Iterator[Person]:
-    """Open a transaction that sees what this person may see.
+    """Open a transaction in which row-level security shows only this user's tenants.
 
-    By default, it only reads, from one snapshot. `writes` is for functions that change something. The context ends with
-    the transaction, at the latest after 30 seconds. Do not nest it, and do not keep it open while a streaming response
-    is sent.
-
+    By default it is read-only and uses one snapshot; pass `writes` to perform actions. The context ends with the
+    transaction, or after 30 seconds. Do not nest it or keep it open while a streaming response is sent.
     Raises: TooSlow if a statement takes more than 5 seconds; Busy if no connection is free; PeopleUnreadable;
     RightsExpired.
     """
     try:
         if writes and settings.PEOPLE_TABLE:
-            host_users.refresh()  # all, because a decision of two also needs the account of the other person
+            host_users.refresh()  # refresh all accounts, because a two-person approval also checks the other user's
         high_water.compare_once()
         with (
             sources.chosen(user_id, writes=writes) as source,
@@ -222,18 +220,18 @@ def operator_context(
                 ],
             )
             backend_pid, expires_at, *_ = cursor.fetchone() or (0, 0)
-            sources.tell_database(source, writes=writes)
+            sources.set_position(source, writes=writes)
 
             signed = functools.partial(
                 mint,
-                key=settings.CONTEXT_KEY or b"",  # the settings require one for pages
+                key=settings.CONTEXT_KEY or b"",  # the dashboard's settings require a key
                 user_id=user_id,
                 expires_at=expires_at,
                 backend_pid=backend_pid,
             )
-            # first without tenants, to read the person's memberships; then with the tenants of these memberships
+            # Sign twice: without tenants to read the user's memberships, then with the tenants that they grant.
             own = {"context": signed(sees_all=False, tenants=()), "person": user_id}
-            digests, roles, teams, are_expired, suspension = fetch_row(_RIGHTS, own, using=DASHBOARD)
+            digests, roles, teams, are_expired, suspension = fetch_row(_PERMISSIONS, own, using=DASHBOARD)
             if are_expired:
                 raise RightsExpired
             sees_all = None in digests
@@ -251,7 +249,7 @@ def operator_context(
                 suspension=suspension,
             )
             if not is_poll:
-                _ = person.menu  # the page "not found" is drawn after the context has ended
+                _ = person.menu  # load it now, because the 404 page is rendered after the context has ended
             yield person
     except OperationalError as error:
         if isinstance(error.__cause__, QueryCanceled if writes else QueryCanceled | LockNotAvailable):
@@ -266,23 +264,14 @@ def _tenant(digest: bytes, label: str) -> Tenant:
     return Tenant(digest=digest, label=label or short, short=short)
 
 
-class OperatorView[**P](Protocol):
-    """A view that gets `request.person`."""
-
-    __name__: str
-
-    def __call__(self, request: PersonRequest, /, *args: P.args, **kwargs: P.kwargs) -> HttpResponseBase: ...
-
-
 def operator_view[**P](
     view: Callable[Concatenate[PersonRequest, P], HttpResponseBase],
 ) -> Callable[Concatenate[HttpRequest, P], HttpResponseBase]:
-    """Run a view inside the context of the signed-in person. Other people are sent to the sign-in page.
+    """Run a view in the signed-in user's `operator_context`, and send anonymous users to the sign-in page.
 
-    Only a POST may call functions that change something.
-
-    Raises: TooSlow, which the middleware turns into a page; TypeError if the view streams. A streaming view must open
-    `operator_context` in its generator, because that runs after this context has ended.
+    Only a POST gets a writable transaction.
+    Raises: TooSlow, which the middleware turns into an error page; TypeError if the view streams. A streaming view must
+    open `operator_context` in its generator, which runs after this context has ended.
     """
 
     def answer(request: HttpRequest, /, *args: P.args, **kwargs: P.kwargs) -> HttpResponseBase:
@@ -296,9 +285,7 @@ def operator_view[**P](
             if isinstance(response, StreamingHttpResponse):
                 raise TypeError("open operator_context inside the generator of a streaming response")
             render = getattr(response, "render", None)
-            return (
-                render() if render is not None else response
-            )  # render inside the context, because templates read the database
+            return render() if render else response  # inside the context, because templates query the database
 
     @functools.wraps(view)
     def inner(request: HttpRequest, /, *args: P.args, **kwargs: P.kwargs) -> HttpResponseBase:

@@ -1,4 +1,4 @@
-"""The pages compare the high-water marks too, since no worker or keeper may run after a restore."""
+"""Restore detection in the dashboard, which may be the only process running after a database restore."""
 
 from typing import Any
 from weakref import WeakSet
@@ -12,12 +12,12 @@ _compared: WeakSet[Any] = WeakSet()
 
 
 def compare() -> None:
-    """Suspend the database if it is behind a mark. Call it outside a transaction."""
+    """Suspend the database if it is behind a high-water mark. Call this outside a transaction."""
     marks.check_in(using=DASHBOARD, advance=False, force=True)
 
 
 def compare_once() -> None:
-    """The same, once for each connection, so that it costs a page nothing. A restore ends all connections."""
+    """Call `compare` once per connection. That is enough, because a restore closes all connections."""
     connections[DASHBOARD].ensure_connection()
     if (session := connections[DASHBOARD].connection) not in _compared:
         compare()

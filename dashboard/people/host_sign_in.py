@@ -1,4 +1,4 @@
-"""Signs people in with the accounts of the project whose database Fencewatch shares (workitems/accounts/host_users.py)."""
+"""Authentication against the user table of the host project (see workitems/accounts/host_users.py)."""
 
 from typing import Any
 
@@ -7,7 +7,7 @@ from django.contrib.auth.hashers import check_password
 from django.http import HttpRequest
 from django.views.decorators.debug import sensitive_variables
 
-from fencewatch.dashboard.people.sign_in import BUSY_SECONDS, LimitedTries, NotNow
+from fencewatch.dashboard.people.sign_in import BUSY_SECONDS, LimitedTries, RetryLater
 from fencewatch.workitems.accounts import host_users
 from fencewatch.workitems.accounts.passwords import HASHING
 from fencewatch.workitems.cluster.sharding import metadata_sync
@@ -15,31 +15,31 @@ from fencewatch.workitems.db import shards
 
 
 class HostAccounts(LimitedTries):
-    """Checks a password against the host's hash, under the same limits, and never writes that hash."""
+    """A rate-limited authentication backend that verifies the host project's password hashes and never updates them."""
 
     @sensitive_variables("username", "password", "person")
     def authenticate(
         self, request: HttpRequest | None, username: str | None = None, password: str | None = None, **kwargs: Any
     ) -> Any:
-        """The user with this name and password, or None. Raises: NotNow, PeopleUnreadable."""
+        """Return the user with these credentials, or None. Raises: RetryLater, PeopleUnreadable."""
         if shards.current_shard() != shards.MAIN:
             if metadata_sync.survey(role="accounts", seconds=host_users.SECONDS, among=[shards.MAIN])[1]:
                 away = "The database with the accounts does not answer. Try again when it is back."
-                raise NotNow(away, status=503, seconds=BUSY_SECONDS)
+                raise RetryLater(away, status=503, seconds=BUSY_SECONDS)
             with shards.watched(shards.MAIN):
                 user = self.authenticate(request, username=username, password=password)
             if user is not None:
-                metadata_sync.carry(shards.MAIN, shards.current_shard())  # it may be the person's first time
+                metadata_sync.carry(shards.MAIN, shards.current_shard())  # a first sign-in creates the user in main
             return user
-        # Some columns find a name in any spelling. All spellings share the tries of the host's own.
+        # Some column types match several spellings of a name. Rate-limit them all under the stored spelling.
         person = None if username is None else host_users.find(username)
         return super().authenticate(request, username=person.name if person else username, password=password)
 
     @sensitive_variables("username", "password", "person")
     def check(self, username: str, password: str) -> Any:
-        """The user with this name and password, or None. Unknown names take as long as known ones."""
+        """Verify the password and return the user, or None. Unknown names take as long as known ones."""
         person = host_users.find(username)
-        if person is None or "$" not in person.password:  # no such person, or one without a password
+        if person is None or "$" not in person.password:  # unknown user, or no usable password
             _matches(password, host_users.any_password_hash())
             return None
         if not _matches(password, person.password) or not person.is_active:
@@ -47,7 +47,7 @@ class HostAccounts(LimitedTries):
         return get_user_model().objects.get(pk=host_users.upsert(person))
 
     def get_user(self, user_id: int) -> Any:
-        """The user of a session or token. None: the host has closed or deleted the account."""
+        """Return the user for a session or token, or None if the host has deactivated or deleted the account."""
         return super().get_user(user_id) if host_users.refresh(user_id) else None
 
 
@@ -56,5 +56,5 @@ def _matches(password: str, encoded: str) -> bool:
     try:
         with HASHING:
             return check_password(password, encoded)
-    except (ValueError, ArithmeticError, AssertionError):  # not a hash that its hasher could have made
+    except (ValueError, ArithmeticError, AssertionError):  # a malformed hash
         return False

@@ -1,4 +1,4 @@
-"""Names of people. The audit log and the history store only their numbers."""
+"""Username lookup. The audit log and the history store only user ids."""
 
 from collections.abc import Iterable, Mapping
 
@@ -6,7 +6,7 @@ from django.contrib.auth import get_user_model
 
 
 def names_of(numbers: Iterable[int | None]) -> Mapping[int, str]:
-    """The user names of these people. Deleted users have none."""
+    """Return usernames by user id. Deleted users are omitted."""
     wanted = {number for number in numbers if number is not None}
     if not wanted:
         return {}

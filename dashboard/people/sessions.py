@@ -1,9 +1,8 @@
-"""Django's sessions in the database, read by a plain statement.
+"""A database session backend that reads with plain SQL and keeps a copy of each session on every shard.
 
-Each request reads its session and its user. With the ORM, that is a third of the time of an unchanged poll.
-
-With several databases each has a copy, so that people stay signed in while any one is away. A session that has ended
-stays as an empty copy, which outweighs the copy of a database that missed the end.
+Every request loads its session and user; through the ORM, that takes a third of the time of an unchanged poll.
+The copies keep users signed in while a shard is unreachable. An ended session stays as an empty row, which overrides
+the copy on a shard that missed the sign-out.
 """
 
 from collections.abc import Callable
@@ -33,10 +32,10 @@ RETURNING true
 
 
 class SessionStore(db.SessionStore):
-    """The sessions of people who are signed in."""
+    """Django's database session store, extended to shards."""
 
     def load(self) -> Any:
-        """The content of the session. If it has ended or is unknown, it is empty, and its key is not used again."""
+        """Return the session's data. An ended or unknown session is empty, and its key is discarded."""
         wanted = {"key": self.session_key, "now": timezone.now()}
         found = _in_each(lambda: select(Session, "WHERE i.session_key = %(key)s AND i.expire_date > %(now)s", wanted))
         copies = [copy for of_one in found for copy in of_one]
@@ -48,7 +47,7 @@ class SessionStore(db.SessionStore):
         return {}
 
     def save(self, must_create: bool = False) -> None:
-        """Write the session. Raises: UpdateError if it has ended meanwhile."""
+        """Save the session. Raise UpdateError if it has ended in the meantime."""
         if not shards.is_sharded() or self.session_key is None:
             super().save(must_create)
         elif not self._write(self.session_key, self.encode(self._get_session(no_load=must_create))):  # type: ignore[attr-defined]
@@ -73,10 +72,10 @@ def _in_each[Found](asks: Callable[[], Found]) -> list[Found]:
     def ask() -> Found:
         try:
             return asks()
-        except DatabaseError as error:  # such as a database without tables, or one that takes no writes
+        except DatabaseError as error:  # such as an unmigrated or read-only shard
             raise OperationalError from error
 
-    # No row says little: that database may have been away at the sign-in, or was added since.
+    # Wait for a shard that has the row: the others may have been unreachable at sign-in, or added since.
     found = shards.query_each(ask, seconds=SECONDS, grace=shards.SHORT_GRACE_SECONDS, suffices=bool).found
     if not found:
         raise OperationalError("no database answers")
@@ -84,6 +83,6 @@ def _in_each[Found](asks: Callable[[], Found]) -> list[Found]:
 
 
 def has_just_acted(request: HttpRequest) -> bool:
-    """Whether this person sends a form, or did a moment ago. The moment allows for clocks of web hosts that differ."""
+    """Return whether this request is a POST or closely follows one. The margin covers clock skew between web hosts."""
     since: float = timezone.now().timestamp() - request.session.get(ACTED_AT, 0)
     return request.method == "POST" or since < 3 * settings.SHARED_SECONDS

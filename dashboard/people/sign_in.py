@@ -1,14 +1,14 @@
-"""Limits how often passwords can be tried, on the sign-in page and by commands.
+"""Rate-limited password authentication, for the sign-in page and for commands.
 
-Guesses of strangers must not lock an account's owner out. There are three ways to get a try:
+An attacker's guesses must not lock out the account's owner, so an attempt draws on the first of three allowances that
+is not used up:
+- A browser in which the user has signed in before has its own allowance.
+- Each IP address has a few attempts per account, so that a new computer works during an attack.
+- All other unknown browsers share one allowance per account.
 
-- A browser that this person used before has its own tries.
-- Every address has some first tries for each account, so that people can use a new computer while others guess.
-- After that, all unknown browsers share some tries for each account.
-
-An unknown browser also uses one of the tries that its address has for all accounts. After the right password, the try
-is given back. Successful sign-ins have their own limit, because each of them uses the processor as much as a guess.
-Unknown names count and take the same time, so that nobody can find out which accounts exist.
+An unknown browser also counts against its IP address's limit for all accounts. A correct password refunds the attempt.
+Successful sign-ins have a limit of their own, because hashing costs as much CPU as for a guess. Unknown usernames are
+counted and take the same time, which prevents account enumeration.
 """
 
 import secrets
@@ -33,16 +33,16 @@ from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.queries.overview import spell
 from fencewatch.workitems.queries.reading import select
 
-COMMAND_LINE = "the command line"  # instead of an address, for commands
+COMMAND_LINE = "the command line"  # replaces the IP address for commands
 BROWSER_SECONDS = 365 * 24 * 60 * 60
-SLOTS = 3  # in each process: one password is hashed while the others wait, and each occupies a thread
+SLOTS = 3  # concurrent sign-ins per process; each occupies a thread, and only one hashes at a time
 BUSY_SECONDS = 5
 
-# Known browsers have their own slots, so that many strangers cannot block them.
+# Known browsers have their own slots, so that a flood of guesses cannot block them.
 _slots = {known: threading.BoundedSemaphore(SLOTS) for known in (True, False)}
 
 
-class NotNow(FencewatchError):
+class RetryLater(FencewatchError):
     """The password was not checked. Wait, then try again."""
 
     def __init__(self, message: str, *, status: int, seconds: int) -> None:
@@ -51,54 +51,54 @@ class NotNow(FencewatchError):
 
 
 class LimitedTries(ModelBackend):
-    """Checks a password only if there is a try left. Raises: NotNow."""
+    """An authentication backend with rate limits. It raises RetryLater without checking the password when one is hit."""
 
     @sensitive_variables("username", "password")
     def authenticate(
         self, request: HttpRequest | None, username: str | None = None, password: str | None = None, **kwargs: Any
     ) -> Any:
-        """The user with this name and password, or None."""
+        """Return the user with these credentials, or None."""
         if username is None or password is None:
             return None
         browser = _known_browser(request, username)
-        ways = _ways(username, browser=browser, address=address_of(request))
-        often = [Limit(whose=("right", username), tries=30, back_every=timedelta(seconds=10))]
-        if wait := max(sign_in_limits.wait(often), min(sign_in_limits.wait(way) for way in ways)):
+        allowances = _allowances(username, browser=browser, address=client_ip(request))
+        often = [Limit(subject=("right", username), tries=30, refill_every=timedelta(seconds=10))]
+        if wait := max(sign_in_limits.wait(often), min(sign_in_limits.wait(allowance) for allowance in allowances)):
             raise _too_many(wait)
         with _slot(known=bool(browser)):
-            taken = next((way for way in ways if sign_in_limits.take(way)), None)
-            if taken is None:  # another request took the last try
+            taken = next((allowance for allowance in allowances if sign_in_limits.take(allowance)), None)
+            if taken is None:  # a concurrent request took the last token
                 raise _too_many(1)
             user = self.check(username, password)
         if user is None:
             found = get_user_model().objects.filter(username=username).values_list("pk", flat=True).first()
-            sign_in_limits.note_failure(user_id=found or sign_in_limits.NOBODY)
+            sign_in_limits.record_failure(user_id=found or sign_in_limits.NOBODY)
         else:
-            sign_in_limits.give_back(taken)
+            sign_in_limits.refund(taken)
             sign_in_limits.take(often)
         return user
 
     @sensitive_variables("username", "password")
     def check(self, username: str, password: str) -> Any:
-        """The user with this name and password, or None. Unknown names take as long as known ones."""
+        """Verify the password and return the user, or None. Unknown names take as long as known ones."""
         try:
             return super().authenticate(None, username=username, password=password)
         except DatabaseError as error:
-            # The password was right, and Django wanted to store a stronger hash. Only the database main takes that.
+            # The password was correct and Django tried to upgrade its hash, but only main accepts that write.
             if getattr(error.__cause__, "sqlstate", None) != "FW020":
                 raise
             return get_user_model().objects.filter(username=username, is_active=True).first()
 
     def get_user(self, user_id: int) -> Any:
-        """The user of a session or token; see sessions.py. None: the account is closed or deleted."""
+        """Return the user for a session or token, or None if inactive or deleted. Plain SQL, as in sessions.py."""
         return next(iter(select(get_user_model(), "WHERE i.id = %(id)s AND i.is_active", {"id": user_id})), None)
 
 
 def by_password(*, username: str, password: str) -> Any:
-    """The user with this name and password, for a command. Raises: CommandError."""
+    """Authenticate the user of a command. Raise CommandError on failure."""
     try:
         user = authenticate(username=username, password=password)
-    except NotNow as error:
+    except RetryLater as error:
         raise CommandError(str(error)) from None
     if user is None or user.pk is None:
         raise CommandError("wrong name or password, or the account is closed.")
@@ -106,7 +106,7 @@ def by_password(*, username: str, password: str) -> Any:
 
 
 def remember_browser(response: HttpResponse, *, username: str) -> None:
-    """Give this browser its own tries from now on. The cookie has no other use."""
+    """Set the cookie that gives this browser its own sign-in allowance. The cookie grants nothing else."""
     response.set_signed_cookie(
         settings.BROWSER_COOKIE_NAME,
         secrets.token_urlsafe(16),
@@ -119,7 +119,7 @@ def remember_browser(response: HttpResponse, *, username: str) -> None:
 
 
 def _known_browser(request: HttpRequest | None, username: str) -> str:
-    """The id of the browser if this person signed in with it before; else empty."""
+    """Return the browser's id if this user has signed in with it before, otherwise ""."""
     if request is None:
         return ""
     name, salt = settings.BROWSER_COOKIE_NAME, _salt(username)
@@ -130,16 +130,16 @@ def _salt(username: str) -> str:
     return f"browser of {username}"  # so the cookie is valid only for this account
 
 
-def address_of(request: HttpRequest | None) -> str:
-    """The address that a request comes from. Of IPv6, only the first 48 bits, because one customer has all the others.
+def client_ip(request: HttpRequest | None) -> str:
+    """Return the client's IP address; for IPv6 its /48 network, since one customer controls all of that.
 
-    X-Forwarded-For is read from its end, and only the part that our own proxies wrote.
+    X-Forwarded-For is read from the right, and only as far as trusted proxies wrote it.
     """
     if request is None:
         return COMMAND_LINE
     hops = [*request.headers.get("X-Forwarded-For", "").split(","), request.META.get("REMOTE_ADDR", "")]
     nearest = ""
-    for hop in reversed([hop.strip() for hop in hops if hop.strip()]):  # a proxy at a socket has no address
+    for hop in reversed([hop.strip() for hop in hops if hop.strip()]):  # a proxy on a Unix socket has no IP
         try:
             address = ip_address(hop)
         except ValueError:
@@ -151,28 +151,28 @@ def address_of(request: HttpRequest | None) -> str:
     return nearest
 
 
-def _ways(username: str, *, browser: str, address: str) -> list[list[Limit]]:
-    """The ways to get a try, each with its limits. The first way with a try left is used."""
-    everywhere = Limit(whose=("address", address), tries=20, back_every=timedelta(seconds=30))
-    ways = [
-        [Limit(whose=("first", address, username), tries=3, back_every=timedelta(hours=1)), everywhere],
-        [Limit(whose=("account", username), tries=10, back_every=timedelta(minutes=2)), everywhere],
+def _allowances(username: str, *, browser: str, address: str) -> list[list[Limit]]:
+    """Return the allowances in order of use. An attempt needs a token from every limit of one allowance."""
+    everywhere = Limit(subject=("address", address), tries=20, refill_every=timedelta(seconds=30))
+    allowances = [
+        [Limit(subject=("first", address, username), tries=3, refill_every=timedelta(hours=1)), everywhere],
+        [Limit(subject=("account", username), tries=10, refill_every=timedelta(minutes=2)), everywhere],
     ]
     if browser:
-        ways.insert(0, [Limit(whose=("browser", browser), tries=10, back_every=timedelta(minutes=1))])
-    return ways
+        allowances.insert(0, [Limit(subject=("browser", browser), tries=10, refill_every=timedelta(minutes=1))])
+    return allowances
 
 
-def _too_many(wait: int) -> NotNow:
+def _too_many(wait: int) -> RetryLater:
     duration = spell(wait if wait < 60 else wait + 59)  # rounded up to whole minutes
-    return NotNow(f"There were too many failed tries. Try again in {duration}.", status=429, seconds=wait)
+    return RetryLater(f"There were too many failed tries. Try again in {duration}.", status=429, seconds=wait)
 
 
 @contextmanager
 def _slot(*, known: bool) -> Iterator[None]:
-    """Wait while another password is hashed, unless too many wait already."""
+    """Reserve a slot for password hashing. Raise RetryLater if all slots are taken."""
     if not _slots[known].acquire(blocking=False):
-        raise NotNow(
+        raise RetryLater(
             "Too many people are signing in now. Try again in a few seconds.", status=503, seconds=BUSY_SECONDS
         )
     try:

@@ -1,21 +1,22 @@
-"""Counts tries of passwords in the database, because several processes and hosts serve pages.
+"""Token buckets and failure counts for sign-in, kept in the database so that all web processes share them.
 
-Failed tries are not in the audit log. Its entries stay forever, so any visitor of the sign-in page could fill it. Here,
-each account has one row for all failures between two sign-ins, and old rows are deleted.
+Failures stay out of the audit log: its entries are permanent, so any visitor could fill it. Instead, each account has
+one row for all failures between two sign-ins, and old rows are deleted.
 """
 
 import datetime
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from django.db import connections, transaction
+from django.db import transaction
 from django.utils.crypto import salted_hmac
+
+from fencewatch.workitems.db.statements import execute, fetch_all, fetch_row, fetch_value
 
 KEPT_DAYS = 90  # after the last failure
 NOBODY = 0  # the user id for names without an account
 
-# No row for a key: it has no tries left. The condition is in the write, so that two requests cannot take the same last
-# try.
+# An exhausted key is not counted as an affected row. Checking in the write keeps two requests from sharing a last token.
 TAKE = """
 INSERT INTO fencewatch.sign_in_limit AS kept (key, tries, back_every, full_at)
 SELECT key, tries, back_every, clock_timestamp() + back_every
@@ -37,52 +38,45 @@ DELETE FROM fencewatch.sign_in_limit WHERE key IN (
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Limit:
-    """`tries` at once for `whose`. One try comes back after each `back_every`."""
+    """A token bucket for `subject` that holds up to `tries` tokens and regains one every `refill_every`."""
 
-    whose: tuple[str, ...]
+    subject: tuple[str, ...]
     tries: int
-    back_every: datetime.timedelta
+    refill_every: datetime.timedelta
 
     @property
     def key(self) -> bytes:
-        """A keyed hash of `whose`, because people sometimes type a password as their name."""
-        whose = "\0".join(self.whose).encode(errors="replace")
-        return salted_hmac("sign-in limit", whose, algorithm="sha256").digest()
+        """A keyed hash of `subject`, because users sometimes type their password into the name field."""
+        subject = "\0".join(self.subject).encode(errors="replace")
+        return salted_hmac("sign-in limit", subject, algorithm="sha256").digest()
 
 
 def wait(limits: Iterable[Limit]) -> int:
-    """Seconds until each of these limits has a try. It only reads, so that guesses do not block other people."""
-    with connections["accounts"].cursor() as cursor:
-        cursor.execute(WAIT, [[limit.key for limit in limits]])
-        return max(0, int(cursor.fetchone()[0] or 0))
+    """Return the seconds until every limit has a token. This takes no locks, so guesses cannot block other users."""
+    return max(0, int(fetch_value(WAIT, [[limit.key for limit in limits]], using="accounts") or 0))
 
 
 def take(limits: Iterable[Limit]) -> bool:
-    """Take a try from each of these limits, or from none if one of them has no try left."""
-    wanted = list(limits)
-    keys, most, back = zip(*((limit.key, limit.tries, limit.back_every) for limit in wanted), strict=True)
-    with connections["accounts"].cursor() as cursor:
-        with transaction.atomic(using="accounts"):
-            cursor.execute(TAKE, [list(keys), list(most), list(back)])
-            taken = bool(cursor.rowcount == len(wanted))
-            transaction.set_rollback(not taken, using="accounts")
-        if taken:
-            cursor.execute(FORGET)
+    """Take one token from every limit and return True. If any limit is exhausted, take none and return False."""
+    keys, most, back = zip(*((limit.key, limit.tries, limit.refill_every) for limit in limits), strict=True)
+    with transaction.atomic(using="accounts"):
+        taken = execute(TAKE, [list(keys), list(most), list(back)], using="accounts") == len(keys)
+        transaction.set_rollback(not taken, using="accounts")
+    if taken:
+        execute(FORGET, using="accounts")
     return taken
 
 
-def give_back(limits: Iterable[Limit]) -> None:
-    """Give a try back to each of these limits."""
-    with connections["accounts"].cursor() as cursor:
-        for limit in limits:  # one statement each, so that no transaction locks two rows
-            cursor.execute(
-                "UPDATE fencewatch.sign_in_limit SET full_at = full_at - back_every WHERE key = %s", [limit.key]
-            )
+def refund(limits: Iterable[Limit]) -> None:
+    """Return one token to every limit."""
+    sql = "UPDATE fencewatch.sign_in_limit SET full_at = full_at - back_every WHERE key = %s"
+    for limit in limits:  # one statement each, so that no transaction locks two rows
+        execute(sql, [limit.key], using="accounts")
 
 
 @dataclass(frozen=True, slots=True)
 class Failures:
-    """Wrong passwords for one account between two sign-ins."""
+    """The failed attempts on one account between two successful sign-ins."""
 
     user_id: int  # NOBODY for names without an account
     tries: int
@@ -91,40 +85,31 @@ class Failures:
     signed_in_at: datetime.datetime | None
 
 
-def note_failure(*, user_id: int) -> None:
-    """Count a wrong password for this account."""
-    with connections["accounts"].cursor() as cursor:
-        cursor.execute(
-            "INSERT INTO fencewatch.sign_in_failure AS kept (user_id) VALUES (%s) ON CONFLICT (user_id)"
-            " WHERE signed_in_at IS NULL"
-            " DO UPDATE SET tries = kept.tries + 1, last_at = clock_timestamp()",
-            [user_id],
-        )
-        cursor.execute(
-            "DELETE FROM fencewatch.sign_in_failure WHERE last_at < (SELECT clock_timestamp()) - %s * interval '24"
-            " hours'",
-            [KEPT_DAYS],
-        )
+def record_failure(*, user_id: int) -> None:
+    """Count a failed attempt on this account, and delete expired counts."""
+    sql = (
+        "INSERT INTO fencewatch.sign_in_failure AS kept (user_id) VALUES (%s) ON CONFLICT (user_id)"
+        " WHERE signed_in_at IS NULL DO UPDATE SET tries = kept.tries + 1, last_at = clock_timestamp()"
+    )
+    execute(sql, [user_id], using="accounts")
+    sql = "DELETE FROM fencewatch.sign_in_failure WHERE last_at < (SELECT clock_timestamp()) - %s * interval '24 hours'"
+    execute(sql, [KEPT_DAYS], using="accounts")
 
 
 def failures_until_now(*, user_id: int) -> Failures | None:
-    """The failures since this person's last sign-in. The next failure starts a new count."""
-    with connections["accounts"].cursor() as cursor:
-        cursor.execute(
-            "UPDATE fencewatch.sign_in_failure SET signed_in_at = clock_timestamp() WHERE user_id = %s AND"
-            " signed_in_at IS NULL RETURNING user_id, tries, first_at, last_at, signed_in_at",
-            [user_id],
-        )
-        found = cursor.fetchone()
-        return found and Failures(*found)
+    """Return the user's failures since the last sign-in, and close that count."""
+    sql = (
+        "UPDATE fencewatch.sign_in_failure SET signed_in_at = clock_timestamp() WHERE user_id = %s AND"
+        " signed_in_at IS NULL RETURNING user_id, tries, first_at, last_at, signed_in_at"
+    )
+    found = fetch_row(sql, [user_id], using="accounts")
+    return Failures(*found) if found else None
 
 
 def latest_failures(*, most: int) -> list[Failures]:
-    """The failures of all accounts, the latest first."""
-    with connections["accounts"].cursor() as cursor:
-        cursor.execute(
-            "SELECT user_id, tries, first_at, last_at, signed_in_at FROM fencewatch.sign_in_failure"
-            " ORDER BY last_at DESC, failure_id DESC LIMIT %s",
-            [most],
-        )
-        return [Failures(*row) for row in cursor.fetchall()]
+    """Return up to `most` failure counts across all accounts, newest first."""
+    sql = (
+        "SELECT user_id, tries, first_at, last_at, signed_in_at FROM fencewatch.sign_in_failure"
+        " ORDER BY last_at DESC, failure_id DESC LIMIT %s"
+    )
+    return [Failures(*row) for row in fetch_all(sql, [most], using="accounts")]

@@ -1,4 +1,4 @@
-"""The answer to a person who is not signed in, for a page and for a live region."""
+"""Responses to unauthenticated requests."""
 
 from urllib.parse import urlsplit
 
@@ -12,26 +12,28 @@ from fencewatch.dashboard.routing.actions import page_of_form
 
 
 def is_htmx(request: HttpRequest) -> bool:
-    """Whether a page updates its live region, rather than a browser loading a page."""
+    """Return whether the request is an htmx refresh of a live region rather than a full page load."""
     return request.headers.get("HX-Request") == "true"
 
 
 def signed_out(request: HttpRequest) -> HttpResponse:
-    """The answer to a person who is not signed in.
+    """Send an unauthenticated user to the sign-in page, with a link back.
 
-    A page redirects to the sign-in page, which leads back. A live region answers 401 with HX-Redirect, so that the
-    sign-in form does not appear inside the page, and the page stops updating itself.
+    A poll gets 401 with HX-Redirect instead of a redirect, so that polling stops and the sign-in form is not swapped into
+    the live region.
     """
     ended = getattr(request, "session_ended", "")
     if not is_htmx(request):
         back = request.get_full_path() if request.method == "GET" else page_of_form(request)
-        answer: HttpResponse = redirect_to_login(back, resolve_url(settings.LOGIN_URL), REDIRECT_FIELD_NAME)
+        response: HttpResponse = redirect_to_login(back, resolve_url(settings.LOGIN_URL), REDIRECT_FIELD_NAME)
         if not back or ended:
-            answer["Location"] = _sign_in_url(back=back, ended=ended)
-        return answer
-    answer = HttpResponse("You are signed out. Sign in again.\n", status=401, content_type="text/plain; charset=utf-8")
-    answer["HX-Redirect"] = _sign_in_url(back=_page_of(request), ended=ended)
-    return answer
+            response["Location"] = _sign_in_url(back=back, ended=ended)
+        return response
+    response = HttpResponse(
+        "You are signed out. Sign in again.\n", status=401, content_type="text/plain; charset=utf-8"
+    )
+    response["HX-Redirect"] = _sign_in_url(back=_page_of(request), ended=ended)
+    return response
 
 
 def _sign_in_url(*, back: str, ended: str) -> str:
@@ -45,14 +47,14 @@ def _sign_in_url(*, back: str, ended: str) -> str:
 
 
 def _page_of(request: HttpRequest) -> str:
-    """The page around a live region, from htmx's header if it names this host; else the region's own address."""
-    address = _own_address(request, request.headers.get("HX-Current-URL", ""))
-    return address or (request.get_full_path() if request.method == "GET" else "")
+    """Return the URL of the polling page from htmx's header if it is on this host, otherwise the polled URL."""
+    url = _local_url(request, request.headers.get("HX-Current-URL", ""))
+    return url or (request.get_full_path() if request.method == "GET" else "")
 
 
-def _own_address(request: HttpRequest, address: str) -> str:
-    """The path and the query of an address; empty if it belongs to another host."""
-    parts = urlsplit(address)
+def _local_url(request: HttpRequest, url: str) -> str:
+    """Return a URL's path and query, or "" if the URL points to another host."""
+    parts = urlsplit(url)
     if parts.netloc != request.get_host() or not parts.path.startswith("/") or parts.path.startswith("//"):
         return ""
     return f"{parts.path}?{parts.query}" if parts.query else parts.path

@@ -1,6 +1,6 @@
-"""Which server a context reads: the replica of its database, or the primary. See docs/scale/replicas.md.
+"""The choice between primary and read replica for each `operator_context`. See docs/scale/replicas.md.
 
-Only contexts inside `reading` use a replica, because only these can be repeated if it fails.
+Only contexts inside `reading` use a replica, because only they can be retried on the primary.
 """
 
 import contextlib
@@ -25,70 +25,70 @@ from fencewatch.workitems.db.statements import execute, fetch_value
 
 log = logging.getLogger(__name__)
 
-LONGEST_SECONDS = 30  # no context lasts longer
+LONGEST_SECONDS = 30  # the lifetime of a signed context
 
 
 @dataclass(frozen=True, kw_only=True)
 class Source:
-    """What was read of a database that has a replica. `lag`: in seconds, at most. `unfit`: why not the replica."""
+    """The server and WAL position that a page was read from, in a database that has a replica."""
 
     position: Position
     is_replica: bool = False
-    lag: float = 0.0
-    unfit: Unfit | None = None
+    lag: float = 0.0  # an upper bound, in seconds
+    unfit: Unfit | None = None  # the reason why the replica was not used
 
 
 @dataclass(frozen=True, kw_only=True)
-class Terms:
-    """What the contexts of one request have in common, also in other threads."""
+class ReadPolicy:
+    """The replica rules of one request, shared by all its contexts and threads."""
 
     sources: dict[str, Source] = field(default_factory=dict)  # by database
     allows_lag: bool = True
     is_post: bool = False
-    seen: dict[str, dict[str, Any]] | None = None  # the positions of the form, by database; None: it needs none
-    is_verb: bool = False  # then the database answers for the position, and enters a refusal in the audit log
-    can_repeat: bool = False
-    unfit: Unfit | None = None  # why it is repeated
+    seen: dict[str, dict[str, Any]] | None = None  # the submitted form's positions by shard; None skips the check
+    is_action: bool = False  # for actions, the database checks the position itself and audits a refusal
+    can_retry: bool = False
+    unfit: Unfit | None = None  # the reason for a retry on the primary
 
 
-class OldForm(Exception):
-    """A form may not act because of its position. The argument is the short reason."""
+class StaleForm(Exception):
+    """A form was refused because of the WAL position of its page. The argument is the refusal code."""
 
 
 class _ReplicaFailed(Exception):
-    """An error of a replica. The primary may well answer."""
+    """A query failed on the replica and can be retried on the primary."""
 
 
-_terms = ContextVar[Terms | None]("terms", default=None)
+_policy = ContextVar[ReadPolicy | None]("policy", default=None)
 
 
 @contextlib.contextmanager
-def during(terms: Terms) -> Iterator[None]:
-    """Let the contexts inside have these terms."""
-    before = _terms.set(terms)
+def using_policy(policy: ReadPolicy) -> Iterator[None]:
+    """Apply `policy` to every `operator_context` inside the block."""
+    before = _policy.set(policy)
     try:
         yield
     finally:
-        _terms.reset(before)
+        _policy.reset(before)
 
 
 def allows_lag() -> bool:
-    """False while this person's last action may still be on its way to a replica."""
-    terms = _terms.get()
-    return terms is None or terms.allows_lag
+    """Return False while a replica may not have replayed the user's last action yet."""
+    policy = _policy.get()
+    return policy is None or policy.allows_lag
 
 
 def reading[Found](request: HttpRequest, reads: Callable[[], Found]) -> Found:
-    """Call a function that may read this database's replica. If that fails or lacks the page, call it on the primary."""
-    terms = _terms.get()
-    if terms is None or terms.unfit or request.method == "POST":
+    """Call `reads`, allowing it to use the replica. Retry on the primary if the replica fails, or lags and gives a 404."""
+    policy = _policy.get()
+    if policy is None or policy.unfit or request.method == "POST":
         return reads()
     name = shards.current_shard()
-    earlier = terms.sources.get(name)  # of another part of the page
+    earlier = policy.sources.get(name)  # from another part of the page
     try:
-        with during(replace(terms, can_repeat=True)):
+        with using_policy(replace(policy, can_retry=True)):
             found = reads()
-        if getattr(found, "status_code", 0) != 404 or name not in terms.sources or not terms.sources[name].lag:
+        if getattr(found, "status_code", 0) != 404 or name not in policy.sources or not policy.sources[name].lag:
             return found
         unfit = Unfit.LACKS_PAGE
     except _ReplicaFailed as failure:
@@ -96,33 +96,33 @@ def reading[Found](request: HttpRequest, reads: Callable[[], Found]) -> Found:
         log.warning("a replica %s: %s", Unfit.FAILED, type(cause).__name__)
         unfit = Unfit.FAILED
     if earlier is None:
-        terms.sources.pop(name, None)
-    with during(replace(terms, can_repeat=True, unfit=unfit)):
+        policy.sources.pop(name, None)
+    with using_policy(replace(policy, can_retry=True, unfit=unfit)):
         return reads()
 
 
 def note(sources: dict[str, Source], source: Source) -> None:
-    """Add what was read. A page is as old as its oldest part."""
+    """Record that part of a page was read from `source`. The oldest source of each database is kept."""
     name = source.position.database
     sources[name] = min(sources.get(name, source), source, key=lambda one: one.position.at)
 
 
 @contextlib.contextmanager
 def chosen(user_id: int, *, writes: bool) -> Iterator[Source | None]:
-    """Let the alias `default` lead to the server that a context should use. None: there is no choice."""
-    terms = _terms.get()
+    """Point the dashboard's alias at the primary or the replica, and yield that source; None if there is no choice."""
+    policy = _policy.get()
     if (
-        terms is None
-        or not (terms.can_repeat or terms.is_post)
+        policy is None
+        or not (policy.can_retry or policy.is_post)
         or shards.current_shard() not in positions.with_replica()
     ):
         yield None
         return
     name, primary = shards.current_shard(), connections[DASHBOARD]
     now = positions.ask_primary(primary, name, user_id=user_id)
-    found = None if writes or terms.is_post else terms.unfit or _replica(now, terms, user_id)
+    found = None if writes or policy.is_post else policy.unfit or _replica(now, policy, user_id)
     source = found if isinstance(found, Source) else Source(position=now.position, unfit=found)
-    note(terms.sources, source)
+    note(policy.sources, source)
     if not source.is_replica:
         yield source
         return
@@ -139,10 +139,10 @@ def chosen(user_id: int, *, writes: bool) -> Iterator[Source | None]:
         connections[DASHBOARD] = primary
 
 
-def _replica(primary: Primary, terms: Terms, user_id: int) -> Source | Unfit:
-    """How far the replica has got, or why this person may not read it now."""
+def _replica(primary: Primary, policy: ReadPolicy, user_id: int) -> Source | Unfit:
+    """Return the replica as a source, or the reason why this user must not read from it now."""
     if primary.is_suspended:
-        return Unfit.SUSPENDED  # it may not know that yet, or be a copy of the former database
+        return Unfit.SUSPENDED  # the replica may not know yet, or may follow the database from before a restore
     now = primary.position
     watch, connection = watch_of(now.database), connections[REPLICA + now.database]
     if fault := watch.fault:
@@ -159,33 +159,33 @@ def _replica(primary: Primary, terms: Terms, user_id: int) -> Source | Unfit:
         return Unfit.BEHIND
     if replica.rights != primary.rights:
         return Unfit.LACKS_RIGHTS
-    if lag and not terms.allows_lag:
+    if lag and not policy.allows_lag:
         return Unfit.LACKS_ACTION
     return Source(position=reached, is_replica=True, lag=lag)
 
 
 def follow(shown_by: str, *, to: str) -> None:
-    """A form follows its tenant to another database. It is still as old as the part of the page that showed it."""
-    terms = _terms.get()
-    if terms and terms.seen and shown_by != to and shown_by in terms.seen:
-        terms.seen[to] = {"at": terms.seen[shown_by]["at"]}
+    """Redirect a form's position to the shard that its tenant has moved to, keeping only the time of the position."""
+    policy = _policy.get()
+    if policy and policy.seen and shown_by != to and shown_by in policy.seen:
+        policy.seen[to] = {"at": policy.seen[shown_by]["at"]}
 
 
-def tell_database(source: Source | None, *, writes: bool) -> None:
-    """For this transaction, tell a replica the primary's time and timeline, and the primary the position of the form.
+def set_position(source: Source | None, *, writes: bool) -> None:
+    """Set transaction variables: the primary's time and timeline on a replica, the form's position on the primary.
 
-    Raises: OldForm.
+    Raises: StaleForm.
     """
-    terms = _terms.get()
+    policy = _policy.get()
     if source and source.is_replica:
         sql = "SELECT set_config('fencewatch.read_at', %(at)s, true), set_config('fencewatch.timeline', %(line)s, true)"
         execute(sql, {"at": source.position.at.isoformat(), "line": str(source.position.timeline)}, using=DASHBOARD)
-    elif writes and terms and terms.seen is not None:
+    elif writes and policy and policy.seen is not None:
         sql = "SELECT fencewatch.position_fault(set_config('fencewatch.position', %(seen)s, true)::jsonb)"
-        # A page of other databases, as before a tenant's move, has only its time in common with this one.
-        seen = terms.seen.get(shards.current_shard()) or {
-            "at": min((one["at"] for one in terms.seen.values()), default=None)
+        # If the page was read from other shards, as before a tenant move, only its time can be compared.
+        seen = policy.seen.get(shards.current_shard()) or {
+            "at": min((one["at"] for one in policy.seen.values()), default=None)
         }
         fault = fetch_value(sql, {"seen": json.dumps(seen)}, using=DASHBOARD)
-        if fault and not terms.is_verb:
-            raise OldForm(fault)
+        if fault and not policy.is_action:
+            raise StaleForm(fault)

@@ -12,7 +12,7 @@ from django.core.exceptions import ImproperlyConfigured
 from django.urls import Resolver404, get_script_prefix, resolve
 from structlog.typing import EventDict, WrappedLogger
 
-from fencewatch.dashboard.routing.shards import IN_ONE
+from fencewatch.dashboard.routing.shards import SHARD_PATH
 from fencewatch.workitems.db import shards
 
 FRAMES = 12
@@ -61,7 +61,7 @@ def without_idle_polls(logger: WrappedLogger, method: str, event: EventDict) -> 
 
 def _is_ours(path: str) -> bool:
     own = "/" + path.removeprefix(get_script_prefix()).lstrip("/")
-    in_one = IN_ONE.fullmatch(own)
+    in_one = SHARD_PATH.fullmatch(own)
     try:
         resolve(in_one[2] if in_one and in_one[1] in shards.names() else own, settings.ROOT_URLCONF)
     except Resolver404:

@@ -1,4 +1,4 @@
-"""Addresses of forms, such as `/work/<digest>/redrive/`. A GET redirects to the page with the form."""
+"""Helpers for URLs that receive forms, such as `/work/<digest>/redrive/`. A GET redirects to the page with the form."""
 
 import functools
 from collections.abc import Callable
@@ -8,7 +8,7 @@ from urllib.parse import urlencode
 from django.http import HttpRequest, HttpResponseBase, HttpResponseNotAllowed, HttpResponseRedirect
 from django.urls import reverse
 
-# The page with the form, by the name of the form's address. Forms for one item are on the item's page.
+# Maps the route that receives a form to the route of the page that shows it. `page_of_form` handles object URLs.
 PAGE_OF_FORM = {
     "see-to": "inbox",
     "decide": "requests",
@@ -30,7 +30,7 @@ PAGE_OF_FORM = {
 
 
 def page_of_form(request: HttpRequest) -> str:
-    """The address of the page with the form that is sent here; empty if no form is sent here."""
+    """Return the URL of the page whose form posts to the requested URL, or "" if no form does."""
     match = request.resolver_match
     if match and "digest" in match.kwargs:
         return reverse("item", args=[match.kwargs["digest"]])
@@ -41,7 +41,7 @@ def page_of_form(request: HttpRequest) -> str:
         return reverse("batch", args=[match.kwargs["batch_id"]])
     if match and "erasure_id" in match.kwargs:
         return reverse("erasure", args=[match.kwargs["erasure_id"]])
-    if name == "batch-new":  # the form names the list or the group that it stands beside
+    if name == "batch-new":  # the form's fields identify the list or inbox group that it was on
         return f"{reverse('group' if request.POST.get('of') == 'group' else 'work')}?{_list_of(request)}".rstrip("?")
     return reverse(PAGE_OF_FORM[name]) if name in PAGE_OF_FORM else ""
 
@@ -56,7 +56,7 @@ def _list_of(request: HttpRequest) -> str:
 def post_only[**P](
     view: Callable[Concatenate[HttpRequest, P], HttpResponseBase],
 ) -> Callable[Concatenate[HttpRequest, P], HttpResponseBase]:
-    """Let only a POST reach `view`. A GET comes from a shared link or a sign-in, and must not change anything."""
+    """Pass only POST requests to `view`. A GET, as from a shared link or after sign-in, redirects to the form's page."""
 
     @functools.wraps(view)
     def inner(request: HttpRequest, /, *args: P.args, **kwargs: P.kwargs) -> HttpResponseBase:

@@ -1,1 +1,1 @@
-"""One dashboard across several databases. With one database, nothing here asks or changes anything."""
+"""Cross-shard reads for the dashboard; start with fan_out.py. With a single database, they are plain reads."""

@@ -1,4 +1,4 @@
-"""Pages that show all databases. Each one is read in its own thread, under the person's signed context."""
+"""Fan-out reads for cross-shard pages. Each shard is queried in its own thread, in the user's `operator_context`."""
 
 import copy
 import functools
@@ -12,25 +12,25 @@ from django.urls import get_script_prefix, set_script_prefix
 
 from fencewatch.dashboard.people import high_water, sources
 from fencewatch.dashboard.people.access import PersonRequest, TooSlow, operator_context, operator_view
-from fencewatch.dashboard.sharding.request_state import Visit, shard_state_of
+from fencewatch.dashboard.sharding.request_state import ShardState, shard_state_of
 from fencewatch.workitems.cluster.sharding import metadata_sync
 from fencewatch.workitems.db import shards
 from fencewatch.workitems.errors import RightsExpired
 
 log = logging.getLogger(__name__)
 
-SECONDS = 8.0  # a page that updates itself gives up after 10
-GRACE_SECONDS = 1.5  # for the others after the first answer; enough for one that has to leave a slow part out
+SECONDS = 8.0  # below the browser's poll timeout of 10 seconds
+GRACE_SECONDS = 1.5  # for the other shards once one has responded; enough to time out one slow part of a page
 
-type Parts[Found] = dict[str, Found]  # by database; the only database of an installation has no name here
+type Parts[Found] = dict[str, Found]  # by shard name, which is "" in an unsharded installation
 
 
 def fans_out[Found](
     reads: Callable[[PersonRequest], Found], *, seconds: float | None = None
 ) -> Callable[[Callable[[PersonRequest, Parts[Found]], HttpResponseBase]], Callable[[HttpRequest], HttpResponseBase]]:
-    """As `operator_view`, and the view gets what `reads` returned in each database that answered.
+    """Decorate a view like `operator_view`, and pass it the result of `reads` from each shard that responded.
 
-    `seconds`: wait so long for each of them, even if others have answered.
+    With `seconds`, wait that long for every shard, even after others have responded.
     """
 
     def decorate(
@@ -50,15 +50,15 @@ def fans_out[Found](
 
         @functools.wraps(view)
         def inner(request: HttpRequest) -> HttpResponseBase:
-            visit = shard_state_of(request)
-            if visit is None or visit.only or not request.user.is_authenticated:
+            sharding = shard_state_of(request)
+            if sharding is None or sharding.only or not request.user.is_authenticated:
                 return of_one(request)
-            # The request holds no connection while it waits: those who read for it need the same ones.
-            found = ask_as_person(request, visit, lambda own: (reads(own), own), is_for_page=True, seconds=seconds)
-            if not found and "expired" in visit.missing.values():
+            # Hold no connection while waiting, because the reader threads need connections from the same pool.
+            found = query_shards(request, sharding, lambda own: (reads(own), own), is_for_page=True, seconds=seconds)
+            if not found and "expired" in sharding.missing.values():
                 raise RightsExpired
             if not found:
-                raise TooSlow if "slow" in visit.missing.values() else OperationalError("no database answers")
+                raise TooSlow if "slow" in sharding.missing.values() else OperationalError("no database answers")
             with shards.watched(next(iter(found))):
                 return of_all(request, found)
 
@@ -67,9 +67,9 @@ def fans_out[Found](
     return decorate
 
 
-def ask_as_person[Found](
+def query_shards[Found](
     request: HttpRequest,
-    visit: Visit,
+    sharding: ShardState,
     reads: Callable[[PersonRequest], Found],
     *,
     is_for_page: bool = False,
@@ -77,9 +77,10 @@ def ask_as_person[Found](
     grace: float | None = None,
     suffices: Callable[[Found], bool] = lambda _: True,
 ) -> Parts[Found]:
-    """What `reads` returns in each database. The visit notes which are missing, and what the person has to decide.
+    """Call `reads` on every shard as the signed-in user, and return the results by shard.
 
-    Only what `is_for_page` may come from a replica, or write for a POST.
+    Unavailable shards, suspensions and counts of pending approvals are recorded in `sharding`. Only with `is_for_page`
+    may a GET use a replica and a POST write.
     """
     user_id, username, prefix = cast(int, request.user.pk), request.user.get_username(), get_script_prefix()
     writes = is_for_page and request.method == "POST"
@@ -94,8 +95,10 @@ def ask_as_person[Found](
     def read() -> tuple[Found, int | None, str | None] | None:
         set_script_prefix(prefix)
         try:
-            _catch_up(visit)
-            return _with_rights(visit, lambda: sources.reading(request, in_context) if is_for_page else in_context())
+            _catch_up(sharding)
+            return _renewing_permissions(
+                sharding, lambda: sources.reading(request, in_context) if is_for_page else in_context()
+            )
         except RightsExpired:
             return None
         except TooSlow as error:
@@ -111,34 +114,37 @@ def ask_as_person[Found](
         grace=seconds or grace or GRACE_SECONDS,
         suffices=lambda one: one is not None and suffices(one[0]),
     )
-    visit.missing = {**answers.missing, **{name: "expired" for name, one in answers.found.items() if not one}}
-    visit.to_decide = {name: one[1] for name, one in answers.found.items() if one}
-    visit.suspensions = {name: one[2] for name, one in answers.found.items() if one and one[2]}
+    sharding.missing = {**answers.missing, **{name: "expired" for name, one in answers.found.items() if not one}}
+    sharding.to_decide = {name: one[1] for name, one in answers.found.items() if one}
+    sharding.suspensions = {name: one[2] for name, one in answers.found.items() if one and one[2]}
     return {name: one[0] for name, one in answers.found.items() if one}
 
 
-def _with_rights[Found](visit: Visit, reads: Callable[[], Found]) -> Found:
-    """If the rights of this database have expired although main answers, no keeper runs. Then the page renews them."""
+def _renewing_permissions[Found](sharding: ShardState, reads: Callable[[], Found]) -> Found:
+    """Call `reads`. If this shard's permissions have expired and main is reachable, sync them and retry.
+
+    That happens only when no keeper is running.
+    """
     try:
         return reads()
     except RightsExpired:
-        if shards.MAIN not in visit.states:
+        if shards.MAIN not in sharding.states:
             raise
     metadata_sync.carry(shards.MAIN, shards.current_shard())
     return reads()
 
 
-def _catch_up(visit: Visit) -> None:
-    """Bring the newest people and rights to this database, if it has missed a change."""
-    if state_here(visit).version < visit.states[visit.newest].version:
-        high_water.compare()  # a restored main takes the newer rights only if it is noticed
-        metadata_sync.carry(visit.newest, shards.current_shard())
+def _catch_up(sharding: ShardState) -> None:
+    """Sync the newest users and permissions to the current shard if it has missed a change."""
+    if verified_state(sharding).version < sharding.states[sharding.newest].version:
+        high_water.compare()  # a restored main accepts newer permissions only once the restore is detected
+        metadata_sync.carry(sharding.newest, shards.current_shard())
 
 
-def state_here(visit: Visit) -> metadata_sync.State:
-    """The state of this database. Raises: OperationalError if its address leads to another one."""
-    here, newest = shards.current_shard(), visit.states[visit.newest]
-    own = visit.states.get(here) or metadata_sync.state("accounts", with_news=False)
+def verified_state(sharding: ShardState) -> metadata_sync.State:
+    """Return the current shard's sync state. Raise OperationalError if its DSN points at the wrong database."""
+    here, newest = shards.current_shard(), sharding.states[sharding.newest]
+    own = sharding.states.get(here) or metadata_sync.state("accounts", with_news=False)
     if (own.name, own.installation) != (here, newest.installation):
         raise OperationalError("it does not belong to this installation")
     return own

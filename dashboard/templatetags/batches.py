@@ -1,4 +1,4 @@
-"""Batches in words: what was expected of an item, what became of it, and how the items were chosen."""
+"""Labels and descriptions for batches: stages, forecasts, results and item selection."""
 
 from typing import Any
 from urllib.parse import parse_qs
@@ -14,6 +14,7 @@ from fencewatch.workitems.queries.batches import ELIGIBLE, Part, Progress, kind_
 from fencewatch.workitems.verbs import VERBS
 
 register = template.Library()
+register.filter("kind_of_result", kind_of)
 
 KINDS = {
     "done": "Done",
@@ -75,37 +76,31 @@ _SENTENCES = {
 
 @register.filter
 def kind_word(kind: str) -> str:
-    """The word for a class of items."""
+    """Return the label of a result category, such as `Under way`."""
     return KINDS.get(kind, kind)
 
 
 @register.filter
 def kind_colour(kind: str) -> str:
-    """The state whose colour a class of items or a stage has."""
+    """Return the state whose colour represents a result category or batch stage."""
     return _COLOURS.get(kind, "queued")
 
 
 @register.filter
-def kind_of_result(result: str) -> str:
-    """The class of an item with this result."""
-    return kind_of(result)
-
-
-@register.filter
 def stage_of(batch: Batch) -> str:
-    """The stage of a batch, or how it ended."""
+    """Return a batch's stage, or its outcome if it has ended."""
     return batch.ended_as or "finished" if batch.stage == "ended" else batch.stage
 
 
 @register.filter
 def stage_word(stage: str) -> str:
-    """The word for a stage."""
+    """Return the label of a batch stage."""
     return STAGES.get(stage, stage)
 
 
 @register.simple_tag
 def batch_bar(progress: Progress) -> SafeString:
-    """A bar with a piece for each class of items. The numbers stand below it."""
+    """Render a progress bar with one segment per result category."""
     pieces, at = [], 0.0
     for part in progress.kinds:
         width = 100 * part.count / max(progress.batch.items, 1)
@@ -119,7 +114,7 @@ def batch_bar(progress: Progress) -> SafeString:
 
 @register.simple_tag
 def became(part: Part | Any, batch: Batch) -> str:
-    """What became of an item or of several."""
+    """Describe the result of a batch for one item or a group of items."""
     if part.result == "waiting" and part.because is None:
         return "It had no turn, so nothing was done" if batch.stage == "ended" else "Waits for its turn"
     if part.result == "changed":
@@ -130,7 +125,7 @@ def became(part: Part | Any, batch: Batch) -> str:
 
 @register.simple_tag
 def will_be(forecast: str, batch: Batch, length: str = "") -> str:
-    """What a batch will do to items with this forecast. `short`: for a list of items."""
+    """Describe what a batch will do to items with this forecast. Pass `length="short"` for table rows."""
     verb = VERBS[batch.verb]
     if length == "short" and forecast in ELIGIBLE:
         return "will be done" if forecast == "acts" else "will be asked about first"
@@ -155,7 +150,7 @@ def _filter_word(name: str, text: str) -> str:
 
 @register.filter
 def chosen_words(batch: Batch) -> str:
-    """How the items of a batch were chosen."""
+    """Describe how a batch's items were selected."""
     by = batch.chosen_by.get("by")
     if by == "filter":
         named = parse_qs(batch.chosen_by.get("query", ""))

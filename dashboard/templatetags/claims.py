@@ -1,4 +1,4 @@
-"""The claims of an item: how each ended, and a bar that shows when."""
+"""Tags for an item's claim history: how each claim ended, and its bar on a timeline."""
 
 import datetime
 import json
@@ -31,7 +31,7 @@ LOST = {"takeover", "sweep", "revoke", "claim", "void"}
 
 @register.filter
 def ended_word(claim: ClaimEpisode, item: Item) -> str:
-    """How a claim ended, or whether its lease still runs."""
+    """Describe how a claim ended or, for the current claim, whether its lease has expired."""
     if claim.ended_by is None:
         return "lease ran out, no worker took over yet" if item.lapsed else "running now"
     if claim.ended_by == "release" and claim.outcome_code in GIVEN_BACK:
@@ -41,7 +41,7 @@ def ended_word(claim: ClaimEpisode, item: Item) -> str:
 
 @register.filter
 def ending(claim: ClaimEpisode, item: Item) -> str:
-    """The CSS class of a claim: its final state, or `s-stalled` if its worker lost the item or makes no progress."""
+    """Return a claim's CSS class: its final state, or `s-stalled` if its worker lost the item or makes no progress."""
     if claim.ended_by is None:
         return "s-stalled" if item.stalled else "s-claimed"
     if claim.ended_by in LOST:
@@ -58,7 +58,7 @@ def ending(claim: ClaimEpisode, item: Item) -> str:
 
 @register.simple_tag
 def claim_bar(claim: ClaimEpisode, item: Item) -> SafeString:
-    """A claim as a bar on a time line of all claims. A notch shows when the worker began to act."""
+    """Render a claim as a bar on the timeline of all claims. A notch marks when the worker began the side effect."""
     start = item.claims[-1].claimed_at
     ends = [other.ended_at or item.at for other in item.claims]
     length = max(0.001, (max(ends) - start).total_seconds())
@@ -84,5 +84,5 @@ def claim_bar(claim: ClaimEpisode, item: Item) -> SafeString:
 
 @register.filter
 def evidence(detail: object) -> str:
-    """Evidence as indented JSON. The template escapes it."""
+    """Format evidence as indented JSON, which the template escapes."""
     return json.dumps(detail, indent=2, ensure_ascii=False, sort_keys=True)

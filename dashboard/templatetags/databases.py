@@ -1,15 +1,15 @@
-"""Tags for lines of a page that come from one of several databases."""
+"""Tags for rows that belong to one shard."""
 
 from django import template
 from django.utils.html import format_html
 
-from fencewatch.dashboard.routing.shards import address_in
+from fencewatch.dashboard.routing.shards import shard_url
 
 register = template.Library()
-register.simple_tag(address_in, name="url_in")
+register.simple_tag(shard_url, name="url_in")
 
 
 @register.simple_tag
 def in_database(name: str) -> str:
-    """`in east`, or nothing if there is only one database."""
+    """Render a shard label such as `in east`, or nothing in an unsharded installation."""
     return name and format_html(' <span class="quiet">in {}</span>', name)

@@ -1,4 +1,4 @@
-"""Times and durations as pages show them. All of them come from the database's clock."""
+"""Formatting of times and durations. All times come from the database's clock."""
 
 import datetime
 from html import escape
@@ -11,43 +11,38 @@ from fencewatch.workitems.onboarding.shadow.facts import spell as spell_briefly
 from fencewatch.workitems.queries.overview import spell
 
 register = template.Library()
+register.filter("brief", spell_briefly)  # `0.4 s`, `45 s` or `12 min`
 
 SOON_SECONDS = 300
 
 
 @register.filter
 def duration(seconds: float | None) -> str:
-    """`42 s`, `17 min`, `3 h 22 min` or `2 d 4 h`; empty for None."""
+    """Format seconds as `42 s`, `17 min`, `3 h 22 min` or `2 d 4 h`, and None as ""."""
     return "" if seconds is None else spell(seconds)
 
 
 @register.filter
-def brief(seconds: float) -> str:
-    """`0.4 s`, `45 s` or `12 min`, for what may take less than a second."""
-    return spell_briefly(seconds)
-
-
-@register.filter
 def exact(at: datetime.datetime | None) -> str:
-    """`2026-12-01 02:11:07.123 UTC`."""
+    """Format a time as `2026-12-01 02:11:07.123 UTC`."""
     return f"{_utc(at).isoformat(' ', 'milliseconds')[:-6]} UTC" if at else ""
 
 
 @register.simple_tag
 def ago(at: datetime.datetime | None, now: datetime.datetime, word: str = "ago") -> SafeString | str:
-    """How long before `now`, with the exact time as a tooltip. `word` follows the duration."""
+    """Render the time from `at` to `now`, followed by `word`, with the exact time as a tooltip."""
     return "" if at is None else _time(at, seconds=(now - at).total_seconds(), word=word, count="up")
 
 
 @register.simple_tag
 def left(at: datetime.datetime | None, now: datetime.datetime, word: str = "left") -> SafeString | str:
-    """How long from `now` until `at`, with the exact time as a tooltip."""
+    """Render the time remaining from `now` until `at`, with the exact time as a tooltip."""
     return "" if at is None else _time(at, seconds=(at - now).total_seconds(), word=word, count="down")
 
 
 @register.simple_tag
 def moment(at: datetime.datetime | None, now: datetime.datetime | None = None) -> SafeString | str:
-    """The time of day in UTC, with the date if that is not today. The exact time is a tooltip."""
+    """Render a UTC time of day, with the date unless it is today. The exact time is a tooltip."""
     if at is None:
         return ""
     when = _utc(at)
@@ -57,7 +52,7 @@ def moment(at: datetime.datetime | None, now: datetime.datetime | None = None) -
 
 @register.simple_tag
 def until(at: datetime.datetime | None, now: datetime.datetime) -> SafeString | str:
-    """`until 10:36 UTC`, with seconds if that is soon and the date if that is not today."""
+    """Render `until 10:36 UTC`, adding seconds if that is soon and the date unless it is today."""
     if at is None:
         return ""
     when = _utc(at)
@@ -68,7 +63,7 @@ def until(at: datetime.datetime | None, now: datetime.datetime) -> SafeString | 
 
 @register.simple_tag
 def since(at: datetime.datetime, now: datetime.datetime) -> SafeString:
-    """`since 02:11 UTC`, with the date if that is not today."""
+    """Render `since 02:11 UTC`, with the date unless it is today."""
     when = _utc(at)
     form = "%H:%M" if _utc(now).date() == when.date() else "%d %b %H:%M"
     return SafeString(f"since {_clock(when, form)}")
@@ -76,13 +71,13 @@ def since(at: datetime.datetime, now: datetime.datetime) -> SafeString:
 
 @register.simple_tag
 def as_of(at: datetime.datetime, age: str) -> SafeString:
-    """`as of 10:36:05 UTC, 0.4 s old`. While the page is open, app.js keeps both up to date."""
+    """Render `as of 10:36:05 UTC, 0.4 s old`. app.js keeps both values current while the page is open."""
     return format_html(
         '<span data-as-of>as of {0}, <span data-age="{1}">{1} s</span> old</span>', moment(at, at), age or "0"
     )
 
 
-# These two do without format_html, since a list has hundreds of times, and a time has nothing to escape.
+# These two skip format_html for speed: a list has hundreds of times, and a time needs no escaping.
 def _clock(when: datetime.datetime, form: str) -> SafeString:
     return SafeString(f'<time datetime="{when.isoformat()}" title="{exact(when)}">{when.strftime(form)} UTC</time>')
 

@@ -1,4 +1,4 @@
-"""Numbers of the overview: gauges, percentages, and links to the items that a number counts."""
+"""Tags for statistics: gauges, percentages, and query strings of the lists behind the numbers."""
 
 import math
 from urllib.parse import urlencode
@@ -24,39 +24,39 @@ TILE_QUERIES = {
 
 @register.filter
 def tile_query(key: str) -> str:
-    """The query string of the list behind a tile."""
+    """Return the query string that lists the items counted by an overview tile."""
     return urlencode(TILE_QUERIES.get(key, {"state": key}))
 
 
 @register.filter
 def type_query(name: str) -> str:
-    """The query string of a job type's unfinished work."""
+    """Return the query string that lists a job type's unfinished work."""
     return urlencode({"type": name})
 
 
 @register.filter
 def inbox_query(cause: Cause) -> str:
-    """The query string of the group in the inbox that has the items of a cause."""
+    """Return the query string of the inbox group that holds a cause's items."""
     parts = {"type": cause.facts.name, "because": cause.because.removeprefix(NO_CODE), "fault": cause.fault}
     return urlencode({name: part for name, part in parts.items() if part})
 
 
 @register.filter
 def is_taken_by(cause: Waiting, person: int | None) -> bool:
-    """Whether this person has taken the cause."""
+    """Return whether the cause is currently assigned to this user."""
     return any(mark.person == person and not mark.is_replaced for mark in cause.marks)
 
 
 @register.filter
 def percent(share: float) -> str:
-    """`0.4 %` or `12 %`. Small shares are rounded up, so that only zero shows as 0."""
+    """Format a fraction as `0.4 %` or `12 %`. Small values round up, so that only zero shows as 0."""
     hundredths = share * 100
     return f"{math.ceil(hundredths * 10) / 10:g} %" if hundredths < 10 else f"{hundredths:.0f} %"
 
 
 @register.simple_tag
 def gauge(value: float | None, limit: float | None) -> SafeString:
-    """A bar that is full at the limit. The text beside it has the same numbers."""
+    """Render a decorative bar that is full when `value` reaches `limit`."""
     filled = 0.0 if not value or not limit else min(100.0, 100 * value / limit)
     return format_html(
         '<svg class="gauge" viewBox="0 0 100 4" preserveAspectRatio="none" aria-hidden="true">'
@@ -67,7 +67,7 @@ def gauge(value: float | None, limit: float | None) -> SafeString:
 
 @register.filter
 def shown_state(row: Row) -> str:
-    """The state or condition whose badge the item gets: stalled, pending and closed work have their own."""
+    """Return the name of an item's badge: its state, unless it is stalled, pending or closed."""
     if row.ended_by_person:
         return "closed"
     if row.is_pending or (row.state is State.CLAIMED and row.stalled):

@@ -1,4 +1,4 @@
-"""Payloads in words: why one is invalid, and its structure. No value of a payload reaches this code."""
+"""Filters that describe a payload's validation errors and structure. They never receive payload values."""
 
 from collections.abc import Iterator, Mapping
 from typing import Any
@@ -16,19 +16,19 @@ _COUNTED = {"object": "key", "array": "element", "string": "character", "integer
 
 @register.filter
 def reason_word(code: str | None, fault: str = "") -> str:
-    """Why a payload is invalid, from the reason and the fault that the item stores."""
+    """Describe why a payload is invalid, from the item's stored reason code and error."""
     return quarantined_because(code, fault)
 
 
 @register.filter
 def fault_words(fault: Mapping[str, str]) -> str:
-    """One broken rule that a check found."""
+    """Describe one schema violation found by a payload check."""
     return broken_rule(fault.get("path", ""), fault["rule"], fault.get("detail", ""))
 
 
 @register.filter
 def group_query(group: Group) -> str:
-    """The query string of the page with a group's items."""
+    """Return the query string of an inbox group's page."""
     parts = {
         "type": group.facts.name,
         "because": group.reason,
@@ -40,7 +40,7 @@ def group_query(group: Group) -> str:
 
 @register.filter
 def outline(structure: Mapping[str, Any]) -> list[str]:
-    """A payload's structure, with one line for each key or element."""
+    """Format a payload's structure as indented lines, one per key or element."""
     return list(_lines("", structure, depth=0))
 
 

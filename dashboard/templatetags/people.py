@@ -1,4 +1,4 @@
-"""Names of people, and who put a job type on hold."""
+"""Tags that show usernames and job type holds."""
 
 import datetime
 from collections.abc import Mapping
@@ -16,13 +16,13 @@ register = template.Library()
 
 @register.filter
 def named(number: int | None, names: Mapping[int, str]) -> str:
-    """The user name; `user 12` if the account was deleted; `the schedule` for None."""
+    """Return a username, `user 12` if the account was deleted, or `the schedule` for None."""
     return "the schedule" if number is None else names.get(number, f"user {number}")
 
 
 @register.simple_tag
 def on_hold(facts: JobFacts, names: Mapping[int, str], at: datetime.datetime) -> SafeString:
-    """`on hold until 10:36:05 UTC, by ada: “reason”`."""
+    """Describe a hold, as in `on hold until 10:36:05 UTC, by ada: “reason”`."""
     by_whom = facts.held_from if facts.held_by is None else f"by {named(facts.held_by, names)}"
     because = f": “{Truncator(facts.held_reason).chars(200)}”" if facts.held_reason else ""
     return format_html("on hold until {}, {}{}", moment(facts.held_until, at), by_whom, because)

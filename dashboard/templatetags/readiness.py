@@ -1,17 +1,17 @@
-"""The board in words, colours and shapes."""
+"""Labels, colours and icons for the readiness board."""
 
 from django import template
 from django.utils.html import format_html, format_html_join
-from django.utils.safestring import SafeString, mark_safe
+from django.utils.safestring import SafeString
 
-from fencewatch.dashboard.templatetags.states import SHAPES
+from fencewatch.dashboard.templatetags.states import shape_svg
 from fencewatch.workitems.readiness.board import Standing
 from fencewatch.workitems.readiness.controls import Control
 from fencewatch.workitems.states import SideEffect
 
 register = template.Library()
 
-# The colour, the shape and the word of what evidence says.
+# The colour, shape and label of each result.
 STANDINGS = {
     Standing.HOLDS: ("succeeded", "succeeded", "holds"),
     Standing.FAILS: ("failed_terminal", "failed_terminal", "fails"),
@@ -40,31 +40,31 @@ COSTS = {
 
 @register.filter
 def cost_of_duplicate(side_effect: str) -> str:
-    """What a duplicate would cost."""
+    """Describe the consequence of a duplicate for this kind of side effect."""
     return COSTS[SideEffect(side_effect)]
 
 
 @register.filter
 def short(control: Control) -> str:
-    """The control in one or two words."""
+    """Return a control's short label."""
     return SHORT[control.number]
 
 
 @register.filter
 def standing_colour(standing: Standing) -> str:
-    """The CSS class of a standing."""
+    """Return the CSS class of a control's result."""
     return f"s-{STANDINGS[standing][0]}"
 
 
 @register.filter
 def standing_word(standing: Standing) -> str:
-    """A standing in words."""
+    """Return the label of a control's result."""
     return STANDINGS[standing][2]
 
 
 @register.filter
 def with_code(text: str) -> SafeString:
-    """A sentence whose commands stand between backticks, as HTML."""
+    """Escape a sentence, and render its backticked parts as `<code>`."""
     parts = text.split("`")
     return format_html_join(
         "", "{}", ((format_html("<code>{}</code>", part) if place % 2 else part,) for place, part in enumerate(parts))
@@ -73,19 +73,14 @@ def with_code(text: str) -> SafeString:
 
 @register.simple_tag
 def standing_mark(standing: Standing) -> SafeString:
-    """The shape alone, for places that have the word too."""
-    return _mark(STANDINGS[standing][1])
+    """Render the icon of a control's result, without its label."""
+    return shape_svg(STANDINGS[standing][1])
 
 
 @register.simple_tag
 def go_badge(is_go: bool, size: str = "") -> SafeString:
-    """A badge that says `Go` or `No-go`."""
+    """Render a `Go` or `No-go` badge."""
     shape, word = ("succeeded", "Go") if is_go else ("failed_terminal", "No-go")
-    return format_html('<span class="badge s-{}{}">{}{}</span>', shape, f" {size}" if size else "", _mark(shape), word)
-
-
-def _mark(shape: str) -> SafeString:
     return format_html(
-        '<svg class="mark" viewBox="0 0 16 16" fill="currentColor" aria-hidden="true">{}</svg>',
-        mark_safe(SHAPES[shape]),  # noqa: S308 - a constant of ours
+        '<span class="badge s-{}{}">{}{}</span>', shape, f" {size}" if size else "", shape_svg(shape), word
     )

@@ -1,4 +1,4 @@
-"""Words of the page about data."""
+"""Tags and filters for the retention and erasure pages."""
 
 from collections.abc import Sequence
 
@@ -16,7 +16,7 @@ register = template.Library()
 
 @register.filter
 def days(number: int | None) -> str:
-    """`90 days`; `until its end` for 0; `for ever` for None."""
+    """Format a retention period: `90 days`, `until its end` for 0, or `for ever` for None."""
     if number is None:
         return "for ever"
     return f"{number:,} day{'' if number == 1 else 's'}" if number else "until its end"
@@ -24,26 +24,26 @@ def days(number: int | None) -> str:
 
 @register.filter
 def erasure_stage(stage: str) -> str:
-    """How far an erasure is, in words."""
+    """Return the label of an erasure's stage."""
     return STAGES[stage].capitalize()
 
 
 @register.filter
 def operations_found(erasure: Erasure) -> str:
-    """How many operations the preview of an erasure found; `100,000+` if it stopped counting."""
+    """Format the number of operations in an erasure's preview, as `100,000+` if counting was capped."""
     found = erasure.found.get("operations", 0)
     return f"{found:,}" if found <= MAX_COUNTED else f"{MAX_COUNTED:,}+"
 
 
 @register.filter
 def lift_of(hold: LegalHold) -> str:
-    """The name of the form that ends this legal hold."""
+    """Return the name of the form that lifts this legal hold."""
     return f"lift-{hold.hold_id}"
 
 
 @register.simple_tag
 def tenant_select(name: str, tenants: Sequence[Tenant], chosen: str = "") -> SafeString:
-    """The list of tenants of a form. A single tenant is chosen already. If there are too many, people type the name."""
+    """Render a tenant drop-down, preselected if there is only one tenant. Too many tenants give a text field."""
     if len(tenants) == access.TENANTS_LISTED:
         field = '<input type="text" id="{}" name="tenant" required autocomplete="off" placeholder="{}" value="{}">'
         return format_html(field, name, "Its name, or its digest (tn_…)", chosen)

@@ -1,4 +1,4 @@
-"""Links to runbooks: to that of the job type if it has one, otherwise to ours."""
+"""Links to runbooks. A job type's own runbook takes precedence over the built-in ones."""
 
 from urllib.parse import urlencode
 
@@ -11,11 +11,12 @@ from fencewatch.workitems.alerting.runbooks import for_refusal, for_waiting
 from fencewatch.workitems.queries.job_facts import JobFacts
 
 register = template.Library()
+register.filter("refusal_runbook", for_refusal)
 
 
 @register.simple_tag
 def runbook(name: str, job_type: str = "", own: str = "") -> SafeString:
-    """A link to a runbook by its name. `own`: the address of the job type's own runbook. Empty if there is neither."""
+    """Render a link to `own`, the job type's runbook URL, or else to the built-in runbook `name`, if either is set."""
     if own:
         return format_html('<a href="{}" rel="noreferrer">What to do for {}</a>', own, job_type)
     if not name:
@@ -26,12 +27,6 @@ def runbook(name: str, job_type: str = "", own: str = "") -> SafeString:
 
 @register.simple_tag
 def runbook_for(state: str, facts: JobFacts) -> SafeString:
-    """The link for items of a job type that wait in a state, also `stalled`."""
+    """Render the runbook link for a job type's items in this state, or in the condition `stalled`."""
     name = for_waiting(state, can_ask=facts.reconciles)
     return runbook(name, facts.name, facts.runbook) if name else SafeString("")
-
-
-@register.filter
-def refusal_runbook(because: str | None) -> str:
-    """The name of the runbook that helps after this refusal; empty: none."""
-    return for_refusal(because)

@@ -1,4 +1,4 @@
-"""What a page was read from, in words."""
+"""A filter that names the server that a page was read from."""
 
 import math
 from collections.abc import Mapping
@@ -13,7 +13,7 @@ register = template.Library()
 
 @register.filter
 def read_from(sources: Mapping[str, Source]) -> str:
-    """`Read from the replica, 3 s behind.`, for each database that has a replica."""
+    """Return a sentence such as `Read from the replica, 3 s behind.` for each database that has a replica."""
     return " ".join(
         f"{name}: read from {_server(source)}." if shards.is_sharded() else f"Read from {_server(source)}."
         for name, source in sorted(sources.items())

@@ -1,4 +1,4 @@
-"""States and conditions as pages show them: each has a colour, a shape and a word."""
+"""The colour, shape and label of each item state and condition."""
 
 import functools
 
@@ -52,34 +52,32 @@ SHAPES = {
 
 @register.filter
 def state_word(state: str) -> str:
-    """The word for a state or condition. An unknown code is shown as words."""
+    """Return the label of a state or condition. An unknown code is capitalised."""
     return WORDS.get(state, state.replace("_", " ").capitalize())
 
 
 @register.filter
 def state_meaning(state: str) -> str:
-    """What a state or condition means, for a tooltip."""
+    """Return the tooltip text of a state or condition."""
     return MEANINGS.get(state, "")
 
 
 @register.simple_tag
 @functools.lru_cache
 def state_mark(state: str) -> SafeString:
-    """The shape alone, for places that show the word beside it."""
-    shape = mark_safe(SHAPES.get(state, SHAPES["queued"]))  # noqa: S308 - a constant of this file
-    return format_html(
-        '<svg class="mark s-{}" viewBox="0 0 16 16" fill="currentColor" aria-hidden="true">{}</svg>', state, shape
-    )
+    """Render a state's icon without its label."""
+    return shape_svg(state if state in SHAPES else "queued", f"mark s-{state}")
 
 
 @register.simple_tag
 @functools.lru_cache
 def state_badge(state: str, size: str = "") -> SafeString:
-    """A badge with the colour, the shape and the word of a state."""
-    return format_html(
-        '<span class="badge s-{}{}">{}{}</span>',
-        state,
-        " " + size if size else "",
-        state_mark(state),
-        state_word(state),
-    )
+    """Render a state's badge, with colour, shape and label."""
+    size = f" {size}" if size else ""
+    return format_html('<span class="badge s-{}{}">{}{}</span>', state, size, state_mark(state), state_word(state))
+
+
+def shape_svg(shape: str, css_class: str = "mark") -> SafeString:
+    """Render one of `SHAPES` as an inline SVG icon."""
+    svg = '<svg class="{}" viewBox="0 0 16 16" fill="currentColor" aria-hidden="true">{}</svg>'
+    return format_html(svg, css_class, mark_safe(SHAPES[shape]))  # noqa: S308 - a constant of this file

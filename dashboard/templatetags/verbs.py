@@ -1,4 +1,4 @@
-"""Verbs and verdicts in words."""
+"""Tags and filters for operator actions, approval requests and verdicts."""
 
 from collections.abc import Mapping
 from typing import Any
@@ -13,7 +13,7 @@ from fencewatch.workitems.verbs.row import Choice
 
 register = template.Library()
 
-# what happens after a second person agrees to a verdict
+# The effect of each verdict once it is approved.
 VERDICT_DOES = {
     "happened": "The item succeeds",
     "did_not_happen": "The item can then run again or be abandoned",
@@ -29,7 +29,7 @@ WRONG_FIELD = mark_safe(' autofocus aria-describedby="fault" aria-invalid="true"
 
 @register.simple_tag(takes_context=True)
 def wrong(context: dict[str, Any], field: str = "") -> str:
-    """Attributes that focus the wrong field of a refused form, or its button if no field is wrong."""
+    """Return the HTML attributes that focus a refused form's invalid field, or its button if no field is at fault."""
     form = context.get("form") or context.get("refusal")
     if not form or not form.fault or form.wrong != field:
         return ""
@@ -38,19 +38,19 @@ def wrong(context: dict[str, Any], field: str = "") -> str:
 
 @register.filter
 def value_of(texts: Mapping[str, str], name: str) -> str:
-    """The text that was typed into a field."""
+    """Return the text that was submitted in a field."""
     return texts.get(name, "")
 
 
 @register.filter
 def verb_name(verb: str) -> str:
-    """The text of a verb's button."""
+    """Return an action's button label."""
     return VERBS[verb].button if verb in VERBS else verb
 
 
 @register.filter
 def effect_of(request: Request) -> str:
-    """What happens to the item if a second person agrees."""
+    """Describe what happens to the item if the request is approved."""
     if request.verb == "verdict":
         return VERDICT_DOES.get(request.shown.get("verdict", ""), "")
     does = VERBS[request.verb].does
@@ -59,42 +59,42 @@ def effect_of(request: Request) -> str:
 
 @register.filter
 def caution(item: Row, verb: str) -> str:
-    """The warning before a verb on this item; empty: none."""
+    """Return the warning to show before performing an action on this item, or ""."""
     return item.facts.caution(verb, claims=item.attempts)
 
 
 @register.filter
 def contradicts(answer: RequestDecision, request: Request) -> bool:
-    """Whether the requested verdict contradicts the system's own answer."""
+    """Return whether the requested verdict contradicts the target system's own reconcile result."""
     return answer.person is None and {answer.verdict, request.shown.get("verdict")} == {"happened", "did_not_happen"}
 
 
 @register.filter
 def verb_done(verb: str) -> str:
-    """What a page shows after the verb was done."""
+    """Return an action's success message."""
     return VERBS[verb].done
 
 
 @register.filter
 def verb_next(verb: str) -> str:
-    """What happens next, if the item does not show it yet."""
+    """Return the note about what follows an action, if the item does not show that yet."""
     return VERBS[verb].next
 
 
 @register.filter
 def request_status(status: str) -> str:
-    """The status of a request to a second person, in words."""
+    """Return the label of an approval request's status."""
     return REQUEST_STATUS.get(status, status)
 
 
 @register.filter
 def field_name(field: str) -> str:
-    """The name of a field that was revealed."""
+    """Return the label of a revealed field."""
     choices = (choice for choice in VERBS["reveal"].inputs if isinstance(choice, Choice))
     return next((option.text for choice in choices for option in choice.options if option.value == field), field)
 
 
 @register.filter
 def verdict_word(verdict: str) -> str:
-    """A verdict in words."""
+    """Return the label of a verdict."""
     return VERDICTS.get(verdict, verdict)

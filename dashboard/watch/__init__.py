@@ -1,1 +1,1 @@
-"""The pages of `fencewatch watch`: the usual ones on a mirror, without actions."""
+"""The read-only dashboard of `fencewatch watch`, which shows a mirror of a foreign table. Start with views.py."""

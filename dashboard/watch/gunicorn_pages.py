@@ -1,4 +1,4 @@
-"""gunicorn's configuration for these pages: the usual one, without its lines about starting and ending."""
+"""The dashboard's gunicorn configuration, without the log lines about startup and shutdown."""
 
 from fencewatch.dashboard import gunicorn_pages
 from fencewatch.dashboard.gunicorn_pages import *  # noqa: F403

@@ -1,4 +1,4 @@
-"""The views that differ on a mirror, and the middleware that keeps people from all views that act."""
+"""Views that differ in `fencewatch watch`, and the middleware that blocks all actions there."""
 
 from collections.abc import Mapping
 from typing import Any
@@ -10,7 +10,7 @@ from django.template.loader import render_to_string
 from django.urls import reverse
 from django.views.decorators.http import require_safe
 
-from fencewatch.dashboard.middleware import GetResponse
+from fencewatch.dashboard.middleware import Middleware
 from fencewatch.dashboard.pages.common.rendering import live, page, watch_status
 from fencewatch.dashboard.people.access import PersonRequest, operator_view
 from fencewatch.dashboard.people.signed_out import is_htmx
@@ -19,14 +19,14 @@ from fencewatch.workitems.queries import overview
 from fencewatch.workitems.queries.cause_labels import NO_CODE
 from fencewatch.workitems.queries.causes import SHOWN
 
-# The names of the routes that only look. A route that is added later is closed until it is named here.
-LOOKING = {"overview", "work", "item", "find", "inbox", "group", "sign-in", "sign-out", "health", "alive"}
+# An allow-list, so that a new route stays blocked until it is added here.
+READ_ONLY_ROUTES = {"overview", "work", "item", "find", "inbox", "group", "sign-in", "sign-out", "health", "alive"}
 
 
 @require_safe
 @operator_view
 def overview_page(request: PersonRequest) -> HttpResponse:
-    """The usual figures, without the messages about workers and keepers."""
+    """Show the overview of the mirror, without warnings about workers and keepers."""
     watch, scope = watch_status(request), request.person.scope
     assert watch is not None
     seen = watch.corrected(overview.overview(scope))
@@ -46,31 +46,28 @@ def overview_page(request: PersonRequest) -> HttpResponse:
 
 @require_safe
 def group(request: HttpRequest) -> HttpResponse:
-    """The list of a group of the inbox. The usual page for it is a form."""
+    """Redirect an inbox group to the filtered work list, because the normal group page is an action form."""
     query = urlencode({"state": "quarantined", "because": request.GET.get("because") or NO_CODE, "order": "oldest"})
     return redirect(f"{reverse('work')}?{query}")
 
 
 @operator_view
 def how_to_act(request: PersonRequest) -> HttpResponse:
-    """The page that stands for every action, and for each page that needs an adopted table."""
+    """Explain that the requested action or page needs an adopted table."""
     is_refused = request.method not in ("GET", "HEAD")
     return page(request, "how_to_act", {"is_refused": is_refused}, status=403 if is_refused else 200)
 
 
 @require_safe
 def health(request: HttpRequest) -> HttpResponse:
-    """503 while the pages show old data, or only a part of the table. It needs no sign-in."""
+    """Respond with 503 while the mirror is stale or incomplete. No authentication is required."""
     found = status()
     text = "The data is old" if found.is_stale else "OK" if found.is_complete else "The first reading is under way"
     return HttpResponse(f"{text}\n", status=200 if text == "OK" else 503, content_type="text/plain; charset=utf-8")
 
 
-class OnlyLooking:
-    """Answers all other routes with `how_to_act`, and updates the status together with a live region."""
-
-    def __init__(self, get_response: GetResponse) -> None:
-        self.get_response = get_response
+class ReadOnlyRoutes(Middleware):
+    """Middleware that sends all other routes to `how_to_act`, and appends the mirror's status to poll responses."""
 
     def __call__(self, request: HttpRequest) -> HttpResponseBase:
         response = self.get_response(request)
@@ -88,4 +85,6 @@ class OnlyLooking:
         self, request: HttpRequest, view: Any, args: Any, kwargs: Mapping[str, Any]
     ) -> HttpResponseBase | None:
         name = request.resolver_match and request.resolver_match.url_name
-        return None if name in LOOKING or (name == "act" and kwargs["verb"] == "reveal") else how_to_act(request)
+        return (
+            None if name in READ_ONLY_ROUTES or (name == "act" and kwargs["verb"] == "reveal") else how_to_act(request)
+        )

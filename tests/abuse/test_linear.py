@@ -19,7 +19,7 @@ import pytest
 from django.http import QueryDict
 
 from fencewatch.dashboard.pages.audit.forms import EntryFilterForm
-from fencewatch.dashboard.pages.common.action_forms import seen_by, texts_of
+from fencewatch.dashboard.pages.common.action_forms import expected_state, texts_of
 from fencewatch.dashboard.processes.request_buffer import Incoming
 from fencewatch.workitems.audit.checkpoints import read_published
 from fencewatch.workitems.jobs import handler_errors
@@ -160,7 +160,7 @@ def filled_in(data: QueryDict) -> object:
     form = EntryFilterForm(data, tenants=())
     return (
         texts_of(data),
-        seen_by(data, user_id=1, verb="revoke", of="a"),
+        expected_state(data, user_id=1, verb="revoke", of="a"),
         form.is_valid(),
         [str(field) for field in form.shown],
     )

@@ -10,7 +10,7 @@ from django.test import override_settings
 
 from fencewatch.dashboard.people import tokens
 from fencewatch.dashboard.people.host_sign_in import HostAccounts
-from fencewatch.dashboard.people.sign_in import NotNow
+from fencewatch.dashboard.people.sign_in import RetryLater
 from fencewatch.workitems.cluster.sharding import metadata_sync
 from fencewatch.workitems.db import shards
 from fencewatch.workitems.db.guards.host_user_grants import grant_statements
@@ -166,7 +166,7 @@ def test_people_of_a_project_are_followed_from_every_database(three: Three) -> N
             ada = HostAccounts().authenticate(None, "ada", PASSWORD)
         with three.away("main"), shards.on_shard("east"):
             assert HostAccounts().get_user(ada.pk) == ada
-            with pytest.raises(NotNow, match="does not answer"):
+            with pytest.raises(RetryLater, match="does not answer"):
                 HostAccounts().authenticate(None, "ada", PASSWORD)
         main.execute("DELETE FROM staff")
         with shards.on_shard("east"):

@@ -1,0 +1,1 @@
+"""The Requests page, for two-person approval. See views.py."""

@@ -1,4 +1,4 @@
-"""The page "Requests": decisions that wait for a second person, and what a second person decided in the last days."""
+"""The Requests page: pending two-person approvals and recent decisions on them."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
@@ -10,20 +10,19 @@ from django.urls import reverse
 from django.views.decorators.http import require_safe
 
 from fencewatch.dashboard.pages.common.action_forms import (
-    ActForm,
+    ActionForm,
     form_done,
-    lost_texts,
-    read_token,
+    orphaned_texts,
+    posted_token,
     texts_of,
     token_for,
-    wrong_field,
 )
 from fencewatch.dashboard.pages.common.known_filters import accepts_filters
 from fencewatch.dashboard.pages.common.rendering import SeeOther, live, missing, page, status_of
 from fencewatch.dashboard.people.access import PersonRequest, operator_view
 from fencewatch.dashboard.people.names import names_of
 from fencewatch.dashboard.routing.actions import post_only
-from fencewatch.dashboard.routing.shards import address_in
+from fencewatch.dashboard.routing.shards import shard_url
 from fencewatch.dashboard.sharding.fan_out import Parts, fans_out
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db import shards
@@ -43,31 +42,25 @@ from fencewatch.workitems.worker.tasks import ask_on_commit, wake_on_commit
 
 @dataclass(frozen=True, kw_only=True)
 class Card:
-    """One request, with the forms that decide about it."""
+    """An approval request with the forms that the user can decide it with."""
 
     request: Request
     item: Row | None
     answers: Sequence[RequestDecision]
     verb: Verb
-    why_not: str  # why this person may not decide
-    forms: tuple[ActForm, ...]
+    why_not: str  # the reason, if the user may not decide
+    forms: tuple[ActionForm, ...]
 
 
 @post_only
 @operator_view
 def decide(request: PersonRequest, decision: str) -> HttpResponse:
-    """Agree to a request, decline it or withdraw it."""
+    """Approve, decline or withdraw an approval request."""
     of, texts = request.POST.get("of", "")[:36], texts_of(request.POST)
-    token = read_token(
-        request.POST.get("token", ""),
-        user_id=request.person.user_id,
-        verb=decision,
-        subject=of,
-        state="",
-        fence=None,
-    )
-    request_id = _uuid(of)
-    if request_id is None:
+    token = posted_token(request, decision, of)
+    try:
+        request_id = UUID(of)
+    except ValueError:
         return missing(request)
     answer = approvals.decide(request_id, decision, reason=texts["reason"], token=token)
     if answer.because == "no_such_request":
@@ -79,15 +72,8 @@ def decide(request: PersonRequest, decision: str) -> HttpResponse:
     context, _ = _context(request, tried=(of, decision), answer=answer, given=texts)
     forms = [form for part in ("yours", "asked") for card in context[part] for form in card.forms]
     context |= {"answer": answer, "because": refusal_message(answer.because), "tried": VERBS[decision].button}
-    context |= {"typed": lost_texts(texts, forms), "live_url": reverse("requests")}
+    context |= {"typed": orphaned_texts(texts, forms), "live_url": reverse("requests")}
     return page(request, "requests", context, status=status_of(answer))
-
-
-def _uuid(text: str) -> UUID | None:
-    try:
-        return UUID(text)
-    except ValueError:
-        return None
 
 
 def _context(
@@ -102,18 +88,14 @@ def _context(
     items = {row.full: row for row in rows_of(digests, at=found.at)}
     answers = answers_to(found.waiting)
 
-    def form(card_id: str, decision: str) -> ActForm:
-        is_tried = tried == (card_id, decision)
-        return ActForm(
+    def form_for(card_id: str, decision: str) -> ActionForm:
+        form = ActionForm(
             verb=VERBS[decision],
-            token=token_for(request.person.user_id, decision, card_id, "", None),
+            token=token_for(request.person.user_id, decision, card_id),
             reasons=VERBS[decision].reasons,
-            is_open=is_tried,
-            fault=refusal_message(answer.because) if answer and is_tried else "",
-            wrong=wrong_field(answer.because) if answer else "",
-            given=(given or {}) if is_tried else {},
-            url=address_in(shards.shown_name(), "decide", decision),
+            url=shard_url(shards.shown_name(), "decide", decision),
         )
+        return form.refused(answer.because, given) if answer and tried == (card_id, decision) else form
 
     def card(of: Request) -> Card:
         decisions: Sequence[str] = ("agree", "decline") if of.is_yours_to_decide else ()
@@ -125,7 +107,7 @@ def _context(
             answers=answers[of.request_id],
             verb=VERBS[of.verb],
             why_not=refusal_message(of.refusal),
-            forms=tuple(form(str(of.request_id), decision) for decision in decisions),
+            forms=tuple(form_for(str(of.request_id), decision) for decision in decisions),
         )
 
     did = form_done(request, verb__in=approvals.DECISIONS)
@@ -158,7 +140,7 @@ def _context(
 @fans_out(_context)
 @accepts_filters("did")
 def requests(request: PersonRequest, parts: Parts[tuple[dict[str, Any], str]]) -> HttpResponse:
-    """All requests that wait."""
+    """Show pending and recently decided approval requests from all shards."""
     contexts, stamps = zip(*parts.values(), strict=True)
     context = _merged(contexts)
     return live(request, "requests", context, stamp=stamp_of(context["at"], stamps))

@@ -1,0 +1,1 @@
+"""The audit log's pages and its export. Start with views.py."""

@@ -1,7 +1,7 @@
-"""An export of the audit log, as a streamed ZIP file: entries, seals, a manifest, and the script that checks them.
+"""The audit log export: a streamed ZIP file with entries, seals, a manifest and a verification script.
 
-Only one part is in memory at a time. Each part is read in its own signed context, because a context lasts only 30
-seconds. The manifest comes last, because it contains the hashes of the files.
+Only one chunk is in memory at a time. Each chunk is read in its own `operator_context`, which lasts only 30 seconds.
+The manifest follows the data files because it contains their hashes.
 """
 
 import hashlib
@@ -32,19 +32,19 @@ _slots = threading.BoundedSemaphore(EXPORTS_AT_ONCE)
 
 
 class Slot:
-    """The right to run one of the exports at once. It ends when this object is deleted, however the export ended."""
+    """A semaphore permit for one export. It is released when the object is deleted, however the export ends."""
 
     def __del__(self) -> None:
         _slots.release()
 
 
 def take_slot() -> Slot | None:
-    """A slot for one more export, or None if too many run."""
+    """Acquire an export slot, or return None if all are in use."""
     return Slot() if _slots.acquire(blocking=False) else None
 
 
 class ExportFile:
-    """One export. Iterate over it once to get its bytes. `close` ends it early, which is logged, too."""
+    """A single-use iterable over the bytes of one export. Closing it early is recorded in the audit log too."""
 
     def __init__(
         self,
@@ -60,7 +60,7 @@ class ExportFile:
         self._slot: Slot | None = slot
         self._export, self._filters, self._form, self._reason = export, filters, form, reason
         self._user_id, self._username = user_id, username
-        self._database = shards.current_shard()  # for `close`, which comes after the request has left it
+        self._database = shards.current_shard()  # `close` runs after the request's shard selection has ended
         self._rows = 0
         self._first_seal: int | None = None
         self._files: dict[str, dict[str, Any]] = {}
@@ -74,12 +74,12 @@ class ExportFile:
         return self._stream
 
     def close(self) -> None:
-        """The server calls this at the end, even if nothing was sent."""
+        """End the export. The WSGI server always calls this, even if nothing was sent."""
         self._stream.close()
         self._end(whole=False)
 
     def _bytes(self) -> Generator[bytes]:
-        """The bytes of the ZIP file. Its end is always logged: as complete only after the last byte was read."""
+        """Yield the ZIP file and audit the end of the export, as complete only if the last byte was consumed."""
         whole = False
         try:
             with closing(self._zip):

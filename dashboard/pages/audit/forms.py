@@ -1,4 +1,4 @@
-"""The filters of the audit log."""
+"""The audit log's filter form."""
 
 import datetime
 from typing import Any
@@ -16,8 +16,8 @@ from fencewatch.workitems.text.times import EXAMPLE, in_utc, parse_time
 from fencewatch.workitems.verbs import VERBS
 
 FIELDS = ("from", "to", "actor", "verb", "outcome", "tenant", "item", "batch")
-NAMES_IN_ADDRESS = {"since": "from", "until": "to"}  # `from` is a keyword in Python
-# Verbs of commands, which have no button.
+QUERY_NAMES = {"since": "from", "until": "to"}  # `from` is a keyword in Python
+# Actions that only commands perform, so they have no button label.
 ADMINISTRATION = (
     *("search", "member_add", "member_remove", "team_add", "team_remove", "tokens_end", "right_give", "right_take"),
     *("decisions_lost", "rights_limit", "adopt_again", "adopt_undo"),
@@ -34,7 +34,7 @@ WRITE_A_TIME = f"Enter a date and time such as {EXAMPLE}."
 
 
 class MomentInput(forms.DateTimeInput):
-    """A date and a time of day, UTC."""
+    """A date and time input, in UTC."""
 
     input_type = "datetime-local"
 
@@ -42,7 +42,7 @@ class MomentInput(forms.DateTimeInput):
         super().__init__(attrs={"step": "1"})
 
     def format_value(self, value: Any) -> str | None:
-        """The text for a browser; None for an invalid time."""
+        """Format the value for `datetime-local`, or return None if it is invalid."""
         try:
             return in_utc(parse_time(str(value))).strftime("%Y-%m-%dT%H:%M:%S") if value else None
         except (ValueError, OverflowError):
@@ -50,12 +50,12 @@ class MomentInput(forms.DateTimeInput):
 
 
 class MomentField(forms.CharField):
-    """A time, in UTC unless it names a time zone."""
+    """A timestamp field. Values without a time zone are read as UTC."""
 
     widget = MomentInput
 
     def clean(self, value: Any) -> datetime.datetime | None:
-        """Raises: ValidationError."""
+        """Parse the timestamp, or raise ValidationError."""
         try:
             text = super().clean(value)
             return in_utc(parse_time(text)) if text else None
@@ -97,23 +97,20 @@ class EntryFilterForm(forms.Form):
         self.many_tenants = len(tenants) > 1
 
     def add_prefix(self, field_name: str) -> str:
-        """A field's name in the address."""
-        return NAMES_IN_ADDRESS.get(field_name, field_name)
+        """Return a field's name in the query string."""
+        return QUERY_NAMES.get(field_name, field_name)
 
     def filters(self) -> EntryFilters:
-        """The filters that the address names.
-
-        Raises: BadFilter, which names the invalid ones.
-        """
+        """Return the parsed filters, or raise BadFilter with the names of the invalid ones."""
         if not self.is_valid():
             parts = ", ".join(f"“{self.add_prefix(name)}”" for name in self.errors)
-            advice = WRITE_A_TIME if self.errors.keys() & NAMES_IN_ADDRESS.keys() else "Choose it again."
+            advice = WRITE_A_TIME if self.errors.keys() & QUERY_NAMES.keys() else "Choose it again."
             raise BadFilter(f"the value of the filter {parts} is not valid. {advice}")
         asked = self.cleaned_data
         return EntryFilters(
             since=asked["since"],
             until=asked["until"],
-            actor=_person(asked["actor"]),
+            actor=_user_id(asked["actor"]),
             verb=asked["verb"],
             outcome=asked["outcome"],
             tenant=bytes.fromhex(asked["tenant"]) if asked["tenant"] else None,
@@ -128,17 +125,17 @@ class EntryFilterForm(forms.Form):
 
 
 def query(data: QueryDict, *, cursor: str = "") -> str:
-    """The query string of the same list, at its beginning or at a cursor."""
+    """Return the query string for the same filters, at the first page or at `cursor`."""
     return urlencode([*kept(data), *([("cursor", cursor)] if cursor else [])])
 
 
 def kept(data: QueryDict) -> list[tuple[str, str]]:
-    """The filters in the address, for the export form."""
+    """Return the active filters as name-value pairs, for the export form."""
     return [(name, str(data[name])) for name in FIELDS if data.get(name)]
 
 
-def _person(text: str) -> int | None:
-    """A user's number from the number or the name; 0 for commands. An unknown name gets a number that finds nothing."""
+def _user_id(text: str) -> int | None:
+    """Resolve a user id or username. Commands are user 0, and an unknown name gives an id that matches nothing."""
     if not text:
         return None
     if text == COMMAND:

@@ -1,4 +1,4 @@
-"""The pages of the audit log. An export is logged when it begins and when it ends."""
+"""Views of the audit log. Exports are themselves audited, at their start and end."""
 
 from dataclasses import dataclass
 from typing import Any
@@ -8,6 +8,7 @@ from django.views.decorators.http import require_safe
 
 from fencewatch.dashboard.pages.audit.export import ExportFile, take_slot
 from fencewatch.dashboard.pages.audit.forms import FIELDS, SUGGESTED, EntryFilterForm, kept, query
+from fencewatch.dashboard.pages.common.action_forms import posted_text
 from fencewatch.dashboard.pages.common.known_filters import accepts_filters
 from fencewatch.dashboard.pages.common.rendering import missing, page
 from fencewatch.dashboard.people.access import Person, PersonRequest, Tenant, operator_context, operator_view
@@ -30,7 +31,7 @@ from fencewatch.workitems.queries.scope import BadFilter, Scope
 
 FAILURES_SHOWN = 20
 _EXPORT_FIELDS = {"form": "format", "reason": "reason"}
-# why an export did not begin: the HTTP status and the text
+# The HTTP status and message for each refusal code.
 NOT_EXPORTED = {
     "not_permitted": (403, "You may not export these entries. This needs the right export_audit."),
     "not_understood": (400, "The format is not known. Go back and choose it again."),
@@ -45,7 +46,7 @@ NOT_EXPORTED = {
 
 @dataclass(frozen=True, kw_only=True)
 class _Read:
-    """What the page shows of one database."""
+    """One shard's part of the audit log page."""
 
     scope: Scope
     form: EntryFilterForm
@@ -70,13 +71,13 @@ def _read(request: PersonRequest) -> _Read | None:
 @fans_out(_read)
 @accepts_filters(*FIELDS, "cursor")
 def log(request: PersonRequest, parts: Parts[_Read | None]) -> HttpResponse:
-    """The list of entries, newest first."""
+    """Show the audit entries, newest first."""
     read = {name: part for name, part in parts.items() if part}
     if not read:
         return _forbidden(request, "read_audit")
     first = next(iter(read.values()))
     scope, form = first.scope, first.form
-    # Sign-ins belong to no tenant, so only people who see all tenants may see them.
+    # Sign-ins belong to no tenant, so only users who see all tenants may see them.
     failed = latest_failures(most=FAILURES_SHOWN) if scope.sees_all else []
     context = {
         "form": form,
@@ -108,7 +109,7 @@ def log(request: PersonRequest, parts: Parts[_Read | None]) -> HttpResponse:
 @require_safe
 @operator_view
 def entry_page(request: PersonRequest, entry_id: int) -> HttpResponse:
-    """One entry. A hidden entry and a missing one get the same answer."""
+    """Show one audit entry. Hidden and nonexistent entries get the same 404."""
     scope = audit_scope()
     if scope.is_empty:
         return _forbidden(request, "read_audit")
@@ -123,7 +124,7 @@ def entry_page(request: PersonRequest, entry_id: int) -> HttpResponse:
 @require_safe
 @operator_view
 def proof(request: PersonRequest, entry_id: int) -> HttpResponse:
-    """A file that proves an entry offline."""
+    """Send an entry's inclusion proof as a JSON file for offline verification."""
     scope = audit_scope()
     if scope.is_empty:
         return _forbidden(request, "read_audit")
@@ -155,7 +156,7 @@ def export(request: HttpRequest) -> HttpResponseBase:
             filters = EntryFilterForm(request.POST, tenants=_tenants(person, scope)).filters()
         except BadFilter as error:
             return _refused(request, 400, str(error), back="")
-        asked = {name: request.POST.get(field, "").replace("\x00", "\ufffd") for name, field in _EXPORT_FIELDS.items()}
+        asked = {name: posted_text(request.POST, field) for name, field in _EXPORT_FIELDS.items()}
         slot = take_slot()
         if slot is None:
             return _not_exported(request, "no_slot", asked)
@@ -199,7 +200,7 @@ def _refused(request: HttpRequest, status: int, sentence: str, *, back: str, **m
 
 
 def _not_exported(request: HttpRequest, because: str, asked: dict[str, str]) -> HttpResponse:
-    """Say why the export did not begin, and show its form again with the typed reason."""
+    """Explain why the export was refused, and show its form again with the submitted reason."""
     status, sentence = NOT_EXPORTED[because]
     again = {"kept": kept(request.POST), "filtered": bool(query(request.POST)), "asked_export": asked}
     return _refused(request, status, sentence, back=f"?{query(request.POST)}", **again)

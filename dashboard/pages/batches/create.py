@@ -1,4 +1,4 @@
-"""Begins a batch: from items that were ticked, from a filter of the list, or from what an earlier batch left."""
+"""Batch creation from selected items, a list filter, an inbox group or the remainder of an earlier batch."""
 
 import re
 from collections.abc import Iterator
@@ -30,7 +30,7 @@ from fencewatch.workitems.verbs import FOR_MANY
 
 @dataclass(frozen=True, kw_only=True)
 class _Frozen:
-    """The batch that one database made, or why it made none."""
+    """The batch that one shard created, or the reason why it created none."""
 
     batch: UUID | None = None
     because: str = ""
@@ -58,12 +58,12 @@ def _freeze(request: PersonRequest) -> _Frozen:
 @post_only
 @fans_out(_freeze, seconds=CONTEXT_SECONDS)
 def new(request: PersonRequest, parts: Parts[_Frozen]) -> HttpResponse:
-    """Freeze the chosen items and lead to the preview. No item changes. Each database makes a batch of its own."""
-    made, visit = {name: part.batch for name, part in parts.items() if part.batch}, shard_state_of(request)
+    """Freeze the selected items into one batch per shard, and lead to the preview. No item changes yet."""
+    made, sharding = {name: part.batch for name, part in parts.items() if part.batch}, shard_state_of(request)
     first, reasons = next(iter(parts.values())), {part.because for part in parts.values()}
     if first.error:
         return page(request, "work", _list_context(request, first.error), status=400)
-    if len(made) > 1 or (visit and visit.lacks):
+    if len(made) > 1 or (sharding and sharding.is_partial):
         return page(request, "several_batches", {"made": made})
     if made:
         return SeeOther(reverse("batch", args=list(made.values())))
@@ -76,10 +76,10 @@ def new(request: PersonRequest, parts: Parts[_Frozen]) -> HttpResponse:
 
 
 def _chosen(person: Person, data: QueryDict) -> tuple[dict[str, Any], Iterator[list[bytes]]]:
-    """How the items were chosen, for the page of the batch, and their digests in steps.
+    """Return a description of the selection, and the selected digests in chunks.
 
-    If items are ticked, only these are meant, and otherwise the whole list or group. Raises: BadFilter for a filter that
-    is not valid or that would mean all unfinished work.
+    Ticked items take precedence over the whole list or group. Raises: BadFilter if the filter is invalid, or is empty and
+    would select all unfinished work.
     """
     ticked = [text.partition(":")[0] for text in data.getlist("item")[:CAP]]
     if ticked:

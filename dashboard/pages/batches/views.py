@@ -1,4 +1,4 @@
-"""The page of a batch: its preview, its progress and its result. And the list of batches."""
+"""Views for the list of batches and for one batch's preview, progress and result."""
 
 from collections.abc import Iterator
 from typing import Any
@@ -9,14 +9,13 @@ from django.urls import reverse
 from django.views.decorators.http import require_safe
 
 from fencewatch.dashboard.pages.common.action_forms import (
-    ActForm,
+    ActionForm,
+    batch_actions,
     form_done,
     given_to,
-    read_token,
+    posted_token,
     texts_of,
     token_for,
-    verbs_for_many,
-    wrong_field,
 )
 from fencewatch.dashboard.pages.common.known_filters import accepts_filters
 from fencewatch.dashboard.pages.common.rendering import SeeOther, live, missing, page, status_of
@@ -40,7 +39,7 @@ from fencewatch.workitems.verbs import ON_BATCHES, VERBS
 SPEEDS = ((1, "1 a second"), (20, "20 a second"), (100, "100 a second"), (10_000, "as fast as possible"))
 FIRST = (1, 3, 10, 50)
 EXPORTED_AT_A_TIME = 2_000
-# Which buttons a batch has at each stage.
+# The actions offered at each stage of a batch.
 BUTTONS = {
     "preview": ("start_batch",),
     "asked": ("agree_to_batch", "cancel_batch"),
@@ -55,7 +54,7 @@ HEADINGS = ("item", "tenant", "job_type", "state", "fence", "verdict", "forecast
 @fans_out(lambda _: batches.batches())
 @accepts_filters()
 def batch_list(request: PersonRequest, parts: Parts[tuple[Batch, ...]]) -> HttpResponse:
-    """The batches of the last month."""
+    """Show the batches of the last 30 days."""
     at = database_clock()
     found = sorted((one for part in parts.values() for one in part), key=lambda one: one.started_at or at, reverse=True)
     context = {"batches": found, "at": at, "names": names_of(batch.made_by for batch in found)}
@@ -67,13 +66,13 @@ def batch_list(request: PersonRequest, parts: Parts[tuple[Batch, ...]]) -> HttpR
 @operator_view
 @accepts_filters("show", "after", "did")
 def batch(request: PersonRequest, batch_id: UUID) -> HttpResponse:
-    """One batch. A hidden batch and a missing one get the same answer."""
+    """Show one batch. Hidden and nonexistent batches get the same 404."""
     found = batches.progress(batch_id)
     if found is None:
         return missing(request)
     context = _context(request, found)
     if found.batch.stage == "ended" or (found.batch.stage == "preview" and not found.unexamined):
-        if is_htmx(request):  # a poll of the page as it was before: more than its region has changed
+        if is_htmx(request):  # the stage has changed more than the live region, so reload the whole page
             return HttpResponse(headers={"HX-Refresh": "true"})
         return page(request, "batch", context)
     return live(request, "batch", context, stamp=found.stamp)
@@ -82,21 +81,14 @@ def batch(request: PersonRequest, batch_id: UUID) -> HttpResponse:
 @post_only
 @operator_view
 def decide(request: PersonRequest, batch_id: UUID, verb: str) -> HttpResponse:
-    """Start the batch, agree to it, pause, resume or cancel it."""
+    """Start, approve, pause, resume or cancel a batch."""
     texts = texts_of(request.POST)
     shown = request.POST.get("hash", "")[:64]
-    token = read_token(
-        request.POST.get("token", ""),
-        user_id=request.person.user_id,
-        verb=verb,
-        subject=f"{batch_id}/{shown}",
-        state="",
-        fence=None,
-    )
+    token = posted_token(request, verb, f"{batch_id}/{shown}")
     of = Batch.objects.filter(batch_id=batch_id).first()
     inputs: dict[str, Any] = dict(given_to(VERBS[of.verb], texts)) if of and verb == "start_batch" else {}
     for name in ("first", "speed"):
-        if request.POST.get(name, "") in {str(number) for number, *_ in (*SPEEDS, *((n,) for n in FIRST))}:
+        if request.POST.get(name, "") in map(str, (*dict(SPEEDS), *FIRST)):
             inputs[name] = int(request.POST[name])
     answer = operations.decide(
         verb, batch_id, reason=texts["reason"], token=token, items_hash=shown if token else "", given=inputs
@@ -112,14 +104,13 @@ def decide(request: PersonRequest, batch_id: UUID, verb: str) -> HttpResponse:
 
 @require_safe
 def export(request: HttpRequest, batch_id: UUID) -> HttpResponseBase:
-    """All items of a batch for a spreadsheet, with digests only."""
+    """Stream a batch's items as CSV, with digests instead of real identifiers."""
     user = request.user
     if not user.is_authenticated or user.pk is None:
         return signed_out(request)
     number, name = user.pk, user.get_username()
     with operator_context(number, username=name) as person:
-        with_person: Any = request
-        with_person.person = person
+        request.person = person  # type: ignore[attr-defined]
         if not Batch.objects.filter(batch_id=batch_id).exists():
             return missing(request)
 
@@ -168,18 +159,14 @@ def _context(
     members = batches.members(of, show_only=show_only, after=int(after) if after.isdecimal() and len(after) < 9 else 0)
     items_hash = bytes(of.items_hash).hex()
 
-    def form(verb: str) -> ActForm:
-        is_tried = verb == tried
-        reasons = VERBS[of.verb].reasons if verb == "start_batch" else VERBS[verb].reasons
-        return ActForm(
+    def form_for(verb: str) -> ActionForm:
+        form = ActionForm(
             verb=VERBS[verb],
-            token=token_for(request.person.user_id, verb, f"{of.batch_id}/{items_hash}", "", None),
-            reasons=reasons,
-            fault=refusal_message(answer.because) if answer and is_tried else "",
-            wrong=wrong_field(answer.because) if answer else "",
-            given=(given or {}) if is_tried else {},
+            token=token_for(request.person.user_id, verb, f"{of.batch_id}/{items_hash}"),
+            reasons=VERBS[of.verb if verb == "start_batch" else verb].reasons,
             url=reverse("batch-decide", args=[of.batch_id, verb]),
         )
+        return form.refused(answer.because, given) if answer and verb == tried else form
 
     return {
         "batch": of,
@@ -187,13 +174,13 @@ def _context(
         "progress": found,
         "at": found.at,
         "verb": VERBS[of.verb],
-        "forms": {verb: form(verb) for verb in BUTTONS.get(of.stage, ())},
+        "forms": {verb: form_for(verb) for verb in BUTTONS.get(of.stage, ())},
         "hash": items_hash,
         "names": names_of((of.made_by, of.agreed_by)),
         "is_mine": of.made_by == request.person.user_id,
         "many_tenants": request.person.sees_all or len(request.person.tenants) > 1,
         "members": members,
-        "others": [verb for verb in verbs_for_many(list(State)) if verb.code != of.verb],
+        "others": [verb for verb in batch_actions(list(State)) if verb.code != of.verb],
         "show": show_only,
         "next": members[-1].place if len(members) == batches.SHOWN else None,
         "speeds": SPEEDS,

@@ -1,4 +1,4 @@
-"""Forms of the verbs. Each contains the state and the fence that its page showed, and a token that works once."""
+"""Forms for operator actions. Each carries the state and fence that its page showed, and a signed single-use token."""
 
 import datetime
 from collections.abc import Iterable, Mapping, Sequence
@@ -12,6 +12,7 @@ from django.urls import reverse
 from django.utils.crypto import constant_time_compare
 from django.utils.dateparse import parse_datetime
 
+from fencewatch.dashboard.people.access import PersonRequest
 from fencewatch.workitems.models import ActionToken
 from fencewatch.workitems.operations.actions import ExpectedState, Offer
 from fencewatch.workitems.operations.messages import refusal_message
@@ -30,8 +31,8 @@ _FIELD_OF = {"reason_missing": "reason", "reason_names_the_item": "reason"} | {
 }
 SECOND_PERSON_NEEDED = "second_person_needed"
 _SETTLING = ("not_settled", "looked_before_settled")
-# Without a look-up for the work of foreign workers, the form of the verdict takes the place of the reconcile.
-_BY_HAND = replace(
+# For foreign workers' job types without a lookup, the verdict form is offered as "Reconcile".
+_MANUAL_RECONCILE = replace(
     VERBS["verdict"],
     button="Reconcile",
     does="records what the other system says",
@@ -42,21 +43,21 @@ _BY_HAND = replace(
 )
 
 
-def verbs_of(item: Item) -> tuple[str, ...]:
-    """The verbs that the page shows for an item in this state. The database decides whether they are allowed."""
+def applicable_actions(item: Item) -> tuple[str, ...]:
+    """Return the codes of the actions that apply to the item's state. The database checks permissions."""
     if item.awaits_approval:
         return tuple(verb.code for verb in ON_ITEMS if verb.before_first_run)
     return tuple(verb.code for verb in ON_ITEMS if item.state in verb.states)
 
 
 def wrong_field(because: str | None) -> str:
-    """The field that a refusal is about; empty if it is about none."""
+    """Return the name of the form field that a refusal code refers to, or ""."""
     return _FIELD_OF.get(because or "", "")
 
 
 @dataclass(frozen=True, kw_only=True)
-class ActForm:
-    """One verb on a page: its form with the text typed before, or why the verb is not available."""
+class ActionForm:
+    """The form for one action, with any text submitted before, or the reason why the action is unavailable."""
 
     verb: Verb
     why_not: str = ""
@@ -67,21 +68,27 @@ class ActForm:
     reasons: Sequence[str] = ()
     is_open: bool = False
     fault: str = ""
-    wrong: str = ""  # the name of the field that the fault is about; empty if it is about none
+    wrong: str = ""  # the field that the error message in `fault` refers to, if any
     given: Mapping[str, str] = field(default_factory=dict)
-    is_request: bool = False  # the form sends a request to a second person
+    is_request: bool = False  # the form requests a second approver instead of acting
     url: str = ""
     caution: str = ""
 
     @property
     def offered(self) -> bool:
-        """Whether the page shows the form."""
+        """True if the action is available."""
         return not self.why_not
 
     @property
     def fields(self) -> tuple[tuple[Input, str], ...]:
-        """The verb's inputs beside the reason, each with the text typed before."""
+        """The action's inputs other than the reason, each with the text submitted before."""
         return tuple((input_, self.given.get(input_.name, "")) for input_ in self.verb.inputs)
+
+    def refused(self, because: str | None, texts: Mapping[str, str] | None) -> "ActionForm":
+        """Return this form reopened, with the message for a refusal code and the submitted text."""
+        return replace(
+            self, is_open=True, fault=refusal_message(because), wrong=wrong_field(because), given=texts or {}
+        )
 
 
 def forms_of(
@@ -93,14 +100,14 @@ def forms_of(
     fault: str = "",
     wrong: str = "",
     given: Mapping[str, str] | None = None,
-) -> tuple[ActForm, ...]:
-    """A form for each verb that applies to the item's state. The form of `tried` is open and keeps its text."""
+) -> tuple[ActionForm, ...]:
+    """Build a form for each action that applies to the item. The form of `tried` is open and keeps its text."""
 
-    def form(offer: Offer) -> ActForm:
+    def form(offer: Offer) -> ActionForm:
         is_request = offer.because == SECOND_PERSON_NEEDED
         subject = request_subject(item.full, offer.verb) if is_request else item.full
-        return ActForm(
-            verb=_BY_HAND if offer.verb == "verdict" and by_hand else VERBS[offer.verb],
+        return ActionForm(
+            verb=_MANUAL_RECONCILE if offer.verb == "verdict" and by_hand else VERBS[offer.verb],
             caution=item.facts.caution(offer.verb, claims=item.attempts) if item.facts.is_foreign else "",
             why_not="" if is_request else _why_not(offer.because, item),
             until=offer.settles_at if offer.because in _SETTLING else None,
@@ -116,20 +123,20 @@ def forms_of(
             url=reverse("request" if is_request else "act", args=[item.full, offer.verb]),
         )
 
-    applies, by_hand = verbs_of(item), item.facts.is_reconciled_by_hand
+    applies, by_hand = applicable_actions(item), item.facts.is_reconciled_by_hand
     forms = [form(offer) for offer in offers if offer.verb in applies and not (by_hand and offer.verb == "reconcile")]
-    return tuple(sorted(forms, key=lambda one: one.verb is not _BY_HAND))
+    return tuple(sorted(forms, key=lambda one: one.verb is not _MANUAL_RECONCILE))
 
 
 def closing_form(
     item: Item, *, user_id: int, tried: str, fault: str, wrong: str, given: Mapping[str, str] | None
-) -> ActForm | None:
-    """The form that closes the item's double effect; None if it has no open one."""
+) -> ActionForm | None:
+    """Build the form that closes the item's double effect, or return None if there is no open one."""
     if item.double is None or not item.double.is_open:
         return None
     verb, is_tried = CLOSE_DOUBLE, tried == CLOSE_DOUBLE.code
     may = may_close_double(item.tenant_digest)
-    return ActForm(
+    return ActionForm(
         verb=verb,
         why_not="" if may else refusal_message("not_permitted"),
         token=token_for(user_id, verb.code, item.full, item.state, item.fence),
@@ -145,7 +152,7 @@ def closing_form(
 
 
 def _why_not(because: str | None, item: Item) -> str:
-    """Why a verb is not available, with a next step that this item's page offers."""
+    """Explain why an action is unavailable, suggesting only next steps that this item's page offers."""
     if because == "no_fresh_verdict" and item.facts.is_reconciled_by_hand:
         return refusal_message("no_fresh_answer")
     if because == "not_understood" and item.facts.is_foreign:
@@ -153,27 +160,27 @@ def _why_not(because: str | None, item: Item) -> str:
     return refusal_message(because)
 
 
-def others_of(item: Item, offers: Sequence[Offer]) -> tuple[tuple[str, str], ...]:
-    """The verbs that do not apply to the item's state, each with the reason."""
-    applies = verbs_of(item)
+def inapplicable_actions(item: Item, offers: Sequence[Offer]) -> tuple[tuple[str, str], ...]:
+    """Return the label of each action that does not apply to the item's state, with the reason."""
+    applies = applicable_actions(item)
     return tuple(
         (VERBS[offer.verb].button, refusal_message(offer.because)) for offer in offers if offer.verb not in applies
     )
 
 
 def request_subject(digest: str, verb: str) -> str:
-    """The subject of the token in a form that sends a request to a second person."""
+    """Return the token subject for a form that requests a second approver."""
     return f"{digest}/{verb}"
 
 
-def token_for(user_id: int, verb: str, subject: str, state: str, fence: object) -> str:
-    """A new token, signed for this person, verb, subject, state and fence: `<uuid>.<signature>`."""
+def token_for(user_id: int, verb: str, subject: str, state: str = "", fence: object = None) -> str:
+    """Create a single-use form token, `<uuid>.<signature>`, bound to a user, action, subject, state and fence."""
     token = uuid4()
     return f"{token}.{_signature(token, user_id, verb, subject, state, fence)}"
 
 
 def read_token(text: str, *, user_id: int, verb: str, subject: str, state: str, fence: object) -> UUID | None:
-    """The token, if it was made for exactly this. Otherwise None, which the database refuses and logs."""
+    """Return the token's UUID if its signature matches. Otherwise return None, which the database refuses and audits."""
     plain, _, signature = text.partition(".")
     try:
         token = UUID(plain)
@@ -183,22 +190,33 @@ def read_token(text: str, *, user_id: int, verb: str, subject: str, state: str, 
     return token if fits else None
 
 
+def posted_token(request: PersonRequest, verb: str, subject: str, state: str = "") -> UUID | None:
+    """Verify and return the token of a submitted form that has no fence. See `read_token`."""
+    text, user_id = request.POST.get("token", ""), request.person.user_id
+    return read_token(text, user_id=user_id, verb=verb, subject=subject, state=state, fence=None)
+
+
+def posted_text(data: QueryDict, name: str) -> str:
+    """Return a form field with NUL replaced, because PostgreSQL cannot store that character."""
+    return data.get(name, "").replace("\x00", "\ufffd")
+
+
 def _signature(token: UUID, user_id: int, verb: str, subject: str, state: str, fence: object) -> str:
     return Signer(salt="fencewatch.action").signature(f"{token}|{user_id}|{verb}|{subject}|{state}|{fence}")
 
 
 def texts_of(data: QueryDict) -> dict[str, str]:
-    """The text that was typed, without NUL, which PostgreSQL cannot store. A payload stays unchanged."""
-    return {name: data.get(name, "").replace("\x00", "\ufffd") for name in TEXTS} | {"payload": data.get("payload", "")}
+    """Return a form's free-text fields with NUL replaced. The payload field is left unchanged."""
+    return {name: posted_text(data, name) for name in TEXTS} | {"payload": data.get("payload", "")}
 
 
 def given_to(verb: Verb, texts: Mapping[str, str]) -> Given:
-    """The values of the verb's inputs, for the database."""
+    """Parse the submitted texts into the input values of an action."""
     return {field.name: field.read(texts[field.name]) for field in verb.inputs}
 
 
 def form_done(request: HttpRequest, **about: Any) -> ActionToken | None:
-    """The stored answer of the form whose token is in the address, if this person sent it and it was applied."""
+    """Return the stored result for the `did` token in the URL, if this user submitted it and it was applied."""
     try:
         token = UUID(request.GET.get("did", ""))
     except ValueError:
@@ -206,43 +224,43 @@ def form_done(request: HttpRequest, **about: Any) -> ActionToken | None:
     return ActionToken.objects.filter(token=token, outcome="applied", **about).first()
 
 
-def lost_texts(texts: Mapping[str, str], forms: Iterable[ActForm]) -> tuple[str, ...]:
-    """The text that was typed into a form that the page no longer has, so that the person can copy it."""
+def orphaned_texts(texts: Mapping[str, str], forms: Iterable[ActionForm]) -> tuple[str, ...]:
+    """Return the submitted texts if their form is no longer on the page, so that the user can copy them."""
     if any(form.is_open for form in forms):
         return ()
     names = ("reason", *(name for name, field in INPUTS.items() if field.kind in ("text", "long_text", "payload")))
     return tuple(texts[name] for name in names if texts[name].strip())
 
 
-def seen_by(data: QueryDict, *, user_id: int, verb: str, subject: str) -> ExpectedState:
-    """What the page of the form showed. An invalid fence becomes -1, which fits no token."""
-    state, text = data.get("state", "").replace("\x00", "\ufffd"), data.get("fence", "")
+def expected_state(data: QueryDict, *, user_id: int, verb: str, subject: str) -> ExpectedState:
+    """Parse the state, fence, reason and token of an item's form. An invalid fence becomes -1 and fails the token."""
+    state, text = posted_text(data, "state"), data.get("fence", "")
     fence = int(text) if text.isascii() and text.isdecimal() and len(text) < 19 else -1
     token = read_token(data.get("token", ""), user_id=user_id, verb=verb, subject=subject, state=state, fence=fence)
     return ExpectedState(state=state, fence=fence, reason=texts_of(data)["reason"], token=token)
 
 
 @dataclass(frozen=True, kw_only=True)
-class AboutJobType:
-    """What a form about a job type sent."""
+class JobTypeSubmission:
+    """A submitted form for an action on a job type."""
 
     name: str
     texts: Mapping[str, str]
-    seen_at: datetime.datetime | None  # the time that the page of the form showed as the job type's state
+    seen_at: datetime.datetime | None  # the timestamp that the page showed, to detect concurrent changes
     token: UUID | None
 
 
-def about_job_type(data: QueryDict, *, user_id: int, verb: str) -> AboutJobType:
-    """Read a form whose state is a time or nothing."""
-    name, state = data.get("job_type", "").replace("\x00", "\ufffd")[:200], data.get("state", "")
-    token = read_token(data.get("token", ""), user_id=user_id, verb=verb, subject=name, state=state, fence=None)
-    # The token fits only a state that a page has shown, so this text is a time.
+def job_type_submission(request: PersonRequest, verb: str) -> JobTypeSubmission:
+    """Parse a form for an action on a job type. Its `state` field is a timestamp or empty."""
+    name, state = posted_text(request.POST, "job_type")[:200], request.POST.get("state", "")
+    token = posted_token(request, verb, name, state)
+    # A valid token proves that the server rendered this state, so it parses as a timestamp.
     seen_at = parse_datetime(state) if state and token else None
-    return AboutJobType(name=name, texts=texts_of(data), seen_at=seen_at, token=token)
+    return JobTypeSubmission(name=name, texts=texts_of(request.POST), seen_at=seen_at, token=token)
 
 
-def verbs_for_many(states: Sequence[State]) -> list[Verb]:
-    """The verbs that this person can use for many items in these states."""
+def batch_actions(states: Sequence[State]) -> list[Verb]:
+    """Return the actions that the user may run as a batch on items in these states."""
     fitting = [
         verb
         for verb in ON_ITEMS
@@ -250,4 +268,4 @@ def verbs_for_many(states: Sequence[State]) -> list[Verb]:
     ]
     refused = inbox.refusals([verb.code for verb in fitting], job_type="")
     allowed = [verb for verb in fitting if refused[verb.code] is None]
-    return sorted(allowed, key=lambda verb: verb.code != "redrive")  # it asks first, so it clears most
+    return sorted(allowed, key=lambda verb: verb.code != "redrive")  # redrive first: it also reconciles

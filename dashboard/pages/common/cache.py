@@ -1,7 +1,7 @@
-"""What many people look at is read once for all who see the same tenants, and used for a second.
+"""A per-process, one-second cache for page queries, keyed by tenant set.
 
-Each process has its own memory. Nothing in it may depend on a person's name, roles or teams, unless its name says so.
-Which tenants a person sees is read for each request, so a withdrawn right counts at once.
+A cached value must not depend on the user's name, roles or teams unless they are part of its key. The user's tenants
+are read on every request, so a revoked permission takes effect at once.
 """
 
 import threading
@@ -18,19 +18,18 @@ from fencewatch.dashboard.people.sessions import has_just_acted
 from fencewatch.workitems.db import shards
 
 _lock = threading.Lock()
-_read: dict[Hashable, tuple[float, Future[Any]]] = {}  # each with the time before its snapshot was taken
+_read: dict[Hashable, tuple[float, Future[Any]]] = {}  # each with a time no later than its snapshot
 
 
-def shared[Found](request: PersonRequest, name: Hashable, reads: Callable[[], Found]) -> Found:
-    """What `reads` returns now, or returned for the same name and tenants within the last second.
+def cached[Found](request: PersonRequest, name: Hashable, reads: Callable[[], Found]) -> Found:
+    """Return the result of `reads`, reusing one from the last second with the same name and tenants.
 
-    If somebody else is reading it, this waits for that answer, however slow the database is. People who have just acted
-    read for themselves, so that they see what they did. `request.read_at` says how old the answer is, and
-    `request.sources` up to which position it was read.
+    Concurrent callers wait for a single query, however slow. A user who has just acted bypasses the cache, to see the
+    result. `request.read_at` and `request.sources` are updated to the age and WAL position of the value.
     """
     if has_just_acted(request) or not settings.SHARED_SECONDS:
         return reads()
-    # Who may not read a replica that lags gets nothing that others have read there.
+    # A user who must not read a lagging replica must not get values that others read from it either.
     name = (name, sources.allows_lag(), request.person.source and request.person.source.unfit)
     own: Future[Any] = Future()
     with _lock:
@@ -46,7 +45,7 @@ def shared[Found](request: PersonRequest, name: Hashable, reads: Callable[[], Fo
         except BaseException as error:
             own.set_exception(error)
             raise
-    # Another request's error may be about its own connection.
+    # Retry, because the other request's error may have been specific to its connection.
     if answer.exception():
         return reads()
     found, source = answer.result()

@@ -1,4 +1,4 @@
-"""Presses about a job type count in all databases, on whichever database's page they are made."""
+"""View decorators for actions on job types, which apply to all shards regardless of where they are submitted."""
 
 import functools
 from collections.abc import Callable
@@ -11,13 +11,13 @@ from fencewatch.dashboard.routing.actions import page_of_form
 from fencewatch.workitems.cluster.sharding import metadata_sync
 from fencewatch.workitems.db import shards
 
-SECONDS = 2.0  # for each step; a database that needs longer gets the change from the keeper
+SECONDS = 2.0  # per step; a slower shard gets the change from the keeper later
 
 View = Callable[[HttpRequest], HttpResponseBase]
 
 
-def carried(view: View) -> View:
-    """After the view has committed, carry its change to the other databases, and name those that have not got it."""
+def synced(view: View) -> View:
+    """Sync the view's change to the other shards after it commits, and warn about shards that did not receive it."""
 
     @functools.wraps(view)
     def inner(request: HttpRequest) -> HttpResponseBase:
@@ -30,12 +30,12 @@ def carried(view: View) -> View:
 
 
 def decided_in_main(view: View) -> View:
-    """As `carried`, and the view runs in main."""
+    """Run the view on the main shard, then sync its change like `synced`."""
 
     @functools.wraps(view)
     def inner(request: HttpRequest) -> HttpResponseBase:
         if shards.current_shard() == shards.MAIN or not request.user.is_authenticated:
-            return carried(view)(request)
+            return synced(view)(request)
         if faults := metadata_sync.survey(role="accounts", seconds=SECONDS, among=[shards.MAIN])[1]:
             messages.error(
                 request,
@@ -44,6 +44,6 @@ def decided_in_main(view: View) -> View:
             )
             return SeeOther(page_of_form(request))
         with shards.watched(shards.MAIN):
-            return carried(view)(request)
+            return synced(view)(request)
 
     return inner

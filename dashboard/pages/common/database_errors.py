@@ -1,4 +1,4 @@
-"""What pages say when a database does not answer, or a query takes too long."""
+"""User-facing messages for database outages and timeouts."""
 
 from dataclasses import dataclass
 
@@ -12,34 +12,34 @@ FAULT_HEADER = "Fencewatch-Fault"  # a live region keeps its old content and sho
 
 
 @dataclass(frozen=True, kw_only=True)
-class Fault:
-    """What is wrong, what still works, and whether the page should try again by itself."""
+class DatabaseProblem:
+    """An error message: its title, what still works, and whether the page should retry automatically."""
 
     title: str
     meanwhile: str
     passes: bool = True
 
 
-DOWN = Fault(
+DOWN = DatabaseProblem(
     title="The database does not answer",
     meanwhile=(
         "It is down, or all connections are in use. Wait a few seconds. Nothing is lost: workers wait for the database"
         " and continue automatically."
     ),
 )
-ACCOUNTS_DOWN = Fault(
+ACCOUNTS_DOWN = DatabaseProblem(
     title="The database of users and sessions does not answer",
     meanwhile=(
         "It is down, or all connections are in use. Wait a few seconds. Workers are not affected. Until it answers,"
         " nobody can sign in or use these pages."
     ),
 )
-TOO_SLOW = Fault(
+TOO_SLOW = DatabaseProblem(
     title="The database took too long",
     meanwhile="The query was stopped. Workers are not affected.",
     passes=False,
 )
-PEOPLE_UNREADABLE = Fault(
+USERS_UNREADABLE = DatabaseProblem(
     title="Nobody can sign in",
     meanwhile=(
         "Fencewatch cannot read the user accounts of your project. Ask an administrator to run the script of"
@@ -47,7 +47,7 @@ PEOPLE_UNREADABLE = Fault(
     ),
     passes=False,
 )
-RIGHTS_EXPIRED = Fault(
+PERMISSIONS_EXPIRED = DatabaseProblem(
     title="Your rights cannot be confirmed",
     meanwhile=(
         "Rights are decided in the database main, and nothing has been heard from it for too long. A right may have been"
@@ -55,21 +55,23 @@ RIGHTS_EXPIRED = Fault(
         " doctor`. The pages work again as soon as main is reached."
     ),
 )
-UNKNOWN_FAULT = Fault(title="The database refused a query of the pages", meanwhile="The log has the details.")
+UNKNOWN_PROBLEM = DatabaseProblem(
+    title="The database refused a query of the pages", meanwhile="The log has the details."
+)
 
 
-def database_fault(error: BaseException | None) -> Fault | None:
-    """What to tell people about an error of the database or its driver; None if the database is not the cause."""
+def database_problem(error: BaseException | None) -> DatabaseProblem | None:
+    """Return the message for a database or driver error, or None if the error has another cause."""
     if isinstance(error, PeopleUnreadable):
-        return PEOPLE_UNREADABLE
+        return USERS_UNREADABLE
     if isinstance(error, RightsExpired):
-        return RIGHTS_EXPIRED
+        return PERMISSIONS_EXPIRED
     if not isinstance(error, DatabaseError | InterfaceError):
         return None
     state = getattr(error.__cause__, "sqlstate", None) or ""
     if state == "57014":  # a statement timeout
         return TOO_SLOW
-    # A server that is down or has no free connection gives no code. A server that starts or stops gives 57P01 to 57P03.
+    # A server that is down or has no free connection gives no SQLSTATE; startup and shutdown give 57P01 to 57P03.
     # A broken connection raises an InterfaceError at its next use.
     is_down = state.startswith(("57P", "08", "53")) or (not state and not _is_refusal(error))
     if not is_down:
@@ -82,8 +84,8 @@ def _is_refusal(error: Error) -> bool:
 
 
 def _only_accounts() -> bool:
-    """Whether only the server of users and sessions failed, if it is a separate one."""
+    """Return whether the accounts database is on a separate server and that server is the one that failed."""
     accounts, work = (connections[alias].settings_dict for alias in ("accounts", DASHBOARD))
     if all(accounts[part] == work[part] for part in ("HOST", "PORT")):
         return False
-    return connections["accounts"].errors_occurred  # each request of a signed-in person reads there first
+    return connections["accounts"].errors_occurred  # every authenticated request queries it first

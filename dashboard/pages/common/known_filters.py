@@ -1,8 +1,9 @@
-"""Refuses unknown filters in the address of a list. Without the filter, the list would show too much."""
+"""Rejection of unknown query parameters. Ignoring a misspelt filter would list more than the user asked for."""
 
 import functools
 from collections.abc import Callable
 from typing import Concatenate
+from urllib.parse import urlencode
 
 from django.http import HttpResponse
 
@@ -13,22 +14,16 @@ type View[**P] = Callable[Concatenate[PersonRequest, P], HttpResponse]
 
 
 def accepts_filters[**P](*names: str) -> Callable[[View[P]], View[P]]:
-    """Allow only these filters. For any other filter, the answer names it and links to the list without it."""
+    """Allow only these query parameters. Any other gives a 400 page that links to the list without it."""
 
     def decorate(view: View[P]) -> View[P]:
         @functools.wraps(view)
         def inner(request: PersonRequest, /, *args: P.args, **kwargs: P.kwargs) -> HttpResponse:
-            without = request.GET.copy()
             unknown = [name for name in request.GET if name not in names]
-            for name in unknown:
-                del without[name]
             if not unknown:
                 return view(request, *args, **kwargs)
-            context = {
-                "unknown": unknown,
-                "known": names,
-                "address": f"{request.path}?{without.urlencode()}".rstrip("?"),
-            }
+            query = urlencode([pair for pair in request.GET.lists() if pair[0] in names], doseq=True)
+            context = {"unknown": unknown, "known": names, "address": f"{request.path}?{query}".rstrip("?")}
             return page(request, "unknown_filter", context, status=400)
 
         return inner

@@ -1,4 +1,4 @@
-"""Renders pages: whole, as a live region, or as "not found"."""
+"""Response helpers: full pages, live regions (the parts that htmx polls), redirects and 404s."""
 
 import datetime
 import time
@@ -24,23 +24,23 @@ from fencewatch.workitems.operations.actions import ActionResult
 
 
 def page(request: HttpRequest, name: str, context: dict[str, Any], status: int = 200) -> HttpResponse:
-    """A whole page from this template."""
+    """Render `dashboard/<name>.html` as a full page."""
     return render(request, f"dashboard/{name}.html", frame(request, name) | context, status=status)
 
 
 def is_unchanged(request: PersonRequest, stamp: str) -> bool:
-    """Whether a page asks for news and has this stamp already."""
+    """Return whether the request is a poll whose ETag matches `stamp`."""
     return is_htmx(request) and request.headers.get("If-None-Match") == _tag(request, stamp)
 
 
 def not_modified(request: PersonRequest, stamp: str, *, at: datetime.datetime | None) -> HttpResponse:
-    """304. It says when the data was found to be the same, so that the page can show that."""
+    """Return a 304 response with headers that let the page update its "as of" time."""
     headers = {"Fencewatch-As-Of": at.isoformat(), "Fencewatch-Age": _age(request)} if at else {}
     return _as_live(request, HttpResponseNotModified(headers=headers), stamp)
 
 
 def live(request: PersonRequest, name: str, context: dict[str, Any], *, stamp: str) -> HttpResponse:
-    """A page, or only its live region if the page updates itself. 304 if nothing changed."""
+    """Render a self-refreshing page: in full, as its live region for a poll, or as 304 if `stamp` is unchanged."""
     if is_unchanged(request, stamp):
         return not_modified(request, stamp, at=context.get("at"))
     context = frame(request, name) | context | {"tag": _tag(request, stamp), "polls": True, "age": _age(request)}
@@ -52,10 +52,10 @@ def live(request: PersonRequest, name: str, context: dict[str, Any], *, stamp: s
 
 
 def _suspensions(request: Any) -> dict[str, str]:
-    """Why each suspended database is so, by its name. Nothing before the sign-in."""
-    visit, person = shard_state_of(request), getattr(request, "person", None)
+    """Return the reason for each suspended shard, by name. The result is empty before sign-in."""
+    sharding, person = shard_state_of(request), getattr(request, "person", None)
     own = {shards.shown_name(): person.suspension} if person and person.suspension else {}
-    return (visit.suspensions if visit else {}) | own
+    return (sharding.suspensions if sharding else {}) | own
 
 
 def _banner(request: HttpRequest) -> str:
@@ -68,14 +68,14 @@ def _banner(request: HttpRequest) -> str:
 
 
 def _tag(request: PersonRequest, stamp: str) -> str:
-    """With the person's roles, which decide about the buttons, and with the databases that are missing or suspended."""
-    visit, watch = shard_state_of(request), watch_status(request)
-    more = (request.person.memberships, visit and visit.missing, watch and watch.stamp, _suspensions(request))
+    """Build the ETag from `stamp`, the user's roles (which select the buttons) and the status of shards and mirror."""
+    sharding, watch = shard_state_of(request), watch_status(request)
+    more = (request.person.memberships, sharding and sharding.missing, watch and watch.stamp, _suspensions(request))
     return f'"{__version__}-{stamp}-{zlib.crc32(repr(more).encode()):x}"'
 
 
 def _age(request: PersonRequest) -> str:
-    """How many seconds ago the data of this answer was read, with the lag of replicas and the age of a mirror."""
+    """Return the age of the response's data in seconds, including replica lag and mirror age."""
     lag = max((source.lag for source in list(request.sources.values())), default=0)
     if watch := watch_status(request):
         lag += watch.age_seconds
@@ -83,7 +83,7 @@ def _age(request: PersonRequest) -> str:
 
 
 def watch_status(request: Any) -> mirror.Status | None:
-    """The state of the mirror, read once for a request. None outside `fencewatch watch`, and before the sign-in."""
+    """Return the mirror's status, cached on the request; None outside `fencewatch watch` or before sign-in."""
     if not getattr(settings, "WATCHES", False) or not hasattr(request, "person"):
         return None
     if not hasattr(request, "watch"):
@@ -102,24 +102,26 @@ def _as_live(request: PersonRequest, response: HttpResponse, stamp: str) -> Http
 
 
 def _to_decide(request: Any) -> int | None:
-    """How many requests this person may decide, in all databases that answer. None: that is not known."""
-    visit = shard_state_of(request)
-    counts = list(visit.to_decide.values()) if visit and visit.to_decide else [request.person.requests_to_decide]
-    is_unknown = None in counts or (visit and visit.missing and not any(counts))
+    """Count the approval requests that the user may decide on all reachable shards. Return None if unknown."""
+    sharding = shard_state_of(request)
+    counts = (
+        list(sharding.to_decide.values()) if sharding and sharding.to_decide else [request.person.requests_to_decide]
+    )
+    is_unknown = None in counts or (sharding and sharding.missing and not any(counts))
     return None if is_unknown else sum(count or 0 for count in counts)
 
 
 def missing(request: HttpRequest, exception: Exception | None = None) -> HttpResponse:
-    """404, with the same body for hidden and for missing things."""
+    """Render the 404 page, which is identical for hidden and nonexistent objects."""
     return render(request, "dashboard/missing.html", frame(request, "missing") | {"own_address": ""}, status=404)
 
 
 def frame(request: HttpRequest, here: str) -> dict[str, Any]:
-    """What every page needs: the person, the version, the current page, and the address of the form's page."""
+    """Return the context that the base template, frame.html, needs."""
     return {
         "person": getattr(request, "person", None),
         "to_decide": lambda: _to_decide(request),
-        "visit": shard_state_of(request),
+        "sharding": shard_state_of(request),
         "watch": watch_status(request),
         "banner": _banner(request),
         "version": __version__,
@@ -129,13 +131,13 @@ def frame(request: HttpRequest, here: str) -> dict[str, Any]:
 
 
 class SeeOther(HttpResponseRedirect):
-    """A redirect after a form was sent, so that a reload does not send it again."""
+    """A 303 redirect after a POST, so that reloading does not resubmit the form."""
 
     status_code = 303
 
 
 def status_of(answer: ActionResult) -> int:
-    """The HTTP status of an answer that changed nothing."""
+    """Return the HTTP status for an action that was not applied."""
     if answer.outcome == "refused":
         return {"not_permitted": 403, "token_reused": 409}.get(answer.because or "", 422)
     return {"changed": 409, "busy": 503}[answer.outcome]

@@ -1,8 +1,9 @@
-"""Twins: items that a client probably enqueued twice, under several operation ids."""
+"""The page of suspected duplicates: items that a producer probably enqueued twice under different operation ids."""
 
 from django.http import HttpResponse
 from django.views.decorators.http import require_safe
 
+from fencewatch.dashboard.pages.common.action_forms import posted_text
 from fencewatch.dashboard.pages.common.known_filters import accepts_filters
 from fencewatch.dashboard.pages.common.rendering import page
 from fencewatch.dashboard.people.access import PersonRequest, operator_view
@@ -14,8 +15,8 @@ from fencewatch.workitems.queries.reading import database_clock
 @operator_view
 @accepts_filters("type")
 def duplicates_page(request: PersonRequest) -> HttpResponse:
-    """The twins of the last week, the newest first, of all job types or of one."""
-    job_type = request.GET.get("type", "").replace("\x00", "\ufffd")[:200]
+    """Show the last week's suspected duplicates, newest first, optionally for one job type."""
+    job_type = posted_text(request.GET, "type")[:200]
     tenants = inbox.tenants_of(request.person.scope)
     context = {
         "at": database_clock(),

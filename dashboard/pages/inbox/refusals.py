@@ -1,4 +1,4 @@
-"""Marks refused messages and conflicts in the inbox as seen."""
+"""The inbox's forms for marking refused messages and enqueue conflicts as seen."""
 
 import re
 from collections.abc import Sequence
@@ -10,7 +10,7 @@ from django.http import HttpResponse
 from django.urls import reverse
 from django.utils.dateparse import parse_datetime
 
-from fencewatch.dashboard.pages.common.action_forms import read_token, token_for
+from fencewatch.dashboard.pages.common.action_forms import posted_text, posted_token, token_for
 from fencewatch.dashboard.pages.common.rendering import SeeOther, page, status_of
 from fencewatch.dashboard.people.access import PersonRequest, operator_view
 from fencewatch.dashboard.routing.actions import post_only
@@ -26,17 +26,10 @@ FIELDS = ("tenant", "type", "source", "because", "shown", "until")
 @post_only
 @operator_view
 def mark_seen(request: PersonRequest) -> HttpResponse:
-    """Mark everything that one line of the inbox showed as seen."""
-    named = {name: request.POST.get(name, "").replace("\x00", "\ufffd")[:200] for name in FIELDS}
-    # The token was made for exactly these fields, so a valid token proves that the page made them.
-    token = read_token(
-        request.POST.get("token", ""),
-        user_id=request.person.user_id,
-        verb="see_to",
-        subject=urlencode(named),
-        state="",
-        fence=None,
-    )
+    """Mark the refusals that one inbox line showed as seen."""
+    named = {name: posted_text(request.POST, name)[:200] for name in FIELDS}
+    # The token signs these fields, so they are safe to parse if it is valid.
+    token = posted_token(request, "see_to", urlencode(named))
     answer = see_to(
         bytes.fromhex(named["tenant"]) if re.fullmatch("[0-9a-f]{64}", named["tenant"]) else None,
         job_type=named["type"],
@@ -56,7 +49,7 @@ def mark_seen(request: PersonRequest) -> HttpResponse:
 
 
 def inbox_context(request: PersonRequest, found: Inbox) -> dict[str, Any]:
-    """The inbox, with a form for each line of refusals."""
+    """Build the context for inbox.html, with a form for each line of refusals."""
     names = {tenant.full: tenant.label for tenant in request.person.tenants}
 
     def lines(refusals: Sequence[Refused[Any]]) -> list[tuple[Refused[Any], dict[str, str], str]]:
@@ -73,8 +66,8 @@ def inbox_context(request: PersonRequest, found: Inbox) -> dict[str, Any]:
 
 
 def _form(request: PersonRequest, line: Refused[Any]) -> dict[str, str]:
-    """The hidden fields of a line's form: what the page shows about it."""
+    """Return the hidden fields of a line's form, which record what the page showed."""
     shown = (line.tenant, line.job_type, line.source, line.reason, str(line.count), line.newest_at.isoformat())
     named = dict(zip(FIELDS, shown, strict=True))
-    token = token_for(request.person.user_id, "see_to", urlencode(named), "", None)
+    token = token_for(request.person.user_id, "see_to", urlencode(named))
     return named | {"token": token}

@@ -1,4 +1,4 @@
-"""The inbox of producer teams: items with invalid payloads, grouped by fault. Batches decide about a whole group."""
+"""Views of the inbox, which groups quarantined items by payload error. A batch can act on a whole group."""
 
 from typing import Any
 from urllib.parse import urlencode
@@ -6,7 +6,8 @@ from urllib.parse import urlencode
 from django.http import HttpResponse, QueryDict
 from django.views.decorators.http import require_safe
 
-from fencewatch.dashboard.pages.common.cache import shared
+from fencewatch.dashboard.pages.common.action_forms import posted_text
+from fencewatch.dashboard.pages.common.cache import cached
 from fencewatch.dashboard.pages.common.known_filters import accepts_filters
 from fencewatch.dashboard.pages.common.rendering import is_unchanged, live, not_modified, page
 from fencewatch.dashboard.pages.inbox.refusals import inbox_context
@@ -23,14 +24,14 @@ GROUP_VERBS = tuple(verb.code for verb in ON_PAYLOADS if verb.for_many)
 
 def _read(request: PersonRequest) -> inbox.Inbox:
     teams = request.person.teams
-    return shared(request, ("inbox", teams), lambda: inbox.inbox(request.person.scope, teams))
+    return cached(request, ("inbox", teams), lambda: inbox.inbox(request.person.scope, teams))
 
 
 @require_safe
 @fans_out(_read)
 @accepts_filters()
 def inbox_page(request: PersonRequest, parts: Parts[inbox.Inbox]) -> HttpResponse:
-    """Everything that waits for producer teams, oldest first."""
+    """Show everything that waits for a producer team, oldest first."""
     found = merging.inboxes(list(parts.values()))
     if is_unchanged(request, found.stamp):
         return not_modified(request, found.stamp, at=found.at)
@@ -41,7 +42,7 @@ def inbox_page(request: PersonRequest, parts: Parts[inbox.Inbox]) -> HttpRespons
 @operator_view
 @accepts_filters("type", "because", "fault", "first")
 def group(request: PersonRequest) -> HttpResponse:
-    """The items with one fault, with the newest payload check of each."""
+    """Show the items of one inbox group, each with its latest payload check."""
     named = group_in(request.GET)
     found = inbox.members(request.person.scope, named)
     not_theirs = dict(inbox.refusals(GROUP_VERBS, job_type=named.job_type))
@@ -59,10 +60,8 @@ def group(request: PersonRequest) -> HttpResponse:
 
 
 def group_in(data: QueryDict) -> GroupName:
-    """The group that an address or a form names, without NUL, which PostgreSQL cannot store."""
-    job_type, reason, fault = (
-        data.get(name, "").replace("\x00", "\ufffd")[:200] for name in ("type", "because", "fault")
-    )
+    """Parse the name of an inbox group from a query string or form."""
+    job_type, reason, fault = (posted_text(data, name)[:200] for name in ("type", "because", "fault"))
     return GroupName(job_type=job_type, reason=reason, fault=fault, first_run=data.get("first", "") == "yes")
 
 

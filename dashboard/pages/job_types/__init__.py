@@ -1,0 +1,1 @@
+"""Pages about job types: the inventory with holds (views.py), the readiness board and the cutover from Celery."""

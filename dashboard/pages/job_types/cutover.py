@@ -1,7 +1,7 @@
-"""The page of jobs that replace a Celery task, with the forms that cut one over or switch it back."""
+"""The cutover page: jobs that replace a Celery task, with forms to cut over and switch back."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Any
 
 from django.contrib import messages
@@ -10,17 +10,15 @@ from django.urls import reverse
 from django.views.decorators.http import require_safe
 
 from fencewatch.dashboard.pages.common.action_forms import (
-    ActForm,
-    about_job_type,
-    lost_texts,
+    ActionForm,
+    job_type_submission,
+    orphaned_texts,
     token_for,
-    wrong_field,
 )
 from fencewatch.dashboard.pages.common.cross_shard import decided_in_main
 from fencewatch.dashboard.pages.common.rendering import SeeOther, page, status_of
 from fencewatch.dashboard.people.access import PersonRequest, operator_view
 from fencewatch.dashboard.routing.actions import post_only
-from fencewatch.workitems.operations.actions import ActionResult
 from fencewatch.workitems.operations.cut_over import Replacing, may_switch, replacing, switch
 from fencewatch.workitems.operations.messages import refusal_message
 from fencewatch.workitems.verbs import VERBS
@@ -28,16 +26,16 @@ from fencewatch.workitems.verbs import VERBS
 
 @dataclass(frozen=True, kw_only=True)
 class Entry:
-    """A job on the page, with the form that switches it."""
+    """A job on the cutover page, with its form."""
 
     job: Replacing
-    form: ActForm
+    form: ActionForm
 
 
 @require_safe
 @operator_view
 def cut_overs(request: PersonRequest) -> HttpResponse:
-    """All jobs that replace a Celery task."""
+    """Show all jobs that replace a Celery task."""
     return _page(request, {})
 
 
@@ -45,7 +43,7 @@ def cut_overs(request: PersonRequest) -> HttpResponse:
 @decided_in_main
 @operator_view
 def cut_over(request: PersonRequest) -> HttpResponse:
-    """Let the job run instead of the Celery task."""
+    """Switch from the Celery task to the job that replaces it."""
     return _act(request, "cut_over")
 
 
@@ -53,12 +51,12 @@ def cut_over(request: PersonRequest) -> HttpResponse:
 @decided_in_main
 @operator_view
 def switch_back(request: PersonRequest) -> HttpResponse:
-    """Let the Celery task run again."""
+    """Switch from the job back to its Celery task."""
     return _act(request, "switch_back")
 
 
 def _act(request: PersonRequest, verb: str) -> HttpResponse:
-    sent = about_job_type(request.POST, user_id=request.person.user_id, verb=verb)
+    sent = job_type_submission(request, verb)
     answer = switch(
         verb,
         sent.name,
@@ -75,39 +73,31 @@ def _act(request: PersonRequest, verb: str) -> HttpResponse:
         "because": refusal_message(answer.because),
         "tried": VERBS[verb].button,
         "about": sent.name,
+        "verb": verb,
     }
-    return _page(request, context, verb=verb, texts=sent.texts, answer=answer, status=status_of(answer))
+    return _page(request, context, sent.texts)
 
 
-def _page(
-    request: PersonRequest,
-    context: dict[str, Any],
-    *,
-    verb: str = "",
-    texts: Mapping[str, str] | None = None,
-    answer: ActionResult | None = None,
-    status: int = 200,
-) -> HttpResponse:
+def _page(request: PersonRequest, context: dict[str, Any], texts: Mapping[str, str] | None = None) -> HttpResponse:
     at, may = may_switch()
-    listed = []
+    answer, listed = context.get("answer"), []
     for job in replacing():
         form = _form(request.person.user_id, job, may=may)
-        if answer and (job.name, form.verb.code) == (context["about"], verb):
-            fault, wrong = refusal_message(answer.because), wrong_field(answer.because)
-            form = replace(form, is_open=True, fault=fault, wrong=wrong, given=texts or {})
+        if answer and (job.name, form.verb.code) == (context["about"], context["verb"]):
+            form = form.refused(answer.because, texts)
         listed.append(Entry(job=job, form=form))
     shown = {"listed": listed, "at": at, "may_switch": may}
-    shown["typed"] = lost_texts(texts, [entry.form for entry in listed]) if texts else ()
-    return page(request, "cut_overs", context | shown, status=status)
+    shown["typed"] = orphaned_texts(texts, [entry.form for entry in listed]) if texts else ()
+    return page(request, "cut_overs", context | shown, status=status_of(answer) if answer else 200)
 
 
-def _form(user_id: int, job: Replacing, *, may: bool) -> ActForm:
+def _form(user_id: int, job: Replacing, *, may: bool) -> ActionForm:
     verb = "switch_back" if job.is_cut_over else "cut_over"
     state = job.switched_at.isoformat() if job.switched_at else ""
-    return ActForm(
+    return ActionForm(
         verb=VERBS[verb],
         why_not="" if may else refusal_message("not_permitted"),
-        token=token_for(user_id, verb, job.name, state, None),
+        token=token_for(user_id, verb, job.name, state),
         state=state,
         reasons=(*job.reasons, *VERBS[verb].reasons),
         url=reverse(verb),

@@ -1,16 +1,15 @@
-"""The board: whether each job type is safe to run, the evidence for it, and what people state about job types."""
+"""The readiness board: a go/no-go result per job type, its evidence, and the form for attestations."""
 
 import datetime
 from dataclasses import dataclass
 from urllib.parse import urlencode
-from uuid import UUID
 
 from django.contrib import messages
 from django.http import HttpResponse, QueryDict
 from django.urls import reverse
 from django.views.decorators.http import require_safe
 
-from fencewatch.dashboard.pages.common.action_forms import read_token, token_for
+from fencewatch.dashboard.pages.common.action_forms import posted_token, token_for
 from fencewatch.dashboard.pages.common.cross_shard import decided_in_main
 from fencewatch.dashboard.pages.common.rendering import SeeOther, live, missing, page, status_of
 from fencewatch.dashboard.people.access import PersonRequest, operator_view
@@ -25,30 +24,30 @@ from fencewatch.workitems.readiness.attestations import REVIEW, TERMS, USUAL_TER
 from fencewatch.workitems.readiness.controls import CONTROLS, STATEMENTS
 from fencewatch.workitems.verbs import VERBS
 
-MAX_FIELDS = 2_000  # of a form that no page of ours made
+MAX_FIELDS = 2_000  # bounds the work for a forged form
 
 
 @dataclass(frozen=True, kw_only=True)
 class ConfirmForm:
-    """The form in which people state what only they know: of one job type, or of all where something is missing."""
+    """The attestation form, for one job type or for all that have attestations missing."""
 
     job_type: str
-    fields: tuple[tuple[Question, str], ...]  # each with its text
-    state: str  # the newest statement that the page knows
+    fields: tuple[tuple[Question, str], ...]  # each question with its prefilled answer
+    state: str  # the number of the newest attestation when the page was rendered
     token: str
     months: int
     terms: tuple[int, ...] = TERMS
 
     @property
     def answers(self) -> int:
-        """How many statements the form can make."""
+        """The number of attestations that the form can record."""
         return sum(len(question.job_types) for question, _ in self.fields)
 
 
 @require_safe
 @operator_view
 def board_page(request: PersonRequest) -> HttpResponse:
-    """Every job type, and which controls hold; or one job type, with the evidence for each control."""
+    """Show the controls of all job types, or the evidence for each control of one."""
     return _page(request, _plain(request.GET.get("type", "")))
 
 
@@ -56,45 +55,39 @@ def board_page(request: PersonRequest) -> HttpResponse:
 @decided_in_main
 @operator_view
 def confirm(request: PersonRequest) -> HttpResponse:
-    """State who answers for job types, and what else only people know."""
+    """Record attestations, such as who owns a job type."""
     given = request.POST
     name, state = _plain(given.get("job_type", "")), _plain(given.get("state", ""))
     answer = attestations.confirm(
-        _said(given),
+        _submitted_attestations(given),
         months=_number(given, "months"),
         seen=_number(given, "state"),
-        token=_token(request, "confirm", name, state),
+        token=posted_token(request, "confirm", name, state),
     )
     if answer.outcome != "applied":
         return _page(request, name, because=refusal_message(answer.because), status=status_of(answer))
     messages.success(request, f"{VERBS['confirm'].done}. It is on record with your name.")
-    return SeeOther(_address(name))
+    return SeeOther(_url(name))
 
 
 @post_only
 @operator_view
 def prove(request: PersonRequest) -> HttpResponse:
-    """Let workers check a job type now, or all. The page then shows the results by itself."""
+    """Ask workers to run the readiness checks of one job type or all. The page polls for the results."""
     name = _plain(request.POST.get("job_type", ""))
-    answer = attestations.prove(name, token=_token(request, "prove", name, ""))
+    answer = attestations.prove(name, token=posted_token(request, "prove", name))
     if answer.outcome != "applied":
         return _page(request, name, because=refusal_message(answer.because), status=status_of(answer))
     messages.success(request, f"{VERBS['prove'].done}.")
-    return SeeOther(_address(name))
+    return SeeOther(_url(name))
 
 
-def _token(request: PersonRequest, verb: str, name: str, state: str) -> UUID | None:
-    """The token of the form that was sent, if it was made for exactly this."""
-    text, person = request.POST.get("token", ""), request.person.user_id
-    return read_token(text, user_id=person, verb=verb, subject=name, state=state, fence=None)
-
-
-def _address(name: str) -> str:
+def _url(name: str) -> str:
     return f"{reverse('readiness')}?{urlencode({'type': name})}" if name else reverse("readiness")
 
 
-def _said(data: QueryDict) -> list[Stated]:
-    """What was typed. Each text belongs to the field before it, which names its kind and its job types."""
+def _submitted_attestations(data: QueryDict) -> list[Stated]:
+    """Parse the form. Each `says` field pairs with an `about` field that names its kind and job types."""
     return [
         Stated(job_type=name, kind=kind, says=says.strip())
         for about, says in _typed(data).items()
@@ -119,11 +112,11 @@ def _number(data: QueryDict, name: str) -> int:
 
 
 def _page(request: PersonRequest, name: str, *, because: str = "", status: int = 200) -> HttpResponse:
-    """The board, or one job type. `because`: why the form that was sent changed nothing."""
+    """Render the board or one job type. `because` is the error message of a refused form."""
     listed = board.board(job_type=name or None)
     if name and not listed:
         return missing(request)
-    at, rights = database_clock(), _rights()
+    at, permissions = database_clock(), _permissions()
     context = {
         "listed": listed,
         "one": listed[0] if name else None,
@@ -133,33 +126,29 @@ def _page(request: PersonRequest, name: str, *, because: str = "", status: int =
         "means_not": board.MEANS_NOT,
         "at": at,
         "because": because,
-        "form": _form(request, name, at, rights),
+        "form": _form(request, name, at, permissions),
         "prove": VERBS["prove"],
-        "prove_token": token_for(request.person.user_id, "prove", name, "", None) if "prove" in rights else "",
+        "prove_token": token_for(request.person.user_id, "prove", name) if "prove" in permissions else "",
         "names": names_of(found.by for one in listed for cell in one.cells for found in cell.evidence) if name else {},
     }
     if because:
-        return page(request, "readiness", context | {"live_url": _address(name), "polls": True}, status=status)
+        return page(request, "readiness", context | {"live_url": _url(name), "polls": True}, status=status)
     return live(request, "readiness", context, stamp=stamp_of(at, listed))
 
 
-def _rights() -> frozenset[str]:
-    """What this person may do here. Job types belong to every tenant, so it takes a role in all of them."""
+def _permissions() -> frozenset[str]:
+    """Return the user's readiness permissions. Job types are global, so these need a role in all tenants."""
     wanted = ["confirm", "review_data_flow", "prove"]
-    found = fetch_all(
-        "SELECT v FROM unnest(%(verbs)s::text[]) v WHERE fencewatch.person_may(v, NULL)",
-        {"verbs": wanted},
-        using=DASHBOARD,
-    )
-    return frozenset(verb for (verb,) in found)
+    sql = "SELECT v FROM unnest(%s::text[]) v WHERE fencewatch.person_may(v, NULL)"
+    return frozenset(verb for (verb,) in fetch_all(sql, [wanted], using=DASHBOARD))
 
 
-def _form(request: PersonRequest, name: str, at: datetime.datetime, rights: frozenset[str]) -> ConfirmForm | None:
-    """The form, or None if this person may not state anything, or if everything is stated."""
-    if "confirm" not in rights:
+def _form(request: PersonRequest, name: str, at: datetime.datetime, permissions: frozenset[str]) -> ConfirmForm | None:
+    """Build the attestation form, or return None if the user may not attest or nothing is missing."""
+    if "confirm" not in permissions:
         return None
     state = str(attestations.last_number())
-    kinds = [kind for kind in STATEMENTS if kind != REVIEW or "review_data_flow" in rights]
+    kinds = [kind for kind in STATEMENTS if kind != REVIEW or "review_data_flow" in permissions]
     asked = attestations.questions(at=at, kinds=kinds, job_type=name)
     if not asked:
         return None
@@ -168,6 +157,6 @@ def _form(request: PersonRequest, name: str, at: datetime.datetime, rights: froz
         job_type=name,
         fields=tuple((question, typed.get(question.about, question.known)) for question in asked),
         state=state,
-        token=token_for(request.person.user_id, "confirm", name, state, None),
+        token=token_for(request.person.user_id, "confirm", name, state),
         months=months if months in TERMS else USUAL_TERM,
     )

@@ -1,4 +1,4 @@
-"""The page of job types, with the forms that put one on hold or end the hold."""
+"""The Job types page, with the forms that set and release a hold."""
 
 import datetime
 from collections.abc import Mapping
@@ -11,20 +11,18 @@ from django.urls import reverse
 from django.views.decorators.http import require_safe
 
 from fencewatch.dashboard.pages.common.action_forms import (
-    ActForm,
-    about_job_type,
+    ActionForm,
     given_to,
-    lost_texts,
+    job_type_submission,
+    orphaned_texts,
     token_for,
-    wrong_field,
 )
-from fencewatch.dashboard.pages.common.cross_shard import carried
+from fencewatch.dashboard.pages.common.cross_shard import synced
 from fencewatch.dashboard.pages.common.rendering import SeeOther, page, status_of
 from fencewatch.dashboard.people.access import PersonRequest, operator_view
 from fencewatch.dashboard.people.names import names_of
 from fencewatch.dashboard.routing.actions import post_only
 from fencewatch.workitems.operations import actions
-from fencewatch.workitems.operations.actions import ActionResult
 from fencewatch.workitems.operations.messages import refusal_message
 from fencewatch.workitems.queries import overview
 from fencewatch.workitems.queries.overview import JobFacts
@@ -36,27 +34,27 @@ from fencewatch.workitems.verbs import VERBS
 
 @dataclass(frozen=True, kw_only=True)
 class Entry:
-    """A job type on the page, with the form that starts or ends its hold."""
+    """A job type on the page, with the form that sets or releases its hold."""
 
     facts: JobFacts
     readiness: Readiness | None
     drill: LastDrill | None
     is_held: bool
-    pause: tuple[datetime.datetime, datetime.datetime] | None  # which its provider has asked for: since, until
-    form: ActForm
+    pause: tuple[datetime.datetime, datetime.datetime] | None  # start and end of a pause requested by the provider
+    form: ActionForm
 
 
 @require_safe
 @operator_view
 def job_types(request: PersonRequest) -> HttpResponse:
-    """All job types."""
+    """Show all job types."""
     return _page(request, {})
 
 
 @require_safe
 @operator_view
 def export(request: PersonRequest) -> HttpResponse:
-    """The inventory as a file, for an auditor or another person without an account."""
+    """Send the job type inventory as CSV, for auditors and others without an account."""
     at = database_clock()
     response = HttpResponse(as_csv(inventory(), at=at), content_type="text/csv; charset=utf-8")
     response["Content-Disposition"] = f'attachment; filename="job-types-{at:%Y-%m-%d}.csv"'
@@ -64,7 +62,7 @@ def export(request: PersonRequest) -> HttpResponse:
 
 
 @post_only
-@carried
+@synced
 @operator_view
 def hold(request: PersonRequest) -> HttpResponse:
     """Put a job type on hold for some hours."""
@@ -72,15 +70,15 @@ def hold(request: PersonRequest) -> HttpResponse:
 
 
 @post_only
-@carried
+@synced
 @operator_view
 def release_hold(request: PersonRequest) -> HttpResponse:
-    """End a hold."""
+    """Release the hold on a job type."""
     return _act(request, "release_hold")
 
 
 def _act(request: PersonRequest, verb: str) -> HttpResponse:
-    sent = about_job_type(request.POST, user_id=request.person.user_id, verb=verb)
+    sent = job_type_submission(request, verb)
     seen_until, reason = sent.seen_at, sent.texts["reason"]
     if verb == "hold":
         hours = int(given_to(VERBS[verb], sent.texts)["hours"])
@@ -97,50 +95,34 @@ def _act(request: PersonRequest, verb: str) -> HttpResponse:
         "tried": VERBS[verb].button,
         "about": sent.name,
     }
-    return _page(request, context, texts=sent.texts, status=status_of(answer), answer=answer)
+    return _page(request, context, sent.texts)
 
 
-def _page(
-    request: PersonRequest,
-    context: dict[str, Any],
-    *,
-    texts: Mapping[str, str] | None = None,
-    answer: ActionResult | None = None,
-    status: int = 200,
-) -> HttpResponse:
+def _page(request: PersonRequest, context: dict[str, Any], texts: Mapping[str, str] | None = None) -> HttpResponse:
     at, may = overview.may_hold()
-    about = context.get("about", "")
+    answer = context.get("answer")
     listed, pauses = [], overview.pauses()
     for one in inventory():
         facts = one.facts
         is_held = facts.held_until is not None and facts.held_until > at
         verb = "release_hold" if is_held else "hold"
         state = facts.held_until.isoformat() if facts.held_until else ""
-        # If another person set a hold in the meantime, the form that ends it stays closed.
-        is_tried = facts.name == about and verb == context["verb"]
-        form = ActForm(
+        form = ActionForm(
             verb=VERBS[verb],
             why_not="" if may[verb] else refusal_message("not_permitted"),
-            token=token_for(request.person.user_id, verb, facts.name, state, None),
+            token=token_for(request.person.user_id, verb, facts.name, state),
             state=state,
             reasons=(*facts.reasons, *VERBS[verb].reasons),
-            is_open=is_tried,
-            fault=refusal_message(answer.because) if answer and is_tried else "",
-            wrong=wrong_field(answer.because) if answer else "",
-            given=(texts or {}) if is_tried else {},
             url=reverse(verb),
         )
+        # If another user set a hold in the meantime, the form that releases it stays closed.
+        if answer and (facts.name, verb) == (context["about"], context["verb"]):
+            form = form.refused(answer.because, texts)
+        pause = pauses.get(facts.name)
         listed.append(
-            Entry(
-                facts=facts,
-                readiness=one.readiness,
-                drill=one.drill,
-                is_held=is_held,
-                pause=pauses.get(facts.name),
-                form=form,
-            )
+            Entry(facts=facts, readiness=one.readiness, drill=one.drill, is_held=is_held, pause=pause, form=form)
         )
     names = names_of(entry.facts.held_by for entry in listed if entry.is_held)
     shown = {"listed": listed, "names": names, "at": at, "may_hold": any(may.values())}
-    shown["typed"] = lost_texts(texts, [entry.form for entry in listed]) if texts else ()
-    return page(request, "job_types", context | shown, status=status)
+    shown["typed"] = orphaned_texts(texts, [entry.form for entry in listed]) if texts else ()
+    return page(request, "job_types", context | shown, status=status_of(answer) if answer else 200)

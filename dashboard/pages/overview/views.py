@@ -1,4 +1,4 @@
-"""The overview: what is wrong, and what went wrong for the work that waits. People can take a cause and give it back."""
+"""The overview page, and the actions that assign a cause (a group of items with the same failure) to a user."""
 
 import html
 import re
@@ -14,8 +14,13 @@ from django.urls import reverse
 from django.utils.safestring import SafeString
 from django.views.decorators.http import require_safe
 
-from fencewatch.dashboard.pages.common.action_forms import given_to, read_token, texts_of, token_for
-from fencewatch.dashboard.pages.common.cache import shared
+from fencewatch.dashboard.pages.common.action_forms import (
+    given_to,
+    posted_token,
+    texts_of,
+    token_for,
+)
+from fencewatch.dashboard.pages.common.cache import cached
 from fencewatch.dashboard.pages.common.rendering import SeeOther, is_unchanged, live, not_modified, page, status_of
 from fencewatch.dashboard.pages.work.filters import FilterForm
 from fencewatch.dashboard.people.access import PersonRequest, operator_view
@@ -39,25 +44,25 @@ from fencewatch.workitems.queries.reading import in_parts, stamp_of
 from fencewatch.workitems.readiness.attestations import ending
 from fencewatch.workitems.verbs import VERBS
 
-# Where the tokens of a form belong. No text of other people can look like this, since templates escape `<`.
+# Placeholders for per-user tokens in the cached HTML. User input cannot imitate them, because templates escape `<`.
 _CSRF, _TOKEN = "<!--csrf-->", re.compile(r"<!--token (take|leave) ([^ >]+)-->")
 
 
 @dataclass(frozen=True, kw_only=True)
 class _Read:
-    """What the page shows to all people who see the same tenants. `drawn`: its HTML, for each kind of reader."""
+    """The overview data shared by users with the same tenants. `drawn` caches its HTML per kind of reader."""
 
     overview: Overview
-    warnings: list[dict[str, Any]]  # of each database
+    warnings: list[dict[str, Any]]  # one entry per shard
     names: dict[int, str]
     stamp: str
     drawn: dict[object, str] = field(default_factory=dict)
 
 
 @require_safe
-@fans_out(lambda request: shared(request, "overview", lambda: _read(request.person.scope)))
+@fans_out(lambda request: cached(request, "overview", lambda: _read(request.person.scope)))
 def overview_page(request: PersonRequest, parts: Parts[_Read]) -> HttpResponse:
-    """What needs a person now."""
+    """Show health problems and the work that needs an operator."""
     found = _merged(list(parts.values()))
     if is_unchanged(request, found.stamp):
         return not_modified(request, found.stamp, at=found.overview.at)
@@ -67,27 +72,20 @@ def overview_page(request: PersonRequest, parts: Parts[_Read]) -> HttpResponse:
 @post_only
 @operator_view
 def take_cause(request: PersonRequest) -> HttpResponse:
-    """Show colleagues that this person looks after a cause."""
+    """Assign a cause to the user, so that colleagues see who is handling it."""
     return _mark(request, "take")
 
 
 @post_only
 @operator_view
 def leave_cause(request: PersonRequest) -> HttpResponse:
-    """Give a cause back."""
+    """Remove the user's assignment to a cause."""
     return _mark(request, "leave")
 
 
 def _mark(request: PersonRequest, verb: str) -> HttpResponse:
     cause = _named(request)
-    token = read_token(
-        request.POST.get("token", ""),
-        user_id=request.person.user_id,
-        verb=verb,
-        subject=cause.query if cause else "",
-        state="",
-        fence=None,
-    )
+    token = posted_token(request, verb, cause.query if cause else "")
     name = cause.facts.name if cause else ""
     named = {part: getattr(cause, part, "") for part in ("state", "because", "fault")}
     if verb == "take":
@@ -105,7 +103,7 @@ def _mark(request: PersonRequest, verb: str) -> HttpResponse:
 
 
 def _named(request: PersonRequest) -> Cause | None:
-    """The cause that a form names, in the same way as the address of a list does."""
+    """Parse the cause from a form, which has the same fields as the work list's filters."""
     try:
         return cause_of(FilterForm(request.POST).filters())
     except overview.BadFilter:
@@ -132,7 +130,7 @@ def _read(scope: overview.Scope) -> _Read:
             "statements": parts.read("statements that end", lambda: ending(at=seen.at)),
             "left_out": seen.left_out + parts.left_out,
         }
-    if is_suspended(warnings["troubles"] or ()):  # the banner says so; the others would say that work goes on
+    if is_suspended(warnings["troubles"] or ()):  # a banner reports it; other warnings would mislead
         warnings |= {"is_suspended": True, "troubles": (), "silent": [], "late": None}
         seen = replace(seen, causes=())  # nobody can act on them now; the tiles still count their items
     names = names_of(person for cause in seen.causes for person in cause.people)
@@ -146,14 +144,14 @@ def _merged(parts: Sequence[_Read]) -> _Read:
     seen = merging.overviews([part.overview for part in parts])
     return _Read(
         overview=seen,
-        warnings=[*parts[0].warnings, *(_of_its_own(one) for part in parts[1:] for one in part.warnings)],
+        warnings=[*parts[0].warnings, *(_shard_specific(one) for part in parts[1:] for one in part.warnings)],
         names={number: name for part in parts for number, name in part.names.items()},
         stamp=stamp_of(seen.at, [part.stamp for part in parts], bucket_seconds=60),
     )
 
 
-def _of_its_own(warnings: dict[str, Any]) -> dict[str, Any]:
-    """Without what each database says about job types."""
+def _shard_specific(warnings: dict[str, Any]) -> dict[str, Any]:
+    """Drop the warnings about job types, which every shard would repeat."""
     return warnings | {"statements": None, "ending_keys": [key for key in warnings["ending_keys"] if key.is_over]}
 
 
@@ -162,18 +160,22 @@ def _failing_channels() -> list[Any]:
 
 
 def _context(request: PersonRequest, found: _Read) -> dict[str, Any]:
-    """The content of the page. People who can do the same, and whom it does not call "you", get the same HTML."""
+    """Build the page's context. Users with the same permissions share cached HTML, unless it addresses them as "you"."""
     user_id = request.person.user_id
     causes = for_person(found.overview.causes)[:SHOWN]
     reader = user_id if any(user_id in cause.people for cause in causes) else None
-    visit = shard_state_of(request)
-    shows = {"scope": request.person.scope, "only": visit and visit.only, "lacks": visit and visit.lacks}
+    sharding = shard_state_of(request)
+    shows = {
+        "scope": request.person.scope,
+        "only": sharding and sharding.only,
+        "lacks": sharding and sharding.is_partial,
+    }
     kind = (reader, *shows.values(), *((cause.query, cause.is_mine) for cause in causes))
     if kind not in found.drawn:
         found.drawn[kind] = _draw(found, causes, shows | {"reader": reader})
 
     def token(place: re.Match[str]) -> str:
-        value = token_for(user_id, place[1], html.unescape(place[2]), "", None)
+        value = token_for(user_id, place[1], html.unescape(place[2]))
         return f'<input type="hidden" name="token" value="{value}">'
 
     own = _TOKEN.sub(token, found.drawn[kind]).replace(_CSRF, csrf_input(request))

@@ -1,7 +1,7 @@
-"""What a provider's file proves about unknown items, in words, and as a list to download."""
+"""The findings of comparing a provider's report with unknown items: their descriptions and CSV lists."""
 
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from uuid import UUID
 
 from fencewatch.dashboard.people.access import operator_context
@@ -14,17 +14,17 @@ ITEMS_AT_A_TIME = 5_000
 
 @dataclass(frozen=True, kw_only=True)
 class Finding:
-    """A group of items about which the file says the same."""
+    """A group of items for which the report gives the same result."""
 
     code: str
     title: str
     meaning: str
-    colour: str  # the state whose colour it has
+    colour: str  # the name of the state whose colour to use
     count: int = 0
 
     @property
     def proven(self) -> int:
-        """How many of them get a verdict."""
+        """The number of these items that get a verdict."""
         return self.count if self.code in comparison.VERDICTS else 0
 
 
@@ -77,17 +77,13 @@ FINDINGS = (
 
 
 def findings_of(report: UUID) -> tuple[Finding, ...]:
-    """The groups of a file that have items. What may have been done twice comes first."""
+    """Return the report's non-empty findings with their counts, possible double effects first."""
     counts = comparison.findings(report)
-    return tuple(
-        Finding(code=one.code, title=one.title, meaning=one.meaning, colour=one.colour, count=counts[one.code])
-        for one in FINDINGS
-        if one.code in counts
-    )
+    return tuple(replace(one, count=counts[one.code]) for one in FINDINGS if one.code in counts)
 
 
 def list_of(report: UUID, finding: str, *, user_id: int) -> Iterator[str]:
-    """A group as CSV, with digests only. Each part is read in a context of its own."""
+    """Yield a finding's items as CSV, with digests only. Each chunk is read in its own transaction."""
     yield csv_lines([("item", "tenant", "lines", "finding")])
     after = b""
     while True:

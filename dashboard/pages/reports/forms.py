@@ -1,4 +1,4 @@
-"""The forms of "Verdicts from a file": the file, and what its columns mean."""
+"""Forms for uploading a provider's report and mapping its columns."""
 
 import math
 from collections.abc import Mapping
@@ -17,12 +17,12 @@ from fencewatch.workitems.operations.reports.timestamps import YEARS, moment_of
 from fencewatch.workitems.operations.reports.words import meaning_of
 
 NUMBERED = ("key", "status", "kind", "amount", "side", "time")
-NOT_CHOSEN = "-1"  # the status, until the person has chosen a column or "none"
+NOT_CHOSEN = "-1"  # the status field's value until the user picks a column or "None"
 ORDER_NEEDED = "Day and month could be swapped in this file. Say which comes first."
 
 
 class FileForm(forms.Form):
-    """A provider's file, and whose effects it lists."""
+    """The upload form: a provider's report, with the job type and tenant that it covers."""
 
     type = forms.ChoiceField(label="Job type")
     tenant = forms.ChoiceField(label="Tenant", required=False)
@@ -32,7 +32,7 @@ class FileForm(forms.Form):
         widget=forms.FileInput(attrs={"accept": ".csv,.tsv,.tab,.txt,.xlsx,.xml,.json,.jsonl,.ndjson,text/csv"}),
         error_messages={"required": "Choose a file.", "empty": "The file is empty. Download it again."},
     )
-    # A browser sends it after the file. Without it, the connection has ended before the whole file was here.
+    # Browsers send this field after the file, so its absence means that the upload was cut off.
     end = forms.CharField(
         widget=forms.HiddenInput,
         initial="yes",
@@ -91,7 +91,7 @@ class ColumnsForm(forms.Form):
         typed: Mapping[str, Any] | None = None,
         is_guess: bool = False,
     ) -> None:
-        """`typed`: what the person had entered besides the columns. `is_guess`: nobody has chosen these columns."""
+        """Prefill the form from `columns` and `typed`, the other inputs. `is_guess` marks unconfirmed columns."""
         self.described, self.columns = described, columns
         first = {name: getattr(columns, name) for name in (*NUMBERED, "sign", "date_order")}
         first |= {name: (typed or {}).get(name) for name in ("since", "until", "complete")}
@@ -112,27 +112,27 @@ class ColumnsForm(forms.Form):
 
     @property
     def status_name(self) -> str:
-        """The heading of the status."""
+        """The heading of the status column."""
         return "" if self.columns.status is None else self.described.headings[self.columns.status]
 
     @property
     def kind_name(self) -> str:
-        """The heading of the type."""
+        """The heading of the type column."""
         return "" if self.columns.kind is None else self.described.headings[self.columns.kind]
 
     @property
     def meanings(self) -> list[forms.BoundField]:
-        """A field for each value of the status."""
+        """One field for each distinct value in the status column."""
         return [self[name] for name in self._statuses]
 
     @property
     def kinds(self) -> list[forms.BoundField]:
-        """A field for each value of the type."""
+        """One field for each distinct value in the type column."""
         return [self[name] for name in self._kinds]
 
     @property
     def asks_order(self) -> bool:
-        """True if day and month of a date may be swapped."""
+        """True if the report's dates are ambiguous between day-first and month-first."""
         times = (moment_of(text) for _, fields in self.described.first_rows for text in fields if not text.isdigit())
         pairs = (found[:2] for found in times)
         return bool(self["date_order"].errors or self["date_order"].value()) or any(
@@ -140,7 +140,7 @@ class ColumnsForm(forms.Form):
         )
 
     def clean(self) -> dict[str, Any]:
-        """Raises: ValidationError."""
+        """Validate the status column, the type column and the covered period."""
         found = super().clean() or {}
         if self.data.get("status", NOT_CHOSEN) == NOT_CHOSEN:
             raise forms.ValidationError(
@@ -158,7 +158,7 @@ class ColumnsForm(forms.Form):
 
     @property
     def chosen(self) -> Columns:
-        """The columns of a valid form."""
+        """The column mapping of a valid form."""
         found, guess = self.cleaned_data, guessed(self.described)
         return Columns(
             **{name: found[name] for name in (*NUMBERED, "sign", "date_order")},
@@ -169,7 +169,7 @@ class ColumnsForm(forms.Form):
 
     @property
     def covers(self) -> Covered | None:
-        """The time that the file covers, if the person entered it."""
+        """The period that the report covers, if the user entered one."""
         found = self.cleaned_data
         return (found["since"], found["until"]) if found["since"] else None
 
@@ -182,7 +182,7 @@ class ColumnsForm(forms.Form):
         return self._values(self.columns.kind, f"kind-{self.columns.kind}")
 
     def _values(self, column: int | None, prefix: str) -> dict[str, str]:
-        """The values of a column, by the names of their fields. Those that differ only in capitals are one."""
+        """Return a column's distinct values by field name, ignoring case."""
         values = () if column is None else self.described.values[column] or ()
         once = {hash_of_value(value): value for value in values}
         return {f"{prefix}-{place}": value for place, value in enumerate(once.values())}
@@ -192,7 +192,7 @@ class ColumnsForm(forms.Form):
 
 
 def sent_form(described: Described, data: QueryDict) -> ColumnsForm:
-    """The form as it was sent. It is not bound if another status or type was chosen, whose values need a meaning first."""
+    """Bind the submitted form. If the status or type column changed, return it unbound to ask about the new values."""
     first = ColumnsForm(described, Columns(key=0), data)
     first.is_valid()
     asked = {name: first.cleaned_data.get(name) for name in (*NUMBERED, "sign", "date_order")}

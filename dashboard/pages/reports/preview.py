@@ -1,4 +1,4 @@
-"""How a provider's file was understood, in words: its columns, its first lines, and why absence does not count."""
+"""Explanations of how a provider's report was parsed, for the dashboard and the `report` command."""
 
 import math
 from dataclasses import dataclass, replace
@@ -35,7 +35,7 @@ _NOT_COVERED = (
 
 @dataclass(frozen=True, kw_only=True)
 class FirstLine:
-    """A line as it was understood. `texts` are its shortened key, its time, its amount, and its status and type."""
+    """A parsed sample line. `texts` holds its shortened key, time, amount, and status with type."""
 
     number: int
     says: str
@@ -43,7 +43,7 @@ class FirstLine:
 
 
 def reading_of(report: Report, described: Described) -> str:
-    """How a file was read, so that nobody relies on a choice that somebody else made for an earlier file."""
+    """Describe the column mapping, so that users can check one that was remembered from an earlier file."""
     columns = Columns(**(report.chosen or {}))
     says = [f"Items are found by “{described.headings[columns.key]}”."]
     if columns.status is None:
@@ -61,7 +61,7 @@ def reading_of(report: Report, described: Described) -> str:
 
 
 def first_lines(report: Report, described: Described) -> list[FirstLine]:
-    """The first lines of a file that has been compared, read in the same way as all the others."""
+    """Parse the first lines of a compared report, with the same rules as the comparison used."""
     columns, basis = Columns(**(report.chosen or {})), report.basis or {}
     lines = lines_of(described.first_rows, described, columns)
     lines = replace(lines, sign=basis["sign"], chosen_order=basis["date_order"])
@@ -71,7 +71,7 @@ def first_lines(report: Report, described: Described) -> list[FirstLine]:
         return " ".join(shown[number] for number in numbers if number is not None)
 
     def words(place: int) -> str:
-        fields = described.first_rows[place][1]  # few and short values, which the form shows whole too
+        fields = described.first_rows[place][1]  # not shortened: these values are few and short
         numbers = [number for number in (columns.status, columns.kind) if number is not None]
         return ", ".join(fields[number].strip() for number in numbers if described.values[number] is not None)
 
@@ -93,7 +93,7 @@ def first_lines(report: Report, described: Described) -> list[FirstLine]:
 
 
 def skipped_of(described: Described) -> str:
-    """A sentence about the lines that are no payments."""
+    """Describe the lines that were skipped because they are not payments."""
     if not described.skipped_count:
         return "No line was skipped."
     by_reason: dict[str, list[str]] = {}
@@ -105,7 +105,7 @@ def skipped_of(described: Described) -> str:
 
 
 def why_not_absent(report: Report, described: Described, *, flag: str = "") -> list[str]:
-    """Why items that are not in the file get no verdict. `flag`: by which the command confirms a complete export."""
+    """Explain why items missing from the report get no verdict. `flag` is the option that confirms completeness."""
     basis = report.basis or {}
     if described.partial:
         return [f"{described.partial} Export everything in one file."]

@@ -1,6 +1,6 @@
-"""Verdicts from a file: a person sends a provider's report, says what its columns mean, and sees what it proves.
+"""Views for verdicts from a file: the user uploads a provider's report, maps its columns and reviews the findings.
 
-Files are read outside of transactions. What was found is written in one, so that nothing is ever half compared.
+Files are parsed outside transactions. The findings are written in a single one, so a comparison is never partial.
 """
 
 import threading
@@ -34,48 +34,48 @@ from fencewatch.workitems.queries.overview import Filters, JobFacts
 from fencewatch.workitems.queries.reading import database_clock
 from fencewatch.workitems.states import State
 
-TARGETS = ("C", "D")  # only outside systems write such files
+TARGETS = ("C", "D")  # only external providers issue reports
 WAIT_SECONDS = 20
 BUSY = "Another file is being read. Wait a moment, then send yours again."
 NOT_PERMITTED = "You may not record verdicts about this job type. This needs the right “verdict”."
 TOO_LARGE = "It is larger than 64 MB. Choose a shorter time at the provider, or leave columns out."
 GONE = "This file is no longer kept. Send it again."
 
-_turn = threading.Lock()  # of each process, because a large file keeps a processor busy for seconds
+_parse_lock = threading.Lock()  # one file at a time per process, because a large one takes seconds of CPU
 
 
 def file_for(filters: Filters, job_types: Sequence[JobFacts]) -> str:
-    """The job type of a list of unknown items, if its provider may have a file about them; else empty."""
+    """Return the job type if the list shows unknown items of one type that can have provider reports, otherwise ""."""
     named = filters.job_types if filters.wanted == (State.UNKNOWN,) else ()
     return next((facts.name for facts in job_types if (facts.name,) == named and facts.target in TARGETS), "")
 
 
 def is_too_large(request: HttpRequest) -> bool:
-    """Whether this is a file of which the server has read only the beginning."""
+    """Return whether the request is a report upload that the server truncated for exceeding the size limit."""
     length = request.META.get("CONTENT_LENGTH") or ""
     return request.path == reverse("reports") and length.isdecimal() and int(length) > MAX_FILE_BYTES
 
 
 def refuse_large(request: HttpRequest) -> HttpResponseBase:
-    """The form again, which says that the file is too large."""
+    """Respond with 413 and the upload form."""
     return _files(request, fault=TOO_LARGE, status=413)
 
 
 @require_http_methods(["GET", "HEAD", "POST"])
 def files(request: HttpRequest) -> HttpResponseBase:
-    """The form for a file, and one's files of the last day. A POST sends a file."""
+    """Show the upload form and the user's files of the last day, or receive an upload."""
     return _send(request) if request.method == "POST" else _files(request)
 
 
 @require_http_methods(["GET", "HEAD", "POST"])
 def file(request: HttpRequest, report: UUID) -> HttpResponseBase:
-    """What a file proves, or first the question what its columns mean. A POST answers that question."""
+    """Show a report's findings, or the column form if it has no mapping yet. A POST submits the mapping."""
     return _choose(request, report) if request.method == "POST" else _file(request, report)
 
 
 @require_safe
 def listing(request: HttpRequest, report: UUID, finding: str) -> HttpResponseBase:
-    """One group of items as a CSV file."""
+    """Stream the items of one finding as CSV."""
     if not request.user.is_authenticated:
         return signed_out(request)
     with _context(request):
@@ -91,7 +91,7 @@ def listing(request: HttpRequest, report: UUID, finding: str) -> HttpResponseBas
 
 @post_only
 def verdicts(request: HttpRequest, report: UUID) -> HttpResponseBase:
-    """Make a batch of the proven verdicts. Its page asks for the reason."""
+    """Create a batch of the verdicts that the report proves, and redirect to its preview."""
     if not request.user.is_authenticated:
         return signed_out(request)
     try:
@@ -115,8 +115,8 @@ def _send(request: HttpRequest) -> HttpResponseBase:
         return _files(request, form, status=422)
     asked, sent = form.cleaned_data, form.cleaned_data["file"].file
     tenant = bytes.fromhex(asked["tenant"]) if asked["tenant"] else None
-    with _one_at_a_time() as has_turn, TemporaryFile() as spool:
-        if not has_turn:
+    with _one_at_a_time() as acquired, TemporaryFile() as spool:
+        if not acquired:
             return _files(request, form, BUSY, status=503)
         try:
             described = describe(sent, encoding=asked["encoding"], spool=spool)
@@ -143,14 +143,14 @@ def _choose(request: HttpRequest, report: UUID) -> HttpResponseBase:
     form = sent_form(described, request.POST)
     if not form.is_valid():
         return _file(request, report, form=form, status=422 if form.is_bound else 200)
-    with _one_at_a_time() as has_turn, TemporaryFile() as copy:
-        if not has_turn:
+    with _one_at_a_time() as acquired, TemporaryFile() as copy:
+        if not acquired:
             return _file(request, report, form=form, fault=BUSY, status=503)
         with _context(request):
             comparison.copy_to(copy, report)
         try:
             lines = read(copy, described, form.chosen)
-        except BadFile:  # its day ended while it was copied
+        except BadFile:  # the stored file expired while it was being copied
             return _file(request, report, form=form, fault=GONE, status=409)
         if len(lines.date_orders) > 1:
             form.add_error("date_order", ORDER_NEEDED)
@@ -213,10 +213,10 @@ def _context(request: HttpRequest, *, writes: bool = False) -> AbstractContextMa
 
 @contextmanager
 def _one_at_a_time() -> Iterator[bool]:
-    """Wait for this process's turn to read a file. False: it did not come."""
-    has_turn = _turn.acquire(timeout=WAIT_SECONDS)
+    """Acquire this process's lock for parsing files. Yield False on timeout."""
+    acquired = _parse_lock.acquire(timeout=WAIT_SECONDS)
     try:
-        yield has_turn
+        yield acquired
     finally:
-        if has_turn:
-            _turn.release()
+        if acquired:
+            _parse_lock.release()

@@ -1,0 +1,1 @@
+"""Pages for retention periods, legal holds and erasure. See views.py."""

@@ -1,4 +1,4 @@
-"""The page about data: what is kept for how long, what nobody may remove, and what people erase."""
+"""Views for retention periods, legal holds and erasures."""
 
 import uuid
 from collections.abc import Buffer, Callable
@@ -31,14 +31,14 @@ STATUSES = {"applied": 200, "changed": 409, "refused": 422}
 @require_safe
 @operator_view
 def data(request: PersonRequest) -> HttpResponse:
-    """What is kept, for how long and by whom."""
+    """Show retention periods with their owners, legal holds and recent erasures."""
     return _data(request, {})
 
 
 @post_only
 @operator_view
 def preview(request: PersonRequest) -> HttpResponse:
-    """Look at what an erasure would reach. Nothing changes."""
+    """Create an erasure preview, which counts the affected data and erases nothing."""
     tenant = _tenant(request)
     try:
         operations = None if request.POST.get("whole") else id_list.ids_in(request.POST.get("ids", ""))
@@ -53,7 +53,7 @@ def preview(request: PersonRequest) -> HttpResponse:
         return _data(request, {"fault": answer.sentence, "of": "erase"}, status=STATUSES[answer.outcome])
     address = reverse("erasure", args=[answer.erasure_id])
     if operations and id_list.remarks(operations, Erasure.objects.get(pk=answer.erasure_id).unknown_lines):
-        # The browser sends the list again. So the next page can name ids, although nothing has stored them.
+        # A 307 makes the browser resend the list, so the next page can name ids that were never stored.
         return HttpResponseRedirect(address, preserve_request=True)
     return SeeOther(address)
 
@@ -83,9 +83,9 @@ def lift_hold(request: PersonRequest, hold: int) -> HttpResponse:
 @require_http_methods(["GET", "HEAD", "POST"])
 @operator_view
 def erasure(request: PersonRequest, erasure_id: uuid.UUID) -> HttpResponse:
-    """One erasure: what it reaches, how far it is, and the form for the next step.
+    """Show an erasure's scope, its progress and the form for its next step.
 
-    A POST changes nothing. It brings the list of the preview, so that the page can name the ids that were not found.
+    A POST changes nothing. It resubmits the preview's id list, so that the page can name the ids that were not found.
     """
     return _erasure(request, erasure_id, {})
 
@@ -93,7 +93,7 @@ def erasure(request: PersonRequest, erasure_id: uuid.UUID) -> HttpResponse:
 @require_safe
 @operator_view
 def record_file(request: PersonRequest, erasure_id: uuid.UUID) -> HttpResponse:
-    """The record of an erasure as a text file."""
+    """Send the record of an erasure as a text file."""
     found = Erasure.objects.filter(erasure_id=erasure_id).first()
     if found is None:
         return missing(request)
@@ -108,21 +108,21 @@ def record_file(request: PersonRequest, erasure_id: uuid.UUID) -> HttpResponse:
 @post_only
 @operator_view
 def start(request: PersonRequest, erasure_id: uuid.UUID) -> HttpResponse:
-    """Start an erasure, or request a second person for a whole tenant."""
+    """Start an erasure. For a whole tenant, request a second approver instead."""
     return _decided(request, erasure_id, lambda: erasures.start(erasure_id, reason=texts_of(request.POST)["reason"]))
 
 
 @post_only
 @operator_view
 def agree(request: PersonRequest, erasure_id: uuid.UUID) -> HttpResponse:
-    """Agree to another person's erasure of a tenant."""
+    """Approve another user's erasure of a tenant."""
     return _decided(request, erasure_id, lambda: erasures.agree(erasure_id, reason=texts_of(request.POST)["reason"]))
 
 
 @post_only
 @operator_view
 def cancel(request: PersonRequest, erasure_id: uuid.UUID) -> HttpResponse:
-    """Take back an erasure that has not begun."""
+    """Cancel an erasure that has not started."""
     return _decided(request, erasure_id, lambda: erasures.cancel(erasure_id))
 
 

@@ -9,7 +9,7 @@ from django.contrib.auth.views import LoginView, LogoutView
 from django.http import HttpRequest, HttpResponse
 from django.urls import reverse
 
-from fencewatch.dashboard.people.sign_in import NotNow, remember_browser
+from fencewatch.dashboard.people.sign_in import RetryLater, remember_browser
 from fencewatch.dashboard.people.sign_in_limits import failures_until_now
 from fencewatch.dashboard.templatetags.digests import number
 from fencewatch.version import __version__
@@ -27,7 +27,7 @@ FAILED = (
 
 
 class SignInForm(AuthenticationForm):
-    """The sign-in form. It has one message for all failures, so that it does not reveal which accounts exist."""
+    """The sign-in form. All failures share one message, which prevents account enumeration."""
 
     error_messages = {
         "invalid_login": "Wrong name or password. Upper and lower case matter.",
@@ -40,7 +40,7 @@ class SignInForm(AuthenticationForm):
         self.fields["username"].widget.attrs["autocapitalize"] = "off"
 
     def get_invalid_login_error(self) -> forms.ValidationError:
-        """The message also names an invisible character in the name, which says nothing about any account."""
+        """Point out invisible characters in the username. That reveals nothing about accounts."""
         if hidden := hidden_in(self.cleaned_data.get("username", "")):
             return forms.ValidationError(f"Wrong name or password. The name has {hidden}.", code="invalid_login")
         return super().get_invalid_login_error()
@@ -54,16 +54,16 @@ class SignIn(LoginView):
     redirect_authenticated_user = True
 
     def post(self, request: HttpRequest, *args: Any, **kwargs: Any) -> HttpResponse:
-        """Check the password, or say how long to wait after too many tries."""
+        """Check the password, or show how long to wait if a rate limit was hit."""
         try:
             return super().post(request, *args, **kwargs)
-        except NotNow as error:
+        except RetryLater as error:
             form = SignInForm(initial={"username": request.POST.get("username", "")})
             context = self.get_context_data(form=form, not_now=error)
             return self.render_to_response(context, status=error.status, headers={"Retry-After": str(error.seconds)})
 
     def form_valid(self, form: AuthenticationForm) -> HttpResponse:
-        """Sign in, and report failed tries since the last sign-in."""
+        """Start the session, and warn about failed attempts since the last sign-in."""
         response = super().form_valid(form)
         user = form.get_user()
         remember_browser(response, username=user.get_username())
@@ -79,7 +79,7 @@ class SignIn(LoginView):
 
 
 class SignOut(LogoutView):
-    """Ends the session. It needs a POST, so that no link or image can do it."""
+    """The sign-out view. It requires POST, so that a link or image cannot end a session."""
 
     def get_default_redirect_url(self) -> str:
         return f"{reverse('sign-in')}?ended=left"

@@ -1,0 +1,1 @@
+"""Operational endpoints and pages: health checks, metrics, error handlers, workers, shadowed Celery tasks and runbooks."""

@@ -5,15 +5,15 @@ import sys
 from django.http import HttpRequest, HttpResponse, HttpResponseBase
 from django.shortcuts import render
 
-from fencewatch.dashboard.pages.common.database_errors import FAULT_HEADER, RELOAD_SECONDS, database_fault
+from fencewatch.dashboard.pages.common.database_errors import FAULT_HEADER, RELOAD_SECONDS, database_problem
 from fencewatch.dashboard.pages.reports.views import is_too_large, refuse_large
 from fencewatch.dashboard.people.signed_out import is_htmx
 from fencewatch.version import __version__
 
 
 def server_error(request: HttpRequest) -> HttpResponse:
-    """The page for errors. It does not use the database, which may be the cause."""
-    fault = database_fault(sys.exception())
+    """Render the 500 page, or 503 for a database outage. It runs no queries, since the database may be the cause."""
+    fault = database_problem(sys.exception())
     context = {"version": __version__, "posted": request.method == "POST", "fault": fault}
     response = render(None, "dashboard/broken.html", context, status=503 if fault else 500)
     if fault:
@@ -24,7 +24,7 @@ def server_error(request: HttpRequest) -> HttpResponse:
 
 
 def csrf_failure(request: HttpRequest, reason: str = "") -> HttpResponseBase:
-    """403 for a form with an invalid CSRF token. The token may also be missing because a file is too large."""
+    """Respond to an invalid CSRF token with 403, or with 413 if it is missing because an upload was too large."""
     if is_too_large(request):
         return refuse_large(request)
     if is_htmx(request):

@@ -1,4 +1,4 @@
-"""The address `/metrics`, for Prometheus. It has a token of its own, and neither a session nor a person."""
+"""The Prometheus endpoint `/metrics`. It authenticates with a bearer token instead of a session."""
 
 import secrets
 import time
@@ -9,50 +9,50 @@ from django.db import DatabaseError, InterfaceError
 from django.http import Http404, HttpRequest, HttpResponse
 from django.views.decorators.http import require_safe
 
-from fencewatch.dashboard.pages.common.database_errors import UNKNOWN_FAULT, database_fault
+from fencewatch.dashboard.pages.common.database_errors import UNKNOWN_PROBLEM, database_problem
 from fencewatch.dashboard.people import high_water
 from fencewatch.workitems.alerting.metrics.exposition import CONTENT_TYPE, exposition
 from fencewatch.workitems.db import shards
 
-KEPT_SECONDS = 5
+CACHE_SECONDS = 5
 
 
-class _Kept:
-    """The last answer of each database. However many ask, a process asks it once in five seconds, also if it fails."""
+class _Cache:
+    """A five-second cache of each shard's metrics response. Failures are cached too."""
 
     def __init__(self) -> None:
         self._locks: dict[str, Lock] = {}
         self._last: dict[str, tuple[int, str, float]] = {}
 
     def answer(self) -> tuple[int, str]:
-        """The status and the text. Whoever asks while the numbers are read waits for them."""
+        """Return the HTTP status and body. Concurrent callers wait for one query."""
         name = shards.current_shard()
         with self._locks.setdefault(name, Lock()):
             status, body, until = self._last.get(name, (0, "", 0.0))
             if time.monotonic() >= until:
-                status, body = _answer()
-                self._last[name] = (status, body, time.monotonic() + KEPT_SECONDS)
+                status, body = _collect()
+                self._last[name] = (status, body, time.monotonic() + CACHE_SECONDS)
             return status, body
 
     def forget(self) -> None:
-        """Read the numbers again for the next request."""
+        """Clear the cache."""
         self._last.clear()
 
 
-def _answer() -> tuple[int, str]:
+def _collect() -> tuple[int, str]:
     try:
         high_water.compare()
         return 200, exposition()
     except (DatabaseError, InterfaceError) as error:
-        return 503, f"{(database_fault(error) or UNKNOWN_FAULT).title}.\n"
+        return 503, f"{(database_problem(error) or UNKNOWN_PROBLEM).title}.\n"
 
 
-kept = _Kept()
+kept = _Cache()
 
 
 @require_safe
 def metrics(request: HttpRequest) -> HttpResponse:
-    """The numbers of all tenants together. 404 without a token in the settings, 401 without this token in the request."""
+    """Serve the metrics, summed over all tenants. Respond with 404 if no token is configured and 401 for a wrong one."""
     if not settings.METRICS_TOKEN:
         raise Http404
     scheme, _, given = request.headers.get("Authorization", "").partition(" ")

@@ -1,4 +1,4 @@
-"""The runbooks as pages: what an alert means, and what to do."""
+"""Views that render the Markdown runbooks."""
 
 import re
 from functools import cache
@@ -15,7 +15,7 @@ from fencewatch.dashboard.people.access import PersonRequest, operator_view
 from fencewatch.workitems.alerting.runbooks import INDEX, runbooks, title_of
 from fencewatch.workitems.models import JobType
 
-# The runbooks write the names of pages in italics. Here they are links.
+# Page names that runbooks write in italics, with the route that each one links to.
 _PAGES = {
     "Overview": "overview",
     "Work": "work",
@@ -34,14 +34,14 @@ _OTHER_RUNBOOK = re.compile(r"\]\(([\w-]+)\.md(#[\w-]+)?\)")
 @require_safe
 @operator_view
 def index(request: PersonRequest) -> HttpResponse:
-    """All alerts, and how to connect them."""
+    """Show the runbook index, which lists all alerts."""
     return _page(request, INDEX)
 
 
 @require_safe
 @operator_view
 def runbook(request: PersonRequest, name: str) -> HttpResponse:
-    """One runbook. `type` in the address names the job type of an alert, which may have a runbook of its own."""
+    """Show one runbook. If `?type=` names a job type that has its own runbook, link to that too."""
     if name not in runbooks() or name == INDEX:
         raise Http404
     return _page(request, name)
@@ -55,9 +55,9 @@ def _page(request: PersonRequest, name: str) -> HttpResponse:
 
 @cache
 def _as_html(name: str, prefix: str) -> SafeString:
-    """The runbook as HTML, for pages below this path. The parser escapes any HTML in the text."""
+    """Render a runbook, escaping any HTML in it. `prefix`, the script prefix of its links, is only a cache key."""
     text = _PAGE_NAME.sub(lambda found: f"[{found[1]}]({reverse(_PAGES[found[1]])})", runbooks()[name])
-    text = _OTHER_RUNBOOK.sub(lambda found: f"]({_address(found[1])}{found[2] or ''})", text)
+    text = _OTHER_RUNBOOK.sub(lambda found: f"]({_url(found[1])}{found[2] or ''})", text)
     parser = MarkdownIt("js-default")
     tokens = parser.parse(text)
     for opening, content in pairwise(tokens):
@@ -67,5 +67,5 @@ def _as_html(name: str, prefix: str) -> SafeString:
     return mark_safe(html)  # noqa: S308 - our own text, escaped
 
 
-def _address(name: str) -> str:
+def _url(name: str) -> str:
     return reverse("runbooks") if name == INDEX else reverse("runbook", args=[name])

@@ -1,4 +1,4 @@
-"""The page about Celery applications that `fencewatch shadow` watches."""
+"""The page of Celery applications that `fencewatch shadow` observes."""
 
 from django.http import HttpResponse
 from django.views.decorators.http import require_safe
@@ -12,7 +12,7 @@ from fencewatch.workitems.queries.reading import database_clock, stamp_of
 @require_safe
 @operator_view
 def shadow(request: PersonRequest) -> HttpResponse:
-    """Which tasks are clean, and what happened to the others."""
+    """Show each observed Celery task with its duplicate and lost runs."""
     at = database_clock()
     seen = applications(at=at)
     stamp = stamp_of(

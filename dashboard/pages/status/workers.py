@@ -1,4 +1,4 @@
-"""The page of workers."""
+"""The Workers page."""
 
 from django.http import HttpResponse
 from django.views.decorators.http import require_safe
@@ -12,7 +12,7 @@ from fencewatch.workitems.queries.reading import stamp_of
 @require_safe
 @operator_view
 def workers_page(request: PersonRequest) -> HttpResponse:
-    """Which workers run, and what they hold."""
+    """Show the running workers and the items that they have claimed."""
     seen = workers.workers(request.person.scope)
     stamp = stamp_of(seen.at, seen.listed, seen.foreign, seen.elsewhere, seen.left_out)
     return live(request, "workers", {"workers": seen, "at": seen.at}, stamp=stamp)

@@ -1,4 +1,4 @@
-"""What happens when a person presses the button of a verb on an item's page."""
+"""Views that receive the action forms of an item's page."""
 
 from typing import Any
 
@@ -6,10 +6,10 @@ from django.http import HttpRequest, HttpResponse, HttpResponseBase
 from django.urls import reverse
 
 from fencewatch.dashboard.pages.common.action_forms import (
+    expected_state,
     given_to,
-    lost_texts,
+    orphaned_texts,
     request_subject,
-    seen_by,
     texts_of,
     wrong_field,
 )
@@ -33,16 +33,16 @@ PAYLOAD_SHOWN = 100_000  # bytes
 
 @post_only
 def act(request: HttpRequest, digest: bytes, verb: str) -> HttpResponseBase:
-    """Use a verb on an item."""
+    """Perform an action on an item."""
     return reveal(request, digest) if verb == "reveal" else decide(request, digest, verb)
 
 
 @operator_view
 def decide(request: PersonRequest, digest: bytes, verb: str) -> HttpResponse:
-    """Use a verb that changes the item. If nothing was done, answer with the current page and the typed text."""
+    """Perform an action that changes the item. If it is not applied, show the page again with the submitted text."""
     texts = texts_of(request.POST)
-    seen = seen_by(request.POST, user_id=request.person.user_id, verb=verb, subject=digest.hex())
-    # the digest may have changed since the page was made, by a key rotation
+    seen = expected_state(request.POST, user_id=request.person.user_id, verb=verb, subject=digest.hex())
+    # A key rotation may have changed the digest since the page was rendered.
     now = find.current(request.person.scope, digest) or digest
     answer = perform_action(verb, now, seen, given_to(VERBS[verb], texts))
     if answer.outcome == "applied":
@@ -54,9 +54,9 @@ def decide(request: PersonRequest, digest: bytes, verb: str) -> HttpResponse:
 @post_only
 @operator_view
 def send_request(request: PersonRequest, digest: bytes, verb: str) -> HttpResponse:
-    """Send a request to a second person, for a verb that needs one."""
+    """Request a second approver for an action that needs two-person approval."""
     texts = texts_of(request.POST)
-    seen = seen_by(
+    seen = expected_state(
         request.POST, user_id=request.person.user_id, verb="request", subject=request_subject(digest.hex(), verb)
     )
     now = find.current(request.person.scope, digest) or digest
@@ -69,9 +69,9 @@ def send_request(request: PersonRequest, digest: bytes, verb: str) -> HttpRespon
 @post_only
 @operator_view
 def close_double(request: PersonRequest, digest: bytes) -> HttpResponse:
-    """Close the double effect of an item, if it has as many effects as the page showed."""
+    """Close an item's double effect, provided that the number of effects still matches the form."""
     verb = CLOSE_DOUBLE.code
-    seen = seen_by(request.POST, user_id=request.person.user_id, verb=verb, subject=digest.hex())
+    seen = expected_state(request.POST, user_id=request.person.user_id, verb=verb, subject=digest.hex())
     now = find.current(request.person.scope, digest) or digest
     effects = request.POST.get("effects", "").replace("\x00", "")[:10]
     answer = submit_item_action(verb, now, seen, given={"effects": effects}, using=DASHBOARD)
@@ -88,13 +88,13 @@ def reveal(request: HttpRequest, digest: bytes) -> HttpResponseBase:
     texts = texts_of(request.POST)
     shown: dict[str, Any] = {"revealed_field": texts["field"]}
     with operator_context(user.pk, username=user.get_username(), writes=True) as person:
-        seen = seen_by(request.POST, user_id=user.pk, verb="reveal", subject=digest.hex())
+        seen = expected_state(request.POST, user_id=user.pk, verb="reveal", subject=digest.hex())
         now = find.current(person.scope, digest) or digest
         answer = actions.reveal(now, field=texts["field"], reason=seen.reason, token=seen.token)
     if answer.outcome == "applied" and seen.token is not None and texts["field"] == "payload":
         with operator_context(user.pk, username=user.get_username()):
             found = actions.revealed_payload(seen.token)
-        shown |= _payload_shown(found)  # no transaction stays open while a bucket answers
+        shown |= _payload_shown(found)  # outside the transaction, because this may call object storage
     with operator_context(user.pk, username=user.get_username()) as person:
         with_person: Any = request
         with_person.person = person
@@ -109,7 +109,7 @@ def reveal(request: HttpRequest, digest: bytes) -> HttpResponseBase:
 
 
 def _payload_shown(found: RevealedPayload | None) -> dict[str, Any]:
-    """The payload as text for the page. Long payloads are cut."""
+    """Return the template context for a revealed payload, truncated to `PAYLOAD_SHOWN` bytes."""
     if found is None:
         return {"revealed": None}
     body, store = found.body, payload_store("default")
@@ -136,7 +136,7 @@ def not_applied(
     seen: ExpectedState,
     texts: dict[str, str],
 ) -> HttpResponse:
-    """The item's page, with why a form did nothing and with the typed text."""
+    """Render the item's page with the reason why an action was not applied, and with the submitted text."""
     now = None if answer.because == "no_such_item" else find.current(request.person.scope, digest)
     item = None if now is None else overview.item(request.person.scope, now)
     if item is None:
@@ -155,7 +155,7 @@ def not_applied(
         "because": because,
         "seen": seen,
         "newer": newer,
-        "typed": lost_texts(texts, [*context["forms"], *filter(None, [context["close_double"]])]),
+        "typed": orphaned_texts(texts, [*context["forms"], *filter(None, [context["close_double"]])]),
     }
     response = page(request, "item", context, status=status_of(answer))
     if answer.outcome == "busy":

@@ -1,4 +1,4 @@
-"""The filters of the list of work, and the links that change one of them."""
+"""The filter form of the work list, and the links that toggle a filter."""
 
 from dataclasses import dataclass
 from html import escape
@@ -15,37 +15,16 @@ from fencewatch.workitems.queries.overview import UNREGISTERED, WINDOWS, BadFilt
 from fencewatch.workitems.states import TARGET_NAME, State, Target
 
 CAUSE = ("because", "fault")
-FIELDS = (
-    "state",
-    "stalled",
-    "without_progress",
-    "pending",
-    "closed",
-    "begun",
-    "type",
-    *CAUSE,
-    "target",
-    "tenant",
-    "hours",
-    "order",
-)
-CHIPS = (
-    "stalled",
-    "without_progress",
-    "unknown",
-    "quarantined",
-    "failed_terminal",
-    "claimed",
-    "queued",
-    "pending",
-    "succeeded",
-    "closed",
-)
 CONDITIONS = ("stalled", "without_progress", "pending", "closed")
+FIELDS = ("state", *CONDITIONS, "begun", "type", *CAUSE, "target", "tenant", "hours", "order")
+CHIPS = (
+    *("stalled", "without_progress", "unknown", "quarantined", "failed_terminal"),
+    *("claimed", "queued", "pending", "succeeded", "closed"),
+)
 
 
 class FilterForm(forms.Form):
-    """The query string of the list. An invalid value is an error, and never a longer list."""
+    """The query string of the work list. An invalid value is an error, so it never widens the list."""
 
     state = forms.MultipleChoiceField(choices=[(state.value, state.value) for state in State], required=False)
     stalled = forms.ChoiceField(choices=[("yes", "yes")], required=False)
@@ -82,10 +61,7 @@ class FilterForm(forms.Form):
     )
 
     def filters(self) -> Filters:
-        """The filters that the address names.
-
-        Raises: BadFilter, which names the invalid ones.
-        """
+        """Return the parsed filters, or raise BadFilter with the names of the invalid ones."""
         if not self.is_valid():
             parts = ", ".join(f"“{name}”" for name in self.errors)
             raise BadFilter(f"the value of the filter {parts} is not valid. Choose it again.")
@@ -108,7 +84,7 @@ class FilterForm(forms.Form):
 
 
 class FilterBar:
-    """The fields above the list. Django's widgets call two templates for each option, and there may be 500 tenants."""
+    """The drop-down filters above the list, rendered directly: Django's widgets run two templates per option."""
 
     def __init__(self, query: QueryDict, *, person: Person, job_types: tuple[JobFacts, ...]) -> None:
         self.query, self.job_types = query, job_types
@@ -122,12 +98,12 @@ class FilterBar:
 
     @property
     def kept(self) -> list[tuple[str, str]]:
-        """The chosen states, conditions and cause, as hidden fields of the form."""
+        """The selected states, conditions and cause, as hidden form fields."""
         return [(name, value) for name in ("state", *CONDITIONS, *CAUSE) for value in self.query.getlist(name)]
 
     @property
     def selects(self) -> list[dict[str, str]]:
-        """Each field with its name, its label, what is chosen, and the HTML of its options."""
+        """The name, label, selected value and HTML options of each drop-down."""
         names = ["begun", "type", "target", "tenant" if self.many_tenants else "", "order"]
         if State.SUCCEEDED.value in self.query.getlist("state"):
             names.append("hours")
@@ -145,7 +121,7 @@ class FilterBar:
 
 @dataclass(frozen=True, kw_only=True)
 class Chip:
-    """A link that selects a state or condition, or removes it."""
+    """A link that toggles a state or condition filter."""
 
     key: str
     query: str
@@ -153,9 +129,9 @@ class Chip:
 
 
 def chips(data: QueryDict) -> list[Chip]:
-    """A chip for each state and condition. States can be combined. A condition replaces the chosen states.
+    """Build a chip for each state and condition. States combine, whereas a condition replaces the selected states.
 
-    A cause belongs to one state, so another state has none.
+    Every chip clears the cause filter, because a cause belongs to one state.
     """
     states = data.getlist("state")
     others = {name: values for name, values in _first_page(data).items() if name not in (*CAUSE, *CONDITIONS)}
@@ -171,7 +147,7 @@ def chips(data: QueryDict) -> list[Chip]:
 
 
 def with_cursor(data: QueryDict, cursor: str) -> str:
-    """The query string for another page of the same list."""
+    """Return the query string for another page of the same list."""
     return urlencode(_first_page(data) | {"cursor": [cursor]}, doseq=True)
 
 

@@ -1,4 +1,4 @@
-"""The context of an item's page: the forms of its verbs, people's names, and the answer to the last form."""
+"""The template context of an item's page."""
 
 from collections.abc import Mapping
 from typing import Any
@@ -6,7 +6,13 @@ from typing import Any
 from django.conf import settings
 from django.urls import reverse
 
-from fencewatch.dashboard.pages.common.action_forms import closing_form, form_done, forms_of, others_of, verbs_of
+from fencewatch.dashboard.pages.common.action_forms import (
+    applicable_actions,
+    closing_form,
+    form_done,
+    forms_of,
+    inapplicable_actions,
+)
 from fencewatch.dashboard.people.access import PersonRequest
 from fencewatch.dashboard.people.names import names_of
 from fencewatch.workitems.operations import actions, approvals
@@ -27,8 +33,8 @@ def item_context(
     wrong: str = "",
     given: Mapping[str, str] | None = None,
 ) -> dict[str, Any]:
-    """Everything that the template needs. Call it inside the person's context."""
-    with in_parts() as parts:  # if the details were left out, the page offers no action
+    """Build the context for item.html, including its action forms. Call this inside `operator_context`."""
+    with in_parts() as parts:  # if the details timed out, the page offers no actions
         offers = (parts.read(_OFFERS, lambda: actions.offers(item.digest)) if item.has_details else None) or ()
     before = request.GET.get("before", "")
     own = reverse("item", args=[item.full])
@@ -39,14 +45,14 @@ def item_context(
         "at": item.at,
         "forms": forms_of(item, offers, user_id=user_id, tried=tried, fault=fault, wrong=wrong, given=given),
         "close_double": closing_form(item, user_id=user_id, tried=tried, fault=fault, wrong=wrong, given=given),
-        "others": others_of(item, offers),
+        "others": inapplicable_actions(item, offers),
         "left_out": item.left_out + (parts.left_out if item.has_details else (_OFFERS,)),
         "is_read_only": bool(offers) and all(offer.because == "not_permitted" for offer in offers),
-        "names": names_of(_people(item)),
+        "names": names_of(_user_ids(item)),
         "did": form_done(request, op_digest=item.digest, verb__in=VERBS),
         "batch": item.batch,
         "versions": approvals.known_versions(item.digest)
-        if item.facts.registered and "replace" in verbs_of(item)
+        if item.facts.registered and "replace" in applicable_actions(item)
         else (),
         "trace_id": trace_id,
         "trace_url": settings.TRACE_URL.replace("{trace_id}", trace_id),
@@ -54,7 +60,7 @@ def item_context(
     }
 
 
-def _people(item: Item) -> list[int | None]:
+def _user_ids(item: Item) -> list[int | None]:
     people = [item.facts.held_by, *(line.event.by for line in item.lines)] + [run.started_by for run in item.runs]
     people += [item.double.closed_by] if item.double else []
     people += [item.payload_check.started_by] if item.payload_check else []

@@ -1,4 +1,4 @@
-"""The search for items, by a digest or by an operation id."""
+"""Item search by digest or operation id."""
 
 from dataclasses import dataclass
 
@@ -18,7 +18,7 @@ from fencewatch.workitems.operations.search import Searched, search
 from fencewatch.workitems.queries import find, merging
 
 NO_DIGEST = "This is not a digest. Search for four characters or more of a digest (op_…), or for a whole operation id."
-# why a search was refused: the HTTP status and the text
+# The HTTP status and message for each refusal code.
 NOT_SEARCHED = {
     "too_many": (429, "You searched thirty times within a minute. Try again in a minute."),
     "one_at_a_time": (409, "Your previous search is still running. Try again."),
@@ -29,7 +29,7 @@ NOT_SEARCHED = {
 
 @dataclass(frozen=True, kw_only=True)
 class _Read:
-    """What one database has: the item with this whole digest, those with this beginning, those with this operation id."""
+    """One shard's search results: by full digest (`known`), digest prefix (`begins`) and operation id (`named`)."""
 
     known: bytes | None = None
     begins: find.Found | None = None
@@ -62,10 +62,7 @@ def _read(request: PersonRequest) -> _Read:
 @require_http_methods(["GET", "HEAD", "POST"])
 @fans_out(_read)
 def search_page(request: PersonRequest, parts: Parts[_Read]) -> HttpResponse:
-    """Find items by a digest, or by an operation id.
-
-    The search box uses POST, because an operation id must not appear in logs.
-    """
+    """Find items by digest or operation id. The search box uses POST to keep operation ids out of access logs."""
     read, wanted = list(parts.values()), find.read(_asked(request))
     begins = _together([one.begins for one in read])
     if request.method != "POST":
@@ -82,8 +79,8 @@ def search_page(request: PersonRequest, parts: Parts[_Read]) -> HttpResponse:
 def _by_operation_id(request: PersonRequest, read: list[_Read], begins: find.Found | None) -> HttpResponse:
     if refused := next((one.refused for one in read if one.refused), None):
         return page(request, "find", {"refused": refused[1]}, status=refused[0])
-    named, visit = _together([one.named for one in read]), shard_state_of(request)
-    if named and len(named.rows) == 1 and not (visit and visit.lacks):  # a missing tenant may have the same id
+    named, sharding = _together([one.named for one in read]), shard_state_of(request)
+    if named and len(named.rows) == 1 and not (sharding and sharding.is_partial):  # an unavailable shard may match too
         return redirect("item", digest=named.rows[0].full)
     if (found := named or begins) and found.rows:
         return page(request, "find", {"found": found, "at": found.at})

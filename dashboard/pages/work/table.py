@@ -21,14 +21,14 @@ _NO_ITEM = "0" * 64
 
 
 def _column(header: str) -> tables.Column:
-    """A column that shows the work table's own column of its name, unless WorkTable has a method `render_<name>`."""
+    """Create a column that shows the item's stored field of the same name, unless `WorkTable.render_<name>` exists."""
     return tables.Column(orderable=False, verbose_name=header)
 
 
 class WorkTable(tables.Table):
-    """One row for each item. No template is called for a row or a cell, since a page has 550 cells.
+    """The work list's table. It renders without templates for speed, since a page has 550 cells.
 
-    So each `render_<name>` returns HTML and has to escape its texts: job types and outcomes come from other programs.
+    Each `render_<name>` method therefore returns HTML and must escape its text: job types and outcomes are untrusted.
     """
 
     pick = _column("")
@@ -48,12 +48,12 @@ class WorkTable(tables.Table):
     ) -> None:
         self.at = at
         self.names = names_of(row.facts.held_by for row in rows if row.held)
-        self._address = reverse("item", args=[_NO_ITEM])
+        self._url = reverse("item", args=[_NO_ITEM])
         hidden = {"tenant": not many_tenants, "pick": not can_pick}
         super().__init__(rows, exclude=[name for name, is_hidden in hidden.items() if is_hidden])
 
     def body(self) -> SafeString:
-        """The HTML of all rows."""
+        """Render all rows as HTML."""
         cells = [(f'<td class="c-{column.name}">', self._cell(column.name)) for column in self.columns]
         return SafeString(
             "".join(
@@ -81,8 +81,8 @@ class WorkTable(tables.Table):
         return state_badge(shown_state(record))
 
     def render_item(self, record: Row) -> str:
-        address = escape(self._address.replace(_NO_ITEM, record.full))
-        return f'<a class="digest" href="{address}" data-row>{record.short}</a>'
+        url = escape(self._url.replace(_NO_ITEM, record.full))
+        return f'<a class="digest" href="{url}" data-row>{record.short}</a>'
 
     def render_type(self, record: Row) -> str:
         target = record.facts.target

@@ -1,4 +1,4 @@
-"""The views of the list of work, one item, the sign-in, errors and the health check."""
+"""Views for the work list and for a single item."""
 
 import functools
 from typing import Any
@@ -7,8 +7,8 @@ from django.http import Http404, HttpResponse
 from django.shortcuts import redirect
 from django.views.decorators.http import require_safe
 
-from fencewatch.dashboard.pages.common.action_forms import verbs_for_many
-from fencewatch.dashboard.pages.common.cache import shared
+from fencewatch.dashboard.pages.common.action_forms import batch_actions
+from fencewatch.dashboard.pages.common.cache import cached
 from fencewatch.dashboard.pages.common.known_filters import accepts_filters
 from fencewatch.dashboard.pages.common.rendering import is_unchanged, live, missing, not_modified, page
 from fencewatch.dashboard.pages.reports.views import file_for
@@ -27,7 +27,7 @@ from fencewatch.workitems.queries.reading import in_parts
 
 def _read(request: PersonRequest) -> overview.Page | Exception | None:
     try:
-        return shared(request, request.get_full_path(), lambda: _listed(request))
+        return cached(request, request.get_full_path(), lambda: _listed(request))
     except (overview.BadFilter, overview.BadCursor) as error:
         return error
 
@@ -36,23 +36,23 @@ def _read(request: PersonRequest) -> overview.Page | Exception | None:
 @fans_out(_read)
 @accepts_filters(*FIELDS, "cursor")
 def work(request: PersonRequest, parts: Parts[overview.Page | Exception | None]) -> HttpResponse:
-    """The list of work, with the filters in its address."""
+    """Show the work list, filtered by the query string."""
     for name, part in parts.items():
         if isinstance(part, Exception):
             return page(request, "work", _filter_bar(request) | {"refused": part}, status=400)
-        if part is None and (visit := shard_state_of(request)):
-            visit.missing[name] = "slow"
+        if part is None and (sharding := shard_state_of(request)):
+            sharding.missing[name] = "slow"
     pages = [part for part in parts.values() if isinstance(part, overview.Page)]
     found = merging.pages(pages, request.GET.get("cursor") or None) if pages else None
     if found is None and is_htmx(request):
-        raise TooSlow  # the page keeps its rows, and says that they are old
+        raise TooSlow  # the browser keeps the old rows and marks them as stale
     if found is None:
         return page(request, "work", _filter_bar(request) | {"is_too_slow": True}, status=503)
     if is_unchanged(request, found.stamp):
         return not_modified(request, found.stamp, at=found.at)
     context = _filter_bar(request)
     form = context["form"]
-    able = verbs_for_many(found.filters.wanted)
+    able = batch_actions(found.filters.wanted)
     context |= {
         "able": able,
         "chosen": [(name, value) for name in FIELDS for value in request.GET.getlist(name) if value],
@@ -69,7 +69,7 @@ def work(request: PersonRequest, parts: Parts[overview.Page | Exception | None])
 
 
 def _listed(request: PersonRequest) -> overview.Page | None:
-    """The page of the list that the address names. None: it took too long."""
+    """Query the requested page of the list. Return None on timeout."""
     filters, cursor = FilterForm(request.GET).filters(), request.GET.get("cursor") or None
     with in_parts(STATEMENT_MILLISECONDS) as parts:
         return parts.read("the items", lambda: overview.items(request.person.scope, filters, cursor))
@@ -83,15 +83,15 @@ def _filter_bar(request: PersonRequest) -> dict[str, Any]:
 @require_safe
 @operator_view
 def item(request: PersonRequest, digest: bytes) -> HttpResponse:
-    """One item. A hidden item and a missing one get the same answer."""
+    """Show one item. Hidden and nonexistent items get the same 404."""
     before = request.GET.get("before", "")
     if before and not (before.isascii() and before.isdecimal() and len(before) < 19):
         raise Http404
     read = functools.cache(
         lambda: overview.item(request.person.scope, digest, before_event=int(before) if before else None)
     )
-    seen = shared(request, request.get_full_path(), read)
-    if seen and seen.requests:  # they say what one person may decide
+    seen = cached(request, request.get_full_path(), read)
+    if seen and seen.requests:  # approval requests differ per user, so bypass the cache
         seen = read()
     if seen is None:
         now = find.current(request.person.scope, digest)

@@ -83,7 +83,7 @@ def test_many_requests_at_once_ask_the_database_once(monkeypatch: pytest.MonkeyP
         goes_on.set()
         assert {answer.result() for answer in answers} == {(200, "numbers\n")}
     assert len(asked) == 1
-    monkeypatch.setattr(metrics, "KEPT_SECONDS", 0)
+    monkeypatch.setattr(metrics, "CACHE_SECONDS", 0)
     metrics.kept.forget()
     assert [metrics.kept.answer(), metrics.kept.answer()] == [(200, "numbers\n")] * 2
     assert len(asked) == 3
@@ -92,7 +92,7 @@ def test_many_requests_at_once_ask_the_database_once(monkeypatch: pytest.MonkeyP
 def test_a_database_that_takes_too_long_gives_a_sentence_and_no_numbers(
     database: Any, superuser: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(metrics, "KEPT_SECONDS", 600)
+    monkeypatch.setattr(metrics, "CACHE_SECONDS", 600)
     with monkeypatch.context() as patch, superuser.transaction():
         patch.setattr(exposition, "TIMEOUT_MILLISECONDS", 100)  # only for the request that waits for the lock
         superuser.execute("LOCK TABLE event_total")

@@ -133,16 +133,16 @@ def test_people_who_come_at_once_wait_for_one_reading(clock: Any) -> None:
             return "figures"
 
     with ThreadPoolExecutor(8) as threads:
-        assert set(threads.map(lambda _: cache.shared(request(), "page", reads), range(8))) == {"figures"}
+        assert set(threads.map(lambda _: cache.cached(request(), "page", reads), range(8))) == {"figures"}
     assert readings == [True]
 
 
 def test_an_error_is_not_shared_and_old_answers_leave_the_memory(clock: Any) -> None:
     with pytest.raises(ZeroDivisionError):
-        cache.shared(request(), "page", lambda: 1 / 0)
-    assert cache.shared(request(), "page", lambda: "figures") == "figures"
+        cache.cached(request(), "page", lambda: 1 / 0)
+    assert cache.cached(request(), "page", lambda: "figures") == "figures"
     clock.now = 1.0
-    cache.shared(request(), "another page", list)
+    cache.cached(request(), "another page", list)
     assert len(cache._read) == 1
 
 

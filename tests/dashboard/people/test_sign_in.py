@@ -15,7 +15,7 @@ from django.test import Client, override_settings
 from django.urls import reverse
 
 from fencewatch.dashboard.people import sign_in, sign_in_limits
-from fencewatch.dashboard.people.sign_in import address_of
+from fencewatch.dashboard.people.sign_in import client_ip
 from fencewatch.dashboard.people.sign_in_limits import Limit
 from tests.factories.people import PASSWORD, add_person, signed_in
 from tests.fixtures.threads import AtOnce
@@ -127,7 +127,7 @@ def test_repeated_sign_ins_of_one_account_do_not_block_others(database: Any, has
 
 
 def test_sixteen_simultaneous_tries_share_the_remaining_limit(database: Any, at_once: AtOnce) -> None:
-    limits = [Limit(whose=(name,), tries=5, back_every=timedelta(hours=1)) for name in ("a", "b")]
+    limits = [Limit(subject=(name,), tries=5, refill_every=timedelta(hours=1)) for name in ("a", "b")]
     assert sign_in_limits.take(limits)
     taken = at_once(*[partial(sign_in_limits.take, order) for order in (limits, limits[::-1])] * 8)
     assert taken.count(True) == 4
@@ -147,20 +147,20 @@ def test_of_sixteen_simultaneous_guesses_only_the_last_allowed_one_is_checked(
 
 
 def test_a_try_that_one_limit_refuses_does_not_count_for_the_other(database: Any) -> None:
-    spent, free = (Limit(whose=(name,), tries=1, back_every=timedelta(hours=1)) for name in ("a", "b"))
+    spent, free = (Limit(subject=(name,), tries=1, refill_every=timedelta(hours=1)) for name in ("a", "b"))
     assert sign_in_limits.take([spent])
     assert not sign_in_limits.take([spent, free])
     assert sign_in_limits.take([free])
 
 
 def test_tries_become_available_again_one_by_one_and_full_limits_are_deleted(database: Any, superuser: Any) -> None:
-    limit = Limit(whose=("a",), tries=2, back_every=timedelta(hours=1))
+    limit = Limit(subject=("a",), tries=2, refill_every=timedelta(hours=1))
     assert [sign_in_limits.take([limit]) for _ in range(3)] == [True, True, False]
     superuser.execute("UPDATE sign_in_limit SET full_at = full_at - interval '1 hour'")
     assert sign_in_limits.wait([limit]) == 0
     assert [sign_in_limits.take([limit]) for _ in range(2)] == [True, False]
     superuser.execute("UPDATE sign_in_limit SET full_at = full_at - interval '2 hours'")
-    assert sign_in_limits.take([Limit(whose=("b",), tries=2, back_every=timedelta(hours=1))])
+    assert sign_in_limits.take([Limit(subject=("b",), tries=2, refill_every=timedelta(hours=1))])
     assert superuser.execute("SELECT count(*) FROM sign_in_limit").fetchone() == (1,)
 
 
@@ -275,7 +275,7 @@ def test_commands_that_ask_for_a_password_have_their_own_limit(database: Any, mo
 def test_the_address_of_a_client_is_taken_only_from_our_own_proxies(peer: str, forwarded: str, address: str) -> None:
     request = HttpRequest()
     request.META = {"REMOTE_ADDR": peer, "HTTP_X_FORWARDED_FOR": forwarded}
-    assert address_of(request) == address
+    assert client_ip(request) == address
 
 
 @override_settings(INSECURE_HTTP=False, SESSION_COOKIE_SECURE=True)

@@ -13,7 +13,13 @@ from django.urls import URLPattern, path, reverse
 from fencewatch.compat import warn
 from fencewatch.dashboard.pages.approvals.views import decide, requests
 from fencewatch.dashboard.pages.batches import create
-from fencewatch.dashboard.pages.common.action_forms import _signature, read_token, request_subject, seen_by, texts_of
+from fencewatch.dashboard.pages.common.action_forms import (
+    _signature,
+    expected_state,
+    read_token,
+    request_subject,
+    texts_of,
+)
 from fencewatch.dashboard.pages.common.rendering import SeeOther, missing, page, status_of
 from fencewatch.dashboard.pages.inbox import views as inbox
 from fencewatch.dashboard.pages.work import actions
@@ -51,7 +57,7 @@ def with_old_filters(view: View) -> View:
 def _ask(request: HttpRequest, digest: bytes, verb: str) -> HttpResponseBase:
     """Send a request to a second person. Old forms have a token for the verb `ask`."""
     user_id, subject = request.user.pk or 0, request_subject(digest.hex(), verb)
-    seen = seen_by(request.POST, user_id=user_id, verb="ask", subject=subject)
+    seen = expected_state(request.POST, user_id=user_id, verb="ask", subject=subject)
     if seen.token is not None:
         signature = _signature(seen.token, user_id, "request", subject, seen.state, seen.fence)
         _change_form(request, token=f"{seen.token}.{signature}")
