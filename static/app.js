@@ -1,4 +1,4 @@
-// Conveniences of the pages. Without JavaScript, the same pages work.
+// Progressive enhancement for the dashboard. Every page also works without JavaScript.
 "use strict";
 
 const byId = (id) => document.getElementById(id);
@@ -36,11 +36,11 @@ function nextTheme() {
 }
 
 // Live regions ------------------------------------------------------------------------------------------------------
-// htmx updates the region every few seconds. This code stops it while the page is paused, hidden or signed out. It
-// leaves updates out while the server is busy or nobody is at the page.
+// htmx polls the region every few seconds. This code stops polling while the page is paused, hidden or signed out,
+// and backs off while the server is busy or the user is idle.
 const LONGEST_REST = 30_000;
 const AWAY_AFTER = 5 * 60_000;
-const BUSY_FROM = 500; // an answer that takes so long is followed by a rest of 20 times as long
+const BUSY_FROM = 500; // after a response this slow (ms), back off for 20 times its latency
 const SILENT_AFTER = 15_000;
 const PAUSED = "fencewatch.paused";
 let paused = false;
@@ -51,7 +51,7 @@ let askedAt = lastAnswer;
 let busyRest = 0;
 let restAfterAnswer = 0;
 let isAsking = false;
-let isWanted = false; // a person wants the next update, so it does not wait
+let isWanted = false; // the user asked for the next update, so it skips the backoff
 
 const isAway = () => performance.now() - lastTouch > AWAY_AFTER;
 const rest = () => (isAway() ? LONGEST_REST : busyRest);
@@ -119,7 +119,7 @@ for (const kind of ["pointermove", "pointerdown", "keydown", "wheel", "focusin"]
   document.addEventListener(kind, touch, { passive: true });
 }
 
-// The server is busy if it answers slowly, refuses, or does not answer. Then each page asks less often.
+// Back off if the response was slow, had status 429 or 5xx, or never arrived.
 function pace(status) {
   isAsking = false;
   const took = performance.now() - askedAt;
@@ -171,9 +171,9 @@ document.addEventListener("htmx:after:request", (event) => {
 });
 
 document.addEventListener("htmx:error", () => pace());
-document.addEventListener("htmx:finally:request", () => (isAsking = false)); // also if the browser gave it up
+document.addEventListener("htmx:finally:request", () => (isAsking = false)); // also after an aborted request
 
-// After 304 the content stays, and is as new as that answer.
+// After a 304 the content stays, and counts as current at the time of that response.
 let checkedAt = performance.now();
 
 function showAsOf(headers) {
@@ -190,19 +190,19 @@ function showAsOf(headers) {
   showAge();
 }
 
-// Whether the answer came from a replica, and how far that was behind.
+// Show whether the response was read from a replica, and its lag.
 function showSource(text) {
   const line = byId("source");
   if (line && line.textContent !== text) line.textContent = text;
 }
 
-// This counts on while the page is paused or gets no answer.
+// The age keeps counting while polling is paused or failing.
 function showAge() {
   const age = document.querySelector("[data-age]");
   if (age) age.textContent = length(Number(age.dataset.age) + (performance.now() - checkedAt) / 1000);
 }
 
-// The number of requests for this person, in the navigation.
+// Update the navigation's count of approval requests for this user.
 function showToDecide(count) {
   const badge = byId("to-decide");
   if (!badge || count === null) return;
@@ -221,8 +221,7 @@ document.addEventListener("visibilitychange", () => {
   if (!paused) update();
 });
 
-// Durations count on between updates. They start from the database's value, and stop while the page is paused or gets no
-// answer.
+// Durations keep counting between polls, from the database's value. They stop while polling is paused or failing.
 let shownAt = performance.now();
 
 function length(seconds) {
@@ -266,7 +265,7 @@ document.addEventListener("mouseover", (event) => {
 });
 
 // Actions -----------------------------------------------------------------------------------------------------------
-// An open form is not updated, because it acts on what the person saw. The region around it is.
+// An open form is not updated, because it acts on the state that the user saw. The region around it is.
 function freeze() {
   for (const part of document.querySelectorAll("#act, .request, .take")) {
     part.toggleAttribute("hx-morph-skip", part.querySelector("details:is(.verb, .take *)[open]") !== null);
@@ -282,7 +281,7 @@ function showStale() {
 document.addEventListener("toggle", freeze, true);
 document.addEventListener("htmx:after:swap", showStale);
 
-// Drafts: typed text and selected items are kept until the form was sent and done. Selected items are kept by their value,
+// Drafts: typed text and selected items are kept until their form has been applied. Selected items are kept by their value,
 // not by their position in the list.
 const DRAFT = "fencewatch.draft.";
 const SENT = "fencewatch.sent";
@@ -323,7 +322,7 @@ function restoreDraft(form) {
   showTicked(form);
 }
 
-// Remove the drafts of another person who used this tab before.
+// Remove the drafts of another user who used this tab before.
 function removeOtherDrafts() {
   if (!document.body.dataset.person) return;
   try {
@@ -335,7 +334,7 @@ function removeOtherDrafts() {
   }
 }
 
-// Remove the draft of the last form if this page says that it was done.
+// Remove the draft of the last form if this page reports that it was applied.
 function removeSentDraft() {
   try {
     if (document.querySelector("[data-applied]")) sessionStorage.removeItem(sessionStorage.getItem(SENT));
@@ -377,8 +376,8 @@ function showTicked(form) {
   if (gone) label.textContent += `, ${gone} no longer in this list`;
 }
 
-// A list that updates itself may lose the row of a selected item. The selection must not become smaller by that, and
-// above all not empty, which would mean the whole list.
+// A poll may remove the row of a selected item. Keep it selected, above all because an empty selection would mean
+// the whole list.
 const digestOf = (field) => field.value.split(":")[0];
 let selected = new Set();
 
@@ -455,7 +454,7 @@ function showCopied(button) {
   }, 1600);
 }
 
-// Browsers allow the clipboard only under https. Otherwise, select the text so that the person can press Ctrl+C.
+// Browsers allow the clipboard only under https. Otherwise, select the text so that the user can press Ctrl+C.
 function copyByHand(button) {
   const dialog = byId("by-hand");
   const text = dialog.querySelector("textarea");
@@ -482,7 +481,7 @@ document.addEventListener("change", (event) => {
   if (event.target.matches?.("form[data-at-once] select")) event.target.form.requestSubmit();
 });
 
-// Leave empty fields out of the address, so that shared links are short.
+// Leave empty fields out of the URL, so that shared links are short.
 document.addEventListener("submit", (event) => {
   if (!event.target.matches?.("form[data-at-once]")) return;
   for (const field of event.target.elements) if (field.name && field.value === "") field.disabled = true;
@@ -538,7 +537,7 @@ document.addEventListener("keydown", (event) => {
 const folded = document.querySelector(".more-filters");
 if (folded && matchMedia("(max-width: 56rem)").matches && !folded.querySelector(".set")) folded.open = false;
 
-// Give the answer to a form the address of the form's page. Otherwise, "reload" would send the form again.
+// Give the response to a POST the URL of the form's page, so that reloading does not resubmit the form.
 if (document.body.dataset.ownAddress) history.replaceState(null, "", document.body.dataset.ownAddress);
 removeOtherDrafts();
 removeSentDraft();

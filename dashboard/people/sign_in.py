@@ -165,7 +165,7 @@ def _allowances(username: str, *, browser: str, address: str) -> list[list[Limit
 
 def _too_many(wait: int) -> RetryLater:
     duration = spell(wait if wait < 60 else wait + 59)  # rounded up to whole minutes
-    return RetryLater(f"There were too many failed tries. Try again in {duration}.", status=429, seconds=wait)
+    return RetryLater(f"There were too many failed attempts. Try again in {duration}.", status=429, seconds=wait)
 
 
 @contextmanager
@@ -173,7 +173,7 @@ def _slot(*, known: bool) -> Iterator[None]:
     """Reserve a slot for password hashing. Raise RetryLater if all slots are taken."""
     if not _slots[known].acquire(blocking=False):
         raise RetryLater(
-            "Too many people are signing in now. Try again in a few seconds.", status=503, seconds=BUSY_SECONDS
+            "Too many users are signing in now. Try again in a few seconds.", status=503, seconds=BUSY_SECONDS
         )
     try:
         yield

@@ -26,7 +26,7 @@ KINDS = {
 }
 STAGES = {
     "preview": "Not started",
-    "asked": "Waits for a second person",
+    "asked": "Waits for a second approver",
     "running": "Runs",
     "paused": "Paused",
     "stopped": "Stopped by itself",
@@ -62,7 +62,7 @@ _SENTENCES = {
     ("done", "failed_terminal"): "It has ended",
     ("done", "unknown"): "Recorded; it stays unknown",
     ("running", "queued"): "It is in the queue again",
-    ("asking", None): "The question is under way",
+    ("asking", None): "The reconcile is running",
     ("waiting", "did_not_happen"): "It did not happen, and has not run again",
     ("failed", "cannot_tell"): "The system could not tell",
     ("failed", "no_answer"): "The system did not answer",
@@ -116,7 +116,11 @@ def batch_bar(progress: Progress) -> SafeString:
 def became(part: Part | Any, batch: Batch) -> str:
     """Describe the result of a batch for one item or a group of items."""
     if part.result == "waiting" and part.because is None:
-        return "It had no turn, so nothing was done" if batch.stage == "ended" else "Waits for its turn"
+        return (
+            "Not processed before the batch ended, so nothing was done"
+            if batch.stage == "ended"
+            else "Not processed yet"
+        )
     if part.result == "changed":
         now = f"now {state_word(part.because).lower()}" if part.because else "somebody decided about it"
         return f"It had changed: {now}. Nothing was done"
@@ -137,8 +141,8 @@ def will_be(forecast: str, batch: Batch, length: str = "") -> str:
         if batch.verb == "approve":
             return "The payload is checked first. If it is valid, the item runs."
         if batch.verb == "redrive":
-            return "The other system is asked first. What had happened succeeds; what had not runs again."
-        return "The other system is asked first. What had happened succeeds."
+            return "The other system is asked first. Items whose effect happened succeed; the others run again."
+        return "The other system is asked first. Items whose effect happened succeed."
     return refusal_message(forecast) if forecast else "Not examined yet"
 
 

@@ -62,7 +62,7 @@ def how_to_act(request: PersonRequest) -> HttpResponse:
 def health(request: HttpRequest) -> HttpResponse:
     """Respond with 503 while the mirror is stale or incomplete. No authentication is required."""
     found = status()
-    text = "The data is old" if found.is_stale else "OK" if found.is_complete else "The first reading is under way"
+    text = "The data is old" if found.is_stale else "OK" if found.is_complete else "The first scan is under way"
     return HttpResponse(f"{text}\n", status=200 if text == "OK" else 503, content_type="text/plain; charset=utf-8")
 
 

@@ -101,7 +101,7 @@ def test_a_producer_opens_the_inbox_and_decides_and_a_second_person_agrees(
     page.goto(f"{pages.url}/inbox/")
     page.click("a.group:has-text('/iban')")
     decide(page, "Approve", "the bank confirmed it")
-    expect(page.locator("#batch")).to_contain_text("Waits for a second person")
+    expect(page.locator("#batch")).to_contain_text("Waits for a second approver")
     sign_out(page)
 
     sign_in(page, pages, "paul")

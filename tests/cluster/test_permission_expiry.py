@@ -6,6 +6,7 @@ import pytest
 from django.conf import settings
 from django.db import connections, transaction
 
+from fencewatch.dashboard.pages.common.database_errors import PERMISSIONS_EXPIRED
 from fencewatch.dashboard.people import tokens
 from fencewatch.dashboard.people.access import mint
 from fencewatch.dashboard.sharding import fan_out
@@ -133,17 +134,17 @@ def test_pages_say_why_they_refuse_and_heal_without_a_keeper(three: Three, monke
     ada.raise_request_exception = False
     with three.away("main"):
         let_pass(three, 61, "east")
-        assert "east has not heard from main for too long and cannot confirm your rights" in text(ada.get("/"))
-        assert "east: All people are refused" in text(ada.get("/health/"))
+        assert "east has not heard from main for too long and cannot confirm your permissions" in text(ada.get("/"))
+        assert "east: All users are refused" in text(ada.get("/health/"))
         assert "refused" not in text(ada.get("/in/west/health/"))
         refused = press(ada, digest, "revoke", form)
         assert refused.status_code == 503
-        assert "A right may have been withdrawn since, so it refuses everybody" in text(refused)
-        assert ada.get("/in/east/workers/")["Fencewatch-Fault"] == "Your rights cannot be confirmed"
+        assert "so it refuses all users" in text(refused)
+        assert ada.get("/in/east/workers/")["Fencewatch-Fault"] == PERMISSIONS_EXPIRED.title
         let_pass(three, 61, "west")
         for address in ("/", f"/work/{digest}/", "/in/east/workers/"):
             refused = ada.get(address)
-            assert (refused.status_code, refused["Fencewatch-Fault"]) == (503, "Your rights cannot be confirmed")
+            assert (refused.status_code, refused["Fencewatch-Fault"]) == (503, PERMISSIONS_EXPIRED.title)
     assert in_each(three, "SELECT state FROM work_item")[1] == ["claimed"]
     press(ada, digest, "revoke", form)
     assert in_each(three, "SELECT state FROM work_item")[1] == ["queued"]

@@ -116,7 +116,7 @@ class People:
     def _start(self, preview: httpx.Response, **given: str) -> str:
         """Start a batch at full speed, with the second person if it needs one. Returns its address."""
         page = self.ada.press(preview, "start", first="50", speed="10000", **given)
-        if "A second person must agree now" in page.text:
+        if "A second approver must agree now" in page.text:
             self.ben.press(self.ben.visit(page.url.path), "agree")
         return page.url.path
 

@@ -69,7 +69,7 @@ class EntryFilterForm(forms.Form):
     since = MomentField(label="From (UTC)", max_length=40, required=False)
     until = MomentField(label="To (UTC)", max_length=40, required=False)
     actor = forms.CharField(label="Who", max_length=150, required=False)
-    verb = forms.RegexField(label="Verb", regex=r"\A[\w.-]{1,60}\Z", required=False)
+    verb = forms.RegexField(label="Action", regex=r"\A[\w.-]{1,60}\Z", required=False)
     outcome = forms.ChoiceField(
         label="Outcome",
         choices=[("", "Any"), *((outcome, outcome.capitalize()) for outcome in OUTCOMES)],

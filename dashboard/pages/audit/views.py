@@ -33,7 +33,7 @@ FAILURES_SHOWN = 20
 _EXPORT_FIELDS = {"form": "format", "reason": "reason"}
 # The HTTP status and message for each refusal code.
 NOT_EXPORTED = {
-    "not_permitted": (403, "You may not export these entries. This needs the right export_audit."),
+    "not_permitted": (403, "You may not export these entries. This needs the permission export_audit."),
     "not_understood": (400, "The format is not known. Go back and choose it again."),
     "no_reason": (400, "Enter a reason. It is logged with your name."),
     "reason_too_long": (400, "The reason is longer than 2,000 characters. Shorten it."),

@@ -31,7 +31,7 @@ ACCOUNTS_DOWN = DatabaseProblem(
     title="The database of users and sessions does not answer",
     meanwhile=(
         "It is down, or all connections are in use. Wait a few seconds. Workers are not affected. Until it answers,"
-        " nobody can sign in or use these pages."
+        " nobody can sign in or use the dashboard."
     ),
 )
 TOO_SLOW = DatabaseProblem(
@@ -48,15 +48,15 @@ USERS_UNREADABLE = DatabaseProblem(
     passes=False,
 )
 PERMISSIONS_EXPIRED = DatabaseProblem(
-    title="Your rights cannot be confirmed",
+    title="Your permissions cannot be confirmed",
     meanwhile=(
-        "Rights are decided in the database main, and nothing has been heard from it for too long. A right may have been"
-        " withdrawn since, so everybody is refused. Workers and producers go on. Ask an administrator to run `fencewatch"
-        " doctor`. The pages work again as soon as main is reached."
+        "Permissions are managed in the database main, which has been unreachable for too long. One may have been revoked"
+        " since, so all users are refused. Workers and producers continue. Ask an administrator to run `fencewatch"
+        " doctor`. The dashboard works again as soon as main is reachable."
     ),
 )
 UNKNOWN_PROBLEM = DatabaseProblem(
-    title="The database refused a query of the pages", meanwhile="The log has the details."
+    title="The database refused a query of the dashboard", meanwhile="The log has the details."
 )
 
 

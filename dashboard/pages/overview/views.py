@@ -124,10 +124,10 @@ def _read(scope: overview.Scope) -> _Read:
             "database": shards.shown_name(),
             "troubles": parts.read("whether workers run", troubles_beside_work) if wrong is None else wrong,
             "doubles": doubles or (),
-            "silent": parts.read("notices that fail", _failing_channels) or [],
+            "silent": parts.read("failing notifications", _failing_channels) or [],
             "late": late,
             "ending_keys": parts.read("key records", lambda: ending_keys(scope, at=seen.at)) or (),
-            "statements": parts.read("statements that end", lambda: ending(at=seen.at)),
+            "statements": parts.read("expiring attestations", lambda: ending(at=seen.at)),
             "left_out": seen.left_out + parts.left_out,
         }
     if is_suspended(warnings["troubles"] or ()):  # a banner reports it; other warnings would mislead

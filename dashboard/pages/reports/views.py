@@ -37,7 +37,7 @@ from fencewatch.workitems.states import State
 TARGETS = ("C", "D")  # only external providers issue reports
 WAIT_SECONDS = 20
 BUSY = "Another file is being read. Wait a moment, then send yours again."
-NOT_PERMITTED = "You may not record verdicts about this job type. This needs the right “verdict”."
+NOT_PERMITTED = "You may not record verdicts about this job type. This needs the permission “verdict”."
 TOO_LARGE = "It is larger than 64 MB. Choose a shorter time at the provider, or leave columns out."
 GONE = "This file is no longer kept. Send it again."
 

@@ -69,7 +69,7 @@ class SignIn(LoginView):
         remember_browser(response, username=user.get_username())
         failed = failures_until_now(user_id=user.pk)
         if failed:
-            tries = "was 1 failed try" if failed.tries == 1 else f"were {number(failed.tries)} failed tries"
+            tries = "was 1 failed attempt" if failed.tries == 1 else f"were {number(failed.tries)} failed attempts"
             messages.warning(self.request, FAILED.format(tries=tries, at=failed.last_at))
         return response
 

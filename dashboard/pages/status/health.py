@@ -44,7 +44,7 @@ def _shard_problems() -> list[str]:
     high_water.compare()
     lines = [_line(problem) for problem in common_problems()]
     if shards.is_sharded() and fetch_value("SELECT fencewatch.rights_expired()", using=DASHBOARD):
-        lines.append("All people are refused, since main has not confirmed their rights in time")
+        lines.append("All users are refused, because main has not confirmed their permissions in time")
     return lines
 
 

@@ -145,7 +145,7 @@ def test_changed_says_what_is_different_and_who_did_it(ada: Any, claim: Claim, t
     assert re.search(r"revoke, now queued, by bob", said)
     protocol.complete(claim_one(), outcome_code="done")
     said = text(press(client, digest, "revoke", form, reason="my own words"))
-    assert "This form was sent before, and this is its first answer." in said
+    assert "This form was sent before" in said
 
 
 def test_changed_by_a_worker_names_the_worker(ada: Any, claim: Claim) -> None:

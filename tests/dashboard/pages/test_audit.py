@@ -349,13 +349,13 @@ def test_an_entry_says_whether_it_is_sealed_and_that_a_text_was_erased(
 
 def test_the_seals_are_an_alarm_when_an_entry_waits_too_long(people: People, enter: Enter, superuser: Any) -> None:
     enter(None)
-    assert "Check that beat runs" not in people["every"].get(reverse("audit")).content.decode()
+    assert "Check that the keeper or beat runs" not in people["every"].get(reverse("audit")).content.decode()
     as_superuser_without_guards(superuser, "UPDATE audit_entry SET at = at - interval '3 minutes'")
-    assert "Check that beat runs" in people["every"].get(reverse("audit")).content.decode()
+    assert "Check that the keeper or beat runs" in people["every"].get(reverse("audit")).content.decode()
     seals.seal()
     as_superuser_without_guards(superuser, "UPDATE audit_seal SET sealed_at = sealed_at - interval '11 minutes'")
     body = people["every"].get(reverse("audit")).content.decode()
-    assert "Check that beat runs" not in body
+    assert "Check that the keeper or beat runs" not in body
     assert "Set FENCEWATCH_AUDIT_PUBLISH" in body
 
 

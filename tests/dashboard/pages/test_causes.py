@@ -122,7 +122,7 @@ def test_a_poll_hears_that_a_colleague_took_a_cause(otto: Client, work: tuple[st
 def test_a_cause_for_later_stands_at_the_end_with_its_number(otto: Client) -> None:
     otto.post("/causes/take/", {**forms(otto, "/causes/take/")[0], "note": "", "later": "4"})
     body = text(otto.get("/"))
-    before, after = body.split("Later each comes back when its time is over")
+    before, after = body.split("Later each returns when its postponement ends")
     assert "the call timed out" not in before
     assert "3 payout.send" in after
 

@@ -61,7 +61,7 @@ def test_reconcile_records_a_verdict_and_both_persons_are_warned_of_a_frozen_wor
     assert "only if that process had ended before the other system was asked" in shown
     assert "The last one was node-1" in shown
     assert "This is attempt 6." in shown
-    assert "people can allow one more at a time" in shown
+    assert "operators can allow one more at a time" in shown
     request_verb(ada, "redrive", tenant)
     assert FROZEN in text(signed_in(add_person("bob", tenant)).get(reverse("requests")))
 
@@ -163,7 +163,7 @@ def test_replace_says_what_the_workers_need_or_is_not_offered(foreign, tenant, p
 def test_the_page_of_job_types_says_which_rows_each_one_has(tenant, ada):
     declare({"operation_prefix": "<b>pay-"}, {"name": "mails", "payload_ref_prefix": "mail/", "attempts_ceiling": 9})
     shown = text(signed_in(ada).get(reverse("job-types")))
-    for words in ("operation id &lt;b&gt;pay-…", "payload reference mail/…", "people can allow up to 9"):
+    for words in ("operation id &lt;b&gt;pay-…", "payload reference mail/…", "operators can allow up to 9"):
         assert words in shown
     assert "2147483647" not in shown
 

@@ -27,18 +27,18 @@ def test_a_broken_channel_shows_to_everybody_and_goes_once_it_is_mended(
     add_job_type()
     make_item(State.UNKNOWN, tenants[0])
     people = [signed_in(add_person("noor", tenants[1])), signed_in(add_person("stranger"))]
-    assert all("Notices by" not in client.get(reverse("overview")).content.decode() for client in people)
+    assert all("Notifications by" not in client.get(reverse("overview")).content.decode() for client in people)
 
     tell("slack: ConnectionError")
     for client in people:
         body = client.get(reverse("overview")).content.decode()
-        assert "Notices by <strong>billing-oncall</strong> fail since" in body
+        assert "Notifications by <strong>billing-oncall</strong> fail since" in body
         assert "(slack: ConnectionError)" in body
         assert "Takeovers" in body
 
     superuser.execute("UPDATE notice_channel SET tried_at = tried_at - interval '2 minutes'")
     tell(None)
-    assert all("Notices by" not in client.get(reverse("overview")).content.decode() for client in people)
+    assert all("Notifications by" not in client.get(reverse("overview")).content.decode() for client in people)
 
 
 def test_a_poll_hears_of_a_channel_that_broke_meanwhile(tenants: tuple[str, str]) -> None:
@@ -49,7 +49,7 @@ def test_a_poll_hears_of_a_channel_that_broke_meanwhile(tenants: tuple[str, str]
     tell("slack: ConnectionError")
     poll = client.get(reverse("overview"), headers=POLL | {"If-None-Match": tag})
     assert poll.status_code == 200
-    assert "Notices by" in poll.content.decode()
+    assert "Notifications by" in poll.content.decode()
 
 
 def test_what_nobody_tried_within_a_day_is_not_shown(tenants: tuple[str, str], superuser: Any) -> None:
@@ -58,7 +58,7 @@ def test_what_nobody_tried_within_a_day_is_not_shown(tenants: tuple[str, str], s
     client = signed_in(add_person("noor", tenants[0]))
     tell("slack: ConnectionError")
     superuser.execute("UPDATE notice_channel SET tried_at = tried_at - %s", [timedelta(hours=25)])
-    assert "Notices by" not in client.get(reverse("overview")).content.decode()
+    assert "Notifications by" not in client.get(reverse("overview")).content.decode()
 
 
 def test_pages_read_of_a_channel_what_they_show_and_nothing_of_what_was_told(superuser: Any) -> None:

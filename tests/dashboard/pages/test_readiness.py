@@ -152,7 +152,7 @@ def test_the_overview_says_in_one_line_what_must_be_confirmed_again(omar: Client
     assert "confirmed again" not in text(omar.get("/"))
     superuser.execute("UPDATE statement SET expires_on = (clock_timestamp() AT TIME ZONE 'UTC')::date + 9")
     body = text(omar.get("/"))
-    assert re.search(r"\d+ statements about 3 job types must be confirmed again\. The first ends on ", body)
+    assert re.search(r"\d+ attestations about 3 job types must be confirmed again\. The first expires on ", body)
     assert "Next: Billing, Finance." in body
 
 

@@ -205,7 +205,7 @@ def test_a_file_belongs_to_its_sender(ada: Any, superuser: Any, tenants: tuple[s
 def test_who_may_record_no_verdict_is_told_so(superuser: Any, tenants: tuple[str, str]) -> None:
     unknown_payments(superuser, tenants[0], "op-1")
     page = send(signed_in(add_person("vera", tenants[0], role="viewer")), provider_file([line("a")]))
-    assert (page.status_code, "This needs the right “verdict”" in text(page)) == (403, True)
+    assert (page.status_code, "permission “verdict”" in text(page)) == (403, True)
 
 
 def test_a_list_has_digests_only_and_the_verdicts_become_a_batch(

@@ -114,7 +114,7 @@ def test_a_second_person_finds_the_erasure_of_a_tenant_among_the_requests(
     enqueue(tenants[0])
     asked = udo.post("/data/erase/", {"tenant": tenant(superuser, tenants[0]), "whole": "1"}, follow=True)
     (address, _), *_ = asked.redirect_chain
-    assert "Another person who may erase must agree" in text(asked)
+    assert "who may erase must agree" in text(asked)
     udo.post(f"{address}start/", {"reason": "the contract ended"})
     assert "Agree" not in text(udo.get(address))
     listed = ute.get("/requests/")

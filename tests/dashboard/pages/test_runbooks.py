@@ -63,7 +63,7 @@ def test_a_runbook_that_does_not_exist_is_missing_and_strangers_sign_in_first(cl
 
 def test_the_link_of_an_alert_leads_on_to_the_runbook_of_its_job_type(client: Client) -> None:
     address = "/runbooks/many-unknown/?type=test.job"
-    assert "payments knows the system in which it acts" in body_of(client, address)
+    assert "payments owns its target system" in body_of(client, address)
     add_job_type(runbook=OWN)
     assert 'href="https://wiki.example/payouts?a=1&amp;b=2" rel="noreferrer">its own runbook</a>' in body_of(
         client, address

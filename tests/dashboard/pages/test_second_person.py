@@ -66,7 +66,7 @@ def decide(client: Any, verb: str, **given: Any) -> Any:
 
 def test_one_asks_another_agrees_and_both_see_it(ada: Any, bob: Any, digest: str, tenants: tuple[str, str]) -> None:
     asks, agrees = signed_in(ada), signed_in(bob)
-    assert "needs a second person" in text(asks.get(f"/work/{digest}/"))
+    assert "needs a second approver" in text(asks.get(f"/work/{digest}/"))
     asked = ask(asks, digest, "redrive")
     assert asked.status_code == 303
     shown = text(asks.get(asked["Location"]))
@@ -153,7 +153,7 @@ def test_a_request_of_somebody_who_left_is_void(ada: Any, bob: Any, digest: str,
     assert decision(client, "agree") is None
     shown = text(client.get("/requests/"))
     assert "Cancelled Run again" in shown
-    assert "The person who sent it may no longer do this" in shown
+    assert "no longer has the permission" in shown
     assert ask(client, digest, "redrive").status_code == 303
 
 
@@ -218,7 +218,7 @@ def test_a_batch_is_asked_for_and_agreed_to_at_once(tenants: tuple[str, str], su
     first, second = signed_in(pia), signed_in(paul)
     answer = decide_group(first, group_page(first), "reject")["Location"]
     batch = answer.partition("?")[0]
-    assert "A second person must agree now" in text(first.get(answer))
+    assert "A second approver must agree now" in text(first.get(answer))
     page = second.get("/requests/").content.decode()
     assert re.search(r'id="to-decide"><b>1</b>', page)
     assert f'href="{batch}"' in page

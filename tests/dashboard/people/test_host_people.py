@@ -241,7 +241,7 @@ def test_every_spelling_of_a_name_uses_the_same_tries(add: Add, superuser: Any) 
     for spaces in range(13):
         with pytest.raises(CommandError, match="wrong name or password"):
             sign_in.by_password(username=ADA + " " * spaces, password="wrong")
-    with pytest.raises(CommandError, match="too many failed tries"):
+    with pytest.raises(CommandError, match="too many failed attempts"):
         sign_in.by_password(username=ADA + " " * 13, password="wrong")
 
 

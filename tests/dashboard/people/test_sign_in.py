@@ -60,7 +60,7 @@ def test_after_thirteen_failed_tries_no_more_passwords_are_hashed(database: Any,
     assert refused.status_code == 429
     assert hashed == []
     assert 0 < int(refused["Retry-After"]) <= 120
-    assert "There were too many failed tries. Try again in" in refused.text
+    assert "There were too many failed attempts. Try again in" in refused.text
     assert "Your account is not locked" in refused.text
 
 
@@ -214,14 +214,14 @@ def test_failed_sign_ins_are_shown_to_the_person_once_and_to_auditors_of_all_ten
     home = Client()
     attempt(PASSWORD, address=HOME, client=home)
     assert (
-        "There were 3 failed tries to sign in with your name since your last sign-in, the last on"
+        "There were 3 failed attempts to sign in with your name since your last sign-in, the last on"
         in home.get(reverse("overview")).text
     )
-    assert "failed tries" not in home.get(reverse("overview")).text
+    assert "failed attempts" not in home.get(reverse("overview")).text
     attempt()
     again = Client()
     attempt(PASSWORD, address=HOME, client=again)
-    assert "There was 1 failed try to sign in with your name" in again.get(reverse("overview")).text
+    assert "There was 1 failed attempt to sign in with your name" in again.get(reverse("overview")).text
 
     everywhere = signed_in(add_person("olga", None, role="auditor")).get(reverse("audit")).text
     assert "Failed sign-ins" in everywhere
@@ -254,7 +254,7 @@ def test_commands_that_ask_for_a_password_have_their_own_limit(database: Any, mo
     for _ in range(2):
         with pytest.raises(CommandError, match="wrong name or password"):
             call_command("token", "list", "noor")
-    with pytest.raises(CommandError, match=r"too many failed tries\. Try again in"):
+    with pytest.raises(CommandError, match=r"too many failed attempts\. Try again in"):
         call_command("token", "list", "noor")
 
 

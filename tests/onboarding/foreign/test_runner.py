@@ -100,7 +100,7 @@ def test_did_not_happen_is_evidence_for_a_redrive_after_the_settle_time(
 
 @pytest.mark.parametrize(
     ("status", "headline"),
-    [(401, "The look-up failed: HTTP 401"), (404, "No certain answer: not found, but the reply is a web page")],
+    [(401, "The lookup failed: HTTP 401"), (404, "No certain answer: not found, but the reply is a web page")],
 )
 def test_the_page_says_why_a_look_up_cannot_tell(
     keeper, system, foreign, superuser, tenant, ada, caplog, status, headline

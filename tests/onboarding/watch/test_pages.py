@@ -188,7 +188,7 @@ def test_no_page_is_all_clear_on_old_or_partial_data(team: Team, watching: Watch
         said = {"/": "All clear", "/work/": "No unfinished work", "/inbox/": "Nothing to decide", "/health/": "OK"}
         return [text in words(watching.client.get(path)) for path, text in said.items()]
 
-    assert "The first reading is under way" in watching.text()
+    assert "The first scan is under way" in watching.text()
     assert (calm(), watching.tiles()["unknown"]) == ([False] * 4, "0+")
     watching.poll()
     assert calm() == [True] * 4

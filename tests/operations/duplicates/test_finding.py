@@ -260,6 +260,6 @@ def test_the_item_says_why_it_waits_and_links_to_the_earlier_one(pia: Any, pair:
 
 def test_people_of_another_tenant_see_no_twins(pair: tuple[str, str], tenants: tuple[str, str]) -> None:
     stranger = signed_in(add_person("sue", tenants[1], role="approver"))
-    assert "Twins" not in text(stranger.get("/inbox/"))
-    assert "No twins" in text(stranger.get("/inbox/twins/"))
+    assert "Suspected duplicates" not in text(stranger.get("/inbox/"))
+    assert "No suspected duplicates" in text(stranger.get("/inbox/twins/"))
     assert row(tenants[0], "op-2")["start_when_approved"] is not None
