@@ -1,4 +1,4 @@
-"""Check that the intake acknowledges a message only after its commit: it gets a message whose commit cannot succeed."""
+"""The readiness check that the intake acknowledges a message only after committing it."""
 
 from collections.abc import Sequence
 from contextlib import suppress
@@ -13,7 +13,7 @@ from fencewatch.workitems.readiness.result import Result, fails, holds
 
 
 class _Queue:
-    """It delivers one message, and notes whether it is acknowledged."""
+    """A fake queue that delivers one message and records whether it was acknowledged."""
 
     def __init__(self, stop: Event) -> None:
         self.acknowledged = False
@@ -30,17 +30,17 @@ class _Queue:
         pass
 
     def keep_alive(self) -> None:
-        self._stop.set()  # the message is not stored, and the loop would try again
+        self._stop.set()  # the message was not stored, and the loop would retry forever
 
     def close(self) -> None:
         pass
 
 
 def acknowledged_late(using: str) -> Result:
-    """Run the loop of the intake within a transaction, where no message can be committed."""
+    """Run the intake loop inside a transaction, where it cannot commit, and check that it acknowledges nothing."""
     stop = Event()
     queue = _Queue(stop)
-    with rolled_back(using), suppress(RuntimeError):  # so `store_messages` refuses to run there
+    with rolled_back(using), suppress(RuntimeError):  # `store_messages` raises this inside a transaction
         consume(
             queue,
             Source(name="probe", url="", queue="probe"),

@@ -1,4 +1,4 @@
-"""What people state about job types: fields with what is known already, the statement itself, and what ends soon."""
+"""Attestations: expiring facts that users declare about job types, such as the owner or runbook (table `statement`)."""
 
 import datetime
 import json
@@ -6,10 +6,10 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass
 from uuid import UUID
 
-from django.db import DEFAULT_DB_ALIAS, connections
-
 from fencewatch.workitems.alerting.runbooks import site
+from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.audit_context import audit_context
+from fencewatch.workitems.db.statements import fetch_value
 from fencewatch.workitems.models import JobType, RetentionRule, Statement
 from fencewatch.workitems.operations.actions import ActionResult, submit_action
 from fencewatch.workitems.queries.key_records import WARN_BEFORE
@@ -18,12 +18,12 @@ from fencewatch.workitems.states import LEGACY
 
 TERMS = (3, 6, 12)  # months
 USUAL_TERM = 12
-REVIEW = "data_flow_review"  # takes a right of its own
+REVIEW = "data_flow_review"  # needs a separate permission
 
 
 @dataclass(frozen=True, kw_only=True)
 class Stated:
-    """One thing that a person states about a job type: a name or an address."""
+    """A new attestation about a job type. `says` is its text, such as a name or a URL."""
 
     job_type: str
     kind: str
@@ -32,7 +32,7 @@ class Stated:
 
 @dataclass(frozen=True, kw_only=True)
 class Question:
-    """One field of the form. Its answer counts for all these job types. `known`: what the field holds at first."""
+    """A field of the attestation form, shared by several job types. `known` is its initial value."""
 
     kind: str
     job_types: tuple[str, ...]
@@ -40,17 +40,17 @@ class Question:
 
     @property
     def title(self) -> str:
-        """What is to be stated."""
+        """The field's label."""
         return STATEMENTS[self.kind]
 
     @property
     def about(self) -> str:
-        """The name of the field in a form: the kind and the job types."""
+        """The field's HTML name: the attestation kind, followed by the job types."""
         return " ".join((self.kind, *self.job_types))
 
 
-def newest(*, job_type: str = "", using: str = DEFAULT_DB_ALIAS) -> Mapping[tuple[str, str], Statement]:
-    """The newest statement of each kind about each job type, or about one."""
+def newest(*, job_type: str = "", using: str = DASHBOARD) -> Mapping[tuple[str, str], Statement]:
+    """Return the newest attestation for each (job type, kind), optionally for one job type only."""
     rows = Statement.objects.using(using).order_by("job_type", "kind", "-statement_id").distinct("job_type", "kind")
     return {(row.job_type, row.kind): row for row in (rows.filter(job_type=job_type) if job_type else rows)}
 
@@ -58,10 +58,9 @@ def newest(*, job_type: str = "", using: str = DEFAULT_DB_ALIAS) -> Mapping[tupl
 def questions(
     *, at: datetime.datetime, kinds: Collection[str] = tuple(STATEMENTS), job_type: str = ""
 ) -> tuple[Question, ...]:
-    """What people should state now: everything that nobody has stated, or that ends within 30 days. Of one job type it
-    is everything, so that each statement can be changed.
+    """Return the form fields for attestations that are missing or expire within 30 days of `at` (database time).
 
-    Job types for which the same is known share a field. `at` is the database's clock.
+    With `job_type`, all of its attestations are included. Job types with the same initial value share a field.
     """
     stated = newest(job_type=job_type)
     of_code = JobType.objects.filter(declared_at=None).exclude(name=LEGACY)
@@ -82,7 +81,7 @@ def questions(
 
 
 def _known(kind: str, row: JobType, keepers: Mapping[str, str]) -> str:
-    """What Fencewatch knows already from the job type and from the rules of retention; empty: nothing."""
+    """Return a default for an attestation, taken from the job type or its retention rules, or an empty string."""
     general = f"{site()}runbooks/" if site() else ""
     return {
         "end_to_end_owner": row.owner,
@@ -92,26 +91,26 @@ def _known(kind: str, row: JobType, keepers: Mapping[str, str]) -> str:
 
 
 def confirm(
-    said: Sequence[Stated], *, months: int, seen: int, token: UUID | None, using: str = "default"
+    said: Sequence[Stated], *, months: int, seen: int, token: UUID | None, using: str = DASHBOARD
 ) -> ActionResult:
-    """State all this for some months. `seen` is the newest statement when the form was made (0: there was none)."""
+    """Record attestations for `months` months. `seen` is the `last_number` from when the form was rendered."""
     names = list(dict.fromkeys(one.job_type for one in said))
     subject = f"{names[0]} and {len(names) - 1} more" if len(names) > 1 else "".join(names)
     given = {"said": _listed(said), "months": months, "seen": seen}
     return submit_action("confirm", subject=subject, given=given, reason=None, token=token, using=using)
 
 
-def prove(job_type: str, *, token: UUID | None, using: str = "default") -> ActionResult:
-    """Let workers repeat the checks of a job type at once; '' means all of them."""
+def prove(job_type: str, *, token: UUID | None, using: str = DASHBOARD) -> ActionResult:
+    """Ask workers to rerun a job type's readiness checks now. An empty name means all job types."""
     return submit_action("prove", subject=job_type, reason=None, token=token, using=using)
 
 
 def confirm_by_command(said: Sequence[Stated], *, months: int, using: str = "owner") -> str | None:
-    """The same from the command line. Returns the code for why nothing was stated, or None."""
-    with audit_context(using=using), connections[using].cursor() as cursor:
-        cursor.execute("SELECT fencewatch.confirm_by_command(%s::jsonb, %s)", [_listed(said), months])
-        (because,) = cursor.fetchone()
-    return None if because is None else str(because)
+    """Record attestations from the command line. Return an error code if they were rejected, or else None."""
+    with audit_context(using=using):
+        query = "SELECT fencewatch.confirm_by_command(%s::jsonb, %s)"
+        error: str | None = fetch_value(query, [_listed(said), months], using=using)
+    return error
 
 
 def _listed(said: Iterable[Stated]) -> str:
@@ -119,33 +118,33 @@ def _listed(said: Iterable[Stated]) -> str:
 
 
 def last_number() -> int:
-    """The number of the newest statement; 0 if there is none. Read it before what a form shows."""
+    """Return the id of the newest attestation, or 0. Read it before the form's data, to detect concurrent changes."""
     return Statement.objects.order_by("-statement_id").values_list("statement_id", flat=True).first() or 0
 
 
 @dataclass(frozen=True, kw_only=True)
 class Ending:
-    """Statements that end within 30 days, or ended in the last 30: how many, the first day, and who must confirm them.
+    """A summary of the attestations that expire within 30 days, or expired in the last 30 days.
 
-    A statement that ended earlier is missing on the board only, so that a retired job type is not reported for ever.
+    Older ones show as missing only on the board, so that a retired job type is not reported forever.
     """
 
     statements: int
     job_types: tuple[str, ...]
     owners: tuple[str, ...]
     first_on: datetime.date
-    is_over: bool  # at least one has ended
+    is_over: bool  # at least one has expired
 
 
-def ending(*, at: datetime.datetime, using: str = DEFAULT_DB_ALIAS) -> Ending | None:
-    """What ends soon, all together; None: nothing does. `at` is the database's clock."""
+def ending(*, at: datetime.datetime, using: str = DASHBOARD) -> Ending | None:
+    """Summarise the attestations that expire around `at` (database time), or return None if there are none."""
     today = at.date()
     soon = [one for one in newest(using=using).values() if today - WARN_BEFORE < one.expires_on <= today + WARN_BEFORE]
     if not soon:
         return None
     known = JobType.objects.using(using).filter(name__in={one.job_type for one in soon}).order_by("owner", "name")
     owners = dict(known.values_list("name", "owner"))
-    soon = [one for one in soon if one.job_type in owners]  # others were renamed or removed
+    soon = [one for one in soon if one.job_type in owners]  # the other job types were renamed or removed
     if not soon:
         return None
     first_on = min(one.expires_on for one in soon)

@@ -1,9 +1,9 @@
--- What people state about job types: who answers for them, where their runbook is, who has reviewed their data. Each
--- statement counts for 1 to 12 months. A new one replaces the earlier one of its kind, which stays on record. Job types
--- belong to every tenant, so this takes a role in all of them.
+-- Attestations about job types, such as their owner, runbook and data flow review (table `statement`). Each is valid
+-- for 1 to 12 months. A new one supersedes the previous one of its kind, which stays on record. Job types are shared by
+-- all tenants, so attesting needs a role in every tenant.
 
--- One press can state many things about many job types. `said` lists them as objects with job_type, kind and says.
--- `seen` is the newest statement when the page was made: a later one about the same must not be replaced unseen.
+-- The action that records attestations. `said` is an array of objects with job_type, kind and says. `seen` is the id of
+-- the newest attestation when the form was rendered, so that a concurrent one is not superseded unnoticed.
 CREATE OR REPLACE FUNCTION fencewatch.confirm(INOUT press fencewatch.press)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -20,7 +20,7 @@ BEGIN
     END IF;
 END $$;
 
--- The same from the command line. The answer is null, or why nothing was stated.
+-- Record attestations from the command line. Returns an error code, or null on success.
 CREATE OR REPLACE FUNCTION fencewatch.confirm_by_command(said jsonb, months int) RETURNS text
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -32,7 +32,7 @@ BEGIN
     RETURN because;
 END $$;
 
--- What is wrong with statements; null: nothing.
+-- Validate attestations. Returns an error code, or null if they are valid.
 CREATE OR REPLACE FUNCTION fencewatch.statement_fault(said jsonb, months int) RETURNS text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT CASE WHEN coalesce(months NOT BETWEEN 1 AND 12, true) THEN 'no_such_term'
@@ -43,7 +43,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
       FROM jsonb_to_recordset(said) AS s (job_type text, says text)
 $$;
 
--- Keep statements. False: meanwhile somebody else has stated something about one of these, so none was kept.
+-- Insert attestations. Inserts none and returns false if one of the same job type and kind is newer than `seen`.
 CREATE OR REPLACE FUNCTION fencewatch.keep_statements(said jsonb, months int, person bigint, seen bigint)
 RETURNS boolean
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
@@ -58,7 +58,7 @@ BEGIN
     RETURN FOUND;
 END $$;
 
--- Write the audit entry of statements, one for each job type. What was stated is its reason, so that it can be erased.
+-- Audit new attestations, with one entry for each job type. Their text goes into the reason, which can be erased.
 CREATE OR REPLACE FUNCTION fencewatch.enter_statements() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -75,7 +75,7 @@ CREATE TRIGGER enter_statements AFTER INSERT ON statement REFERENCING NEW TABLE 
     FOR EACH STATEMENT EXECUTE FUNCTION fencewatch.enter_statements();
 ALTER TABLE statement ENABLE ALWAYS TRIGGER enter_statements;
 
--- Let workers repeat the checks of a job type at once; without a name, those of all.
+-- The action that makes workers rerun the readiness checks of a job type now. An empty subject means all job types.
 CREATE OR REPLACE FUNCTION fencewatch.prove(INOUT press fencewatch.press)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -89,7 +89,7 @@ END $$;
 REVOKE INSERT, UPDATE, TRUNCATE ON statement FROM fencewatch_owner;   -- only these functions write it
 GRANT SELECT, INSERT ON statement TO fencewatch_actions;
 GRANT SELECT ON control_check TO fencewatch_actions;
-GRANT SELECT (statement_id, job_type, kind, expires_on) ON statement TO fencewatch_keeping;   -- for notices
+GRANT SELECT (statement_id, job_type, kind, expires_on) ON statement TO fencewatch_keeping;   -- for notifications
 GRANT EXECUTE ON FUNCTION fencewatch.statement_fault, fencewatch.keep_statements TO fencewatch_actions;
 GRANT CREATE ON SCHEMA fencewatch TO fencewatch_actions;
 ALTER FUNCTION fencewatch.confirm_by_command(jsonb, int) OWNER TO fencewatch_actions;

@@ -1,7 +1,7 @@
-"""The board: for each job type, whether it is safe to run (go) or not (no-go), and which evidence shows it.
+"""The readiness board: a go or no-go for each job type, with the evidence for each control.
 
-The page and `fencewatch readiness` show the same. The command runs inside other projects, which do not load our models,
-so this module reads by plain SQL.
+The dashboard and `fencewatch readiness` both use it. The command runs in host projects, which do not load Fencewatch's
+models, so this module uses plain SQL.
 """
 
 import datetime
@@ -10,8 +10,9 @@ from dataclasses import dataclass
 from enum import StrEnum
 from types import SimpleNamespace
 
-from django.db import DEFAULT_DB_ALIAS, connections
+from django.db import connections
 
+from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.readiness.controls import (
     ALWAYS_DRILLED,
     CHECKS,
@@ -59,7 +60,7 @@ type _Rows = Mapping[tuple[str, str], SimpleNamespace]  # by job type and code
 
 
 class Standing(StrEnum):
-    """What evidence says about a control. There is nothing in between, and no score."""
+    """The status of a control or a piece of evidence. There is no partial credit."""
 
     HOLDS = "holds"
     FAILS = "fails"
@@ -68,11 +69,11 @@ class Standing(StrEnum):
 
 @dataclass(frozen=True, kw_only=True)
 class Evidence:
-    """One check, statement or fault of a drill, as it stands now.
+    """The current result of one check, attestation or injected fault.
 
-    `says`: one sentence. `next_step`: what to do; empty if it holds. `at`: when it was checked, stated or drilled; None:
-    never. `since`: since when a check gives this result. `until`: the day from which a statement no longer counts. `by`:
-    the person who made it; None: a command did.
+    `says` describes the result, and `next_step` the fix if it does not hold. `at` is when it was produced, if ever.
+    `since` is when a check first gave this result. `until` is an attestation's expiry date, and `by` its author's user
+    id, or None if it came from the command line.
     """
 
     kind: str  # check, statement or fault
@@ -89,14 +90,14 @@ class Evidence:
 
 @dataclass(frozen=True, kw_only=True)
 class Cell:
-    """One control of one job type."""
+    """The evidence for one control of one job type."""
 
     control: Control
     evidence: tuple[Evidence, ...]
 
     @property
     def standing(self) -> Standing:
-        """The worst of its evidence. Without any evidence to give, it holds."""
+        """The worst standing among the evidence. A control without evidence holds."""
         found = {evidence.standing for evidence in self.evidence}
         return next((one for one in (Standing.FAILS, Standing.NOT_SHOWN) if one in found), Standing.HOLDS)
 
@@ -108,7 +109,7 @@ class Cell:
 
 @dataclass(frozen=True, kw_only=True)
 class Readiness:
-    """All controls of one job type."""
+    """The status of all controls of one job type."""
 
     name: str
     side_effect: SideEffect
@@ -117,7 +118,7 @@ class Readiness:
 
     @property
     def is_go(self) -> bool:
-        """Whether every control holds."""
+        """True if every control holds."""
         return all(cell.standing is Standing.HOLDS for cell in self.cells)
 
     @property
@@ -127,20 +128,20 @@ class Readiness:
 
     @property
     def missing(self) -> tuple[Evidence, ...]:
-        """All evidence that fails or is not shown; what fails comes first."""
+        """All evidence that does not hold, failures first."""
         found = [evidence for cell in self.open for evidence in cell.open]
         return tuple(sorted(found, key=lambda evidence: evidence.standing is not Standing.FAILS))
 
     @property
     def steps(self) -> tuple[str, ...]:
-        """What to do, the most urgent first. One step may show several things."""
+        """The distinct next steps for the missing evidence, most urgent first."""
         return tuple(dict.fromkeys(evidence.next_step for evidence in self.missing))
 
 
-def board(*, job_type: str | None = None, using: str = DEFAULT_DB_ALIAS) -> tuple[Readiness, ...]:
-    """The readiness of every job type, or of one. Those whose effects cannot be undone come first.
+def board(*, job_type: str | None = None, using: str = DASHBOARD) -> tuple[Readiness, ...]:
+    """Return the readiness of all job types or of one, those with irreversible effects first.
 
-    The job types of foreign workers are left out: no code says what they do, so nothing about them can be shown.
+    Foreign job types are omitted, because they have no code to check.
     """
     rows = _read(_JOB_TYPES, job_type, using=using)
     names = [row.name for row in rows]
@@ -159,7 +160,7 @@ def _read(statement: str, about: str | list[str] | None, *, using: str) -> list[
 
 
 class _Reading:
-    """What the rows say about one job type."""
+    """Evaluates one job type's controls from the stored checks, attestations and drill results."""
 
     def __init__(self, row: SimpleNamespace, *, checks: _Rows, statements: _Rows, faults: _Rows) -> None:
         self._row, self._checks, self._statements, self._faults = row, checks, statements, faults
@@ -175,7 +176,7 @@ class _Reading:
             yield self._check(code)
         for kind in control.statements:
             yield self._statement(kind)
-        if self._row.target != Target.E:  # a repeat does no harm, so there is nothing to try
+        if self._row.target != Target.E:  # repeats are harmless, so no drill is needed
             for fault in control.faults:
                 if fault in ALWAYS_DRILLED or (self._row.name, fault) in self._faults:
                     yield self._fault(fault)

@@ -1,29 +1,26 @@
-"""Checks: what a machine can prove about job types, proved now. `controls.CHECKS` says what each one means."""
+"""Runs the automatic readiness checks of job types. `controls.CHECKS` describes each one."""
 
 from collections.abc import Callable, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
-from typing import Any
 
-from django.db import connections
-
+from fencewatch.workitems.db.statements import execute, fetch_value
 from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.readiness import database_rules
 from fencewatch.workitems.readiness.acknowledgement import acknowledged_late
 from fencewatch.workitems.readiness.result import Result
 from fencewatch.workitems.readiness.target_rules import at_target
 
-AT_ONCE = 8  # targets that are asked at the same time
+AT_ONCE = 8  # targets that are checked concurrently
 
 
 def check(
     job_types: Iterable[JobType], *, stops: bool | None = None, using: str = "worker"
 ) -> Mapping[str, Mapping[str, Result]]:
-    """Check these job types now, and keep the results. Returns them by job type and code.
+    """Run all checks for these job types, store the results, and return them by job type and check code.
 
-    `stops`: put job types on hold while a check fails, or end such holds; None: leave holds as they are.
-
-    Rules of the database are the same for every job type, and are tried once.
+    With `stops=True`, a job type is put on hold while a check fails; False releases such holds, and None leaves them
+    alone. The database checks are the same for all job types, so they run only once.
     """
     jobs = list(job_types)
     if not jobs:
@@ -38,25 +35,12 @@ def check(
         "acknowledged_late": acknowledged_late,
     }
     shared = {code: database_rules.answer_of(one, using) for code, one in by_code.items()}
-    with connections[using].cursor() as cursor:
-        cursor.execute("SELECT clock_timestamp()")
-        clock = cursor.fetchone()[0]
+    clock = fetch_value("SELECT clock_timestamp()", using=using)
     with ThreadPoolExecutor(AT_ONCE) as threads:
         at_targets = threads.map(lambda job: at_target(job, clock, using=using), jobs)
         found = {job.name: {**shared, **results} for job, results in zip(jobs, at_targets, strict=True)}
-    for name in sorted(found):
-        _keep(name, found[name], stops=stops, using=using)
+    keep = "SELECT fencewatch.keep_checks(%s, %s::text[], %s::boolean[], %s::text[], %s)"
+    for name, results in sorted(found.items()):
+        passed, says = [one.passed for one in results.values()], [one.says for one in results.values()]
+        execute(keep, [name, list(results), passed, says, stops], using=using)
     return found
-
-
-def _keep(job_type: str, results: Mapping[str, Result], *, stops: bool | None, using: str) -> None:
-    columns: list[list[Any]] = [
-        list(results),
-        [one.passed for one in results.values()],
-        [one.says for one in results.values()],
-    ]
-    with connections[using].cursor() as cursor:
-        cursor.execute(
-            "SELECT fencewatch.keep_checks(%s, %s::text[], %s::boolean[], %s::text[], %s)",
-            [job_type, *columns, stops],
-        )

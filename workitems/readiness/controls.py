@@ -1,6 +1,7 @@
-"""The nine controls. All of them must hold, and there is no score.
+"""The nine readiness controls, all of which must hold.
 
-Machines check what they can prove (`CHECKS`), people state the rest (`STATEMENTS`), and drills try faults (`FAULTS`).
+Their evidence comes from automatic checks (`CHECKS`), users' attestations (`STATEMENTS`) and the faults that a drill
+injects (`FAULTS`).
 """
 
 from dataclasses import dataclass
@@ -16,7 +17,7 @@ CHECKS: dict[str, str] = {
     "attempts_end": "Attempts are limited, and doubt ends as unknown",
     "acknowledged_late": "A message is acknowledged only after the commit",
 }
-"""What a machine can prove, by its code."""
+"""The title of each automatic check, by code."""
 
 NEXT_STEPS: dict[str, str] = {
     "tenant_in_key": "Find out who changed the work table: `fencewatch drift` names each difference.",
@@ -24,12 +25,12 @@ NEXT_STEPS: dict[str, str] = {
     "claimed_once": "Find out who changed the work table: `fencewatch drift` names each difference.",
     "late_write_refused": "Install the rules again by `fencewatch drift --install`.",
     "guard_in_place": "Find out who changed the rules. `fencewatch drift --install` installs most of them again.",
-    "target_refuses": "Mend the job type: its handler, its key record, or its target.",
-    "reconciler_answers": "Mend the reconciler, or the way to the other system. Until then, people decide about unknown items.",
+    "target_refuses": "Fix the job type: its handler, its key record, or its target.",
+    "reconciler_answers": "Fix the reconciler or its connection. Until then, operators resolve unknown items.",
     "attempts_end": "Find out who changed the rules. `fencewatch drift --install` installs most of them again.",
     "acknowledged_late": "Install this version of Fencewatch again: its code was changed.",
 }
-"""What to do if a check fails."""
+"""The suggested fix for each failed check."""
 
 STATEMENTS: dict[str, str] = {
     "end_to_end_owner": "Who answers for the whole way, from the request to the effect",
@@ -38,7 +39,7 @@ STATEMENTS: dict[str, str] = {
     "retention_owner": "Who answers for how long its data is kept",
     "data_flow_review": "Who has reviewed which personal data goes where",
 }
-"""What people state, by its kind."""
+"""The title of each kind of attestation."""
 
 FAULTS: dict[str, str] = {
     "pause": "A worker sleeps before its write, and wakes up after another one took over",
@@ -48,14 +49,14 @@ FAULTS: dict[str, str] = {
     "two_tenants": "Two tenants use the same key",
     "failover": "The database fails over in the middle of a claim",
 }
-"""What a drill tries, by its code. `failover` needs a standby, so it counts only if a drill has tried it."""
+"""The title of each injected fault, by code. `failover` needs a standby, so it counts only if a drill has run it."""
 
 ALWAYS_DRILLED = tuple(fault for fault in FAULTS if fault != "failover")
 
 
 @dataclass(frozen=True, kw_only=True)
 class Control:
-    """One control: what must be true, and what shows it."""
+    """A readiness requirement, with the checks, attestations and injected faults that are its evidence."""
 
     number: int
     title: str

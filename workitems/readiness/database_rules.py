@@ -1,7 +1,7 @@
-"""Checks of the database's rules. Each tries to break one, with the statements and the role of a worker.
+"""Readiness checks that try to violate the database's guarantees, using a worker's role and statements.
 
-Tenants, job type and items of such a try exist only in its transaction, which is rolled back and could not be committed
-(`fencewatch.begin_probe`). So no worker runs them, no page shows them, and nothing is left if this process dies.
+The test tenants, job type and items exist only in a transaction that is rolled back and cannot be committed
+(`fencewatch.begin_probe`). No worker or user ever sees them, and nothing remains if this process dies.
 """
 
 import hashlib
@@ -10,10 +10,11 @@ from contextlib import contextmanager
 from functools import partial
 from typing import Any
 
-from django.db import DatabaseError, InterfaceError, connections, transaction
+from django.db import DatabaseError, InterfaceError, transaction
 
 from fencewatch.workitems import protocol
 from fencewatch.workitems.db.guards import drift
+from fencewatch.workitems.db.statements import execute, fetch_all, fetch_row, fetch_value
 from fencewatch.workitems.errors import OwnershipLost
 from fencewatch.workitems.protocol import Answer, Claim, Verb, Write
 from fencewatch.workitems.protocol.lease import take
@@ -22,7 +23,7 @@ from fencewatch.workitems.states import State
 
 OPERATION = "probe"
 RIVAL_SECONDS = 5.0
-SHOWN = 3  # differences that a sentence names
+SHOWN = 3  # the number of schema differences named in a result
 # If a check is interrupted while it holds a lock, the server ends its transaction.
 _LIMITS = """
 SET LOCAL lock_timeout = '2s';
@@ -44,16 +45,11 @@ SELECT EXISTS (SELECT FROM fencewatch.work_item w
 
 
 class Probe:
-    """Two tenants and a job type within one transaction, and what a worker does with them."""
+    """A throwaway job type and two tenants in the current transaction, with helpers that act on them as a worker."""
 
     def __init__(self, using: str) -> None:
         self._using = using
-        (self.north, self.south), self.job_type = self.rows("SELECT * FROM fencewatch.begin_probe()")[0]
-
-    def rows(self, statement: str, parameters: Iterable[Any] = ()) -> list[Any]:
-        with connections[self._using].cursor() as cursor:
-            cursor.execute(statement, list(parameters))
-            return cursor.fetchall() if cursor.description else []
+        (self.north, self.south), self.job_type = fetch_row("SELECT * FROM fencewatch.begin_probe()", using=using)
 
     def enqueue(self, tenant: str, *, payload: bytes = b"one", operation: str = OPERATION) -> Answer:
         digest = hashlib.sha256(payload).digest()
@@ -70,19 +66,20 @@ class Probe:
         return claim(self.job_type, worker=worker, overdue=overdue, limit=limit, using=self._using)
 
     def items(self) -> list[Any]:
-        """Every column of the items."""
-        return self.rows("SELECT to_jsonb(w) FROM fencewatch.work_item w WHERE w.tenant_id = %s", [self.north])
+        """Return the first tenant's items with all their columns."""
+        query = "SELECT to_jsonb(w) FROM fencewatch.work_item w WHERE w.tenant_id = %s"
+        return fetch_all(query, [self.north], using=self._using)
 
     def let_lease_run_out(self) -> None:
         self.change("lease_expires_at = clock_timestamp() - interval '1 second'")
 
     def change(self, what: str) -> None:
-        """Change the items of the first tenant by a plain statement, as any program with a worker's role could."""
+        """Apply a SET clause to the first tenant's items, as any program with the worker role could try to."""
         statement = f"UPDATE fencewatch.work_item SET {what} WHERE tenant_id = %s"  # noqa: S608 - texts of this module
-        self.rows(statement, [self.north])
+        execute(statement, [self.north], using=self._using)
 
     def is_refused(self, act: Callable[[], object]) -> bool:
-        """Whether an act changes nothing. If it does change something, that is undone."""
+        """Return whether `act` is rejected or changes nothing. Any change is rolled back."""
         before = self.items()
         try:
             with transaction.atomic(using=self._using):
@@ -99,16 +96,16 @@ class Probe:
 
 
 def claim(job_type: str, *, worker: str, using: str, overdue: bool = False, limit: int = 1) -> list[Claim]:
-    """Claim by a worker's own statement, in a transaction that is rolled back."""
+    """Claim items with the workers' own claim statement. The caller must roll the transaction back."""
     given = {"job_type": job_type, "worker": worker, "overdue": overdue, "limit": limit}
     return take({**given, "alone": True, "fingerprint": None, "with_payload": False, "since": None}, using=using)
 
 
 @contextmanager
 def rolled_back(using: str) -> Iterator[None]:
-    """A transaction that changes nothing in the end."""
+    """Open a transaction with short timeouts, and always roll it back."""
     with transaction.atomic(using=using):
-        connections[using].cursor().execute(_LIMITS)
+        execute(_LIMITS, using=using)
         try:
             yield
         finally:
@@ -116,10 +113,10 @@ def rolled_back(using: str) -> Iterator[None]:
 
 
 def tenant_in_key(using: str) -> Result:
-    """Enqueue one operation id for two tenants."""
+    """Check that two tenants can enqueue the same operation id."""
     with rolled_back(using):
         probe = Probe(using)
-        key = probe.rows(_PRIMARY_KEY)[0][0]
+        key = fetch_value(_PRIMARY_KEY, using=using)
         if key != ["operation_id", "tenant_id"]:
             return fails(f"The primary key of the work table is {key or 'missing'}, not tenant and operation.")
         first, second = probe.enqueue(probe.north), probe.enqueue(probe.south, payload=b"two")
@@ -129,7 +126,7 @@ def tenant_in_key(using: str) -> Result:
 
 
 def payload_bound(using: str) -> Result:
-    """Enqueue one operation again with another payload, and try to change its payload hash."""
+    """Check that an operation's payload cannot be changed, by a second enqueue or by an UPDATE."""
     with rolled_back(using):
         probe = Probe(using)
         probe.enqueue(probe.north)
@@ -145,7 +142,7 @@ def payload_bound(using: str) -> Result:
 
 
 def claimed_once(using: str, job_types: Iterable[str] = ()) -> Result:
-    """Let several workers claim: first items of this check, then real ones, if any wait."""
+    """Check that no item goes to two workers: first with probe items, then with real ones if any are waiting."""
     with rolled_back(using):
         probe = Probe(using)
         for operation in ("one", "two"):
@@ -164,7 +161,7 @@ def claimed_once(using: str, job_types: Iterable[str] = ()) -> Result:
 
 
 def _race(job_type: str, using: str) -> Result | None:
-    """Let two sessions claim real items at the same time. Both take their claims back. None: nothing waits."""
+    """Claim real items from two concurrent sessions, then roll both back. Return None if no item is waiting."""
 
     def keys(worker: str) -> set[tuple[str, str]]:
         return {(one.tenant_id, one.operation_id) for one in claim(job_type, worker=worker, using=using)}
@@ -183,7 +180,7 @@ def _race(job_type: str, using: str) -> Result | None:
 
 
 def late_write_refused(using: str) -> Result:
-    """Let another worker take an item over, and then try every write of the first one."""
+    """Check that every write under a superseded fencing token is rejected."""
     with rolled_back(using):
         probe = Probe(using)
         probe.enqueue(probe.north)
@@ -196,7 +193,7 @@ def late_write_refused(using: str) -> Result:
 
         tries: dict[str, Callable[[], object]] = {
             verb: partial(write, verb, late) for verb in Verb if verb != Verb.REFER
-        }  # a late worker may still say what the provider calls its effect
+        }  # a superseded worker may still record the provider's reference
         tries["lower the fence"] = lambda: probe.change("fence = fence - 1")
         accepted = [name for name, act in tries.items() if not probe.is_refused(act)]
         if _locks(late, using):
@@ -217,7 +214,7 @@ def _locks(late: Claim, using: str) -> bool:
 
 
 def attempts_end(using: str) -> Result:
-    """Use up the attempts of an item that may have acted, and try one more."""
+    """Check that attempts are limited, and that an exhausted item that may have had its effect becomes unknown."""
     with rolled_back(using):
         probe = Probe(using)
         probe.enqueue(probe.north)
@@ -232,14 +229,14 @@ def attempts_end(using: str) -> Result:
         (ended,) = protocol.send([Write(Verb.RELEASE, last)], using=using)
         if ended != State.UNKNOWN:
             return fails(f"An item that may have acted and has no attempt left became {ended}, not unknown.")
-        if probe.rows(_UNSWEPT)[0][0]:
+        if fetch_value(_UNSWEPT, using=using):
             return unclear("Items without an attempt left have waited for over 10 minutes. Nothing sweeps them.")
     return holds("After the last attempt, no worker could claim the item. As it may have acted, it became unknown.")
 
 
 def guard_in_place(using: str) -> Result:
-    """Compare the catalog of the database with this version."""
-    # An index that a DBA added takes no rule away.
+    """Check that the database's schema matches this version's manifest."""
+    # An extra index weakens no guarantee.
     found = [one for one in drift.differences(using=using) if one.live is None or not one.object.startswith("index ")]
     if not found:
         return holds("Triggers, policies, constraints, functions and rights are those of this version.")
@@ -254,18 +251,18 @@ def guard_in_place(using: str) -> Result:
     return fails(f"The database differs from this version: {names}{more}.")
 
 
-# Beginnings of the SQLSTATEs that say nothing about a rule: connections, conflicts, resources, locks and time-outs. Those
-# with 25 mean that this process was paused for too long, or that the server is a standby.
+# SQLSTATE prefixes that prove nothing about a guarantee: connection failures, conflicts, resources, locks and timeouts.
+# Those in class 25 mean that this process was paused for too long, or that the server is a standby.
 _AWAY = ("08", "25006", "25P03", "25P04", "40", "53", "55", "57", "58")
 
 
 def _is_away(error: Exception) -> bool:
-    """Whether the database did not answer, rather than refuse."""
+    """Return whether an error is a transient failure, as opposed to the database rejecting the statement."""
     return (getattr(error.__cause__, "sqlstate", None) or "08").startswith(_AWAY)
 
 
 def answer_of(check: Callable[[str], Result], using: str) -> Result:
-    """The result of a check. A database that does not answer proves nothing."""
+    """Run a check and convert its errors into a result. A transient database failure is inconclusive."""
     try:
         return check(using)
     except (InterfaceError, TimeoutError) as error:
@@ -274,5 +271,5 @@ def answer_of(check: Callable[[str], Result], using: str) -> Result:
         if _is_away(error):
             return unclear(f"The database did not answer in time ({type(error.__cause__).__name__}).")
         return fails(f"The database refused an ordinary step of a worker: {str(error).splitlines()[0]}")
-    except ValueError:  # a claim that has to work gave no item
+    except ValueError:  # a claim that had to succeed returned no item
         return fails("A worker could not claim an item that was due.")

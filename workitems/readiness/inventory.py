@@ -1,4 +1,4 @@
-"""The inventory: every job type with its risk, those whose effects cannot be undone first; as a page and as a file."""
+"""The inventory of job types with their risk and readiness, for the dashboard and for CSV export."""
 
 import datetime
 from collections.abc import Mapping
@@ -20,7 +20,7 @@ HEADINGS = (
 
 @dataclass(frozen=True, kw_only=True)
 class LastDrill:
-    """The last drill of a job type: whether every fault ended well, where, and when."""
+    """The result, environment and time of a job type's most recent drill."""
 
     passed: bool
     place: str
@@ -28,13 +28,13 @@ class LastDrill:
 
     @property
     def word(self) -> str:
-        """Its result."""
+        """The result as "passed" or "failed"."""
         return "passed" if self.passed else "failed"
 
 
 @dataclass(frozen=True, kw_only=True)
 class Listed:
-    """A job type in the inventory. `readiness` is None for rows that no code has registered."""
+    """A job type in the inventory. `readiness` is None if the job type is not defined in Python code."""
 
     facts: JobFacts
     readiness: Readiness | None
@@ -42,7 +42,7 @@ class Listed:
 
 
 def inventory() -> tuple[Listed, ...]:
-    """All job types, by side effect and name, except those that were removed from the file of job types."""
+    """Return all job types, ordered by side effect and name, except those removed from the job types file."""
     known = {one.name: one for one in board()}
     drills = _last_drills()
     listed = [
@@ -70,7 +70,7 @@ def _last_drills() -> Mapping[str, LastDrill]:
 
 
 def as_csv(listed: tuple[Listed, ...], *, at: datetime.datetime) -> str:
-    """The inventory for somebody outside, such as an auditor: its date, what it means, and a line for each job type."""
+    """Return the inventory as CSV for an outside reader, such as an auditor, headed by its date and an explanation."""
     head = [(f"Job types as of {at:%Y-%m-%d %H:%M} UTC",), (MEANS,), (MEANS_NOT,), (), HEADINGS]
     return csv_lines([*head, *(_cells(one) for one in listed if one.readiness)])
 

@@ -1,14 +1,13 @@
-"""Whether the look-up of a job type finds an effect that has happened. A wrong path answers 404 to everything.
+"""Checks that a job type's lookup finds effects that did happen. A wrong URL would return 404 for everything.
 
-Only our own reconcilers are asked about real items, since they just send a GET. One that a project wrote may cancel
-the operation before it looks.
+Only Fencewatch's built-in reconcilers are run on real items, since they just send a GET. A custom reconciler may cancel
+the operation before looking it up.
 """
 
 from collections.abc import Iterator
 from datetime import timedelta
 
-from django.db import connections
-
+from fencewatch.workitems.db.statements import fetch_all
 from fencewatch.workitems.jobs.api_checks import NOT_KNOWN_TO_WORK
 from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.jobs.providers.api_lookup import LookUp
@@ -22,7 +21,7 @@ FOUND_IN_DRILL = "The look-up found the operation."
 _WEEK = timedelta(days=7)
 _MEND_PATH = "Check the path in look_up=, and the credentials."
 _BY_REFERENCE = "It cannot show that a call never arrived."
-# As fencewatch.known_effects.
+# The same selection as in fencewatch.known_effects.
 _EFFECTS = """
 SELECT tenant_id, operation_id, payload_ref, payload_hash, idempotency_key::text
   FROM fencewatch.work_item
@@ -35,9 +34,9 @@ SELECT tenant_id, operation_id, payload_ref, payload_hash, idempotency_key::text
 
 
 def finds_effects(probe: Work) -> Result | None:
-    """Ask about the newest effects of the probe's job type. None: nothing can be shown about its reconciler.
+    """Look up the newest effects of the probe's job type. Return None if its reconciler cannot be checked this way.
 
-    Raises: what the look-up raises.
+    Exceptions from the lookup propagate.
     """
     reconcile = probe.job.reconcile
     if isinstance(reconcile, LookUp):
@@ -53,7 +52,7 @@ def _by_key(look_up: LookUp, probe: Work) -> Result:
     so = "So its 404 does not count as “did not happen”."
     if works is False:
         return unclear(f"{NOT_KNOWN_TO_WORK}: it finds none of the newest effects. {so} {_MEND_PATH}")
-    if _has_found_in_drill(probe):  # otherwise no job could be a go before its first run in earnest
+    if _has_found_in_drill(probe):  # otherwise no job type could be a go before its first production run
         return holds("The look-up has found an effect in a drill. Its 404 counts as soon as it finds one here.")
     return unclear(
         f"{NOT_KNOWN_TO_WORK}: no item has succeeded within a week, and no drill has shown it. {so} Drill the job, or"
@@ -62,13 +61,12 @@ def _by_key(look_up: LookUp, probe: Work) -> Result:
 
 
 def _has_found_in_drill(probe: Work) -> bool:
-    with connections[probe.using].cursor() as cursor:
-        cursor.execute("SELECT says FROM fencewatch.drill_results(%s) WHERE passed", [probe.job.name])
-        return any(says.endswith(FOUND_IN_DRILL) for (says,) in cursor.fetchall())
+    query = "SELECT says FROM fencewatch.drill_results(%s) WHERE passed"
+    return any(says.endswith(FOUND_IN_DRILL) for (says,) in fetch_all(query, [probe.job.name], using=probe.using))
 
 
 def _by_reference(look_up: LookUp, probe: Work) -> Result:
-    """Its 404 never counts, so it holds until an effect shows that it is wrong."""
+    """Check a lookup by provider reference. Its 404 is never trusted, so it passes unless it misses real effects."""
     was_asked = False
     for work in _effects(probe, within=_WEEK):
         try:
@@ -106,11 +104,9 @@ def _of_long_form(job: JobType, probe: Work) -> Result | None:
 
 
 def _effects(probe: Work, *, within: timedelta) -> Iterator[Work]:
-    """The newest items that have succeeded, as a reconciler sees them. What it writes goes nowhere."""
+    """Yield a `Work` for each of the three newest succeeded items. Writes made through it are discarded."""
     job, using = probe.job, probe.using
-    with connections[using].cursor() as cursor:
-        cursor.execute(_EFFECTS, [job.name, within.total_seconds(), job.row["system"]])
-        rows = cursor.fetchall()
+    rows = fetch_all(_EFFECTS, [job.name, within.total_seconds(), job.row["system"]], using=using)
     for tenant_id, operation_id, payload_ref, payload_hash, key in rows:
         claim = probe.claim._replace(
             tenant_id=tenant_id,

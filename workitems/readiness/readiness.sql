@@ -1,7 +1,7 @@
--- Whether job types are safe to run. Nothing of this belongs to a tenant, so everybody who signs in may see it.
+-- Readiness checks and drill results of job types. None of this belongs to a tenant, so every user may read it.
 
--- The fingerprint of the definition that drills are about: the one in force, or, before the cut-over from a Celery
--- task, the one that the job type will have then.
+-- Return the fingerprint of the definition that drills must match: the current one or, before a cut-over from a Celery
+-- task, the one that will take effect then.
 CREATE OR REPLACE FUNCTION fencewatch.definition_to_drill(of_type text) RETURNS text
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT coalesce(r.new_definition ->> 'fingerprint', t.fingerprint)
@@ -10,8 +10,8 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
      WHERE t.name = of_type
 $$;
 
--- The results that count: those of the newest drill of this definition. Not every drill tries a failover, so the result
--- of the last one stays. Otherwise a drill without it would hide that it failed.
+-- Return the results of the newest drill of the current definition, plus its newest failover result. Not every drill
+-- includes a failover, and one without it must not hide a failed one.
 CREATE OR REPLACE FUNCTION fencewatch.drill_results(of_type text) RETURNS SETOF fencewatch.drill
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     WITH tried AS (
@@ -23,7 +23,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
      ORDER BY t.fault, t.ended_at DESC
 $$;
 
--- When this definition last passed its drill. Null: a fault failed, or one was not tried that every drill must try.
+-- Return when the current definition last passed its drill, or null if a fault failed or a mandatory one is missing.
 CREATE OR REPLACE FUNCTION fencewatch.drilled_at(of_type text) RETURNS timestamptz
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT CASE WHEN bool_and(d.passed)
@@ -32,8 +32,8 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
       FROM fencewatch.drill_results(of_type) d
 $$;
 
--- Begin to try the rules of the database: with two tenants and a job type that exist only in this transaction, which
--- cannot be committed (the table probe says why). So no worker runs such an item, and no page shows it.
+-- Create two tenants and a job type for testing the database's guarantees. The row in `probe` makes the transaction
+-- impossible to commit (see that table), so no worker or user ever sees them.
 CREATE OR REPLACE FUNCTION fencewatch.begin_probe(OUT tenants text[], OUT job_type text)
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -52,8 +52,8 @@ BEGIN
         'reconciles', false, 'no_reconciler_because', '-', 'fingerprint', '-'));
 END $$;
 
--- Take those of these job types whose checks are due: the last round began five minutes ago, somebody has asked for a
--- new one, or a check has just failed for the first time and is tried again.
+-- Claim the job types whose checks are due: the last round began over five minutes ago, a user has requested a new one,
+-- or a check has just failed for the first time and needs confirming.
 CREATE OR REPLACE FUNCTION fencewatch.take_checks(of_types text[]) RETURNS SETOF text
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     INSERT INTO fencewatch.check_round AS r (job_type)
@@ -69,14 +69,14 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     RETURNING r.job_type
 $$;
 
--- Let workers repeat the checks of a job type within seconds; null: of every job type.
+-- Make workers rerun the checks of a job type within seconds. Null means every job type.
 CREATE OR REPLACE FUNCTION fencewatch.ask_for_checks(of_type text) RETURNS void
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     UPDATE fencewatch.check_round r SET asked_at = clock_timestamp() WHERE r.job_type = of_type OR of_type IS NULL
 $$;
 
--- Keep the results of all checks of one job type. A result is true, false or null: it could not be checked. With
--- `stops`, nothing of the job type is claimed while a check fails. Null: leave holds as they are.
+-- Store the results of all checks of one job type; a null result is inconclusive. If `stops` is true, the job type is
+-- held while a check fails. If it is null, holds are left alone.
 CREATE OR REPLACE FUNCTION fencewatch.keep_checks(
     of_type text, codes text[], results boolean[], sentences text[], stops boolean)
 RETURNS void
@@ -103,14 +103,12 @@ BEGIN
     END IF;
 END $$;
 
--- Put a job type on hold while a check of it fails, and end such a hold as soon as it passes. A check has to fail twice
--- in a row, so that one odd answer of another system stops nothing. If it cannot be checked any more, that proves
--- nothing either, and the hold stays until its time is over. A hold by a person stays as it is; the lock keeps people
--- from making one meanwhile.
+-- Put a job type on hold while one of its checks fails, and release it when the check passes. A check must fail twice
+-- in a row, so that one odd response from an external system stops nothing. If the check becomes inconclusive, the hold
+-- stays until it expires. A user's hold is left alone; the row lock prevents one from being placed concurrently.
 --
--- Runs with the rights of fencewatch_actions (attestations.sql), since only that role may lock job types.
---
--- Such a hold lasts a day, in case that no worker checks again, and is renewed after half of it.
+-- The hold lasts a day, in case no worker checks again, and is renewed after half of that. The function is owned by
+-- fencewatch_actions (attestations.sql), the only role that may lock job types.
 CREATE OR REPLACE FUNCTION fencewatch.hold_by_checks(of_type text, stops boolean) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -143,8 +141,8 @@ BEGIN
     PERFORM set_config('fencewatch.reason', '', true);
 END $$;
 
--- For `manage.py check` and the start of a worker: which of these job types had a look-up that was not known to work at
--- the last check. The sentence is that of readiness/lookups.py.
+-- Return the job types whose lookup could not be verified at the last check, for `manage.py check` and worker start-up.
+-- The matched text is written by readiness/lookups.py.
 CREATE OR REPLACE FUNCTION fencewatch.unproven_look_ups(of_types text[]) RETURNS TABLE (job_type text, says text)
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT c.job_type, c.says

@@ -1,4 +1,4 @@
-"""Result of one check: what it found, in one sentence that names exactly what is wrong."""
+"""The result of a readiness check, and a helper that runs a check with a timeout."""
 
 from collections.abc import Callable
 from concurrent.futures import Future
@@ -10,38 +10,39 @@ from django.db import connections
 
 @dataclass(frozen=True, slots=True)
 class Result:
-    """`passed`: None if it could not be checked."""
+    """A check's outcome, with a one-sentence explanation. `passed` is None if the check was inconclusive."""
 
     passed: bool | None
     says: str
 
 
 def holds(says: str) -> Result:
-    """The rule holds."""
+    """Return a passing result."""
     return Result(True, says)
 
 
 def fails(says: str) -> Result:
-    """The rule is broken, and the sentence says what exactly."""
+    """Return a failing result. `says` names exactly what is wrong."""
     return Result(False, says)
 
 
 def unclear(says: str) -> Result:
-    """It could not be checked, which stops no claims."""
+    """Return an inconclusive result, which puts no job type on hold."""
     return Result(None, says)
 
 
 def aside[T](function: Callable[[], T], *, seconds: float) -> T:
-    """Call a function in a thread with database connections of its own, and wait for it so long.
+    """Call a function in a new thread, with its own database connections, and wait up to `seconds` for its result.
 
-    Raises: TimeoutError, and what the function raises. After a time-out the thread ends whenever the function does.
+    Raises TimeoutError, or whatever the function raises. After a timeout, the thread runs on until the function
+    returns.
     """
     answer: Future[T] = Future()
 
     def call() -> None:
         try:
             answer.set_result(function())
-        except BaseException as error:  # noqa: BLE001 - the caller gets it
+        except BaseException as error:  # noqa: BLE001 - re-raised in the caller
             answer.set_exception(error)
         finally:
             connections.close_all()

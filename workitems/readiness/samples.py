@@ -1,7 +1,4 @@
-"""Samples: a payload that fits the schema of a job type, for a reconciler that wants to read one.
-
-No real payload is used for this, since they are private.
-"""
+"""Generates a payload that matches a job type's schema, so that checks can call a reconciler without private data."""
 
 from collections.abc import Mapping
 from typing import Any
@@ -13,10 +10,10 @@ _EMPTY: dict[str, Any] = {"null": None, "boolean": False, "array": [], "object":
 
 
 def sample(schemas: Mapping[int, JsonSchema]) -> bytes:
-    """A payload of the newest version.
+    """Return a payload for the newest schema version.
 
-    It is the first of `examples` in the schema, if there are any. Otherwise it is made from the usual keywords, and may
-    break a rule such as `pattern`.
+    The schema's first example is used if there is one. Otherwise the payload is built from the common keywords, and may
+    violate others, such as `pattern`.
     """
     version, schema = max(schemas.items())
     made = _value(schema)

@@ -1,9 +1,8 @@
-"""Checks of a job type at its target: whether the other system refuses late writes, and answers truthfully.
+"""Readiness checks of a job type's target system: does it reject stale writes, and is its reconciler truthful?
 
-Only the job type's own reconciler is called, since it causes no effect. It is asked about an operation that never was.
-At target B it leaves one small record in the store, at the key of this operation: the mark of the highest fence. The
-record stays, because the store may forget no fence, and every later check uses it again. lookups.py also asks about real
-effects.
+Only the reconciler is called, since it has no side effect, and it is asked about an operation that does not exist. With
+target B, this leaves one small record of the highest fencing token in the store. The record must stay, since the store
+may never forget a token, and later checks reuse it. lookups.py also checks real effects.
 """
 
 import dis
@@ -31,13 +30,13 @@ from fencewatch.workitems.readiness.samples import sample
 from fencewatch.workitems.states import State, Target, Verdict
 
 TENANT, OPERATION = "fencewatch-probe", "never-happened"
-# A provider that takes only UUIDs would refuse a key of the old form. A store of type B has that one in its record.
+# Some providers accept only UUID keys. Target B keeps the legacy key, which is already in its store's record.
 _KEY = uuid_key(UUID(int=0), tenant_id=TENANT, operation_id=OPERATION)
 ANSWER_SECONDS = 15.0
 
 
 def at_target(job: JobType, clock: datetime, *, using: str = "worker") -> dict[str, Result]:
-    """The results of both checks. `clock`: the time of the database."""
+    """Run the checks `target_refuses` and `reconciler_answers`. `clock` is the database's current time."""
     match job.target:
         case Target.A:
             return {"target_refuses": _same_database(job), "reconciler_answers": holds("There is nothing to ask.")}
@@ -66,13 +65,13 @@ def _same_database(job: JobType) -> Result:
     if job.api is not None:
         return fails(f"{alone} it names an API. An effect there would stay if the transaction is undone.")
     found = sorted(set(_reached(job.handler)))
-    if found:  # this was read in the code and not tried, so it is no proof
+    if found:  # static analysis only, so not proof
         return unclear(f"{alone} its handler uses {', '.join(found)}. An effect there would stay after a rollback.")
     return holds("Effect and completion are one commit, and a late worker cannot get the lock of the item.")
 
 
 def _reached(function: Any, seen: set[Any] | None = None) -> Iterator[str]:
-    """The modules for other systems that a function names, or that functions beside it name which it calls."""
+    """Yield the network client modules that a function refers to, directly or through functions of its module."""
     function, seen = inspect.unwrap(function), set() if seen is None else seen
     if not inspect.isfunction(function) or function in seen:
         return
@@ -87,7 +86,7 @@ def _reached(function: Any, seen: set[Any] | None = None) -> Iterator[str]:
             yield "an Api"
         else:
             yield from _reaching_out(_home(value))
-            if inspect.ismodule(value):  # a part of it, as in `urllib.request.urlopen(…)`
+            if inspect.ismodule(value):  # a submodule, as in `urllib.request.urlopen(…)`
                 yield from CLIENTS & {f"{value.__name__}.{name}" for name in function.__code__.co_names}
 
 
@@ -103,7 +102,7 @@ def _taken_from_outside(function: Any) -> Iterator[Any]:
 
 
 def _home(value: Any) -> str:
-    """The module where a function, a class or the class of an object was defined; the name of a module itself."""
+    """Return the name of the module that defines a value or its class. For a module, return its own name."""
     if inspect.ismodule(value):
         return value.__name__
     return str(getattr(value, "__module__", None) or type(value).__module__)
@@ -131,7 +130,7 @@ def _key_record(job: JobType, clock: datetime) -> Result:
 
 
 def _is_of_preset(key: KeyRecord, api: object) -> bool:
-    """A window that the project has made longer is its own promise."""
+    """Return whether the key record is covered by the provider's preset. A longer window needs its own verification."""
     return isinstance(api, Preset) and key.source == api.promise.source and key.window <= api.promise.window
 
 
@@ -142,7 +141,7 @@ def _one_attempt(job: JobType) -> Result:
 
 
 def _ask(job: JobType, clock: datetime, using: str) -> dict[str, Result]:
-    fence = int(clock.timestamp() * 1000)  # rises from check to check
+    fence = int(clock.timestamp() * 1000)  # increases from check to check
     first = _answer(job, fence, using)
     if job.target == Target.C:
         answers = _judged(first)
@@ -188,7 +187,7 @@ def _judged(answer: object) -> Result:
 
 
 def _answer(job: JobType, fence: int, using: str) -> object:
-    """What the reconciler returns or raises, asked under this fence."""
+    """Call the reconciler with this fencing token, and return its result or its exception."""
     reconcile: Callable[[Work], object] | None = job.reconcile
     assert reconcile is not None
     try:
@@ -224,5 +223,5 @@ def _work(job: JobType, fence: int, using: str) -> Work:
         deadline=float("inf"),
         idempotency_key=_KEY if job.target == Target.C else None,
     )
-    # What a reconciler writes about the item goes nowhere, since there is no such item.
+    # The item does not exist, so the reconciler's writes are discarded.
     return Work(claim, job, store=PostgresPayloads(), using=using, send=lambda _: State.CLAIMED)

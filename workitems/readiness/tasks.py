@@ -1,4 +1,4 @@
-"""The duty that repeats the checks of job types. Workers do it, since they have the code of the reconcilers."""
+"""The periodic task that reruns readiness checks. It runs in workers, because they have the reconcilers' code."""
 
 import logging
 
@@ -6,20 +6,20 @@ from django.db import connections
 
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.db.guards import install
+from fencewatch.workitems.db.statements import fetch_all
 from fencewatch.workitems.jobs import job_type_table, registry
 
 log = logging.getLogger(__name__)
 
 
 def prove() -> None:
-    """Check the job types that are due: every few minutes, and at once if somebody asked."""
+    """Check the job types that are due: every five minutes, or immediately on request."""
     connections["worker"].close_if_unusable_or_obsolete()
     try:
         known = job_type_table.matching(registry.job_types(), using="worker")
-        with connections["worker"].cursor() as cursor:
-            cursor.execute("SELECT fencewatch.take_checks(%s::text[])", [list(known)])
-            due = [known[name] for (name,) in cursor.fetchall()]
-        # Between two versions, the database differs from the code of some workers. They leave it to the others.
+        taken = fetch_all("SELECT fencewatch.take_checks(%s::text[])", [list(known)], using="worker")
+        due = [known[name] for (name,) in taken]
+        # During an upgrade, workers whose version differs from the database's leave the checks to the others.
         if not due or not install.is_current(using="worker"):
             return
         from fencewatch.workitems.readiness.checks import check  # loads the intake, which few processes need

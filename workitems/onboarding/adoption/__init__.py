@@ -1,9 +1,9 @@
-"""Adoption: an existing work table becomes Fencewatch's in place, while its workers go on (docs/migrate/adoption.md).
+"""Online conversion of an existing work table into Fencewatch's work table (docs/migrate/adoption.md).
 
-The table moves into our schema, and a view keeps its old name. Columns are added without rewriting the table. A trigger
-fills them and corrects each written row, and batches do the same for the old rows. Indexes are built while workers
-write. Now the table is that of migration 0001, and the later migrations run as on any other. Then one short
-transaction installs the guard, the policies and the rights, and at last the constraints are validated.
+Start with `adopt` below; `undo` reverses it. The table moves into the schema fencewatch, and a view keeps the old name.
+Columns are added without a table rewrite, and are filled by a trigger and a batched backfill. Indexes are built
+concurrently. The table then matches migration 0001, so the later migrations run as usual. Finally, one short
+transaction (the switchover) installs the guard, policies and privileges, and the constraints are validated.
 """
 
 from collections.abc import Iterable
@@ -15,6 +15,7 @@ from django.db import connections
 from django.db.migrations.recorder import MigrationRecorder
 
 from fencewatch.workitems.db.guards import formats, install
+from fencewatch.workitems.db.statements import execute, fetch_row, fetch_value
 from fencewatch.workitems.onboarding.adoption import inspection, steps, undo_placeholder
 from fencewatch.workitems.onboarding.adoption import rows as conversion
 from fencewatch.workitems.onboarding.adoption.hand_over import NAME_WORKERS, script
@@ -29,7 +30,7 @@ FIRST_MIGRATION = "0001_tables"
 
 @dataclass(frozen=True, kw_only=True)
 class Report:
-    """What an adoption did: the count of rows that it converted, and how many of them it corrected in which way."""
+    """The progress of an adoption. `rows` counts converted rows; `normalised` counts corrections by kind."""
 
     started_at: datetime
     flipped_at: datetime | None
@@ -40,18 +41,10 @@ class Report:
 
 
 def report(*, using: str = "owner") -> Report | None:
-    """What the adoption of this database's work table did so far; None if the table was not adopted."""
-    with connections[using].cursor() as cursor:
-        cursor.execute(
-            "SELECT EXISTS (SELECT FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace"
-            " WHERE n.nspname = 'fencewatch' AND c.relname = 'adoption')"
-        )
-        if not cursor.fetchone()[0]:
-            return None
-        cursor.execute(
-            "SELECT started_at, flipped_at, finished_at, workers::text[], rows, normalised FROM fencewatch.adoption"
-        )
-        found = cursor.fetchone()
+    """Return the progress of this database's adoption, or None if no adoption has begun."""
+    query = "SELECT started_at, flipped_at, finished_at, workers::text[], rows, normalised FROM fencewatch.adoption"
+    has_table = "SELECT EXISTS (SELECT FROM pg_tables WHERE schemaname = 'fencewatch' AND tablename = 'adoption')"
+    found = fetch_row(query, using=using) if fetch_value(has_table, using=using) else None
     if found is None:
         return None
     started_at, flipped_at, finished_at, workers, rows, normalised = found
@@ -66,28 +59,24 @@ def report(*, using: str = "owner") -> Report | None:
 
 
 def adopt(*, workers: Iterable[str], using: str = "owner", say: Say = print) -> Report:
-    """Adopt public.work_item, or continue an adoption that was stopped.
+    """Adopt public.work_item, or resume an interrupted adoption. Does nothing if the adoption has finished.
 
-    After it has finished, another run changes nothing. `workers` are the roles with which the table's workers and
-    producers sign in; they become members of fencewatch_worker. `say` gets a line about the progress now and then.
-    Raises CannotAdopt with the reasons. Then either nothing was changed, or everything done so far is kept for the next
-    run.
+    `workers` are the login roles of the table's workers and producers; they become members of fencewatch_worker. `say`
+    receives progress messages. Raises CannotAdopt with the reasons; completed steps are kept for the next run.
     """
     named = tuple(dict.fromkeys(workers))
     with connections[using].cursor() as cursor:
         if wrong_format := formats.why_not_migrate(cursor):
             raise CannotAdopt(wrong_format)
-        cursor.execute("SET statement_timeout = 0")  # the database may have a limit for all its roles
+        cursor.execute("SET statement_timeout = 0")  # the database may set a timeout for all roles
     with one_at_a_time(using=using, say=say):
         so_far = report(using=using)
         if so_far is None or so_far.flipped_at is None:
             _convert(named or (so_far.workers if so_far else ()), using=using, say=say)
         if so_far is None or so_far.finished_at is None:
-            with connections[using].cursor() as cursor:
-                cursor.execute("SELECT fencewatch.recount_waiting()")
+            execute("SELECT fencewatch.recount_waiting()", using=using)
             steps.validate(using=using, say=say)
-            with connections[using].cursor() as cursor:
-                cursor.execute("UPDATE fencewatch.adoption SET finished_at = clock_timestamp()")
+            execute("UPDATE fencewatch.adoption SET finished_at = clock_timestamp()", using=using)
     found = report(using=using)
     assert found is not None
     return found
@@ -109,16 +98,16 @@ def _convert(workers: tuple[str, ...], *, using: str, say: Say) -> None:
             say(f"columns that stay, although Fencewatch does not use them: {', '.join(extra)}")
     is_again = undo_placeholder.take_away(using=using)
     steps.move(using=using, say=say)
-    # Once a later migration has run, the steps that lead to the first one would undo it.
+    # If a later migration has run, repeating the steps that lead to migration 0001 would undo it.
     is_past_first = _has_later_migrations(using=using)
     if not is_past_first:
         _migrate("workitems", FIRST_MIGRATION, using=using)
-    with connections[using].cursor() as cursor:
-        cursor.execute(
-            "INSERT INTO fencewatch.adoption (workers, most_attempts) VALUES (%s::name[], %s)"
-            " ON CONFLICT (only_row) DO UPDATE SET workers = excluded.workers, most_attempts = excluded.most_attempts",
-            [list(workers), most],
-        )
+    execute(
+        "INSERT INTO fencewatch.adoption (workers, most_attempts) VALUES (%s::name[], %s)"
+        " ON CONFLICT (only_row) DO UPDATE SET workers = excluded.workers, most_attempts = excluded.most_attempts",
+        [list(workers), most],
+        using=using,
+    )
     if is_again or not is_past_first:
         steps.add_columns(using=using, say=say)
         conversion.add_tenants(using=using)
@@ -139,10 +128,9 @@ def _has_later_migrations(*, using: str) -> bool:
 
 
 def _migrate(*target: str, using: str) -> None:
-    with connections[using].cursor() as cursor:
-        cursor.execute("SELECT set_config(%s, 'on', false)", [install.ADOPTING])
-        try:
-            # Django creates the tables before it records the migration. An earlier run may have been killed in between.
-            call_command("migrate", *target, database=using, interactive=False, verbosity=0, fake_initial=True)
-        finally:
-            cursor.execute("SELECT set_config(%s, '', false)", [install.ADOPTING])
+    execute("SELECT set_config(%s, 'on', false)", [install.ADOPTING], using=using)
+    try:
+        # Django creates the tables before it records the migration. An earlier run may have been killed in between.
+        call_command("migrate", *target, database=using, interactive=False, verbosity=0, fake_initial=True)
+    finally:
+        execute("SELECT set_config(%s, '', false)", [install.ADOPTING], using=using)

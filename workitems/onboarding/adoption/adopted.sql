@@ -1,14 +1,14 @@
--- What lets the programs of an adopted table go on as before (docs/migrate/adopted-table.md). In other databases, none of this
--- does anything. The view public.work_item is the record of their rights.
+-- Functions that keep the existing programs of an adopted table working (docs/migrate/adopted-table.md). They have no
+-- effect in other databases. The grants on the view public.work_item record those programs' privileges.
 
--- Whether rows of this job type are those of an adopted table's own programs.
+-- Return whether the table is adopted and this job type is run by its existing programs.
 CREATE OR REPLACE FUNCTION fencewatch.is_adopted_type(of_type text) RETURNS boolean
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     RETURN EXISTS (SELECT FROM fencewatch.adoption) AND fencewatch.is_foreign(of_type);
 END $$;
 
--- The columns of the work table that mean nothing to Fencewatch. The archive has all the others.
+-- Return the work table's custom columns, which Fencewatch does not use: those that the archive lacks.
 CREATE OR REPLACE FUNCTION fencewatch.own_columns() RETURNS text[]
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -20,8 +20,8 @@ BEGIN
                   ORDER BY a.attnum);
 END $$;
 
--- Whether a write changes more than these columns and the table's own. To a trigger, a generated column always looks
--- changed.
+-- Return whether a write changes a column outside `than`. Custom columns are ignored, because a generated column always
+-- looks changed to a trigger.
 CREATE OR REPLACE FUNCTION fencewatch.changes_more(was fencewatch.work_item, is_now fencewatch.work_item, than text[])
 RETURNS boolean
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
@@ -33,12 +33,13 @@ BEGIN
     RETURN to_jsonb(is_now) - than <> to_jsonb(was) - than;
 END $$;
 
--- The time that a program gives a queued row. It may order or delay its claims by it.
+-- Return the updated_at that a program set on a queued row, or `clock` if that value is out of range. Programs may
+-- order or delay their claims by this column.
 CREATE OR REPLACE FUNCTION fencewatch.queued_time(given timestamptz, clock timestamptz) RETURNS timestamptz
 LANGUAGE sql IMMUTABLE PARALLEL SAFE
 RETURN CASE WHEN given >= '2000-01-01 00:00Z' AND given < '9000-01-01 00:00Z' THEN given ELSE clock END;
 
--- All that stays of an erased tenant's id. It tells whether a given id was erased, and leads to no digest.
+-- Return the salted hash that is kept of an erased tenant's id. It can test an id, but reveals no tenant digest.
 CREATE OR REPLACE FUNCTION fencewatch.erased_mark(a fencewatch.adoption, of_tenant text) RETURNS bytea
 LANGUAGE sql STABLE PARALLEL SAFE
 RETURN sha256(timestamptz_send(a.started_at) || fencewatch.length_prefixed(of_tenant));
@@ -55,8 +56,8 @@ CREATE TRIGGER mark_erased AFTER DELETE ON tenant FOR EACH ROW
     EXECUTE FUNCTION fencewatch.mark_erased();
 ALTER TABLE tenant ENABLE ALWAYS TRIGGER mark_erased;
 
--- Add the tenant of a program's first row, unless it was erased. If an earlier release has erased a tenant, nobody
--- knows which, and none is added.
+-- Create the tenant when an existing program inserts its first row, unless that tenant was erased. If an earlier
+-- release erased a tenant without keeping its hash, no tenant is created, since any id could be the erased one.
 CREATE OR REPLACE FUNCTION fencewatch.admit_tenant(new_id text) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -83,8 +84,8 @@ EXCEPTION WHEN unique_violation THEN   -- another transaction was first, and has
     END IF;
 END $$;
 
--- Let the workers name every column of the view, and let the view's other readers read. The guard still judges each
--- value. What PUBLIC may read goes to beside_fencewatch, since PUBLIC includes the role of the pages.
+-- Grant the adopted workers writes to every column of the view (the guard still checks each value), and grant the
+-- view's other readers SELECT. PUBLIC's SELECT goes to beside_fencewatch, since PUBLIC includes the dashboard's role.
 CREATE OR REPLACE FUNCTION fencewatch.keep_rights() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE

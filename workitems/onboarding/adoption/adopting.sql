@@ -1,10 +1,8 @@
--- While a table is being adopted, this trigger changes each written row so that the guard and the constraints accept
--- it, whether an old worker or the backfill writes it. Adopt installs the trigger, and db/guards/clear.sql removes it when
--- the guard comes.
+-- Temporary trigger that corrects each row written during an adoption, by a worker or by the backfill, so that the
+-- guard and the constraints will accept it. db/guards/clear.sql removes it when the guard is installed.
 --
--- It guesses nothing. An item that may have acted and can no longer be claimed becomes unknown. Where a time is
--- missing, it is the row's last change. Identity and payload stay as they are, and so do fence and lease of a running
--- claim.
+-- An item that may have had its effect and can no longer be claimed becomes unknown. Missing timestamps are set to the
+-- row's updated_at. Identity and payload never change, and neither do the fence and lease of a running claim.
 CREATE SEQUENCE IF NOT EXISTS fencewatch.adopting_item;
 
 CREATE OR REPLACE FUNCTION fencewatch.adopting() RETURNS trigger

@@ -1,4 +1,4 @@
--- Fails with every reason against the adoption of public.work_item, and changes nothing. inspection.py fills it in.
+-- Read-only block that raises an error listing everything that prevents the adoption. A template for inspection.checks.
 DO $checks$
 DECLARE
     given jsonb := {{given}};

@@ -1,4 +1,4 @@
-"""The administrator's part of an adoption: the table gets its new owner, and the workers get their membership."""
+"""The adoption steps that need an administrator: transfer the table to fencewatch_owner and grant the worker role."""
 
 import time
 from collections.abc import Iterable, Iterator, Sequence
@@ -20,9 +20,9 @@ IS_MOVED = (
 
 
 def script(*, workers: Iterable[str]) -> str:
-    """The SQL that a DBA runs after the script of `fencewatch roles`, best in the same transaction.
+    """Return the SQL that a DBA runs after the `fencewatch roles` script, preferably in the same transaction.
 
-    It fails before any change if the table cannot be adopted. Raises CannotAdopt.
+    The SQL fails before any change if the table cannot be adopted. Raises CannotAdopt for invalid role names.
     """
     named = tuple(workers)
     roles = roles_of(named)
@@ -49,7 +49,7 @@ RESET lock_timeout;
 
 
 def roles_of(workers: Sequence[str]) -> str:
-    """The workers as a list of SQL identifiers. Raises CannotAdopt."""
+    """Return the worker roles as a list of SQL identifiers. Raises CannotAdopt if there are none, or one is invalid."""
     if not workers:
         raise CannotAdopt(NAME_WORKERS)
     if any(not role or "\x00" in role or "$" in role or role.startswith("fencewatch_") for role in workers):
@@ -90,7 +90,7 @@ def _memberships(roles: str) -> str:
     return f"    GRANT fencewatch_worker, beside_fencewatch TO {roles} WITH INHERIT TRUE, SET FALSE;"
 
 
-# The roles whose rights the administrator needs and has not, and whether it may give them to itself.
+# The roles whose privileges the administrator needs but lacks, each with whether it can grant itself that role.
 _LACKING = """
 SELECT r.rolname, pg_has_role(r.oid, 'USAGE WITH ADMIN OPTION')
   FROM pg_roles r
@@ -103,7 +103,7 @@ SELECT r.rolname, pg_has_role(r.oid, 'USAGE WITH ADMIN OPTION')
 
 
 def require_other_administrator(connection: psycopg.Connection[Any], *, workers: Sequence[str]) -> None:
-    """Raises CannotAdopt if a worker could act as this administrator, who may become fencewatch_owner."""
+    """Raise CannotAdopt if a worker role is a member of the administrator's role, and so could become the owner."""
     found = connection.execute(
         "SELECT rolname FROM pg_roles"
         " WHERE rolname = ANY (%s) AND NOT rolsuper AND pg_has_role(oid, current_user, 'MEMBER')",
@@ -117,7 +117,7 @@ def require_other_administrator(connection: psycopg.Connection[Any], *, workers:
 
 
 def require_schema(cursor: Any) -> None:
-    """Raises CannotAdopt if fencewatch_owner could not get the right to put the view into the schema public."""
+    """Raise CannotAdopt if fencewatch_owner cannot be granted CREATE on the schema public, which the view needs."""
     cursor.execute(
         "SELECT has_schema_privilege('public', 'CREATE WITH GRANT OPTION')"
         " OR has_schema_privilege('public', 'public', 'CREATE')"
@@ -135,10 +135,10 @@ def require_schema(cursor: Any) -> None:
 def with_rights_of_owners(
     connection: psycopg.Connection[Any], *, keep: bool, also: Sequence[str] = ()
 ) -> Iterator[None]:
-    """A transaction with the rights of the owners of database and table. Without `keep` it only reads.
+    """Open a transaction with the privileges of the database's and the table's owners. Read-only unless `keep`.
 
-    An administrator who is no superuser becomes a member of these roles meanwhile. `also` names more roles that it
-    has to act as. Raises CannotAdopt.
+    An administrator who is not a superuser is temporarily granted those roles, and the roles in `also`. Raises
+    CannotAdopt if that is not permitted.
     """
     me = quoted(connection.info.user)
     with connection.transaction(force_rollback=not keep):
@@ -158,7 +158,7 @@ def with_rights_of_owners(
 
 
 def hand_over(connection: psycopg.Connection[Any], *, workers: Sequence[str], say: locks.Say) -> None:
-    """Do as the script does, after the caller's checks. If others use the table, try again. Raises CannotAdopt."""
+    """Make the changes of `script` without its checks, retrying while the table is locked. Raises CannotAdopt."""
     roles = roles_of(workers)
     started = time.monotonic()
     reported = False

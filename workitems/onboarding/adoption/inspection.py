@@ -1,4 +1,4 @@
-"""Checks whether a work table can be adopted as it is. Each reason against it is one sentence with the next step."""
+"""Read-only queries about a table to be adopted, and the checks that it must pass."""
 
 import json
 import re
@@ -27,7 +27,7 @@ COLUMNS = {
     "updated_at": "timestamp with time zone",
 }
 MAY_BE_NULL = ("lease_owner", "lease_expires_at", "outcome_code")
-# Values that no adoption can correct, because identity and payload of an item never change.
+# Conditions for rows that an adoption cannot correct, because an item's identity and payload are immutable.
 ROWS = {
     "tenant_id is not 1 to 100 characters": (
         "char_length(tenant_id) NOT BETWEEN 1 AND 100 OR octet_length(tenant_id) > 128"
@@ -64,47 +64,47 @@ CORRECTED = f"""b.tenant_id, b.operation_id, b.payload_hash, b.payload_ref,
 
 
 def literal(text: str) -> str:
-    """A text as an SQL constant."""
+    """Quote a string as an SQL literal."""
     return Literal(text).as_string()
 
 
 def quoted(name: str) -> str:
-    """A foreign name as an SQL identifier."""
+    """Quote a name as an SQL identifier."""
     return '"' + name.replace('"', '""') + '"'
 
 
 class CannotAdopt(FencewatchError):
-    """Why an adoption does not start or go on, and what to do; the step that raises this changed nothing."""
+    """An adoption or undo cannot start or continue. The message gives the fix; the failed step changed nothing."""
 
 
 def names_of_ours(kind: str) -> dict[str, str]:
-    """The manifest's objects of one kind, such as `index`, by the rest of their names."""
+    """Return the schema manifest's definitions of one kind of object, such as `index`, keyed by name."""
     objects = drift.manifest().objects
     return {name.removeprefix(f"{kind} "): text for name, text in objects.items() if name.startswith(f"{kind} ")}
 
 
 def added_columns() -> list[str]:
-    """The columns that an adoption adds."""
+    """Return the names of the columns that an adoption adds."""
     ours = [name.removeprefix("work_item.") for name in names_of_ours("column") if name.startswith("work_item.")]
     return [name for name in ours if name not in COLUMNS]
 
 
 def hidden(name: str) -> str:
-    """The name in the table of a column that the view shows under this one.
+    """Return a column's name in the adopted table: custom columns get the prefix `own_`, which the view hides.
 
-    A plain name could be that of one of our columns, or of a variable in one of our functions, now or later.
+    The prefix avoids clashes with Fencewatch's columns and PL/pgSQL variables, present or future.
     """
     return f"own_{name}" if name not in COLUMNS and re.fullmatch("(?!own_)[a-z][a-z0-9_]{0,58}", name) else name
 
 
 def our_constraints() -> dict[str, str]:
-    """The definitions of the work table's constraints, by name."""
+    """Return the definitions of Fencewatch's constraints on the work table, keyed by name."""
     found = names_of_ours("constraint").items()
     return {name.removesuffix(" on work_item"): text for name, text in found if name.endswith(" on work_item")}
 
 
 def stage(cursor: Any) -> str:
-    """How far the adoption is: `untouched`, `begun` or `adopted`; `own` if Fencewatch has made the work table."""
+    """Return the adoption's stage: `untouched`, `begun`, `adopted`, or `own` if Fencewatch created the work table."""
     cursor.execute("SELECT to_regclass('fencewatch.work_item') IS NOT NULL")
     if not cursor.fetchone()[0] or placeholder.exists(cursor):
         return "untouched"
@@ -115,10 +115,10 @@ def stage(cursor: Any) -> str:
 
 
 def checks(workers: Iterable[str], *, only_roles: bool = False) -> str:
-    """A statement that changes nothing, and fails with every reason against the adoption, one a line.
+    """Return a read-only statement that fails with every obstacle to the adoption, one per line.
 
-    It is SQL, so that the DBA's script refuses the same tables as the command. If the catalog gives no reason, it reads
-    every row.
+    The checks are SQL so that the DBA's script rejects the same tables as the command. If the catalog shows no
+    obstacle, the statement scans every row.
     """
     given = {
         "workers": list(workers),
@@ -143,7 +143,7 @@ def checks(workers: Iterable[str], *, only_roles: bool = False) -> str:
 
 
 def inspect(cursor: Any, *, workers: Iterable[str], only_roles: bool = False) -> None:
-    """Run the checks. Raises CannotAdopt with every reason, one a line."""
+    """Run the adoption checks, and raise CannotAdopt with every obstacle, one per line."""
     try:
         with cursor.connection.transaction():
             cursor.connection.execute(checks(workers, only_roles=only_roles).encode())
@@ -152,7 +152,7 @@ def inspect(cursor: Any, *, workers: Iterable[str], only_roles: bool = False) ->
 
 
 def require_handed_over(cursor: Any, *, workers: Iterable[str]) -> None:
-    """Raises CannotAdopt if the administrator's part is not done."""
+    """Raise CannotAdopt unless fencewatch_owner owns the table and the workers are members of fencewatch_worker."""
     cursor.execute(
         "SELECT format('public.work_item belongs to %%s', pg_get_userbyid(relowner)) FROM pg_class"
         " WHERE oid = to_regclass('public.work_item') AND relowner <> 'fencewatch_owner'::regrole"
@@ -166,7 +166,7 @@ def require_handed_over(cursor: Any, *, workers: Iterable[str]) -> None:
 
 
 def readers(cursor: Any, *, workers: Iterable[str]) -> tuple[str, ...]:
-    """The roles with rights on the table, without Fencewatch's own and the named workers."""
+    """Return the roles with privileges on the table, except Fencewatch's roles and `workers`."""
     cursor.execute(
         "SELECT DISTINCT CASE a.grantee WHEN 0 THEN 'PUBLIC' ELSE pg_get_userbyid(a.grantee) END"
         "  FROM (SELECT relacl AS acl FROM pg_class WHERE oid = 'public.work_item'::regclass"
@@ -180,7 +180,7 @@ def readers(cursor: Any, *, workers: Iterable[str]) -> tuple[str, ...]:
 
 
 def columns(cursor: Any) -> list[str]:
-    """The columns that the old programs know, in their order."""
+    """Return the column names of public.work_item, in order."""
     cursor.execute(
         "SELECT attname FROM pg_attribute"
         " WHERE attrelid = 'public.work_item'::regclass AND attnum > 0 AND NOT attisdropped ORDER BY attnum"
@@ -189,7 +189,7 @@ def columns(cursor: Any) -> list[str]:
 
 
 def tenants(cursor: Any) -> list[str]:
-    """Every tenant of the work table, with one index lookup for each."""
+    """Return the work table's distinct tenant ids, with one index lookup for each."""
     cursor.execute(
         "WITH RECURSIVE each (tenant_id) AS ("
         "   (SELECT tenant_id FROM public.work_item ORDER BY tenant_id LIMIT 1)"

@@ -1,8 +1,8 @@
-"""Locking the work table for a moment while workers use it.
+"""Short exclusive locks on a work table that workers are using.
 
-A lock request waits LOCK_MILLISECONDS at most, because later statements queue behind it. Then it is made again after a
-pause. If longer transactions overlap all the time, that never succeeds. So after GAP_SECONDS it waits until those that
-run now are over.
+A lock request times out after LOCK_MILLISECONDS, because other statements queue behind it, and is then retried. That
+never succeeds if longer transactions keep overlapping, so after GAP_SECONDS the timeout rises to
+LONG_LOCK_MILLISECONDS.
 """
 
 import time
@@ -25,7 +25,7 @@ type Say = Callable[[str], None]
 
 
 def one_at_a_time(*, using: str, say: Say) -> AbstractContextManager[None]:
-    """Allow one adoption of a database at a time. The session of a killed run may still execute its last statement."""
+    """Hold the advisory lock that serialises adoptions. A killed run keeps it until its last statement finishes."""
     deadline = time.monotonic() + PATIENCE_SECONDS
     say_once = cache(say)
 
@@ -45,10 +45,10 @@ def patiently(
     before: Callable[[Any], None] = lambda cursor: None,
     table: str = "fencewatch.work_item",
 ) -> None:
-    """Run a step in a transaction that locks the table. If others use the table, try again until the lock succeeds.
+    """Run `step` in a transaction that locks the table exclusively, retrying on lock timeouts.
 
-    `before` runs in the same transaction before the table is locked. Raises CannotAdopt if the lock never succeeds; the
-    message names the sessions that use the table.
+    `before` runs in the same transaction, before the lock is taken. After PATIENCE_SECONDS, raises CannotAdopt with the
+    blocking sessions.
     """
     started = time.monotonic()
     reported = False
@@ -74,12 +74,12 @@ def patiently(
 
 
 def milliseconds_after(seconds: float) -> int:
-    """The time that a lock request may wait, after so many seconds of failed ones."""
+    """Return the lock timeout to use after `seconds` of failed attempts."""
     return LOCK_MILLISECONDS if seconds < GAP_SECONDS else LONG_LOCK_MILLISECONDS
 
 
 def never_free(holding: str) -> CannotAdopt:
-    """The error for a table that these sessions lock all the time."""
+    """Return the error for a table that could not be locked. `holding` lists the blocking sessions."""
     return CannotAdopt(
         f"The table was never free within {PATIENCE_SECONDS:.0f} s: end the transactions that lock it (now: {holding})"
         " and run `fencewatch adopt` again, it goes on from here."
@@ -87,13 +87,13 @@ def never_free(holding: str) -> CannotAdopt:
 
 
 def holders(using: str) -> str:
-    """The sessions that lock the work table now, by pid and role."""
+    """Return the pid and role of each other session that holds a lock on the work table, as text."""
     with connections[using].cursor() as cursor:
         return holders_seen_by(cursor)
 
 
 def holders_seen_by(cursor: Any) -> str:
-    """The same, for any role."""
+    """Like `holders`, but query through the given cursor."""
     cursor.execute(
         "SELECT string_agg(DISTINCT 'pid ' || l.pid || ' of ' || coalesce(a.usename, '?'), ', ')"
         "  FROM pg_locks l"

@@ -1,4 +1,4 @@
--- The reasons against an adoption that the catalog gives, one sentence each. This is a part of checks.sql.
+-- Subquery of checks.sql: one message for each obstacle to the adoption that the catalog shows.
 WITH work AS (   -- the table in its old place, or where an adoption that was stopped has moved it
     SELECT c.*, n.nspname = 'fencewatch' AS is_moved
       FROM pg_class c

@@ -1,4 +1,4 @@
-"""The work table as it was before its adoption: the record that an undo restores, or a guess where there is none."""
+"""The record of the work table's definition before adoption, which an undo restores. Inferred if it is missing."""
 
 import json
 import textwrap
@@ -12,7 +12,7 @@ OUR_SETTINGS = ("fillfactor", "autovacuum_vacuum_scale_factor", "autovacuum_anal
 
 
 class Column(TypedDict):
-    """The parts of a column that an adoption may change."""
+    """The attributes of a column that an adoption may change."""
 
     name: str
     not_null: bool
@@ -21,7 +21,7 @@ class Column(TypedDict):
 
 
 class Constraint(TypedDict):
-    """A check or the primary key."""
+    """A CHECK or PRIMARY KEY constraint."""
 
     name: str
     kind: str  # as in pg_constraint.contype
@@ -30,7 +30,7 @@ class Constraint(TypedDict):
 
 
 class Grant(TypedDict):
-    """One privilege of one role."""
+    """One privilege granted to one role."""
 
     relation: str  # the table, or one of its sequences
     column: str | None
@@ -41,7 +41,7 @@ class Grant(TypedDict):
 
 
 class Definition(TypedDict):
-    """The result of original_definition.sql."""
+    """A table's definition and privileges, as returned by original_definition.sql."""
 
     owner: str
     settings: list[str]
@@ -55,20 +55,20 @@ class Definition(TypedDict):
 
 
 class Original(Definition):
-    """The definition that an undo restores. `assumed` has one sentence for each guess."""
+    """The definition that an undo restores. `assumed` has a message for each part that had to be inferred."""
 
     workers: list[str]
     assumed: list[str]
 
 
 def record() -> str:
-    """The SQL that records the table. It runs after the script of the roles, before any other change."""
+    """Return the SQL that records the table's definition. It must run after the roles script, before any change."""
     query = textwrap.indent(sql("onboarding/adoption/original_definition.sql").rstrip(), " " * 8)
     return sql("onboarding/adoption/original.sql").replace(" {{definition}}", f"\n{query}")
 
 
 def ours(kind: str) -> set[str]:
-    """The names of the work table's columns, constraints or indexes in a fresh database."""
+    """Return the names of the columns, constraints or indexes that Fencewatch puts on the work table."""
     before, after = ("column work_item.", "") if kind == "column" else (f"{kind} ", " on work_item")
     names = (name for name in drift.manifest().objects if name.startswith(before) and name.endswith(after))
     found = {name.removeprefix(before).removesuffix(after) for name in names}
@@ -76,7 +76,7 @@ def ours(kind: str) -> set[str]:
 
 
 def definition(cursor: Any, relation: str) -> Definition:
-    """The present definition of a table or view. Its expressions name their schemas if the search path is empty."""
+    """Return a table's or view's current definition. Expressions are schema-qualified if the search path is empty."""
     query = sql("onboarding/adoption/original_definition.sql")
     cursor.execute(f"SELECT d.definition::text FROM (SELECT %s::regclass AS work) w, LATERAL ({query}) d", [relation])
     found: Definition = json.loads(cursor.fetchone()[0])
@@ -84,22 +84,22 @@ def definition(cursor: Any, relation: str) -> Definition:
 
 
 def is_recorded(cursor: Any) -> bool:
-    """Return whether there is a record. It stays until an administrator has finished the undo."""
+    """Return whether the original definition is recorded. The record stays until an administrator ends the undo."""
     cursor.execute("SELECT to_regnamespace('fencewatch_original') IS NOT NULL")
     return bool(cursor.fetchone()[0])
 
 
 def read(cursor: Any, *, table: str) -> Original:
-    """The record, or a guess. Rights of roles, sequences and columns that are gone by now are left out."""
+    """Return the recorded or inferred original definition, without grants on dropped roles, sequences or columns."""
     live, named = definition(cursor, table), definition(cursor, "public.work_item")
     workers = _workers(cursor, named)
     found: Original
     if is_recorded(cursor):
         cursor.execute(f"SELECT definition::text FROM {RECORD}")
         found = {"workers": workers, "assumed": [], **json.loads(cursor.fetchone()[0])}  # type: ignore[typeddict-item]
-        if live["owner"] != OUR_OWNER:  # it is back with its owner, who may have changed its rights since
+        if live["owner"] != OUR_OWNER:  # already returned to its owner, who may have changed the grants
             found["owner"], found["grants"] = live["owner"], live["grants"]
-    elif live["owner"] != OUR_OWNER:  # nothing has changed it yet
+    elif live["owner"] != OUR_OWNER:  # the adoption has not changed the table yet
         found = {**live, "workers": [], "assumed": []}
     else:
         found = _guess(live, named, workers=workers, owner=_likely_owner(cursor, workers))
@@ -123,14 +123,14 @@ def read(cursor: Any, *, table: str) -> Original:
 
 
 def save(cursor: Any, original: Original) -> None:
-    """Keep what was read for a later run: the undo removes the view and the row of the adoption."""
+    """Store the original definition, so that an undo can resume after it has removed the view and the adoption row."""
     cursor.execute("CREATE SCHEMA IF NOT EXISTS fencewatch_original")
     cursor.execute(f"CREATE TABLE IF NOT EXISTS {RECORD} AS SELECT '{{}}'::jsonb AS definition")
     cursor.execute(f"UPDATE {RECORD} SET definition = %s::jsonb", [json.dumps(original)])
 
 
 def _workers(cursor: Any, named: Definition) -> list[str]:
-    """The roles that were named as workers. Before the adoption has its row, only their rights tell."""
+    """Return the worker roles of the adoption. Until the adoption row exists, infer them from their privileges."""
     cursor.execute("SELECT to_regclass('fencewatch.adoption') IS NOT NULL")
     if cursor.fetchone()[0]:
         cursor.execute("SELECT unnest(workers)::text FROM fencewatch.adoption")
@@ -140,7 +140,7 @@ def _workers(cursor: Any, named: Definition) -> list[str]:
 
 
 def _given_later(cursor: Any, original: Original, *, live: Definition, view: Definition) -> list[Grant]:
-    """The rights of workers and readers that had none on the table, and on new sequences, so that all go on."""
+    """Return the grants that an undo must add for workers, readers and sequences that are newer than the adoption."""
     had = {original["owner"], *(grant["role"] for grant in original["grants"] if grant["relation"] == "work_item")}
     given = {(grant["role"], grant["column"], grant["privilege"]) for grant in view["grants"]}
     given |= {(worker, None, right) for worker in original["workers"] for right in ("SELECT", "INSERT", "UPDATE")}
@@ -168,7 +168,7 @@ def _of_sequences(live: Definition) -> list[Grant]:
 
 
 def _likely_owner(cursor: Any, workers: list[str]) -> str:
-    """A worker that could have made the table; otherwise the owner of the database."""
+    """Guess the table's owner: the first worker with CREATE on the schema public, or else the database's owner."""
     cursor.execute(
         "SELECT coalesce((SELECT w.name FROM unnest(%s::text[]) WITH ORDINALITY w (name, place)"
         "                   JOIN pg_roles r ON r.rolname = w.name"
@@ -192,7 +192,7 @@ def _with_owner(grants: list[Grant], former: str, owner: str) -> list[Grant]:
 
 
 def _guess(live: Definition, named: Definition, *, workers: list[str], owner: str) -> Original:
-    """The table as far as its view tells. `named` is the view, or the table itself if it has not moved yet."""
+    """Infer the original definition from `named`, which is the view, or the table itself if it has not moved yet."""
     on_table = [grant for grant in named["grants"] if grant["relation"] == "work_item"]
     grants = _with_owner(on_table + _of_sequences(live), OUR_OWNER, owner)
     found: Original = {

@@ -1,4 +1,4 @@
--- Records what the adoption is going to change, so that `fencewatch adopt --undo` can put it back.
+-- Records the table's definition before the adoption changes it, so that `fencewatch adopt --undo` can restore it.
 DO $original$
 DECLARE
     work regclass := (SELECT c.oid FROM pg_class c

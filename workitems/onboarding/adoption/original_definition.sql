@@ -1,4 +1,4 @@
--- The definition of the relation `work`, and the rights around it, as one JSON object.
+-- The definition of the relation `work` and the related privileges, as one JSON object.
 WITH acl (relation, attribute, acl) AS (
     SELECT c.relname, NULL::name, coalesce(c.relacl, acldefault(CASE c.relkind WHEN 'S' THEN 's' ELSE 'r' END::"char",
                                                                 c.relowner))

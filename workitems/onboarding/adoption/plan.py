@@ -1,4 +1,4 @@
-"""The plan of an adoption: all that it would change, read from a database that it has not touched."""
+"""The report that lists every change an adoption would make, before it makes any."""
 
 import textwrap
 from collections import defaultdict
@@ -15,11 +15,11 @@ from fencewatch.workitems.onboarding.adoption.rows import NORMALISED
 
 ADDED_BYTES_A_ROW = 600  # new columns, index entries and the row in item_key
 OWN_BYTES = 10 * 2**20  # the empty tables of Fencewatch
-FAILING = r"on\s+conflict\s+on\s+constraint|\mctid\M|\mxmax\M|\mtruncate\M"  # words that the view does not accept
+FAILING = r"on\s+conflict\s+on\s+constraint|\mctid\M|\mxmax\M|\mtruncate\M"  # SQL that fails against the view
 
 
 def plan(cursor: Any, *, workers: Sequence[str]) -> str:
-    """The plan as a text for people. The table must have passed the checks. This reads every row."""
+    """Return the adoption plan as readable text. Scans every row; the table must have passed the adoption checks."""
     asked = {
         "workers": list(workers),
         "known": list(inspection.COLUMNS),
@@ -44,11 +44,12 @@ def plan(cursor: Any, *, workers: Sequence[str]) -> str:
         "Other roles and objects": found["others"]
         or ["No other role, view, foreign key or publication uses the table."],
     }
-    return "\n".join([*(section(title, lines) for title, lines in parts.items()), sql("adoption/programs.txt")])
+    sections = [section(title, lines) for title, lines in parts.items()]
+    return "\n".join([*sections, sql("onboarding/adoption/programs.txt")])
 
 
 def count_corrections(cursor: Any) -> tuple[int, dict[str, int]]:
-    """The number of rows, and how many of them need which correction now."""
+    """Return the table's row count, and the number of rows that need each kind of correction."""
     counts = ", ".join(f"count(*) FILTER (WHERE {changed})" for changed in NORMALISED.values())
     cursor.execute(f"SELECT count(*), {counts} FROM public.work_item b, LATERAL (SELECT {inspection.CORRECTED}) w")
     rows, *changed = cursor.fetchone()
@@ -56,10 +57,10 @@ def count_corrections(cursor: Any) -> tuple[int, dict[str, int]]:
 
 
 def _recorded_statements(cursor: Any) -> list[str]:
-    """The statements that will fail, as far as pg_stat_statements has them and shows them to this role."""
+    """Return a warning for each statement in pg_stat_statements that may fail against the view (ten at most)."""
     cursor.execute("SELECT extnamespace::regnamespace::text FROM pg_extension WHERE extname = 'pg_stat_statements'")
     for (schema,) in cursor.fetchall():
-        # The extension may be there without its library.
+        # The extension may be installed without its library being loaded.
         with suppress(psycopg.errors.ObjectNotInPrerequisiteState), cursor.connection.transaction():
             cursor.execute(
                 "SELECT userid::regrole::text, calls, left(query, 300)"
@@ -124,7 +125,7 @@ def _table(cursor: Any, *, rows: int) -> list[str]:
 
 
 def section(title: str, lines: Iterable[str]) -> str:
-    """A heading with its list."""
+    """Format a heading followed by a wrapped bullet list."""
     wrapped = (
         textwrap.fill(line, 116, initial_indent="  - ", subsequent_indent="    ", break_on_hyphens=False)
         for line in lines

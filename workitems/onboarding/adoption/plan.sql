@@ -1,4 +1,4 @@
--- The objects and roles of the database that an adoption affects: a part of the plan, and a sentence, for each.
+-- One row (section of the plan, message) for each database object or role that an adoption affects.
 WITH work AS (
     SELECT c.*, d.datdba, d.datacl FROM pg_class c, pg_database d
      WHERE c.oid = 'public.work_item'::regclass AND d.datname = current_database()),

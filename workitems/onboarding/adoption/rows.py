@@ -1,10 +1,8 @@
-"""Converts the old rows in batches.
-
-Each row is updated once, so that the trigger fills its new columns and corrects it.
-"""
+"""The adoption's backfill: updates each existing row once, in batches, so that the trigger fills and corrects it."""
 
 import json
 import time
+from contextlib import suppress
 from typing import Any
 
 from django.db import IntegrityError, connections, transaction
@@ -14,11 +12,10 @@ from fencewatch.workitems.onboarding.adoption.inspection import tenants
 from fencewatch.workitems.onboarding.adoption.locks import Say
 
 SMALLEST_BATCH, FIRST_BATCH, LARGEST_BATCH = 50, 200, 2_000  # rows
-BATCH_SECONDS = 0.1  # Workers wait that long for a row that is being converted. Slower machines get smaller batches.
-PAUSE = 0.25  # the pause after a batch, as a part of the batch's duration
+BATCH_SECONDS = 0.1  # target duration of a batch, and so the time that a worker may wait for one of its rows
+PAUSE = 0.25  # the pause after a batch, as a fraction of the batch's duration
 UNFILLED = "item_id IS NULL OR op_digest IS NULL"
-# The corrections that a batch made, found by comparing each row before (b) and after (w) its update. The trigger makes
-# them.
+# Each kind of correction, with a condition that compares a row before (b) and after (w) the trigger has run.
 NORMALISED = {
     "a claim without a lease became unknown": "b.state = 'claimed' AND w.state = 'unknown'",
     "queued with its attempts used up became unknown": "b.state = 'queued' AND w.state = 'unknown'",
@@ -76,22 +73,20 @@ SELECT (SELECT tenant_id FROM last), (SELECT operation_id FROM last), count(*) F
 
 
 def counted(normalised: Any) -> dict[str, int]:
-    """The corrections with their counts, read from their column. Django's cursors return JSON as text."""
+    """Decode the correction counts in `adoption.normalised`. Django's cursors return JSON as text."""
     return dict(json.loads(normalised) if isinstance(normalised, str) else normalised)
 
 
 def add_tenants(*, using: str) -> None:
-    """Add each tenant of the table that is not known yet, which gives it a key."""
+    """Create a tenant, with its digest key, for each tenant id in the table that has none yet."""
     with connections[using].cursor() as cursor:
         found = tenants(cursor)
         cursor.execute("SELECT tenant_id FROM fencewatch.tenant")
         known = {tenant_id for (tenant_id,) in cursor.fetchall()}
     for tenant_id in found:
         if tenant_id not in known:
-            try:
+            with suppress(IntegrityError):  # another session has just added it
                 add_tenant(tenant_id=tenant_id, using=using)
-            except IntegrityError:
-                continue  # another session has just added it
 
 
 def backfill(*, using: str, say: Say) -> None:
@@ -110,13 +105,13 @@ def backfill(*, using: str, say: Say) -> None:
             say(f"{total:,} rows converted")
             reported_at = time.monotonic()
         took = time.monotonic() - started
-        # Without this pause, the conversion would take the server's whole time, and the old workers would stand still.
+        # Without this pause, the backfill would saturate the server and starve the existing workers.
         time.sleep(PAUSE * took)
         batch = next_batch(batch, took)
 
 
 def next_batch(batch: int, took: float) -> int:
-    """The size of the batch after one that took so many seconds."""
+    """Return the next batch size, to take about BATCH_SECONDS, given that the last batch took `took` seconds."""
     return max(SMALLEST_BATCH, min(round(batch * BATCH_SECONDS / took), 2 * batch, LARGEST_BATCH))
 
 
@@ -124,7 +119,7 @@ def _convert(after: tuple[str, str] | None, batch: int, *, using: str) -> tuple[
     later = "AND (tenant_id, operation_id) > (%(tenant)s, %(operation)s)" if after else ""
     statement = _CONVERT.format(unfilled=UNFILLED, later=later, batch=batch, counts=_COUNTS)
     with transaction.atomic(using=using), connections[using].cursor() as cursor:
-        # The planner knows nothing of the new columns. By itself it reads and sorts the whole table for each batch.
+        # The new columns have no statistics, so the planner would scan and sort the whole table for each batch.
         cursor.execute("SET LOCAL enable_sort = off")
         cursor.execute(statement, {"tenant": after[0], "operation": after[1]} if after else {})
         tenant_id, operation_id, rows, *changed = cursor.fetchone()

@@ -1,7 +1,4 @@
-"""The steps of an adoption, except the conversion of rows and the flip.
-
-Each step may be stopped at any moment and run again: the catalog shows what was done already.
-"""
+"""The schema changes of an adoption. Each step checks the catalog first, so it can be interrupted and rerun."""
 
 import time
 from typing import Any
@@ -9,6 +6,7 @@ from typing import Any
 from django.db import connections, transaction
 
 from fencewatch.workitems.db.guards import execute_script, install, sql
+from fencewatch.workitems.db.statements import fetch_value
 from fencewatch.workitems.migrating.tables import create_index
 from fencewatch.workitems.onboarding.adoption import template
 from fencewatch.workitems.onboarding.adoption.inspection import (
@@ -25,7 +23,7 @@ from fencewatch.workitems.onboarding.adoption.rows import UNFILLED, add_tenants,
 
 LEFT = "adopting_left"
 UNNUMBERED = "adopting_item_id"
-# The rights and the defaults of the table, as statements that give them to the view. The table gets our defaults later.
+# Generates the statements that copy the table's grants and column defaults to the view.
 _FOR_VIEW = """
 SELECT format('GRANT %s %s ON public.work_item TO %s', a.privilege_type, given.columns,
               CASE a.grantee WHEN 0 THEN 'PUBLIC' ELSE a.grantee::regrole::text END)
@@ -51,7 +49,7 @@ SELECT format('ALTER VIEW public.work_item ALTER %I SET DEFAULT %s', a.attname, 
 
 
 def move(*, using: str, say: Say) -> None:
-    """Move the table into our schema. A view with its caller's rights keeps the old name, columns and defaults."""
+    """Move the table into the schema fencewatch, leaving a security-invoker view with the old name and columns."""
 
     def step(cursor: Any) -> None:
         names = columns(cursor)
@@ -64,21 +62,19 @@ def move(*, using: str, say: Say) -> None:
         )
         for statement in for_view:
             execute_script(cursor, statement)
-        # Roles that join the workers later find the view first. The table's own rights still bind them.
+        # Later worker roles also resolve work_item to the view. The privileges on the table still restrict them.
         cursor.execute("GRANT SELECT, INSERT, UPDATE ON public.work_item TO fencewatch_worker")
         hide(cursor, names)
 
     install.make_schema(using=using)
-    with connections[using].cursor() as cursor:
-        cursor.execute("SELECT to_regclass('fencewatch.work_item') IS NOT NULL")
-        if cursor.fetchone()[0]:
-            return
+    if fetch_value("SELECT to_regclass('fencewatch.work_item') IS NOT NULL", using=using):
+        return
     patiently(step, using=using, say=say, table="public.work_item")
     say("the table is in schema fencewatch now; a view under its old name leads to it")
 
 
 def hide(cursor: Any, names: list[str]) -> None:
-    """Rename the table's own columns among these. The view keeps their names."""
+    """Add the prefix `own_` to the custom columns among `names`. The view keeps the old names."""
     for name in names:
         if hidden(name) != name:
             cursor.execute(f"ALTER TABLE fencewatch.work_item RENAME {quoted(name)} TO {hidden(name)}")
@@ -98,7 +94,7 @@ def add_columns(*, using: str, say: Say) -> None:
             if column.name in existing:
                 continue
             if column.is_identity:
-                default = ""  # The trigger numbers the rows, and the flip makes the column an identity.
+                default = ""  # The trigger numbers the rows until the switchover makes the column an identity.
             elif column.default is None or column.is_constant:
                 default = f" DEFAULT {column.default}" if column.default else ""
                 default += " NOT NULL" if column.not_null else ""
@@ -112,16 +108,14 @@ def add_columns(*, using: str, say: Say) -> None:
         cursor.connection.execute(sql("db/guards/identity.sql").encode())
         cursor.connection.execute(sql("onboarding/adoption/adopting.sql").encode())
 
-    with connections[using].cursor() as cursor:
-        cursor.execute("SELECT to_regprocedure('fencewatch.adopting()') IS NOT NULL")
-        if cursor.fetchone()[0]:
-            return
+    if fetch_value("SELECT to_regprocedure('fencewatch.adopting()') IS NOT NULL", using=using):
+        return
     patiently(step, using=using, say=say)
     say("columns added; from now on every write fills them")
 
 
 def add_indexes(*, using: str, say: Say) -> None:
-    """Create every index while workers write, and a temporary index on the rows that are not converted yet."""
+    """Build Fencewatch's indexes concurrently, plus a temporary index on the rows that are not converted yet."""
     with transaction.atomic(using=using), connections[using].cursor() as cursor:
         wanted = template.read(cursor)
     create_index(
@@ -135,19 +129,17 @@ def add_indexes(*, using: str, say: Say) -> None:
 
 
 def finish_rows(*, using: str, say: Say) -> None:
-    """Convert the rows that were locked or new during the backfill, then prove that each row has its number.
+    """Convert the rows that the backfill missed, then validate that every row has an item_id.
 
-    Raises CannotAdopt when a row stays locked.
+    Raises CannotAdopt if a row stays locked for PATIENCE_SECONDS.
     """
     deadline = time.monotonic() + PATIENCE_SECONDS
     reported = False
     while True:
         add_tenants(using=using)
         backfill(using=using, say=say)
-        with connections[using].cursor() as cursor:
-            cursor.execute(f"SELECT 1 FROM fencewatch.work_item WHERE {UNFILLED} LIMIT 1")
-            if cursor.fetchone() is None:
-                break
+        if not fetch_value(f"SELECT 1 FROM fencewatch.work_item WHERE {UNFILLED} LIMIT 1", using=using):
+            break
         if time.monotonic() > deadline:
             raise CannotAdopt(
                 f"Other sessions locked some rows for {PATIENCE_SECONDS:.0f} s: end their transactions (now:"
@@ -157,26 +149,20 @@ def finish_rows(*, using: str, say: Say) -> None:
             say(f"waiting for rows that other sessions have locked (now: {holders(using)})")
             reported = True
         time.sleep(0.2)
-    with connections[using].cursor() as cursor:
-        cursor.execute(
-            "SELECT convalidated FROM pg_constraint WHERE conname = %s AND conrelid = 'fencewatch.work_item'::regclass",
-            [UNNUMBERED],
-        )
-        found = cursor.fetchone()
-    if found is None:
-        patiently(
-            lambda cursor: cursor.execute(
-                f"ALTER TABLE fencewatch.work_item ADD CONSTRAINT {UNNUMBERED} CHECK (item_id IS NOT NULL) NOT VALID"
-            ),
-            using=using,
-            say=say,
-        )
-    if found is None or not found[0]:
+    is_valid = fetch_value(
+        "SELECT convalidated FROM pg_constraint WHERE conname = %s AND conrelid = 'fencewatch.work_item'::regclass",
+        [UNNUMBERED],
+        using=using,
+    )
+    if is_valid is None:
+        add = f"ALTER TABLE fencewatch.work_item ADD CONSTRAINT {UNNUMBERED} CHECK (item_id IS NOT NULL) NOT VALID"
+        patiently(lambda cursor: cursor.execute(add), using=using, say=say)
+    if not is_valid:
         _validate([UNNUMBERED], using=using, say=say)
 
 
 def add_constraints(*, using: str, say: Say) -> None:
-    """Give the table its defaults, its constraints and the name of its key. `validate` checks the rows later."""
+    """Set Fencewatch's column defaults, add its constraints as NOT VALID, and rename the primary key."""
 
     def step(cursor: Any) -> None:
         wanted = template.read(cursor)
@@ -210,9 +196,9 @@ def add_constraints(*, using: str, say: Say) -> None:
 
 
 def _validate(names: list[str], *, using: str, say: Say) -> None:
-    """Check all rows while the workers go on; then lock the table for a moment, and commit.
+    """Validate constraints without blocking writers, then lock the table briefly for the commit.
 
-    Without the lock PostgreSQL 18.6 can crash, if a worker writes at the moment when the constraint becomes valid.
+    Without the lock, PostgreSQL 18.6 can crash if a worker writes just as a constraint becomes valid.
     """
     with transaction.atomic(using=using), connections[using].cursor() as cursor:
         validations = ", ".join(f"VALIDATE CONSTRAINT {quoted(name)}" for name in names)
@@ -221,7 +207,7 @@ def _validate(names: list[str], *, using: str, say: Say) -> None:
 
 
 def validate(*, using: str, say: Say) -> None:
-    """Check every row against the constraints while workers write, then drop the adoption's temporary index."""
+    """Validate Fencewatch's constraints while workers keep writing, then drop the adoption's temporary index."""
     with connections[using].cursor() as cursor:
         cursor.execute(
             "SELECT conname FROM pg_constraint WHERE conrelid = 'fencewatch.work_item'::regclass"

@@ -1,4 +1,4 @@
-"""The flip: one short transaction that locks the table. After it, the database enforces the rules of the protocol."""
+"""The switchover: the short transaction of an adoption after which the database enforces the protocol."""
 
 import json
 from collections.abc import Sequence
@@ -14,14 +14,13 @@ from fencewatch.workitems.onboarding.adoption.steps import UNNUMBERED, finish_ro
 
 
 class _NotYet(Exception):
-    """A row of a new tenant was written just before the table was locked."""
+    """The switchover must be retried: a row of a new tenant was written just before the table was locked."""
 
 
 def flip(*, using: str, say: Say, workers: tuple[str, ...], others: tuple[str, ...]) -> None:
-    """Give the table its identity column, guard, policies and rights.
+    """Lock the table and install its identity column, guard, policies and privileges.
 
-    The old workers and the `others`, which may read the table, lose their rights on it. They get back what they need
-    for the view.
+    `workers` and `others` (the roles that read the table) keep only the privileges that they need to use the view.
     """
 
     def step(cursor: Any) -> None:
@@ -36,7 +35,7 @@ def flip(*, using: str, say: Say, workers: tuple[str, ...], others: tuple[str, .
             whom = "PUBLIC" if role == "PUBLIC" else quoted(role)
             cursor.execute(f"REVOKE ALL ON fencewatch.work_item FROM {whom} CASCADE")
         _raise_ceiling(cursor, using=using)
-        # The old programs may read finished rows, and the archive has no place for columns of their own.
+        # Disable archiving: existing programs may read finished rows, and the archive lacks their custom columns.
         with audit_context(reason="adoption: finished rows stay where the table's programs read them", using=using):
             cursor.execute("SELECT fencewatch.set_retention('work_table', '', '', NULL, '')")
         with audit_context(reason="adoption: the table's workers see the tenants that they saw", using=using):
@@ -60,7 +59,7 @@ def flip(*, using: str, say: Say, workers: tuple[str, ...], others: tuple[str, .
 
 
 def catch_up(*, workers: Sequence[str], using: str = "owner", say: Say) -> None:
-    """Give an adopted table's rights to later workers and readers, and show later columns in its view."""
+    """Update a finished adoption: grant privileges to new workers and readers, and add new columns to the view."""
 
     def step(cursor: Any) -> None:
         cursor.execute(
@@ -87,7 +86,7 @@ def catch_up(*, workers: Sequence[str], using: str = "owner", say: Say) -> None:
 
 
 def _make_identity(cursor: Any) -> None:
-    """Let item_id number new rows by itself, in place of the adoption's trigger."""
+    """Make item_id an identity column, and drop the adoption trigger that has numbered the rows so far."""
     cursor.execute("SELECT nextval('fencewatch.adopting_item')")
     (next_item,) = cursor.fetchone()
     # The validated constraint UNNUMBERED proves this, so PostgreSQL does not read the rows.
@@ -102,7 +101,7 @@ def _make_identity(cursor: Any) -> None:
 
 
 def _raise_ceiling(cursor: Any, *, using: str) -> None:
-    """Let the old producers grant as many attempts as before."""
+    """Raise the attempt limits of the job type `legacy` to the highest max_attempts that the table contained."""
     cursor.execute("SELECT most_attempts FROM fencewatch.adoption")
     (most,) = cursor.fetchone()
     cursor.execute("SELECT max_attempts FROM fencewatch.job_type WHERE name = 'legacy'")

@@ -1,4 +1,4 @@
-"""The work table of migration 0001, which an adopted table becomes: read from an empty one that exists for a moment."""
+"""The target definition of an adopted table, read from a throwaway copy of the work table of migration 0001."""
 
 from dataclasses import dataclass
 from typing import Any
@@ -10,7 +10,7 @@ SCHEMA = "fencewatch_template"
 
 @dataclass(frozen=True, kw_only=True)
 class Column:
-    """A column's definition. `default` is the expression, or None."""
+    """A column's definition. `default` is an SQL expression, or None."""
 
     name: str
     type: str
@@ -22,7 +22,7 @@ class Column:
 
 @dataclass(frozen=True, kw_only=True)
 class Template:
-    """Columns in their order, definitions of constraints and indexes by name, and the storage settings of the table."""
+    """A table's columns in order, its constraint and index definitions by name, and its storage parameters."""
 
     columns: tuple[Column, ...]
     constraints: dict[str, str]

@@ -1,8 +1,8 @@
-"""`fencewatch adopt --undo`: the table goes back to its owner, while its workers go on (docs/migrate/adopted-table.md).
+"""`fencewatch adopt --undo`: returns an adopted table to its owner while workers run (docs/migrate/adopted-table.md).
 
-Rows come back from the archive. One short transaction then checks the rows again, takes off the rules, columns, indexes
-and constraints, and moves the table to its old place. An empty table takes its place in our schema. At last an
-administrator gives the table to its owner. The catalog shows how far this has come, so it can be stopped and run again.
+Archived rows are restored first. One short transaction then rechecks the rows, removes Fencewatch's guard, columns,
+indexes and constraints, and moves the table back to the schema public. An empty placeholder replaces it in the schema
+fencewatch. Finally, an administrator restores the owner. Each step checks the catalog, so an undo can be resumed.
 """
 
 import time
@@ -33,7 +33,7 @@ from fencewatch.workitems.onboarding.adoption.locks import Say, one_at_a_time, p
 from fencewatch.workitems.onboarding.adoption.original import OUR_OWNER, Original
 from fencewatch.workitems.onboarding.adoption.undo_plan import plan
 
-LONG_QUEUE = 20_000  # rows; reading more than these under the lock would take too long
+LONG_QUEUE = 20_000  # open rows; above this, the check under the table lock needs an index to be fast enough
 LEFT = "undoing_left"
 NOT_ADOPTED = "The work table of this database was not adopted: there is nothing to undo."
 _UNDONE = "The adoption is undone: public.work_item belongs to {} again."
@@ -56,14 +56,14 @@ SELECT c.relkind = 'v', pg_get_userbyid(c.relowner) = '{OUR_OWNER}', clock_times
 
 @dataclass(frozen=True, kw_only=True)
 class Found:
-    """The state of an adoption that can be undone."""
+    """The state of the adoption when the undo began."""
 
     original: Original
     at: datetime
-    is_ours: bool  # False: only the script of the roles has run
-    is_moved: bool  # the table is in our schema, behind its view
+    is_ours: bool  # the table belongs to fencewatch_owner; if not, only the roles script has run
+    is_moved: bool  # the table is in the schema fencewatch, behind its view
     is_guarded: bool
-    keeps_log: bool  # False: the rules were never installed, so there is no audit log
+    keeps_log: bool  # there is an audit log to keep; false if the guard was never installed
 
 
 def undo(
@@ -73,10 +73,10 @@ def undo(
     using: str = "owner",
     say: Say = print,
 ) -> None:
-    """Give the table back, or go on with an undo that was stopped. `say` gets the plan, the progress and the result.
+    """Undo the adoption, or resume an interrupted undo. `say` receives the plan, the progress and the result.
 
-    Without an `administrator`, the last lines are the statements that an administrator has to run.
-    Raises CannotAdopt with the reasons. Then the table is as it was, or everything done is kept for the next run.
+    Without an `administrator` connection, the output ends with the SQL that a DBA must run. Raises CannotAdopt with the
+    reasons; completed steps are kept for the next run.
     """
     with ExitStack() as stack:
         if not dry_run:
@@ -111,14 +111,14 @@ def undo(
 
 @contextmanager
 def _reading(using: str) -> Iterator[Any]:
-    """A cursor for the catalog. Without a search path, its expressions name their schemas as those of the record do."""
+    """Yield a cursor with the search path pg_catalog, so that definitions are schema-qualified as in the record."""
     with transaction.atomic(using=using), connections[using].cursor() as cursor:
         cursor.execute("SET LOCAL search_path = pg_catalog")
         yield cursor
 
 
 def _look(cursor: Any, *, using: str) -> Found | None:
-    """None: there is nothing left to undo. Raises CannotAdopt if there never was anything, or this version cannot."""
+    """Return the adoption's state, or None if it is undone. Raises CannotAdopt if this version cannot undo it."""
     if wrong_format := formats.why_not_migrate(cursor):
         raise CannotAdopt(wrong_format)
     cursor.execute(_STAGE)
@@ -153,12 +153,12 @@ def _refuse(cursor: Any, found: Found) -> None:
 
 
 def _roles(found: Found) -> list[str]:
-    """The roles in whose names an administrator has to act."""
+    """Return the roles that the administrator must act as: the original owner and every grantor."""
     return sorted({found.original["owner"], *(grant["grantor"] for grant in found.original["grants"])})
 
 
 def _require_able(administrator: psycopg.Connection[Any], cursor: Any, found: Found) -> None:
-    """Raises CannotAdopt if this administrator could not finish the undo."""
+    """Raise CannotAdopt if this administrator could not finish the undo."""
     cursor.execute(_PLACE)
     if administrator.execute(_PLACE).fetchone() != (here := cursor.fetchone()):
         raise CannotAdopt(f"--admin-url leads to another database than fencewatch.env, which names {here[0]}.")
@@ -167,7 +167,7 @@ def _require_able(administrator: psycopg.Connection[Any], cursor: Any, found: Fo
 
 
 def _give_back(found: Found, *, using: str, say: Say) -> None:
-    """All that the owner of our schema can do."""
+    """Run the steps of the undo that need no administrator."""
     if found.is_moved:
         _move_out(found, using=using, say=say)
     elif found.is_ours:
@@ -188,7 +188,7 @@ def _give_back(found: Found, *, using: str, say: Say) -> None:
 
 
 def _return_to_owner(found: Found, *, using: str, say: Say) -> bool:
-    """Change the owner by the function that a superuser's adoption has left. False: that takes an administrator."""
+    """Try to restore the owner with the function that an adoption by a superuser leaves behind. Return success."""
     answers: list[bool] = []
 
     def step(cursor: Any) -> None:
@@ -205,7 +205,7 @@ def _return_to_owner(found: Found, *, using: str, say: Say) -> bool:
 def _move_out(found: Found, *, using: str, say: Say) -> None:
     def step(cursor: Any) -> None:
         cursor.execute("SET LOCAL search_path = pg_catalog")
-        cursor.execute(f"SET LOCAL lock_timeout = {locks.LOCK_MILLISECONDS}")  # for our other tables
+        cursor.execute(f"SET LOCAL lock_timeout = {locks.LOCK_MILLISECONDS}")  # for Fencewatch's other tables
         _refuse(cursor, found)
         if found.is_guarded:
             undo_table.bring_back(cursor, most=None)
@@ -226,7 +226,7 @@ def _move_out(found: Found, *, using: str, say: Say) -> None:
         if found.is_guarded:
             undo_table.empty_archive(using=using, say=say)
             _index_suspects(found, using=using)
-        # The lock of the view takes that of the table too, in the order of the workers' statements.
+        # Locking the view also locks the table, in the same order as the workers' statements, which avoids deadlocks.
         patiently(step, using=using, say=say, table="public.work_item")
     except IntegrityError as error:
         _drop_index(using=using)
@@ -240,7 +240,7 @@ def _move_out(found: Found, *, using: str, say: Say) -> None:
 
 
 def _index_suspects(found: Found, *, using: str) -> None:
-    """If many rows are open, let the check under the lock read only those that could be kept back."""
+    """If many rows are open, index those that could block the undo, so that the check under the lock stays short."""
     _drop_index(using=using)
     with connections[using].cursor() as cursor:
         cursor.execute(
@@ -261,7 +261,7 @@ def _drop_index(*, using: str) -> None:
 def _hand_back(
     connection: psycopg.Connection[Any], found: Found, *, of_table: list[str], of_database: list[str], say: Say
 ) -> None:
-    """The administrator's part, in one transaction. A right of the database that it cannot change is only named."""
+    """Run the administrator's statements in one transaction. Print the `of_database` statements that are denied."""
     started = time.monotonic()
     while True:
         left = []

@@ -1,4 +1,4 @@
-"""The reasons against an undo. Each is one sentence with the next step."""
+"""The checks that can block an undo. Each returns messages that state the obstacle and the fix."""
 
 from datetime import datetime
 from typing import Any
@@ -8,8 +8,8 @@ from psycopg.sql import Literal
 from fencewatch.workitems.db.guards import execute_script
 from fencewatch.workitems.onboarding.adoption.original import Original, ours
 
-# Rows that the guard and the policies keep from a plain claim: the condition, what it means, and the next step. A row
-# counts for the first one that fits.
+# Rows that only the guard and the policies protect from being claimed, as (condition, explanation, fix). The first
+# matching condition applies.
 _KEPT_BACK = (
     (
         "job_type <> ALL (fencewatch.foreign_types())",
@@ -86,7 +86,7 @@ SELECT format('Rows in the archive have no value for the column %1$I, which need
    AND attnotnull AND NOT atthasdef AND attidentity = '' AND EXISTS (SELECT FROM fencewatch.archived_item)
 """
 
-# Objects of other people that need the view, or one of the columns that go.
+# Objects outside the schema fencewatch that depend on the view, or on a column that the undo drops.
 _DEPENDENTS = """
 SELECT DISTINCT CASE WHEN r.rulename = '_RETURN' THEN pg_describe_object('pg_class'::regclass, r.ev_class, 0)
                      ELSE pg_describe_object(d.classid, d.objid, d.objsubid) END,
@@ -110,7 +110,7 @@ SELECT DISTINCT CASE WHEN r.rulename = '_RETURN' THEN pg_describe_object('pg_cla
 
 
 def dependents(cursor: Any, original: Original) -> list[str]:
-    """A reason for each object that was built on the view or on our columns."""
+    """Return a message for each user object that depends on the view or on one of Fencewatch's columns."""
     theirs = {column["name"] for column in original["columns"]}
     cursor.execute(_DEPENDENTS, [sorted(ours("column") - theirs)])
     return [
@@ -119,7 +119,7 @@ def dependents(cursor: Any, original: Original) -> list[str]:
 
 
 def suspects(cursor: Any, *, since: datetime) -> str:
-    """A condition that holds for all rows that are kept back, and for few others. An index can have it."""
+    """Return an indexable SQL condition that matches every row that could block the undo, and few others."""
     cursor.execute(
         "SELECT ARRAY(SELECT name FROM fencewatch.job_type"
         "              WHERE foreign_claims AND name <> ALL (fencewatch.held_types()) AND fencewatch.is_foreign(name)"
@@ -135,7 +135,7 @@ def suspects(cursor: Any, *, since: datetime) -> str:
 
 
 def under_the_guard(cursor: Any, *, since: datetime) -> list[str]:
-    """The reasons that a table has once the guard binds it. `since` is a moment that has passed."""
+    """Return a message for each obstacle to the undo of a table whose guard is installed. `since` is any past time."""
     cases = " ".join(f"WHEN {condition} THEN {number}" for number, (condition, _, _) in enumerate(_KEPT_BACK))
     found = execute_script(
         cursor,

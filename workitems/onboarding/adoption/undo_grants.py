@@ -1,4 +1,4 @@
-"""The statements that give the table its owner and its rights again, and the database the rights that it had."""
+"""The SQL with which an undo restores the table's owner and the original privileges on the table and the database."""
 
 import re
 from itertools import groupby
@@ -8,7 +8,7 @@ from fencewatch.workitems.db.guards import backup
 from fencewatch.workitems.onboarding.adoption.inspection import CannotAdopt, quoted
 from fencewatch.workitems.onboarding.adoption.original import OUR_OWNER, Grant, Original, definition
 
-# What db/guards/roles.sql has taken from PUBLIC: beside_fencewatch got each such right.
+# The privileges that db/guards/roles.sql revoked from PUBLIC, found by their grants to beside_fencewatch.
 _TAKEN = """
 SELECT format('%s ON %s', a.privilege_type, o.what), o.what ~ '^(FUNCTION|LANGUAGE)'
   FROM (SELECT format('FUNCTION %s', oid::regprocedure), proacl FROM pg_proc
@@ -21,7 +21,7 @@ SELECT format('%s ON %s', a.privilege_type, o.what), o.what ~ '^(FUNCTION|LANGUA
    AND (o.what ~ '^(FUNCTION|LANGUAGE)' OR a.privilege_type IN ('TEMPORARY', 'CREATE'))
  ORDER BY 1
 """
-# The other databases in which a role has a right or owns something.
+# The other databases in which a role has a privilege or owns an object.
 _ELSEWHERE = """
 SELECT DISTINCT d.datname
   FROM pg_shdepend s
@@ -35,7 +35,7 @@ _SIGNING_IN = ", ".join(
 
 
 def for_now(cursor: Any, original: Original) -> list[str]:
-    """While the table is still ours: each role gets the rights that it had, and the former owner those of an owner."""
+    """Return statements that restore each role's privileges on the table while fencewatch_owner still owns it."""
     live = definition(cursor, "public.work_item")["grants"]
     return _revoked([grant for grant in live if grant["role"] not in (OUR_OWNER, backup.ROLE)]) + [
         statement for _, statement in _granted(original["grants"])
@@ -43,11 +43,11 @@ def for_now(cursor: Any, original: Original) -> list[str]:
 
 
 def of_table(cursor: Any, original: Original) -> list[str]:
-    """For an administrator, in one transaction: the owner, and each right by the role that had granted it."""
+    """Return the administrator's statements that restore the table's owner, and each grant by its original grantor."""
     owner = quoted(original["owner"])
     statements = [f"ALTER TABLE public.work_item OWNER TO {owner}"]
     cursor.execute("SELECT has_schema_privilege(%s, 'public', 'CREATE')", [original["owner"]])
-    if not cursor.fetchone()[0]:  # only a superuser can give it the table without this right
+    if not cursor.fetchone()[0]:  # only a superuser can transfer a table to a role without this privilege
         statements = [f"GRANT CREATE ON SCHEMA public TO {owner}", *statements]
         statements.append(f"REVOKE CREATE ON SCHEMA public FROM {owner}")
     statements += _revoked(
@@ -75,7 +75,7 @@ def _revoked(grants: list[Grant]) -> list[str]:
 
 
 def _granted(grants: list[Grant]) -> list[tuple[str, str]]:
-    """Each grantor with its GRANT, in the order of the former lists."""
+    """Return (grantor, GRANT statement) pairs, in the order of the original access control lists."""
     made = []
     for (relation, column, role, grantor, is_grantable), alike in groupby(
         grants, lambda g: (g["relation"], g["column"], g["role"], g["grantor"], g["is_grantable"])
@@ -90,7 +90,7 @@ def _granted(grants: list[Grant]) -> list[tuple[str, str]]:
 
 
 def of_database(cursor: Any, original: Original, *, keeps_log: bool) -> tuple[list[str], list[str]]:
-    """For an administrator, after the table: the statements, and a sentence for each membership that stays."""
+    """Return the statements that restore database privileges, and a message for each role membership that stays."""
     cursor.execute(
         "SELECT quote_ident(current_database()), ARRAY(SELECT rolname FROM pg_roles)::text[],"
         " has_database_privilege('public', current_database(), 'CONNECT'),"
@@ -122,7 +122,7 @@ def of_database(cursor: Any, original: Original, *, keeps_log: bool) -> tuple[li
     elif "beside_fencewatch" in roles:
         statements.append("DROP ROLE beside_fencewatch")
     statements.append(f"REVOKE ALL ON SCHEMA public FROM {OUR_OWNER}, fencewatch_worker, fencewatch_reconciler")
-    if schema_is_open or not keeps_log:  # otherwise people whose accounts are in a table there could not sign in
+    if schema_is_open or not keeps_log:  # otherwise users whose accounts are in that schema could not sign in
         statements.append("REVOKE ALL ON SCHEMA public FROM fencewatch_accounts")
     if not keeps_log:
         statements.append(f"REVOKE ALL ON DATABASE {database} FROM {OUR_OWNER}{'' if is_open else f', {_SIGNING_IN}'}")

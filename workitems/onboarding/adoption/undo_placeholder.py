@@ -1,6 +1,6 @@
-"""After an undo, an empty table has the work table's place, so that the pages, the keeper and migrations still run.
+"""The empty work table that an undo leaves behind, so that the dashboard, the keeper and migrations still run.
 
-The next adoption drops it. That adoption finds all migrations recorded, so it repeats their changes of the work table.
+A new adoption drops it. All migrations are recorded as applied by then, so their work-table changes are replayed.
 """
 
 from typing import Any
@@ -11,7 +11,7 @@ from django.db.migrations.executor import MigrationExecutor
 from fencewatch.workitems.db.guards import execute_script, install, locks, placeholder, sql
 from fencewatch.workitems.migrating.tables import AddIndex, AlterTable, OnlineOperation
 
-# What belongs to single items, or counts them. Items lose their numbers, so nothing would find or remove it any more.
+# Tables with per-item rows or item counts. The undo drops item_id, so their rows would be orphaned.
 OF_ITEMS = (
     *("work_event", "item_key", "deleted_key", "handler_error", "provider_reference", "reconcile_run", "payload_check"),
     *("second_person_request", "enqueue_conflict", "twin", "payload_seen", "waiting_count", "retention_count"),
@@ -20,7 +20,7 @@ OF_ITEMS = (
 
 
 def had_rules(cursor: Any) -> bool:
-    """Return whether the rules were ever installed in this database, so that it has an audit log."""
+    """Return whether the guard was ever installed in this database, in which case there is an audit log."""
     cursor.execute("SELECT to_regclass('fencewatch.installed') IS NOT NULL")
     if not cursor.fetchone()[0]:
         return False
@@ -29,7 +29,7 @@ def had_rules(cursor: Any) -> bool:
 
 
 def put_in_place(*, using: str) -> None:
-    """Make the empty table once the work table has left, and install the rules on it. It can be run again."""
+    """Create the placeholder after the work table has moved out, and install the guard on it. Idempotent."""
 
     def make() -> None:
         with transaction.atomic(using=using), connections[using].cursor() as cursor:
@@ -40,7 +40,7 @@ def put_in_place(*, using: str) -> None:
             execute_script(cursor, sql("migrations/0001/work_item.sql"))
             cursor.execute(f"ALTER TABLE work_item ADD CONSTRAINT {placeholder.MARK} CHECK (false)")
             cursor.execute("SELECT relid::text FROM pg_partition_tree('work_event')")
-            for (part,) in cursor.fetchall():  # the rules bring these triggers back
+            for (part,) in cursor.fetchall():  # installing the guard recreates these triggers
                 cursor.execute(f"DROP TRIGGER IF EXISTS never_truncated ON {part}")
             cursor.execute(
                 "SELECT string_agg(t, ', ') FROM unnest(%s::text[]) t WHERE to_regclass(t) IS NOT NULL", [[*OF_ITEMS]]
@@ -55,14 +55,14 @@ def put_in_place(*, using: str) -> None:
 
 
 def take_away(*, using: str) -> bool:
-    """Before the table moves in: drop the empty one, and the rules with it. False: this is the first adoption."""
+    """Drop the placeholder and its guard before a repeat adoption. Return False if this is the first adoption."""
 
     def drop() -> None:
         with transaction.atomic(using=using), connections[using].cursor() as cursor:
             execute_script(cursor, sql("db/guards/clear.sql"))
             cursor.execute("DROP TABLE fencewatch.work_item")
             cursor.execute("UPDATE fencewatch.installed SET fingerprint = ''")
-            # Without policies, even the owner would see no row. Installing the rules forces row security again.
+            # Without policies, even the owner would see no row. Installing the guard forces row security again.
             cursor.execute(
                 "SELECT string_agg(format('ALTER TABLE %s NO FORCE ROW LEVEL SECURITY', oid::regclass), '; ')"
                 "  FROM pg_class WHERE relnamespace = 'fencewatch'::regnamespace AND relforcerowsecurity"
@@ -81,14 +81,14 @@ def take_away(*, using: str) -> bool:
 
 
 def catch_up(*, using: str) -> None:
-    """Before the rules are installed again: the later columns, and no tombstone for a row that is in the table."""
+    """Prepare a re-adopted table for the guard: replay later migrations, and delete the tombstones of existing rows."""
     repeat_migrations(using=using)
     with connections[using].cursor() as cursor:
         cursor.execute("DELETE FROM fencewatch.tombstone t USING fencewatch.item_key k WHERE k.op_digest = t.op_digest")
 
 
 def repeat_migrations(*, using: str) -> None:
-    """Give a table of migration 0001 what the recorded later migrations have given the work table."""
+    """Replay the work-table operations of all applied migrations on a table that matches migration 0001."""
     loader = MigrationExecutor(connections[using]).loader
     for key in loader.graph.forwards_plan(loader.graph.leaf_nodes("workitems")[0]):
         if key in loader.applied_migrations:

@@ -1,4 +1,4 @@
-"""The text that says what an undo changes, and what it leaves."""
+"""The report that lists what an undo changes and what it keeps."""
 
 from typing import Any
 
@@ -7,13 +7,13 @@ from fencewatch.workitems.onboarding.adoption.original import Original
 from fencewatch.workitems.onboarding.adoption.plan import section
 
 _LOG = (
-    "The schema fencewatch, with the audit log, people, tenants, job types and tombstones. `fencewatch audit verify`"
+    "The schema fencewatch, with the audit log, users, tenants, job types and tombstones. `fencewatch audit verify`"
     " checks the log, and `fencewatch web` shows and exports it."
 )
 
 
 def plan(cursor: Any, original: Original, *, is_moved: bool, keeps_log: bool) -> str:
-    """The plan, as headings with one line for each change."""
+    """Return the undo plan as readable text, with one line for each change."""
     _, memberships = undo_grants.of_database(cursor, original, keeps_log=keeps_log)
     parts = {
         "The table": _table(cursor, original, is_moved=is_moved, keeps_log=keeps_log),

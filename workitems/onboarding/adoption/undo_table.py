@@ -1,4 +1,4 @@
-"""The table's way back: its rows from the archive, and one short transaction that restores its definition."""
+"""The undo's changes to the table itself: restoring its archived rows and its original definition."""
 
 import time
 from typing import Any
@@ -21,7 +21,7 @@ from fencewatch.workitems.onboarding.adoption.rows import PAUSE
 TABLE = "fencewatch.work_item"
 BATCH = 2_000  # rows of the archive
 
-# Our objects that hang on the table or its row type. The statements have the order in which they can run.
+# Generates DROP statements, in dependency order, for Fencewatch's objects that depend on the table or its row type.
 _DROP_RULES = """
 WITH dependent AS (
     SELECT d.classid, d.objid FROM pg_depend d
@@ -48,13 +48,13 @@ ORDER BY 1
 
 
 def archived(cursor: Any) -> int:
-    """The number of rows in the archive."""
+    """Return the number of archived rows."""
     cursor.execute("SELECT count(*) FROM fencewatch.archived_item")
     return int(cursor.fetchone()[0])
 
 
 def empty_archive(*, using: str, say: Say) -> None:
-    """Bring the rows of the archive back into the table, in short transactions."""
+    """Move all archived rows back into the work table, in short transactions."""
 
     def step() -> int:
         with transaction.atomic(using=using), connections[using].cursor() as cursor:
@@ -75,7 +75,7 @@ def empty_archive(*, using: str, say: Say) -> None:
 
 
 def bring_back(cursor: Any, *, most: int | None) -> int:
-    """Move rows from the archive into the table, and return their number. The keeper then moves none for an hour."""
+    """Move up to `most` archived rows into the work table and return their count. Pauses archiving for an hour."""
     cursor.execute("UPDATE fencewatch.archive_round SET began_at = clock_timestamp(), after_end = NULL")
     cursor.execute(
         "SELECT string_agg(quote_ident(attname), ', ') FROM pg_attribute"
@@ -97,19 +97,19 @@ def bring_back(cursor: Any, *, most: int | None) -> int:
 
 
 def give_back(cursor: Any, original: Original) -> None:
-    """Make the table public.work_item again, with its former definition. The caller has locked it. No row is read."""
+    """Restore the table's original definition and move it to the schema public. The caller must hold its lock."""
     live = definition(cursor, TABLE)
     cursor.execute(
         f"SELECT pg_get_serial_sequence('{TABLE}', attname) FROM pg_attribute"
         f" WHERE attrelid = '{TABLE}'::regclass AND attname = 'item_id' AND attidentity = 'a'"
     )
-    for (numbers,) in cursor.fetchall():  # tombstones keep their numbers, so the next adoption goes on from here
+    for (numbers,) in cursor.fetchall():  # tombstones keep their item ids, so the next adoption continues from here
         cursor.execute("CREATE SEQUENCE IF NOT EXISTS fencewatch.adopting_item")
         cursor.execute("SELECT setval('fencewatch.adopting_item', nextval(%s))", [numbers])
     our_roles = {role for grant in live["grants"] if (role := grant["role"] or "").startswith("fencewatch_")}
     statements = [
         "DROP VIEW public.work_item",
-        # PostgreSQL 16 keeps the rights on a dropped column, and nobody could revoke them later.
+        # PostgreSQL 16 keeps the privileges on a dropped column, and they cannot be revoked later.
         *(f"REVOKE ALL ON {TABLE} FROM {quoted(role)}" for role in sorted(our_roles - {OUR_OWNER, backup.ROLE})),
         *(statement for _, statement in execute_script(cursor, _DROP_RULES).fetchall()),
         f"ALTER TABLE {TABLE} DISABLE ROW LEVEL SECURITY, NO FORCE ROW LEVEL SECURITY",
@@ -127,7 +127,7 @@ def _added(live: list[str], original: list[str], kind: str) -> list[str]:
 
 
 def _constraints(live: Definition, original: Original) -> list[str]:
-    """Drop our constraints. One that has replaced an equal one gets its name, so that no row is checked again."""
+    """Return SQL that drops Fencewatch's constraints. One equal to an original is renamed, to avoid revalidation."""
     names = [one["name"] for one in live["constraints"]]
     added = _added(names, [one["name"] for one in original["constraints"]], "constraint")
     ours_by_definition = {
@@ -139,10 +139,10 @@ def _constraints(live: Definition, original: Original) -> list[str]:
     for one in original["constraints"]:
         if one["name"] in names or one["definition"] not in ours_by_definition:
             continue
-        name, twin = quoted(one["name"]), ours_by_definition[one["definition"]]
-        if twin in added or one["kind"] == "p":
-            added = [other for other in added if other != twin]
-            statements.append(f"ALTER TABLE {TABLE} RENAME CONSTRAINT {quoted(twin)} TO {name}")
+        name, equal = quoted(one["name"]), ours_by_definition[one["definition"]]
+        if equal in added or one["kind"] == "p":
+            added = [other for other in added if other != equal]
+            statements.append(f"ALTER TABLE {TABLE} RENAME CONSTRAINT {quoted(equal)} TO {name}")
         else:  # the table had the same constraint twice
             statements.append(f"ALTER TABLE {TABLE} ADD CONSTRAINT {name} {one['definition']} NOT VALID")
         if one["comment"] is not None:
@@ -151,7 +151,7 @@ def _constraints(live: Definition, original: Original) -> list[str]:
 
 
 def _columns(live: Definition, original: Original, *, shown: list[str]) -> list[str]:
-    """Drop our columns, and give the others their names and defaults. Columns that people have added since stay."""
+    """Return SQL that drops Fencewatch's columns and restores the others' names and defaults. Newer columns stay."""
     now = {column["name"]: column for column in live["columns"]}
     theirs = {column["name"]: column for column in original["columns"]}
     our_names = ours("column")
@@ -168,7 +168,7 @@ def _columns(live: Definition, original: Original, *, shown: list[str]) -> list[
 
 
 def _settings(live: Definition, original: Original) -> list[str]:
-    """Set all storage settings anew, so that they have their former order."""
+    """Return SQL that resets the storage parameters and sets the original ones again, in their original order."""
     now, was = (dict(one.split("=", 1) for one in table["settings"]) for table in (live, original))
     kept = {name: value for name, value in now.items() if name not in OUR_SETTINGS}
     wanted = {name: value for name, value in was.items() if name in OUR_SETTINGS or name in kept} | kept
@@ -177,7 +177,7 @@ def _settings(live: Definition, original: Original) -> list[str]:
 
 
 def to_validate(cursor: Any, original: Original) -> list[str]:
-    """The constraints of the returned table that were valid before the adoption, and are not yet."""
+    """Return the names of the constraints that were valid before the adoption and are now NOT VALID."""
     cursor.execute(
         "SELECT conname FROM pg_constraint WHERE conrelid = 'public.work_item'::regclass AND NOT convalidated"
     )

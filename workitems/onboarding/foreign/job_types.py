@@ -1,4 +1,4 @@
-"""The file of job types: read it, and write what it declares into the table job_type."""
+"""Parses the job types file, and stores its declarations in the table job_type."""
 
 import hashlib
 import json
@@ -13,6 +13,7 @@ from typing import Any
 from django.db import connections
 
 from fencewatch.workitems.db.audit_context import audit_context
+from fencewatch.workitems.db.statements import fetch_all
 from fencewatch.workitems.jobs.definition_checks import is_address
 from fencewatch.workitems.onboarding.foreign.lookup import LookUp
 from fencewatch.workitems.onboarding.foreign.payloads import Payloads
@@ -39,7 +40,7 @@ _KEYS = (
 
 @dataclass(frozen=True, kw_only=True)
 class Declared:
-    """One job type of the file. `row` has the columns of job_type that it sets, and no address or secret."""
+    """A job type declared in the file. `row` holds its values for the table job_type, without URLs or secrets."""
 
     name: str
     row: Mapping[str, Any]
@@ -49,7 +50,7 @@ class Declared:
 
     @property
     def summary(self) -> str:
-        """One line for the person who checks the file."""
+        """A one-line description of the job type, printed when the file is validated."""
         starts = [f"{key.removesuffix('_prefix')} {self.row[key]}…" for key in _PREFIXES if self.row[key]]
         target = next(words for words, letter in TARGETS.items() if letter == self.row["target"])
         parts = [" and ".join(starts) or "all other rows", f"target: {target}"]
@@ -65,7 +66,7 @@ class Declared:
 
 
 def read(path: Path) -> list[Declared]:
-    """The job types of a file. This reads the environment, and connects to nothing. Raises: BadFile."""
+    """Parse a job types file, resolving environment variables but opening no connection. Raises BadFile."""
     top = Table.read(path)
     top.only(["job_types"], hints=dict.fromkeys(_KEYS, "It belongs under a line such as [job_types.refund]."))
     if "job_types" not in top:
@@ -82,9 +83,9 @@ def read(path: Path) -> list[Declared]:
 
 
 def declare(job_types: Sequence[Declared], *, using: str = "owner") -> list[str]:
-    """Make these the only job types from a file, with audit entries. Returns the names that changed.
+    """Replace all file-declared job types in the database with these, and return the names that changed.
 
-    Raises: BadFile, before any change.
+    Each change is audited. Raises BadFile, before any change, if a job type in Python code has the same name.
     """
     with (
         audit_context(reason="a keeper read the file of job types", using=using),
@@ -100,10 +101,9 @@ def declare(job_types: Sequence[Declared], *, using: str = "owner") -> list[str]
 
 
 def fingerprints(*, using: str = "reconciler") -> dict[str, str]:
-    """The fingerprints of the job types that a file has declared in the database, by name."""
-    with connections[using].cursor() as cursor:
-        cursor.execute("SELECT name, fingerprint FROM fencewatch.job_type WHERE operation_prefix IS NOT NULL")
-        return dict(cursor.fetchall())
+    """Return the stored fingerprint of each file-declared job type, keyed by name."""
+    query = "SELECT name, fingerprint FROM fencewatch.job_type WHERE operation_prefix IS NOT NULL"
+    return dict(fetch_all(query, using=using))
 
 
 def _job_type(tables: Table, name: str) -> Declared:
@@ -118,14 +118,14 @@ def _job_type(tables: Table, name: str) -> Declared:
     row = {"name": name, **_columns(table), "reconciles": "reconcile" in table, "reads_payloads": "payloads" in table}
     look_up = LookUp.read(table.table("reconcile")) if "reconcile" in table else None
     payloads = Payloads.read(table.table("payloads")) if "payloads" in table else None
-    # Variables count by their names, so a new password changes nothing, and no hash of it is stored.
+    # Variables are hashed by name, not value, so a new password keeps the fingerprint and its hash is never stored.
     whole = [row, table.values.get("reconcile"), table.values.get("payloads"), payloads and payloads.schema]
     row["fingerprint"] = hashlib.sha256(json.dumps(whole, sort_keys=True).encode()).hexdigest()
     return Declared(name=name, row=row, look_up=look_up, payloads=payloads, table=table)
 
 
 def _columns(table: Table) -> dict[str, Any]:
-    """A key that is left out gets the default of fencewatch.declare_job_types."""
+    """Return the job_type columns that a TOML table sets. fencewatch.declare_job_types supplies the defaults."""
     target = TARGETS[table.choice("target", TARGETS)]
     row: dict[str, Any] = {key: _prefix(table, key) for key in _PREFIXES}
     row |= {key: unicodedata.normalize("NFC", table.text(key)) for key in (*_OWNERS, "runbook") if key in table}
@@ -158,7 +158,7 @@ def _prefix(table: Table, key: str) -> str:
 
 
 def _refuse_overlap(earlier: Declared, later: Declared) -> None:
-    """Two job types may share rows only if one is a special case of the other. That one then takes them."""
+    """Raise BadFile if two job types match the same rows, unless one is strictly more specific and so takes them."""
     pairs = [(earlier.row[key], later.row[key]) for key in _PREFIXES]
     if not all(one.startswith(other) or other.startswith(one) for one, other in pairs):
         return

@@ -1,6 +1,6 @@
-"""The reconciler of a foreign job type: it asks the declared source, and lets the classifier judge the record.
+"""Reconciliation for foreign job types: queries the declared source, and classifies the record that it returns.
 
-Its evidence has only words of this module, of the classifier and of the file, and never text of a reply.
+The resulting evidence contains only fixed strings and words from the job types file, never text from a response.
 """
 
 import json
@@ -28,16 +28,16 @@ from fencewatch.workitems.onboarding.foreign.templates import Identifiers, NotSe
 from fencewatch.workitems.onboarding.foreign.toml_file import Table
 from fencewatch.workitems.states import Verdict
 
-PAUSE = "pause_seconds"  # in the evidence: for so long the system wants no requests
+PAUSE = "pause_seconds"  # evidence key: the seconds for which the remote system asked to get no requests
 _KEYS = (
     *("url", "headers", "database", "query", "timeout", "unique_across_tenants", "not_found", "not_found_text"),
     *("list_field", "status_field", "happened", "did_not_happen", "pending", "without_status"),
 )
-_WORDS = {"happened": "succeeded", "did_not_happen": "refused", "pending": "pending"}  # as the classifier calls them
+_WORDS = {"happened": "succeeded", "did_not_happen": "refused", "pending": "pending"}  # file key: classifier argument
 _MAX_ROWS = 10
 _DEFAULT_PAUSE = 60.0
 _MORE = ("has_more", "next", "next_page", "next_cursor")
-# What may stand beside a list in a reply that is only a page of that list.
+# Pagination keys, which may accompany the list in a response that only wraps a list.
 _PAGING = {*_MORE, "object", "url", "count", "total", "total_count", "page", "per_page", "limit", "offset", "previous"}
 _DOUBTS = {
     "no_status": "the record has no status",
@@ -45,12 +45,12 @@ _DOUBTS = {
     "mixed_statuses": "the record has statuses that disagree",
     "error_in_reply": "the reply names an error, or a failure without an id; status_field lets that count",
 }
-_REQUEST = httpx.Request("GET", "/")  # the classifier is stricter with the reply to a look-up
+_REQUEST = httpx.Request("GET", "/")  # the classifier is stricter with the response to a GET
 
 
 @dataclass(frozen=True, kw_only=True)
 class LookUp:
-    """The table `reconcile` of a job type. `words`: more statuses, under the names of the classifier's arguments."""
+    """A job type's `reconcile` table. `words` holds extra status words, keyed by the classifier's argument names."""
 
     source: Url | Query
     trusts_absence: bool
@@ -62,7 +62,7 @@ class LookUp:
 
     @classmethod
     def read(cls, table: Table) -> Self:
-        """Raises: BadFile."""
+        """Parse a `reconcile` table. Raises BadFile."""
         table.only(_KEYS)
         source = source_in(table, ("url", "query"), ("tenant_id", "operation_id"))
         assert isinstance(source, Url | Query)
@@ -89,7 +89,7 @@ class LookUp:
         )
 
     def ask(self, *, tenant_id: str, operation_id: str) -> Answer:
-        """Ask the system about an operation. The database decides whether the settle time is over."""
+        """Query the source for an operation's outcome. The settle time is enforced later, by the database."""
         identifiers = {"tenant_id": tenant_id, "operation_id": operation_id}
         try:
             if isinstance(self.source, Query):
@@ -114,7 +114,7 @@ class LookUp:
         return answer
 
     def _of_404(self, reply: httpx.Response, has_slash: bool) -> Answer:
-        """A proxy, or a server that does not know the path, also answers 404."""
+        """Interpret a 404, which may also come from a proxy or a wrong path and then proves nothing."""
         if self.not_found_text:
             if self.not_found_text.encode() not in reply.content:
                 return cannot_tell(answer="not found", but="the reply lacks the file's not_found_text")
@@ -138,7 +138,7 @@ class LookUp:
             and not (entries and around.code == "mixed_statuses")
         ):
             return cannot_tell(answer="the reply around the list is no plain success")
-        # A server that ignores an unknown filter lists anybody's operations.
+        # A server that ignores an unknown filter lists unrelated operations.
         ours = [entry for entry in entries if identifiers["operation_id"] in _values(entry)]
         if entries and not ours:
             return cannot_tell(answer="no entry of the list names the operation")
@@ -172,7 +172,7 @@ class LookUp:
             if is_anonymous and (is_vague or names_an_error(record)):
                 return cannot_tell(answer="the reply has no id, and its status may be that of the request")
             record = {"status": _word(status)}
-        # The classifier believes a failure only of a record with an id. Here the file has said what the record is.
+        # The classifier trusts a failure only in a record with an id. Here the file vouches for the record.
         outcome = self._classify({**record, "id": "-"} if is_row or self.status_field else record)
         if outcome.kind == "succeeded":
             return happened(FOUND, answer="succeeded")
@@ -213,12 +213,12 @@ def _of_status(reply: httpx.Response) -> Answer:
 
 
 def _has_id(record: Any, outcome: Outcome, is_row: bool) -> bool:
-    """An aggregate returns a row of nulls if it finds nothing."""
+    """Return whether the record has an id. An aggregate query that finds nothing returns a row of NULLs."""
     return (reference_in(record) if is_row else outcome.reference) is not None
 
 
 def _entries(body: dict[str, Any] | list[Any]) -> Any:
-    """The list that a reply is, or wraps. A record may also have an empty list in it, such as its fees."""
+    """Return the list that a response is or merely wraps. A list inside a record, such as its fees, is ignored."""
     if isinstance(body, list):
         return body
     names = body.keys() - _PAGING
@@ -226,7 +226,7 @@ def _entries(body: dict[str, Any] | list[Any]) -> Any:
 
 
 def _values(entry: Any) -> Iterator[str]:
-    """The texts and whole numbers in a JSON value, at any depth."""
+    """Yield every string and integer in a JSON value, at any depth, as a string."""
     left = [entry]
     while left:
         value = left.pop()

@@ -1,4 +1,4 @@
-"""The payload check of a foreign job type: it reads the declared source, and compares hash and schema."""
+"""Payload checks for foreign job types: fetches a payload from its source, and verifies its hash and schema."""
 
 import base64
 import hashlib
@@ -29,13 +29,13 @@ _KEYS = (
     *("strip_prefix", "hash", "schema", "max_bytes"),
 )
 _DRAFT = re.compile(r"https?://json-schema\.org/(draft-0[67]|draft/2019-09|draft/2020-12)/schema#?")
-# Draft 2020-12 ignores these without a word.
+# Keywords of older drafts that draft 2020-12 silently ignores, with their replacements.
 _OLD_KEYWORDS = {"dependencies": "dependentRequired", "$recursiveRef": "$ref"}
 
 
 @dataclass(frozen=True, kw_only=True)
 class Payloads:
-    """The table `payloads` of a job type. Without a schema, a payload need not be JSON."""
+    """A job type's `payloads` table. Without a schema, a payload need not be JSON."""
 
     source: Url | Query | Bucket
     strip_prefix: str
@@ -45,7 +45,7 @@ class Payloads:
 
     @classmethod
     def read(cls, table: Table) -> Self:
-        """Raises: BadFile."""
+        """Parse a `payloads` table. Raises BadFile."""
         table.only(_KEYS, hints={"hash_format": "Bytes, hex digits and base64 in payload_hash are all recognised."})
         kinds = ("url", "query", "bucket")
         source = source_in(table, kinds, ("tenant_id", "operation_id", "payload_ref"))
@@ -61,7 +61,7 @@ class Payloads:
         )
 
     def check(self, taken: TakenCheck) -> Checked:
-        """Read a payload and judge it. The result holds no value of it."""
+        """Fetch a payload and verify its size, hash and schema. The result contains no values from the payload."""
         reference = taken.payload_ref.removeprefix(self.strip_prefix)
         identifiers = {"tenant_id": taken.tenant_id, "operation_id": taken.operation_id, "payload_ref": reference}
         too_large = {"not_read": f"it is larger than {self.max_bytes:,} bytes"}
@@ -101,20 +101,20 @@ class Payloads:
 
 
 def _with_required(schema: JsonSchema) -> JsonSchema:
-    """A schema for the preview, in which keys that are only required count as declared too."""
+    """Extend a schema for the structure preview, so that keys listed only under `required` count as declared."""
     lists = [names for keyword, names in keywords(schema) if keyword == "required" and isinstance(names, list)]
     return {"allOf": [schema], "properties": {str(name): True for names in lists for name in names}}
 
 
 def _written_like(stored: bytes, digest: bytes) -> bytes:
-    """A digest in the form of the stored one: as it is, or as text in hex digits or base64."""
+    """Return `digest` in the same encoding as `stored`: raw bytes, hexadecimal or base64."""
     hexadecimal = digest.hex().encode()
     forms = (digest, hexadecimal, hexadecimal.upper(), base64.b64encode(digest))
     return stored if stored in forms else next((form for form in forms if len(form) == len(stored)), digest)
 
 
 def _schema(table: Table) -> JsonSchema:
-    """The schema that is given as a table, as JSON text, or by the name of a file beside this one."""
+    """Load the `schema` key: a TOML table, a JSON string, or a file name relative to the job types file."""
     given = table.values["schema"]
     try:
         if not isinstance(given, str):

@@ -1,7 +1,7 @@
-"""Runner: it carries out the reconcile runs and payload checks of the job types in a file.
+"""Runs the reconciliation lookups and payload checks of file-declared job types.
 
-One thread talks to Fencewatch's database. Each question to another system has a thread of its own, and each job type
-has its own number of them, so that a slow system holds up no other. Several runners may work at once.
+One thread uses Fencewatch's database. Each request to an external system runs in its own thread, with a concurrency
+limit per job type so that a slow system cannot block the others. Several runners may work concurrently.
 """
 
 import logging
@@ -16,6 +16,7 @@ from threading import Event, Thread
 from django.db import connections
 
 from fencewatch.workitems.conf import options
+from fencewatch.workitems.db.statements import execute, fetch_value
 from fencewatch.workitems.jobs.reconcile import Answer, cannot_tell
 from fencewatch.workitems.onboarding.foreign.job_types import Declared, fingerprints
 from fencewatch.workitems.onboarding.foreign.lookup import PAUSE
@@ -24,11 +25,11 @@ from fencewatch.workitems.worker.runner import worker_name
 
 log = logging.getLogger(__name__)
 
-AT_ONCE = 4  # look-ups of one job type, and as many checks
+AT_ONCE = 4  # concurrent lookups per job type, and as many payload checks
 POLL_SECONDS = 0.5
 REPORT_SECONDS = 30.0
 ASSIGN_ROWS = 5_000
-_BATCH = 10  # so few wait that none expires behind a slow system
+_BATCH = 10  # small, so that scheduled work does not expire while it waits for a slow system
 _CHANGED = "the file of job types has changed meanwhile"
 
 type Slot = tuple[str, str]  # "reconcile" or "check", and the job type
@@ -36,7 +37,7 @@ type Taken = reconciler.Run | payload_checker.TakenCheck
 
 
 class Runner(Thread):
-    """Works until `end`. It leaves a job type alone while the database has another version of it."""
+    """The thread that runs lookups and payload checks. It skips job types whose stored fingerprint differs."""
 
     def __init__(self, job_types: Sequence[Declared], *, using: str = "reconciler") -> None:
         super().__init__(name="job types", daemon=True)
@@ -52,23 +53,23 @@ class Runner(Thread):
         self._ends = Event()
 
     def run(self) -> None:
-        """Work until `end`, and then wait for the questions that are under way."""
+        """Loop until `end` is called, then wait for the requests in flight."""
         while not self._ends.is_set() or self._busy.total():
             try:
                 self.step()
-            except Exception as error:  # most often the database is away; what was taken then expires
-                log.error("the look-ups and checks of the file ended early", exc_info=error)
+            except Exception as error:  # usually an unreachable database; the leases on taken work then expire
+                log.error("the lookups and payload checks of the job types file failed", exc_info=error)
                 connections[self._using].close()
                 self._ends.wait(5)
         connections.close_all()
 
     def end(self) -> None:
-        """Take nothing more."""
+        """Stop taking new work."""
         self._ends.set()
         self._results.put(None)
 
     def step(self) -> None:
-        """Start what is due or waits, and write down the next result if one comes soon."""
+        """Start all work that is due, and store the next result if it arrives within POLL_SECONDS."""
         if not self._ends.is_set():
             self._compare()
             self._report()
@@ -88,8 +89,7 @@ class Runner(Thread):
     def _report(self) -> None:
         if self._report_at <= time.monotonic():
             self._report_at = time.monotonic() + REPORT_SECONDS
-            with connections[self._using].cursor() as cursor:
-                cursor.execute("SELECT fencewatch.report_job_types(%s)", [list(self._in_force)])
+            execute("SELECT fencewatch.report_job_types(%s)", [list(self._in_force)], using=self._using)
 
     def _able(self, kind: str) -> list[str]:
         jobs = (self._job_types[name] for name in self._in_force)
@@ -101,10 +101,9 @@ class Runner(Thread):
             names = [name for name in self._able(kind) if kind == "check" or self._paused_until.get(name, 0) <= now]
             if names and self._schedule_at[kind] <= now:
                 self._schedule_at[kind] = now + pause
-                with connections[self._using].cursor() as cursor:
-                    cursor.execute(f"SELECT fencewatch.schedule_{kind}s(%s, %s)", [_BATCH, names])
-                    if cursor.fetchone()[0] == _BATCH:  # more are due
-                        self._schedule_at[kind] = now + 1
+                query = f"SELECT fencewatch.schedule_{kind}s(%s, %s)"
+                if fetch_value(query, [_BATCH, names], using=self._using) == _BATCH:  # more are due
+                    self._schedule_at[kind] = now + 1
 
     def _take(self) -> None:
         while run := (free := self._free("reconcile")) and reconciler.take(free, owner=self._owner, using=self._using):
@@ -126,7 +125,7 @@ class Runner(Thread):
         def answer() -> None:
             try:
                 result = ask()
-            except Exception as error:  # the reply of another system may be anything
+            except Exception as error:  # an external system may return anything
                 log.error("a %s of %s failed", *slot, exc_info=error)
                 result = _unanswered(taken, type(error).__name__)
             self._results.put((slot, taken, result))
@@ -158,18 +157,15 @@ def _unanswered(taken: Taken, cause: str) -> Answer | payload_checker.Checked:
 
 
 def assign(*, using: str = "keeper") -> int:
-    """Give the open rows of foreign workers the job type that their prefixes say. Returns how many got another one."""
+    """Assign open foreign rows to the job type that matches their prefixes. Return the number of rows changed."""
     assigned = 0
-    with connections[using].cursor() as cursor:
-        while True:
-            cursor.execute("SELECT fencewatch.assign_job_types(%s)", [ASSIGN_ROWS])
-            if not (count := cursor.fetchone()[0]):
-                return assigned
-            assigned += count
+    while count := fetch_value("SELECT fencewatch.assign_job_types(%s)", [ASSIGN_ROWS], using=using):
+        assigned += count
+    return assigned
 
 
 def keep_assigning(ends: Event) -> None:
-    """Assign after growing pauses of up to an hour: a row that is locked, or not yet committed, is passed over."""
+    """Repeat `assign` with exponential backoff up to an hour, since each run skips locked and uncommitted rows."""
     pause = 5.0
     while not ends.wait(pause):
         try:

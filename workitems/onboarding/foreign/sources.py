@@ -1,6 +1,6 @@
-"""Sources: the URL, SQL query or bucket that the file declares. Each only reads, and only within its timeout.
+"""The read-only sources that a job types file can declare: a URL, an SQL query or an S3 bucket. Each has a timeout.
 
-Messages of libraries may quote addresses, passwords and identifiers, so only the kind of an error is passed on.
+Library error messages may contain URLs, passwords and identifiers, so only the type of an error is reported.
 """
 
 import asyncio
@@ -38,16 +38,16 @@ _BYTEA = psycopg.postgres.types["bytea"].oid
 
 
 class NoAnswer(Exception):
-    """The source gave no answer that can be used. The message is for people, and holds no identifier or secret."""
+    """The source gave no usable response. The message is shown to users, and contains no identifier or secret."""
 
 
 class TooLarge(NoAnswer):
-    """The answer is longer than its limit."""
+    """The response exceeds its size limit."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class Url:
-    """A GET request. It follows no redirect, and uses no proxy."""
+    """A source that is read with an HTTP GET request, without redirects or proxies."""
 
     url: Template
     headers: Mapping[str, Template]
@@ -55,7 +55,7 @@ class Url:
 
     @classmethod
     def read(cls, table: Table, allowed: Collection[str], timeout: int) -> Self:
-        """Raises: BadFile."""
+        """Parse the `url` and `headers` keys. Raises BadFile."""
         url, given = _address(table, "url", allowed), table.table("headers")
         headers = {name: Template.read(given, name, allowed) for name in given.values}
         for name, header in headers.items():
@@ -69,11 +69,11 @@ class Url:
 
     @property
     def placeholders(self) -> set[str]:
-        """The identifiers that it sends."""
+        """The placeholder names used in the URL and the headers."""
         return {name for template in (self.url, *self.headers.values()) for name in template.placeholders}
 
     def get(self, identifiers: Identifiers, *, limit: int) -> httpx.Response:
-        """The reply, whatever its status. Raises: NotSent, NoAnswer."""
+        """Send the request and return the response, whatever its status. Raises NotSent or NoAnswer."""
         headers = httpx.Headers({"User-Agent": f"Fencewatch/{__version__}", "Accept": "application/json, */*;q=0.5"})
         headers.update({name: header.header(identifiers) for name, header in self.headers.items()})
         headers.update({"Accept-Encoding": "identity", "Cache-Control": "no-cache"})  # a cached 404 proves nothing
@@ -88,7 +88,7 @@ class Url:
             raise NoAnswer(f"the server was not reached ({cause})") from None
 
     async def _get(self, url: str, headers: httpx.Headers, limit: int) -> httpx.Response:
-        # The timeouts of httpx start again with each byte. A new client also carries no cookie from tenant to tenant.
+        # httpx timeouts restart with each byte, hence the overall one. A new client shares no cookies between tenants.
         async with (
             asyncio.timeout(self.timeout),
             async_http(base_url="", timeout=self.timeout, verify=_tls()) as client,
@@ -96,7 +96,7 @@ class Url:
             return await Exchange(client.build_request("GET", url, headers=headers), limit=limit).send_async(client)
 
     def payload(self, identifiers: Identifiers, *, limit: int) -> bytes | None:
-        """The bytes, or None if there are none. Raises: NotSent, NoAnswer."""
+        """Fetch a payload, or return None on HTTP 404 or 410. Raises NotSent or NoAnswer."""
         reply = self.get(identifiers, limit=limit)
         if reply.status_code in (404, 410):
             return None
@@ -107,7 +107,7 @@ class Url:
 
 @dataclass(frozen=True, kw_only=True)
 class Query:
-    """A SELECT in a read-only transaction. `statement` has $1, $2, … for `parameters`."""
+    """A source that is read with a SELECT in a read-only transaction. `parameters` names the values of $1, $2, …."""
 
     database: Mapping[str, Any] = field(repr=False)
     statement: str
@@ -116,7 +116,7 @@ class Query:
 
     @classmethod
     def read(cls, table: Table, allowed: Collection[str], timeout: int) -> Self:
-        """Raises: BadFile."""
+        """Parse the `database` and `query` keys. Raises BadFile."""
         if "database" not in table:
             table.refuse("query", 'needs a database beside it, such as database = "${SHOP_DATABASE_URL}".')
         address = Template.read(table, "database").texts[0]
@@ -131,11 +131,11 @@ class Query:
 
     @property
     def placeholders(self) -> set[str]:
-        """The identifiers that it sends."""
+        """The placeholder names used in the query."""
         return set(self.parameters)
 
     def records(self, identifiers: Identifiers, *, most: int) -> tuple[list[Any], str]:
-        """The first rows as JSON objects, and why the session may not see all rows; empty if it does. Raises: NoAnswer."""
+        """Return up to `most` rows as JSON objects, and the reason why rows may be missing, or "". Raises NoAnswer."""
         with self._cursor() as cursor:
             rows = self._run(cursor, identifiers, "to_json(answer.*)", limit=most).fetchall()
             if cursor.execute("SELECT pg_is_in_recovery()").fetchone() == (True,):
@@ -149,7 +149,7 @@ class Query:
             return [row[0] for row in rows], ""
 
     def payload(self, identifiers: Identifiers, *, limit: int) -> bytes | None:
-        """At most `limit` + 1 bytes, or None if there are none. Raises: NoAnswer."""
+        """Fetch up to `limit` + 1 bytes of a payload, or return None if there is no row. Raises NoAnswer."""
         with self._cursor() as cursor:
             columns = self._run(cursor, identifiers, "*", limit=0).description or []
             if len(columns) != 1:
@@ -163,13 +163,13 @@ class Query:
     def _run(
         self, cursor: psycopg.Cursor[Any], identifiers: Identifiers, columns: str, names: str = "", *, limit: int
     ) -> psycopg.Cursor[Any]:
-        # PostgreSQL takes only a SELECT as a subquery, and only one statement together with parameters.
+        # This enforces a single SELECT: PostgreSQL accepts no other subquery, and one statement with parameters.
         whole = f"SELECT {columns} FROM (\n{self.statement}\n) AS answer {names} LIMIT {limit}"  # noqa: S608
         return cursor.execute(whole.encode(), [identifiers[name] for name in self.parameters])
 
     @contextmanager
     def _cursor(self) -> Iterator[psycopg.Cursor[Any]]:
-        """A cursor in a transaction that is never committed."""
+        """Yield a cursor in a read-only transaction that is always rolled back."""
         options = {"application_name": "fencewatch look-up", **self.database}
         options |= {"connect_timeout": self.timeout, "client_encoding": "UTF8"}
         try:
@@ -193,7 +193,7 @@ class Query:
 
 @dataclass(frozen=True, kw_only=True)
 class Bucket:
-    """Objects of S3, or of a server that speaks as S3 does. Credentials come from boto3's usual places."""
+    """A source that reads objects from S3 or a compatible server. Credentials come from boto3's default chain."""
 
     url: Template
     endpoint: str | None = field(repr=False)
@@ -201,7 +201,7 @@ class Bucket:
 
     @classmethod
     def read(cls, table: Table, allowed: Collection[str], timeout: int) -> Self:
-        """Raises: BadFile."""
+        """Parse the `bucket` and `endpoint` keys. Raises BadFile."""
         url = Template.read(table, "bucket", allowed)
         if not _BUCKET.match(url.texts[0]):
             table.refuse(
@@ -212,11 +212,11 @@ class Bucket:
 
     @property
     def placeholders(self) -> set[str]:
-        """The identifiers that it sends."""
+        """The placeholder names used in the object key."""
         return set(self.url.placeholders)
 
     def payload(self, identifiers: Identifiers, *, limit: int) -> bytes | None:
-        """At most `limit` + 1 bytes, or None if there are none. Raises: NotSent, NoAnswer."""
+        """Fetch up to `limit` + 1 bytes of an object, or return None if it is missing. Raises NotSent or NoAnswer."""
         from fencewatch.workitems.jobs.s3_payloads import read_object  # imports boto3, which is slow
 
         _, _, bucket, key = self.url.object_url(identifiers).split("/", 3)
@@ -233,7 +233,7 @@ class Bucket:
 
 
 def source_in(table: Table, kinds: Collection[str], allowed: Collection[str]) -> Url | Query | Bucket:
-    """The one source of a table. `kinds`: the keys that may name it. `allowed`: its placeholders. Raises: BadFile."""
+    """Parse a table's source, which one key of `kinds` declares. `allowed` lists its placeholders. Raises BadFile."""
     named = [kind for kind in kinds if kind in table]
     if len(named) != 1:
         table.refuse("", f"needs exactly one of these keys: {', '.join(kinds)}.")
@@ -265,7 +265,7 @@ def _address(table: Table, key: str, allowed: Collection[str]) -> Template:
 
 
 def _statement(table: Table, allowed: Collection[str]) -> tuple[str, tuple[str, ...]]:
-    """The query with a number for each `:name`. Each gets its own, so that PostgreSQL infers each type by its place."""
+    """Rewrite each `:name` in the query as a new `$n`, so that PostgreSQL infers each occurrence's type separately."""
     parts: list[str] = []
     parameters: list[str] = []
     words: list[str] = []
@@ -286,7 +286,7 @@ def _statement(table: Table, allowed: Collection[str]) -> tuple[str, tuple[str, 
 
 @contextmanager
 def _cut_after(seconds: float, descriptor: int) -> Iterator[None]:
-    """Break a connection whose server is frozen, and so does not keep its own timeout."""
+    """Shut a socket down after `seconds`, in case the server is frozen and cannot enforce its own timeout."""
     with socket.socket(fileno=os.dup(descriptor)) as copy:
 
         def cut() -> None:

@@ -1,4 +1,4 @@
-"""Templates: texts of the file with `${VARIABLE}` from the environment, and `{placeholder}` for an item's identifiers."""
+"""Template strings in the job types file: `${VARIABLE}` is an environment variable, `{name}` an item's identifier."""
 
 import os
 import re
@@ -17,19 +17,19 @@ type Identifiers = Mapping[str, str]
 
 
 class NotSent(Exception):
-    """An identifier would lead to another place than the declared one. The message says why, without the identifier."""
+    """An identifier is unsafe to send, for example because it would escape the declared path. The message omits it."""
 
 
 @dataclass(frozen=True)
 class Template:
-    """`texts` are the fixed parts, with the values of variables. Between each two stands one of `placeholders`."""
+    """A parsed template: the literal `texts`, with variables expanded, alternate with the `placeholders`."""
 
     texts: tuple[str, ...] = field(repr=False)
     placeholders: tuple[str, ...]
 
     @classmethod
     def read(cls, table: Table, key: str, allowed: Collection[str] = ()) -> Self:
-        """The template under a key. Braces in a variable's value are plain text. Raises: BadFile."""
+        """Parse the template at `key`. Braces in a variable's value are literal. Raises BadFile."""
         texts, placeholders = [""], []
         for place, part in enumerate(_MARK.split(table.text(key, most=2_000).strip())):
             if place % 2 == 0:
@@ -46,14 +46,14 @@ class Template:
         return cls(tuple(texts), tuple(placeholders))
 
     def fill(self, write: Callable[[str, str], str]) -> str:
-        """The whole text. `write` gets each placeholder and the text before it, and returns what stands in its place."""
+        """Render the template. `write(name, text_so_far)` returns the value of each placeholder."""
         text = self.texts[0]
         for name, after in zip(self.placeholders, self.texts[1:], strict=True):
             text += write(name, text) + after
         return text
 
     def url(self, identifiers: Identifiers) -> str:
-        """A URL with escaped identifiers. Only a payload reference keeps its slashes. Raises: NotSent."""
+        """Render a URL with percent-encoded identifiers. Only `payload_ref` keeps its slashes. Raises NotSent."""
 
         def write(name: str, before: str) -> str:
             value = identifiers[name]
@@ -66,7 +66,7 @@ class Template:
         return self.fill(write)
 
     def object_url(self, identifiers: Identifiers) -> str:
-        """`s3://bucket/key`. A key is no URL, so nothing is escaped. Raises: NotSent."""
+        """Render `s3://bucket/key`. Object keys are not URLs, so nothing is escaped. Raises NotSent."""
 
         def write(name: str, before: str) -> str:
             value = identifiers[name]
@@ -79,14 +79,14 @@ class Template:
         return self.fill(write)
 
     def header(self, identifiers: Identifiers) -> str:
-        """The value of a header. Raises: NotSent."""
+        """Render a header value. Raises NotSent unless it is printable ASCII without surrounding spaces."""
         value = self.fill(lambda name, _: identifiers[name])
         if not (value.isascii() and value.isprintable() and value == value.strip()):
             raise NotSent("an identifier has characters that a header cannot hold")
         return value
 
     def has_slash_in_path(self, identifiers: Identifiers) -> bool:
-        """Return whether an identifier with a slash stands before the query."""
+        """Return whether an identifier in the URL's path contains a slash."""
         return any(
             "/" in identifiers[name] and "?" not in "".join(self.texts[: place + 1])
             for place, name in enumerate(self.placeholders)

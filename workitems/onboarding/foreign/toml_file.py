@@ -1,4 +1,4 @@
-"""A TOML file whose faults are reported with their line. No message repeats a value, since it may be a secret."""
+"""Typed access to a TOML file, with errors that give the line number. Errors never quote a value: it may be secret."""
 
 import difflib
 import re
@@ -13,7 +13,7 @@ from fencewatch.workitems.text import toml as toml_text
 from fencewatch.workitems.text.files import BadText, read_path
 
 LIMIT_BYTES = 256 * 1024
-_SEARCHED_CHARS = 4 * LIMIT_BYTES  # then the search for a key's line gives up
+_SEARCHED_CHARS = 4 * LIMIT_BYTES  # the search for a key's line gives up after parsing this many characters
 _UNITS = {"s": 1, "m": 60, "h": 3_600, "d": 86_400}
 _DURATION = re.compile(r"([0-9]{1,9}) ?(s|sec|seconds?|m|min|minutes?|h|hours?|d|days?)")
 _KINDS = {
@@ -28,11 +28,11 @@ type Keys = tuple[str, ...]
 
 
 class BadFile(FencewatchError):
-    """A file cannot be used. The message names the file, the line and the cause."""
+    """A configuration file is invalid. The message gives the file, the line and the cause."""
 
 
 def read_text(path: Path) -> str:
-    """The text of a small file. Raises: BadFile."""
+    """Read a text file of at most LIMIT_BYTES. Raises BadFile."""
     try:
         return read_path(path, most_bytes=LIMIT_BYTES)
     except BadText as error:
@@ -41,7 +41,7 @@ def read_text(path: Path) -> str:
 
 @dataclass(frozen=True)
 class Table:
-    """One table of a file. Each method raises BadFile for a value that it cannot use."""
+    """A table in a TOML file. Its accessors raise BadFile for an invalid value."""
 
     path: Path
     source: str = field(repr=False)
@@ -50,7 +50,7 @@ class Table:
 
     @classmethod
     def read(cls, path: Path) -> Self:
-        """The top of a file."""
+        """Parse a file and return its root table."""
         text = read_text(path)
         try:
             return cls(path, text, (), toml_text.parse(text))
@@ -63,7 +63,7 @@ class Table:
         return key in self.values
 
     def line(self, key: str = "") -> int:
-        """The line of a key, or else of the nearest table or value around it."""
+        """Return the line number of a key or, if it is not found, of the nearest enclosing table or value."""
         wanted, best = (*self.keys, key) if key else self.keys, (0, 1)
         for line, table, content in _statements(self.source):
             depth = _depth(wanted, table, content)
@@ -71,30 +71,30 @@ class Table:
         return best[1]
 
     def refuse(self, key: str, cause: str) -> NoReturn:
-        """Raise BadFile about a key, whose name begins the sentence. Without a key it is about the table."""
+        """Raise BadFile with the message "<key> <cause>". An empty key refers to the table itself."""
         subject = key or (f"[{'.'.join(self.keys)}]" if self.keys else "the file")
         subject = subject if subject.isprintable() else ascii(subject)
         raise BadFile(f"{self.path}, line {self.line(key)}: {subject[:200]} {cause}") from None
 
     def only(self, known: Collection[str], *, hints: Mapping[str, str] | None = None) -> None:
-        """Refuse other keys than these. `hints`: advice for keys that are known to be mistakes."""
+        """Raise BadFile for any key outside `known`. `hints` maps common mistakes to advice."""
         for key in self.values:
             if key not in known:
                 self.refuse(key, f"is no key here. {(hints or {}).get(key) or _advice(key, known)}")
 
     def get[T](self, key: str, kind: type[T], default: T) -> T:
-        """A value of one of TOML's types."""
+        """Return the value at `key`, which must have the type `kind`."""
         value = self.values.get(key, default)
         if type(value) is not kind:
             self.refuse(key, f"must be {_KINDS[kind]}.")
         return value
 
     def table(self, key: str) -> "Table":
-        """An inner table. If it is missing, it is empty."""
+        """Return the nested table at `key`, or an empty one if it is missing."""
         return Table(self.path, self.source, (*self.keys, key), self.get(key, dict, {}))
 
     def text(self, key: str, default: str = "", *, most: int = 200) -> str:
-        """One line of text."""
+        """Return the string at `key`, which must be one printable line of at most `most` characters."""
         value = self.get(key, str, default)
         if sign := next((sign for sign in value if not (sign.isascii() or sign.isprintable())), ""):
             self.refuse(key, f"has an unusual space or an invisible character (U+{ord(sign):04X}). Type it again.")
@@ -103,14 +103,14 @@ class Table:
         return value
 
     def texts(self, key: str) -> list[str]:
-        """A list of texts."""
+        """Return the list of non-empty strings at `key`."""
         values = self.get(key, list, [])
         if not all(isinstance(value, str) and value for value in values):
             self.refuse(key, 'must be a list of texts, such as ["paid"].')
         return values
 
     def choice(self, key: str, choices: Collection[str]) -> str:
-        """One of these texts. The first is the default."""
+        """Return the choice that `key` names, ignoring case and separators. The first choice is the default."""
         value = self.get(key, str, next(iter(choices))).lower()
         found = [choice for choice in choices if re.sub(r"[\s_-]", "", value) == re.sub(r"[\s_-]", "", choice)]
         if not found:
@@ -118,14 +118,14 @@ class Table:
         return found[0]
 
     def number(self, key: str, default: int, *, most: int) -> int:
-        """A whole number from 1 up."""
+        """Return the integer at `key`, which must be from 1 to `most`."""
         value = self.get(key, int, default)
         if not 1 <= value <= most:
             self.refuse(key, f"must be from 1 to {most:,}.")
         return value
 
     def seconds(self, key: str, default: str = "", *, least: str = "1s", most: str = "365d") -> int:
-        """A duration, such as "90s"."""
+        """Return the duration at `key`, such as "90s", in seconds."""
         value = _seconds(str(self.values.get(key, default)))
         if value is None:
             self.refuse(key, 'must be a duration with its unit, such as "30s", "5m", "24h" or "7d".')
@@ -145,9 +145,9 @@ def _advice(key: str, known: Collection[str]) -> str:
 
 
 def _statements(text: str) -> Iterator[tuple[int, Keys, Mapping[str, Any]]]:
-    """The first line, the table and the content of each header and assignment. The last one may be unfinished.
+    """Yield (first line, table, content) for each header and assignment. The last one may be incomplete.
 
-    tomllib keeps no positions, so it is given one line after the other until they make a whole statement.
+    tomllib reports no positions, so this feeds it line after line until they parse as a complete statement.
     """
     table: Keys = ()
     statement, first, searched = "", 1, 0
@@ -175,7 +175,7 @@ def _keys_of(header: Any) -> Keys:
 
 
 def _depth(wanted: Keys, table: Keys, content: Any) -> int:
-    """How many of the wanted keys a statement in this table has, from the first on."""
+    """Return how many leading keys of `wanted` match a statement with this table and content."""
     for depth, key in enumerate(wanted):
         if depth < len(table):
             if table[depth] != key:

@@ -1,1 +1,4 @@
-"""Project: Fencewatch inside the Django project of somebody else. It finds that project, joins it, and sets it up."""
+"""Installs and runs Fencewatch inside an existing Django project (docs/start/your-project.md).
+
+Start with `host`, which finds and loads that project, and `database_setup`, which prepares its database.
+"""

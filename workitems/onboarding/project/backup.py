@@ -1,7 +1,8 @@
-"""Backups by pg_dump: the roles that can read the whole database, and the making of one."""
+"""Creates and inspects the database roles that can run a complete pg_dump."""
 
 import shlex
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
 import psycopg
@@ -58,7 +59,7 @@ SELECT r.rolname, it.is_named, r.rolsuper OR r.rolbypassrls,
  ORDER BY 1
 """  # noqa: S608 - a constant
 
-# The owners of the database and of its tables, but for Fencewatch. An adopted table counts for its workers.
+# The owners of the database and its tables, except Fencewatch's roles. Workers count as owners of an adopted table.
 OWNERS = """
 SELECT r.oid, r.rolname, r.rolsuper FROM pg_roles r
  WHERE r.rolname !~ '^(pg|fencewatch)_'
@@ -70,7 +71,7 @@ SELECT r.oid, r.rolname, r.rolsuper FROM pg_roles r
 
 @dataclass(frozen=True)
 class Reader:
-    """A role that is meant for backups, and the tables that it cannot read, or not whole."""
+    """A backup role, with the tables that it cannot read (`closed`) or reads only in part (`filtered`)."""
 
     name: str
     is_named: bool
@@ -79,26 +80,26 @@ class Reader:
     filtered: list[str]
 
     def command(self, database: str) -> str:
-        """The command that dumps this database."""
+        """Return the pg_dump command line with which this role dumps `database`."""
         flags = [] if self.bypasses_policies else ["--enable-row-security"]
         named = [f"--username={self.name}", f"--dbname={database}", f"--file={database}.dump"]
         return shlex.join(["pg_dump", "--format=custom", *flags, *named])
 
 
 def readers(cursor: Any) -> list[Reader]:
-    """The members of fencewatch_backup, and the roles that read everything by BYPASSRLS and pg_read_all_data."""
+    """Return the members of fencewatch_backup, and roles that can read all through BYPASSRLS and pg_read_all_data."""
     cursor.execute(_READERS)
     found = [Reader(*row) for row in cursor.fetchall()]
     return [reader for reader in found if reader.is_named or not reader.closed]
 
 
 def script(role: str) -> str:
-    """The administrator's part of letting this role dump the database."""
+    """Return the SQL with which an administrator allows `role` to dump the database."""
     return sql("onboarding/project/backup_role.sql").replace("{{role}}", Literal(role).as_string())
 
 
 def make_role(administrator: psycopg.Connection[Any], role: str, *, password: str) -> bool:
-    """Run the script. Returns whether the role is new, and so has this password. Raises: FencewatchError."""
+    """Allow `role` to dump the database. Return True if it was created, with `password`. Raises FencewatchError."""
     is_new = not administrator.execute("SELECT FROM pg_roles WHERE rolname = %s", [role]).rowcount
     within_reach = f"SELECT rolname FROM ({OWNERS}) o WHERE pg_has_role(oid, 'USAGE WITH ADMIN OPTION')"  # noqa: S608
     owners = [name for (name,) in administrator.execute(within_reach.encode())]
@@ -113,7 +114,7 @@ def make_role(administrator: psycopg.Connection[Any], role: str, *, password: st
 
 
 def is_member(cursor: Any, role: str) -> bool:
-    """Return whether the administrator's part is done for this role."""
+    """Return whether `role` is a member of fencewatch_backup."""
     cursor.execute(
         "SELECT FROM pg_auth_members WHERE roleid = to_regrole(%s) AND member = to_regrole(%s) AND inherit_option",
         [backup.ROLE, quoted(role)],
@@ -122,13 +123,13 @@ def is_member(cursor: Any, role: str) -> bool:
 
 
 def open_tables(*, using: str = "owner") -> None:
-    """Let fencewatch_backup read our tables. Each is locked for a moment, and alone, so that workers go on."""
+    """Grant fencewatch_backup read access to Fencewatch's tables, locking one at a time so that workers continue."""
 
-    def run(statements: str) -> None:
-        with transaction.atomic(using=using), connections[using].cursor() as cursor:
-            cursor.connection.execute(f"SET LOCAL lock_timeout = '300ms'; {statements}".encode())
+    def grant(statements: str) -> None:
+        with transaction.atomic(using=using):
+            connections[using].connection.execute(f"SET LOCAL lock_timeout = '300ms'; {statements}".encode())
 
     with connections[using].cursor() as cursor:
         cursor.execute(f"GRANT USAGE ON SCHEMA fencewatch TO {backup.ROLE}")
         for statements in backup.missing_grants(cursor):
-            locks.retrying(lambda: run(statements), using=using)  # noqa: B023 - it is called at once
+            locks.retrying(partial(grant, statements), using=using)

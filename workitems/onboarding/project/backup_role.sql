@@ -1,5 +1,5 @@
--- Lets a role read this whole database, for pg_dump. A superuser runs it, or a role with CREATEROLE that is a member of
--- the owners of the tables. A role that is missing is made, and has no password yet.
+-- Lets a role read the whole database, for pg_dump. Run it as a superuser, or as a role with CREATEROLE that is a
+-- member of the tables' owners. A missing role is created without a password.
 DO $backup$
 DECLARE
     reader name := {{role}};

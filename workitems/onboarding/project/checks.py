@@ -1,4 +1,4 @@
-"""Django's checks in a project that has `fencewatch` in INSTALLED_APPS."""
+"""Django system checks for a project that has `fencewatch` in INSTALLED_APPS."""
 
 from collections.abc import Sequence
 from difflib import get_close_matches
@@ -18,7 +18,7 @@ from fencewatch.workitems.onboarding.project.host import job_modules
 
 @register()
 def check_jobs(**ignored: Any) -> list[CheckMessage]:
-    """Whether all jobs of the project can be imported and contradict themselves nowhere, and what they leave open."""
+    """Check that the project's job types can be imported and are consistent, and report gaps in their declarations."""
     try:
         jobs = registry.load(job_modules())
     except (BadJobType, ImproperlyConfigured) as error:
@@ -28,8 +28,8 @@ def check_jobs(**ignored: Any) -> list[CheckMessage]:
 
 @register()
 def check_options(**ignored: Any) -> list[CheckMessage]:
-    """Whether the dict FENCEWATCH in the settings has only options that exist."""
-    _ = options.PAYLOADS  # reads all options, so that they are known
+    """Check that the FENCEWATCH setting contains only known options."""
+    _ = options.PAYLOADS  # loads all options, which registers their names
     known = {name.removeprefix("FENCEWATCH_") for name in environment.DOCUMENTED}
     return [
         Error(
@@ -44,12 +44,12 @@ def check_options(**ignored: Any) -> list[CheckMessage]:
 
 @register(Tags.database)
 def check_database(*, databases: Sequence[str] | None = None, **ignored: Any) -> list[CheckMessage]:
-    """Whether the project can enqueue in its database. `manage.py migrate` asks this too, before it starts."""
+    """Check that the project can enqueue in its database. `manage.py migrate` runs this check too."""
     if options.DATABASE not in (databases or ()):
         return []
     try:
         producer.ask("SELECT fencewatch.tenant_of(%b::text)", ["any"], using=options.DATABASE)
-    except (TenantNeeded, UnknownTenant):  # it answers
+    except (TenantNeeded, UnknownTenant):  # the function is callable, which is all that matters here
         return []
     except NotSetUp:
         name = connections[options.DATABASE].settings_dict["NAME"]
@@ -65,7 +65,7 @@ def check_database(*, databases: Sequence[str] | None = None, **ignored: Any) ->
 
 @register(Tags.database)
 def check_look_ups(*, databases: Sequence[str] | None = None, **ignored: Any) -> list[CheckMessage]:
-    """Which look-ups the workers could not show to work. This asks no provider."""
+    """Report reconciliation lookups that the workers could not verify. Contacts no provider."""
     if options.DATABASE not in (databases or ()):
         return []
     try:

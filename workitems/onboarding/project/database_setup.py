@@ -1,4 +1,4 @@
-"""Database set-up: what an administrator does once in the database of a project. It checks first, then changes."""
+"""The one-time set-up that an administrator runs in a project's database: checks, roles, passwords and grants."""
 
 import os
 import re
@@ -20,7 +20,7 @@ from fencewatch.workitems.onboarding.project import plain_passwords, table_grant
 from fencewatch.workitems.onboarding.project.description import Project
 
 APPLICATION = "fencewatch setup"  # in pg_stat_activity
-# The variable with the address of each role that signs in.
+# The environment variable that holds each login role's DSN.
 VARIABLES = {
     "migrator": "FENCEWATCH_OWNER_DATABASE_URL",
     "web": "FENCEWATCH_WEB_DATABASE_URL",
@@ -53,11 +53,11 @@ SELECT has_database_privilege(current_database(), 'CREATE')
 
 
 class CannotSetUp(FencewatchError):
-    """Something is missing for the set-up; the message says what to do. Nothing was changed."""
+    """A precondition of the set-up is not met, and nothing was changed. The message gives the fix."""
 
 
 def passwords(known: Mapping[str, str]) -> dict[str, str]:
-    """A password for each role: the one in its address, or a new one."""
+    """Return a password for each login role: the one in its known DSN, or else a new random one."""
     found = {}
     for role, variable in VARIABLES.items():
         address = conninfo_to_dict(known[variable]) if known.get(variable) else {}
@@ -68,15 +68,15 @@ def passwords(known: Mapping[str, str]) -> dict[str, str]:
 def addresses(
     connection: Mapping[str, str], of_roles: Mapping[str, str], *, known: Mapping[str, str]
 ) -> dict[str, str]:
-    """The variables with the address of each role, in the database to which this connection leads.
+    """Return each role's DSN for the database that `connection` describes, keyed by environment variable.
 
-    A known address of that database stays as it is: somebody may have written it, since the project uses a pooler.
+    A known DSN for that database is kept: it may have been edited to bypass the project's connection pooler.
     """
     rest = {name: value for name, value in connection.items() if name.startswith("ssl")}
     hosts, ports = connection.get("host", ""), connection.get("port", "").split(",")
     if hosts.startswith("/"):  # a socket
         rest["host"], hosts = hosts, ""
-    servers = ",".join(map(_server, hosts.split(","), cycle(ports)))  # one port holds for all hosts
+    servers = ",".join(map(_server, hosts.split(","), cycle(ports)))  # a single port applies to all hosts
     query = f"?{urlencode(rest, quote_via=quote)}" if rest else ""  # libpq takes no + for a space
     place = f"{servers}/{quote(connection['dbname'], safe='')}{query}"
     new = {
@@ -96,18 +96,18 @@ def _server(host: str, port: str) -> str:
 
 
 def statements(project: Project | None, of_roles: Mapping[str, str], *, database: str) -> list[str]:
-    """What the administrator runs, as complete SQL scripts. They hold no password, only hashes."""
+    """Return the SQL scripts that the administrator runs. They contain password hashes, never plain passwords."""
     producers = table_grants.of_producers(project, database=database) if project else []
     return [role_script(passwords=of_roles), table_grants.script(producers)]
 
 
 def connect(address: str) -> psycopg.Connection[Any]:
-    """A connection in autocommit, which an upgrade does not take for one of a running process."""
+    """Open an autocommit connection, named so that an upgrade does not mistake it for a running process."""
     return psycopg.connect(address, connect_timeout=5, autocommit=True, application_name=APPLICATION)
 
 
 def administrator(at: Mapping[str, str]) -> psycopg.Connection[Any]:
-    """The administrator's connection. Raises: CannotSetUp."""
+    """Connect as the administrator. Raises CannotSetUp."""
     try:
         return connect(make_conninfo(**at))
     except psycopg.OperationalError as error:
@@ -115,9 +115,9 @@ def administrator(at: Mapping[str, str]) -> psycopg.Connection[Any]:
 
 
 def become_owner(connection: psycopg.Connection[Any]) -> str:
-    """Act as fencewatch_owner in this transaction. Returns the statements that end it.
+    """Switch to the role fencewatch_owner for this transaction, and return the SQL that switches back.
 
-    An administrator who is no superuser becomes a member of that role meanwhile.
+    An administrator who is not a superuser is granted the role until that SQL runs.
     """
     undo = "SET LOCAL ROLE NONE"
     if connection.execute("SELECT pg_has_role('fencewatch_owner', 'SET')").fetchone() != (True,):
@@ -129,7 +129,7 @@ def become_owner(connection: psycopg.Connection[Any]) -> str:
 
 
 def is_prepared(variables: Mapping[str, str], project: Project | None) -> bool:
-    """Whether all roles are there, sign in and have their rights, so that no administrator is needed."""
+    """Return whether every role exists, can log in and has its privileges, so that no administrator is needed."""
     try:
         for variable in VARIABLES.values():
             connect(variables[variable]).close()
@@ -143,10 +143,9 @@ def is_prepared(variables: Mapping[str, str], project: Project | None) -> bool:
 
 
 def check(connection: psycopg.Connection[Any], *, knows_passwords: bool, upgrades: bool = False) -> str | None:
-    """Find out whether this administrator can do all of it. Only a caller that `upgrades` may have format 1.
+    """Raise CannotSetUp unless this administrator can complete the set-up. Format 1 is accepted only with `upgrades`.
 
-    Returns the role that the administrator has to become a member of meanwhile, if any: the owner of the database.
-    Raises: CannotSetUp.
+    Return the database's owner if the administrator must temporarily be granted that role, or else None.
     """
     row = connection.execute(_ADMINISTRATOR).fetchone()
     assert row is not None
@@ -182,7 +181,7 @@ def check(connection: psycopg.Connection[Any], *, knows_passwords: bool, upgrade
 
 
 def require_sign_in(variables: Mapping[str, str]) -> None:
-    """Raises CannotSetUp if pg_hba.conf keeps one of the roles out, whatever its password. They need not exist yet."""
+    """Raise CannotSetUp if pg_hba.conf rejects one of the roles regardless of password. The roles need not exist."""
     for variable in VARIABLES.values():
         try:
             connect(variables[variable]).close()
@@ -203,7 +202,7 @@ def commit(
     passwords: Mapping[str, str],
     before_commit: Callable[[], None] = lambda: None,
 ) -> list[str]:
-    """As `run`, but the roles get these passwords in a form that the server takes. Raises: NotPrivate."""
+    """Like `run`, but also set the roles' passwords, in plain text if the server rejects hashes. Raises NotPrivate."""
 
     def change(set_passwords: plain_passwords.Setter) -> list[str]:
         with connection.transaction():
@@ -222,7 +221,7 @@ def run(
     as_member_of: str | None,
     then: Callable[[], None] = lambda: None,
 ) -> list[str]:
-    """Run the scripts in one transaction, as a member of a role until its end. Returns what PostgreSQL remarked."""
+    """Run the scripts in one transaction, temporarily as a member of `as_member_of`. Return the server's notices."""
     remarks: list[str] = []
     connection.add_notice_handler(lambda said: remarks.append(str(said.message_primary)))
     me = table_grants.quoted(connection.info.user)
@@ -238,7 +237,7 @@ def run(
 
 
 def new_secrets() -> dict[str, str]:
-    """Keys of the pages, and the token with which Prometheus reads their metrics."""
+    """Generate the dashboard's secret keys and the bearer token for its metrics endpoint."""
     return {
         "FENCEWATCH_SECRET_KEY": secrets.token_urlsafe(64),
         "FENCEWATCH_CONTEXT_KEY": os.urandom(32).hex(),

@@ -1,7 +1,6 @@
-"""Description: what `fencewatch setup` has to know of the project in the current folder.
+"""Collects the facts that `fencewatch setup` needs about the Django project in the current directory.
 
-The project has settings of its own, so this runs as a program of its own: `python -m
-fencewatch.workitems.onboarding.project.description shop.settings` prints it as JSON.
+The project has its own settings, so this module runs in a subprocess and prints the facts as JSON.
 """
 
 import json
@@ -13,35 +12,37 @@ from typing import Any
 from django.core.exceptions import ImproperlyConfigured
 from django.db import OperationalError, connections
 
+from fencewatch.workitems.db.statements import fetch_row
+
 _LIBPQ = ("dbname", "user", "password", "host", "port", "sslmode", "sslrootcert", "sslcert", "sslkey", "service")
 
 
 @dataclass(frozen=True, kw_only=True)
 class Project:
-    """A Django project: where its database is, and which tables its models have there."""
+    """A Django project's database connection, role and model tables."""
 
     settings: str
-    connection: dict[str, str]  # in libpq's words, with the password
+    connection: dict[str, str]  # libpq parameters, including the password
     role: str
-    schemas: list[str]  # its search path, as far as the schemas exist
-    tables: list[str] = field(default_factory=list)  # as SQL names; those of later migrations are missing
-    # What people sign in with there, as options of ours: the table, its columns, and the hashers.
+    schemas: list[str]  # the existing schemas on its search path
+    tables: list[str] = field(default_factory=list)  # quoted for SQL; only those that exist already
+    # The FENCEWATCH_PEOPLE_* options that describe its user model: table, columns and password hashers.
     people: dict[str, str] = field(default_factory=dict)
 
 
 def read(settings: str) -> Project:
-    """Ask the project. Raises: ImproperlyConfigured, with the last line of its error."""
+    """Describe the project with this settings module, in a subprocess. Raises ImproperlyConfigured if that fails."""
     asked = subprocess.run(
         [sys.executable, "-m", __name__, settings], capture_output=True, text=True, check=False, timeout=120
     )
     if asked.returncode:
-        why = (asked.stderr.strip() or "it ended without a word").splitlines()[-1]
+        why = (asked.stderr.strip() or "it exited without an error message").splitlines()[-1]
         raise ImproperlyConfigured(f"the project {settings} cannot be read: {why}")
     return Project(**json.loads(asked.stdout.splitlines()[-1]))
 
 
 def describe(settings: str) -> Project:
-    """Describe the project that this process has joined."""
+    """Describe the project that this process has loaded with `host.join`."""
     from django.apps import apps
 
     from fencewatch.workitems.conf import options
@@ -57,13 +58,12 @@ def describe(settings: str) -> Project:
         for model in apps.get_models(include_auto_created=True)
         if not model._meta.proxy
     }
-    with connection.cursor() as cursor:
-        cursor.execute(
-            "SELECT current_user, current_schemas(false)::text[],"
-            " ARRAY(SELECT to_regclass(n)::text FROM unnest(%s::text[]) n WHERE to_regclass(n) IS NOT NULL ORDER BY 1)",
-            [sorted(names)],
-        )
-        role, schemas, tables = cursor.fetchone()
+    role, schemas, tables = fetch_row(
+        "SELECT current_user, current_schemas(false)::text[],"
+        " ARRAY(SELECT to_regclass(n)::text FROM unnest(%s::text[]) n WHERE to_regclass(n) IS NOT NULL ORDER BY 1)",
+        [sorted(names)],
+        using=connection.alias,
+    )
     return Project(
         settings=settings,
         connection={
@@ -77,7 +77,7 @@ def describe(settings: str) -> Project:
 
 
 def _people(connection: Any) -> dict[str, str]:
-    """The user model in the words of FENCEWATCH_PEOPLE_TABLE and its neighbours; nothing if it is not in this database."""
+    """Return the FENCEWATCH_PEOPLE_* options for the project's user model, or {} if it is in another database."""
     from django.conf import settings
     from django.contrib.auth import get_user_model
 
@@ -85,13 +85,12 @@ def _people(connection: Any) -> dict[str, str]:
         meta = get_user_model()._meta
     except ImproperlyConfigured:
         return {}
-    with connection.cursor() as cursor:
-        cursor.execute(
-            "SELECT n.nspname || '.' || c.relname FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace"
-            " WHERE c.oid = to_regclass(%s)",
-            [connection.ops.quote_name(meta.db_table)],
-        )
-        found = cursor.fetchone()
+    found = fetch_row(
+        "SELECT n.nspname || '.' || c.relname FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace"
+        " WHERE c.oid = to_regclass(%s)",
+        [connection.ops.quote_name(meta.db_table)],
+        using=connection.alias,
+    )
     if found is None or meta.pk is None:
         return {}
     columns = {field.name: str(field.column) for field in meta.concrete_fields}
@@ -104,7 +103,7 @@ def _people(connection: Any) -> dict[str, str]:
 
 
 def main(settings: str) -> None:
-    """Print the description. What is wrong is the last line of the errors."""
+    """Print the project's description as JSON, or exit with a one-line error message."""
     from fencewatch.workitems.onboarding.project import host
 
     try:

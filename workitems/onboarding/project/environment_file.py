@@ -1,4 +1,4 @@
-"""The file `fencewatch.env`: what `fencewatch setup` wrote down for the other commands, with passwords and keys."""
+"""Reads and writes `fencewatch.env`, in which `fencewatch setup` stores DSNs, passwords and keys for other commands."""
 
 import os
 import re
@@ -22,9 +22,9 @@ from fencewatch.workitems.onboarding.project.environment_lines import (
 from fencewatch.workitems.text.files import BadText
 
 NAME = "fencewatch.env"
-# The secrets that each of these processes gets. All other commands are for administrators, and get every one.
+# The secrets that each kind of process receives. All other commands are administrative, and receive every secret.
 _SECRETS_OF = {
-    # A worker gives up the owner's address once it has told the database of its jobs.
+    # A worker discards the owner's DSN once it has registered its job types.
     "worker": ("WORKER_DATABASE_URL", "RECONCILER_DATABASE_URL", "KEEPER_DATABASE_URL", "OWNER_DATABASE_URL"),
     "keeper": ("KEEPER_DATABASE_URL",),
     "keeper with job types": ("KEEPER_DATABASE_URL", "RECONCILER_DATABASE_URL", "OWNER_DATABASE_URL"),  # likewise
@@ -35,15 +35,12 @@ _SECRETS_OF = {
 
 
 def path() -> Path:
-    """Where the file is: where the variable FENCEWATCH_ENV_FILE says, or in the current folder."""
+    """Return the file's path: FENCEWATCH_ENV_FILE if set, or else fencewatch.env in the current directory."""
     return Path(os.environ.get("FENCEWATCH_ENV_FILE") or NAME)
 
 
 def read() -> dict[str, str]:
-    """The variables of the file, by name; none if there is no file.
-
-    Raises: ImproperlyConfigured, which names the file and the line.
-    """
+    """Return the file's variables, or {} if there is no file. Raises ImproperlyConfigured with the faulty line."""
     try:
         return variables_of(_text())
     except (BadFile, BadText) as error:
@@ -55,9 +52,9 @@ def _text() -> str:
 
 
 def load(*, process: str = "") -> None:
-    """Set the environment variables of the file. A variable that is set already keeps its value.
+    """Export the file's variables that `process` needs, without overriding variables that are already set.
 
-    `fencewatch setup` reads the file itself, because it may be that of another project.
+    Nothing is loaded for `setup`, which reads the file itself because it may have been copied from another project.
     """
     if process == "setup":
         return
@@ -66,13 +63,13 @@ def load(*, process: str = "") -> None:
 
 
 def keeper_process(arguments: Sequence[str] = ()) -> str:
-    """The name of a keeper with these arguments, for `load` and `needed_by`."""
+    """Return the `process` name that `load` and `needed_by` take for a keeper with these command-line arguments."""
     has_file = any(word.startswith("--j") for word in arguments) or "FENCEWATCH_JOB_TYPES" in read() | os.environ
     return "keeper with job types" if has_file else "keeper"
 
 
 def needed_by(process: str, variables: Mapping[str, str]) -> dict[str, str]:
-    """These variables without the secrets that this process does not need."""
+    """Return `variables` without the secrets that `process` does not need."""
     if process not in _SECRETS_OF:
         return dict(variables)
     needed = {f"FENCEWATCH_{name}" for name in _SECRETS_OF[process]}
@@ -81,15 +78,14 @@ def needed_by(process: str, variables: Mapping[str, str]) -> dict[str, str]:
 
 
 def can_hold(value: str) -> bool:
-    """True if a line of the file can hold this value."""
+    """Return whether a value can be stored on one line of the file."""
     return not re.search(r"[\n\r\0\ud800-\udfff]", value)
 
 
 def write(variables: Mapping[str, str]) -> None:
-    """Write the file so that only this user can read it. The old content stays until the new one is complete.
+    """Replace the file atomically, with mode 0600. Raises ImproperlyConfigured for a value that it cannot hold.
 
-    Comments and other programs' variables stay. So does a line whose value stays: the previous release may read it.
-    Raises: ImproperlyConfigured.
+    Comments and other programs' variables are kept. So are unchanged lines, which the previous release may still read.
     """
     if unfit := [name for name, value in variables.items() if not can_hold(value)]:
         raise ImproperlyConfigured(f"{path()} cannot hold {unfit[0]}, which is not one line of text.")
@@ -97,7 +93,7 @@ def write(variables: Mapping[str, str]) -> None:
     lines = list(lines_of(_text() or HEADING))
     renewed = [Line(line.number, HEADING) if is_earlier_heading(line) else line for line in lines]
     staying = {name for name in variables if known.get(name) == variables[name]}
-    # A line that stays may need the earlier heading, or refer to a variable that changes.
+    # An unchanged line may depend on the earlier heading, or refer to a variable that changes.
     gentle = (_changed(one, variables, staying=staying) for one in (renewed, lines))
     text = next((one for one in gentle if _means(one, variables)), _changed(renewed, variables, staying=set()))
     file = path()

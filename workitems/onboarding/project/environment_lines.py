@@ -1,7 +1,7 @@
-"""The lines of an environment file, as a shell, python-dotenv and systemd read them. No message repeats a value.
+"""Parser for the environment file, compatible with shells, python-dotenv and systemd. Errors never quote a value.
 
-A value to which a shell and python-dotenv give different meanings is refused. But earlier releases took each value as
-it stood. So that is how a file with their heading is read, and a value without quotes in a file without any heading.
+A value is rejected if a shell and python-dotenv would interpret it differently. Earlier releases took every value
+literally, so that still applies to files with their heading, and to unquoted values in files without a heading.
 """
 
 import os
@@ -41,12 +41,12 @@ _DIFFER = "which a shell and python-dotenv read differently"
 
 @dataclass(frozen=True)
 class Line:
-    """A line, which is the sum of its parts. Only a variable has a name, and its value may go on over further lines."""
+    """A line of the file, split into parts. Only an assignment has a name; its value may span several lines."""
 
     number: int
     before: str
     name: str = ""
-    value: str = ""  # as it is spelled
+    value: str = ""  # as written, with quotes and escapes
     after: str = ""
 
     def __str__(self) -> str:
@@ -54,7 +54,7 @@ class Line:
 
 
 def lines_of(text: str) -> Iterator[Line]:
-    """The lines of a text. Raises: BadText."""
+    """Split the file's text into lines. Raises BadText."""
     start, number = 0, 1
     while start < len(text):
         end = len(text) if (end := text.find("\n", start)) < 0 else end
@@ -69,17 +69,18 @@ def lines_of(text: str) -> Iterator[Line]:
 
 
 def variables_of(text: str) -> dict[str, str]:
-    """The variables of Fencewatch in a text. If a name is there twice, the last one counts. Raises: BadText."""
+    """Return the FENCEWATCH_ variables that a text defines. The last assignment of a name wins. Raises BadText."""
     lines = list(lines_of(text))
     is_earlier = any(map(is_earlier_heading, lines))
     is_by_hand = HEADING not in text
-    # Quotes were part of the key, and it has sealed data. But with quotes elsewhere, no earlier release could start.
+    # Earlier releases treated quotes as part of the secret key, and data was encrypted with that key. But they could
+    # not start with quotes around other values, so such a file has been edited since.
     quotes_count = is_earlier and not any(
         re.match("[\"']", line.value)
         for line in lines
         if line.name.startswith(PREFIX) and line.name not in (_KEY, *_LISTS)
     )
-    found: dict[str, str | None] = {}  # None: another program's, and we cannot tell what it means
+    found: dict[str, str | None] = {}  # None: another program's variable with an ambiguous value
     known: Mapping[str, str | None] = ChainMap(found, dict(os.environ))
     room = MAX_BYTES
     for line in (line for line in lines if line.name):
@@ -96,12 +97,12 @@ def variables_of(text: str) -> dict[str, str]:
 
 
 def is_earlier_heading(line: Line) -> bool:
-    """True if this line says that an earlier release wrote the file."""
+    """Return whether this line is the heading that earlier releases wrote."""
     return " ".join(visible(line.before).split()) == EARLIER_HEADING
 
 
 def spelled(value: str) -> str:
-    """A value as it stands in a line. It has quotes only if it needs them, since Docker takes them for part of it."""
+    """Quote a value for the file, but only if necessary, since Docker treats quotes as part of the value."""
     is_odd = _unseen(value) or _TYPOGRAPHIC.search(value)
     if not (is_odd or _SPECIAL.search(value)):
         return value
@@ -112,7 +113,7 @@ def spelled(value: str) -> str:
 
 
 def _as_earlier(line: Line, *, as_it_stands: bool) -> str | None:
-    """The value as earlier releases read it. None if they did not, or misread what a person had typed."""
+    """Return the value as earlier releases read it, or None if they rejected the line or misread typed quotes."""
     if visible(line.before) != f"{line.name}=" or line.after.strip():
         return None
     if line.name in _LISTS:
@@ -125,7 +126,7 @@ def _as_earlier(line: Line, *, as_it_stands: bool) -> str | None:
 
 
 def _meaning(line: Line, known: Mapping[str, str | None], *, room: int) -> str:
-    """Raises: BadText, whose message is the cause."""
+    """Return a line's value, unquoted and with references expanded. Raises BadText with the cause."""
     if _MEANT_FOR_US.match(line.name) and not re.fullmatch(rf"{PREFIX}[A-Z0-9_]+", line.name):
         raise BadText(f"a name begins with {PREFIX}, and has only capital letters, digits and underscores.")
     if "\n" in line.value:
@@ -134,7 +135,7 @@ def _meaning(line: Line, known: Mapping[str, str | None], *, room: int) -> str:
     inner = line.value[1:-1] if quote else line.value
     literal = _unescaped(inner) if quote == '"' else inner
     if line.value == spelled(literal) and "\0" not in literal:
-        return literal  # a few values have no other spelling, even if python-dotenv misreads this one
+        return literal  # a few values can only be written this way, even if python-dotenv misreads them
     if cause := _fault(inner, quote, may_have_spaces=line.name in _LISTS):
         raise BadText(cause)
 
@@ -152,7 +153,7 @@ def _meaning(line: Line, known: Mapping[str, str | None], *, room: int) -> str:
 
 
 def _fault(inner: str, quote: str, *, may_have_spaces: bool) -> str:
-    """Why a value has no certain meaning; empty if it has one."""
+    """Return the reason why a value is ambiguous, or an empty string if it is not."""
     if sign := _unseen(inner):
         name = unicodedata.name(sign, "a control character").lower()
         return f"the value has an invisible character (U+{ord(sign):04X}, {name}). Type it again."
@@ -160,7 +161,7 @@ def _fault(inner: str, quote: str, *, may_have_spaces: bool) -> str:
         if re.search(r"\\\\|\\$|\$\{", inner):
             return f"the value has \\ or ${{ in single quotes, {_DIFFER}. Use double quotes, and \\\\ for a backslash."
         return ""
-    # A letter takes the place of a reference, so that a $ or a backslash before it is found.
+    # Replace each reference with a letter, so that a $ or a backslash before it is still found.
     rest = _REFERENCE.sub("a", inner.replace("\\\\", "/") if quote else inner)
     if not quote and _TYPOGRAPHIC.search(rest):
         return 'the value has typographic quotes. Use straight ones (").'
@@ -174,7 +175,7 @@ def _fault(inner: str, quote: str, *, may_have_spaces: bool) -> str:
         return f"the value has ~, {_DIFFER}. Write the full path, or put the value in quotes."
     if not quote and (re.search(rf";$|;{PREFIX}", rest) or (" " in rest and not may_have_spaces)):
         return f"the value has a space or a semicolon, {_DIFFER}. Put it in quotes, and a comment after a space and #."
-    return ""  # with & ; | < > ( ) a shell would run a command, which nobody means
+    return ""  # & ; | < > ( ) are taken literally: nobody intends the command that a shell would run
 
 
 def _unescaped(inner: str) -> str:
@@ -182,5 +183,5 @@ def _unescaped(inner: str) -> str:
 
 
 def _unseen(value: str) -> str:
-    """The first character that is neither visible nor a plain space."""
+    """Return the first invisible character other than a plain space, or an empty string."""
     return next((sign for sign in value if sign != " " and not (sign.isprintable() and visible(sign))), "")

@@ -1,4 +1,4 @@
-"""Host: the Django project in whose folder Fencewatch was called. Its jobs run there, with its settings and models."""
+"""Finds and loads the host project: the Django project in the current directory, whose settings and models jobs use."""
 
 import os
 import re
@@ -23,7 +23,7 @@ _IN_MANAGE_PY = re.compile(r"""DJANGO_SETTINGS_MODULE["']\s*,\s*["']([\w.]+)["']
 
 
 def settings_module() -> str | None:
-    """The settings of the project in the current folder. None: there is no project but Fencewatch itself."""
+    """Return the name of the host project's settings module, or None if there is no host project."""
     for variable in ("FENCEWATCH_PROJECT", "DJANGO_SETTINGS_MODULE"):
         named = os.environ.get(variable, "")
         if named and not named.startswith(_OURS):
@@ -34,10 +34,7 @@ def settings_module() -> str | None:
 
 
 def join(module: str) -> None:
-    """Let this process run inside the project, with one more database connection for each role of a worker.
-
-    Raises: ImproperlyConfigured.
-    """
+    """Set up Django with the host project's settings plus Fencewatch's databases. Raises ImproperlyConfigured."""
     sys.path.insert(0, str(Path.cwd()))
     os.environ["DJANGO_SETTINGS_MODULE"] = module
     try:
@@ -56,7 +53,7 @@ def join(module: str) -> None:
                 f"DATABASES of {module} has an alias {alias}, which Fencewatch needs. Rename it."
             )
     for alias, database in databases.with_others(ours).items():
-        # The models of the project need its own backend and its own idea of time.
+        # The project's models need its own database backend and time zone.
         shared = {part: own[options.DATABASE].get(part) for part in ("ENGINE", "TIME_ZONE")}
         own[alias] = {**database, **shared}
     django.setup()
@@ -64,7 +61,7 @@ def join(module: str) -> None:
 
 
 def job_modules() -> list[str]:
-    """The modules with jobs: those that the option JOB_MODULES names, and in another project `jobs.py` of each app."""
+    """Return the modules that define job types: `jobs.py` of each host project app, and those in JOB_MODULES."""
     if options.is_own_project():
         return list(options.JOB_MODULES)
     found = [

@@ -1,4 +1,4 @@
-"""Logs inside another project: one line for each record, without the messages of exceptions, which may quote data."""
+"""Logging inside a host project. Exception messages are omitted, because they may contain payload data."""
 
 import logging
 import re
@@ -10,24 +10,24 @@ from fencewatch.workitems.text.control_characters import escaped
 
 
 class WithoutMessages(logging.Formatter):
-    """Names an exception by its class and the last lines of code that it passed."""
+    """A log formatter that shows an exception's class and location, but not its message."""
 
     def __init__(self) -> None:
         super().__init__("{asctime} {levelname} {message}", style="{")
 
     def formatMessage(self, record: logging.LogRecord) -> str:
-        """Without control characters, and with further lines indented: a provider's message cannot pose as a record."""
+        """Escape control characters and indent continuation lines, so that external text cannot forge a record."""
         return re.sub(r"\n(?! )", "\n  ", escaped(super().formatMessage(record)))
 
     def formatException(self, ei: Any) -> str:
-        """Its class and three places, the last one first."""
+        """Return the exception's class and its three innermost frames, innermost first."""
         frames = reversed(traceback.extract_tb(ei[2])[-3:])
         places = ", ".join(f"{PurePath(frame.filename).name}:{frame.lineno}" for frame in frames)
         return f"  {ei[0].__qualname__} at {places}"
 
 
 def set_up() -> None:
-    """Write our records to the standard error, unless the project has configured the logger `fencewatch` itself."""
+    """Send Fencewatch's log to standard error, unless the project has configured the logger `fencewatch` itself."""
     ours = logging.getLogger("fencewatch")
     if ours.handlers or ours.level:
         return

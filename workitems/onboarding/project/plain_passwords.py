@@ -1,4 +1,4 @@
-"""Passwords of roles go to the server as hashes. Only a service that refuses hashes, as Neon does, gets them plain."""
+"""Sets role passwords as SCRAM hashes, falling back to plain text on services that reject hashes, such as Neon."""
 
 from collections.abc import Callable, Mapping
 from typing import Any
@@ -34,16 +34,16 @@ $passwords$
 
 
 class NotPrivate(FencewatchError):
-    """The server takes only plain passwords, and others could read them on their way."""
+    """The server accepts only plain-text passwords, and they cannot be sent without exposing them."""
 
 
 def with_passwords[T](
     connection: psycopg.Connection[Any], passwords: Mapping[str, str], change: Callable[[Setter], T]
 ) -> T:
-    """Call `change`, which makes the roles in one transaction, and sets their passwords there by its argument.
+    """Call `change`, passing it a function that sets the passwords. `change` creates the roles in one transaction.
 
-    If the server refuses the hashes, which it may do only at the commit, `change` is called again.
-    Raises: NotPrivate, and what `change` raises.
+    If the server rejects hashes, possibly only at commit, `change` is called again with a function that sends plain
+    text. Raises NotPrivate if that would expose the passwords.
     """
 
     def as_hashes() -> None:

@@ -1,4 +1,4 @@
-"""Producers: contract tests for the code that enqueues. A test class names how it is called, and gets these tests."""
+"""Reusable contract tests that check how a project's enqueueing code chooses its idempotency keys."""
 
 import inspect
 import sys
@@ -18,28 +18,28 @@ _NOTHING = "{} enqueued nothing. Does `produce` call the code that enqueues, in 
 
 @dataclass(frozen=True, kw_only=True)
 class Sent:
-    """One operation that a producer enqueued, and the answer."""
+    """An operation that a producer enqueued, and the result of the enqueue."""
 
     operation_id: str
     answer: Answer
 
 
 class ProducerTests:
-    """Derive a test case from this and from Django's `TestCase`, and write `produce`.
+    """A mixin for Django's `TestCase` that tests a producer's idempotency keys. Implement `produce` to call it.
 
         class Refunds(ProducerTests, TestCase):
             def produce(self, intent, changed=False):
                 self.client.post("/refunds", {"order": intent, "amount": "9" if changed else "3"})
 
-    `intent`: which business intent, 1 or 2. `changed`: the same intent, but with another payload. If the producer
-    serves several tenants, `produce` also takes `tenant`, an id.
+    `intent` is 1 or 2, and selects the business intent. `changed` asks for the same intent with a different payload. If
+    the producer serves several tenants, `produce` also takes `tenant`, a tenant id.
     """
 
     produce: Callable[..., object]
     tenants: Sequence[str] = (TEST_TENANT, OTHER_TEST_TENANT)
 
     def test_the_same_intent_twice_is_one_operation(self) -> None:
-        """A double click, or a client that tries again, gets the answer `replay`."""
+        """Check that repeating a request, as a double click or a retry does, results in `replay`."""
         first, again = self._sent(intent=1), self._sent(intent=1)
         if {sent.operation_id for sent in first} != {sent.operation_id for sent in again}:
             raise AssertionError(
@@ -52,14 +52,14 @@ class ProducerTests:
         )
 
     def test_another_intent_is_another_operation(self) -> None:
-        """Nothing is lost because two intents share a key."""
+        """Check that two different intents get different keys, so that neither is dropped."""
         first, second = self._sent(intent=1), self._sent(intent=2)
         assert not {sent.operation_id for sent in first} & {sent.operation_id for sent in second}, (
             "Two intents have the same key, so the second one would never run. Name in the key what tells them apart."
         )
 
     def test_a_changed_payload_under_the_same_key_is_refused(self) -> None:
-        """Whoever asks for the same with another amount gets no second effect."""
+        """Check that repeating an intent with a different payload results in a conflict, not a second operation."""
         self._takes("changed")
         first, changed = self._sent(intent=1), self._sent(intent=1, changed=True)
         if {sent.operation_id for sent in first} != {sent.operation_id for sent in changed}:
@@ -72,7 +72,7 @@ class ProducerTests:
         )
 
     def test_tenants_with_the_same_ids_do_not_meet(self) -> None:
-        """Order 1 of one customer and order 1 of another are two operations."""
+        """Check that the same business id in two tenants creates two operations."""
         self._takes("tenant")
         if OTHER_TEST_TENANT in self.tenants:
             run_here("tenant", "add", OTHER_TEST_TENANT)  # it may be there already
@@ -97,7 +97,7 @@ class ProducerTests:
 
 @contextmanager
 def sent() -> Iterator[list[Sent]]:
-    """The operations that this process enqueues in the block, by either way."""
+    """Record the operations that this process enqueues within the block, through job types or the protocol API."""
     seen: list[Sent] = []
     of_protocol = sys.modules["fencewatch.workitems.protocol.enqueue"]  # the package has a function of this name
     submit, enqueue = producer.ask, of_protocol._ask

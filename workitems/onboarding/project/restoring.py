@@ -1,4 +1,4 @@
-"""The restore of a dump into an empty database, with all that a dump lacks: roles, memberships, rights on the database."""
+"""Restores a dump into an empty database, and recreates what a dump lacks: roles, memberships and database grants."""
 
 import os
 import re
@@ -19,9 +19,9 @@ from fencewatch.workitems.onboarding.project.database_setup import CannotSetUp
 from fencewatch.workitems.onboarding.project.table_grants import quoted
 
 _OUR_SCHEMA = " SCHEMA - fencewatch "  # in the table of contents
-# The script of the roles gives the rights on this function, whose arguments differ between versions of PostgreSQL.
+# The roles script grants the privileges on this function, whose signature differs between PostgreSQL versions.
 _ALWAYS_OMITTED = re.compile(f"{_OUR_SCHEMA}| ACL pg_catalog FUNCTION pg_logical_emit_message")
-# Only a superuser can give rights on the server's own objects.
+# Only a superuser can grant privileges on built-in objects.
 _OMITTED = re.compile(f"{_OUR_SCHEMA}| ACL pg_catalog | ACL - LANGUAGE plpgsql ")
 _OWNERS_OF_FUNCTIONS = "fencewatch_actions, fencewatch_keeping, fencewatch_reconciling"
 _BACKUP_ROLE = f"""
@@ -38,9 +38,9 @@ SELECT rolname FROM pg_roles
 
 
 def restore(dump: Path, at: Mapping[str, str], *, variables: Mapping[str, str], say: Callable[[str], Any]) -> None:
-    """Restore a dump as the administrator of `at`. If the server lacks our roles, `variables` has their passwords.
+    """Restore a dump, connecting with the administrator's parameters `at`. `variables` supplies new roles' passwords.
 
-    Raises: FencewatchError, psycopg.Error. The database then has no table of the dump.
+    Raises FencewatchError or psycopg.Error, in which case none of the dump's tables is restored.
     """
     contents = _pg_restore("--list", dump.resolve()).splitlines()
     if not any(_OUR_SCHEMA in line for line in contents):
@@ -69,7 +69,7 @@ def restore(dump: Path, at: Mapping[str, str], *, variables: Mapping[str, str], 
 
 
 def _passwords(connection: psycopg.Connection[Any], variables: Mapping[str, str]) -> dict[str, str]:
-    """Roles that are there keep their passwords, since another database may use them."""
+    """Return passwords for Fencewatch's roles, or {} if the roles exist, since another database may use them."""
     if connection.execute("SELECT FROM pg_roles WHERE rolname = 'fencewatch_migrator'").rowcount:
         return {}
     if missing := [name for name in database_setup.VARIABLES.values() if not variables.get(name)]:
@@ -81,7 +81,7 @@ def _passwords(connection: psycopg.Connection[Any], variables: Mapping[str, str]
 
 @contextmanager
 def _as_owners(connection: psycopg.Connection[Any], contents: Sequence[str]) -> Iterator[None]:
-    """Meanwhile an administrator who is no superuser is a member of each owner. Each line of a dump ends with one."""
+    """Temporarily grant the administrator each role that owns an object in `contents`, the dump's table of contents."""
     me = quoted(connection.info.user)
     lacking = {
         quoted(role): may_grant
@@ -103,7 +103,7 @@ def _as_owners(connection: psycopg.Connection[Any], contents: Sequence[str]) -> 
 
 @contextmanager
 def _our_schema(connection: psycopg.Connection[Any]) -> Iterator[None]:
-    """Make the schema beforehand. Without a superuser, a role can get a function only where it may create one."""
+    """Create the schema in advance, and let function owners CREATE in it, which a non-superuser's restore requires."""
     connection.execute(
         "CREATE SCHEMA fencewatch AUTHORIZATION fencewatch_owner;"
         f" GRANT CREATE ON SCHEMA fencewatch TO {_OWNERS_OF_FUNCTIONS}".encode()

@@ -1,4 +1,4 @@
-"""Table rights: what workers may do with the tables of the project. The role that owns the tables gives them."""
+"""Builds the GRANT statements that connect a host project's tables and role to Fencewatch's roles."""
 
 from collections.abc import Sequence
 
@@ -8,7 +8,7 @@ from fencewatch.workitems.onboarding.project.description import Project
 
 
 def of_workers(project: Project) -> list[str]:
-    """The statements: for the tables that are there, and for those that this role makes later."""
+    """Return the grants that give workers access to the project's current and future tables. The owner runs them."""
     statements: list[str] = []
     if project.tables:
         tables = ", ".join(project.tables)  # PostgreSQL has quoted them
@@ -28,7 +28,7 @@ def of_workers(project: Project) -> list[str]:
 
 
 def of_producers(project: Project, *, database: str) -> list[str]:
-    """What an administrator gives: the project may enqueue, and workers find its tables by their plain names."""
+    """Return the administrator's statements that let the project enqueue, and put its schemas on the workers' path."""
     path = ", ".join(quoted(schema) for schema in (*project.schemas, "fencewatch"))
     workers = ("fencewatch_worker", "fencewatch_reconciler")
     return [
@@ -39,10 +39,10 @@ def of_producers(project: Project, *, database: str) -> list[str]:
 
 
 def quoted(name: str) -> str:
-    """A name as SQL writes it."""
+    """Quote a name as an SQL identifier."""
     return sql.Identifier(name).as_string()
 
 
 def script(statements: Sequence[str]) -> str:
-    """The statements as one text."""
+    """Join statements into one SQL script."""
     return "".join(f"{statement};\n" for statement in statements)

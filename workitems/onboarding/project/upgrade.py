@@ -1,4 +1,4 @@
-"""Upgrade: `manage.py migrate` of the project also brings Fencewatch's own tables up to date, and test databases too."""
+"""Hooks into the host project's `manage.py migrate`, so that it also migrates Fencewatch's tables, in tests too."""
 
 import os
 import subprocess
@@ -10,24 +10,23 @@ from django.db import connections
 from psycopg.conninfo import conninfo_to_dict
 
 from fencewatch.workitems.conf import options
+from fencewatch.workitems.db.statements import execute, fetch_value
 from fencewatch.workitems.onboarding.project import environment_file, table_grants
 from fencewatch.workitems.onboarding.project.database_setup import VARIABLES, addresses
 from fencewatch.workitems.onboarding.project.description import describe
 
 TEST_TENANT = "test"
-OTHER_TEST_TENANT = "fencewatch-drill-test"  # calls that name no tenant never mean it (jobs/submit.sql)
+OTHER_TEST_TENANT = "fencewatch-drill-test"  # never chosen as the default tenant (jobs/submit.sql)
 
 
 def after_migrate(*, using: str, verbosity: int = 1, **ignored: Any) -> None:
-    """Migrate our tables, as their owner, in a process of its own. Receiver of post_migrate.
-
-    Without fencewatch.env, this is left to whoever has it.
-    """
+    """Handle post_migrate: migrate Fencewatch's tables in a subprocess, if fencewatch.env has the owner's DSN."""
     if using != options.DATABASE or "FENCEWATCH_OWNER_DATABASE_URL" not in environment_file.read():
         return
     is_test = _is_test_database(connections[using])
-    if is_test:
-        _prepare(using)
+    if is_test:  # an administrator grants this in the real database, but the project's role owns the test database
+        name = table_grants.quoted(connections[using].settings_dict["NAME"])
+        execute(f"GRANT CREATE ON DATABASE {name} TO fencewatch_owner", using=using)
     if verbosity:
         sys.stdout.write("  Bringing the tables of Fencewatch up to date ...\n")
     done = run_here("migrate", "--verbosity", "0", *(["--as-template"] if is_test else []))
@@ -38,7 +37,7 @@ def after_migrate(*, using: str, verbosity: int = 1, **ignored: Any) -> None:
 
 
 def run_here(*command: str) -> subprocess.CompletedProcess[str]:
-    """Run a command in the database that the project uses now, which may be that of its tests."""
+    """Run a `fencewatch` command against the project's current database, which may be its test database."""
     known = environment_file.read()
     passwords = {
         role: str(conninfo_to_dict(known[variable])["password"])
@@ -49,7 +48,7 @@ def run_here(*command: str) -> subprocess.CompletedProcess[str]:
     # Otherwise an administrator's command would run with the settings of the project.
     left_out = () if command[0] == "drill" else ("DJANGO_SETTINGS_MODULE",)
     environment = {name: value for name, value in os.environ.items() if name not in left_out}
-    if _is_test_database(connections[options.DATABASE]):  # tests must not reach the other databases of the installation
+    if _is_test_database(connections[options.DATABASE]):  # tests must not reach the installation's other shards
         known |= {"FENCEWATCH_OTHER_DATABASES": "", "FENCEWATCH_IN": ""}
     return subprocess.run(
         [sys.executable, "-P", "-m", "fencewatch", *command],
@@ -61,24 +60,15 @@ def run_here(*command: str) -> subprocess.CompletedProcess[str]:
 
 
 def require_tables() -> None:
-    """Raises: AssertionError, with the next step, if the database of the project's tests has no tables of ours."""
-    with connections[options.DATABASE].cursor() as cursor:
-        cursor.execute("SELECT EXISTS (SELECT FROM pg_namespace WHERE nspname = 'fencewatch')")
-        if not cursor.fetchone()[0]:
-            raise AssertionError(
-                'The test database has no tables of Fencewatch. Run `fencewatch setup`, and add "fencewatch" to'
-                " INSTALLED_APPS."
-            )
+    """Raise AssertionError, with the fix, if the project's test database lacks Fencewatch's tables."""
+    if not fetch_value("SELECT EXISTS (SELECT FROM pg_namespace WHERE nspname = 'fencewatch')", using=options.DATABASE):
+        raise AssertionError(
+            'The test database has no tables of Fencewatch. Run `fencewatch setup`, and add "fencewatch" to'
+            " INSTALLED_APPS."
+        )
 
 
 def _is_test_database(connection: Any) -> bool:
-    """Whether Django's test runner has made this database a moment ago."""
+    """Return whether the connection points to a database created by Django's test runner."""
     name = connection.settings_dict["NAME"]
     return bool(name == connection.settings_dict["TEST"].get("NAME") or name.startswith("test_"))
-
-
-def _prepare(using: str) -> None:
-    """What an administrator does in another database. The role of the project owns this one."""
-    with connections[using].cursor() as cursor:
-        name = table_grants.quoted(connections[using].settings_dict["NAME"])
-        cursor.execute(f"GRANT CREATE ON DATABASE {name} TO fencewatch_owner")

@@ -1,4 +1,4 @@
-"""Why an operation ran twice or was lost, as far as its runs and the settings of the application show it."""
+"""Diagnoses why a Celery task ran twice or was lost, from its runs and the application's settings."""
 
 from fencewatch.workitems.onboarding.shadow.facts import ALMOST, BECAUSE, Facts, spell
 from fencewatch.workitems.onboarding.shadow.findings import Finding
@@ -6,7 +6,7 @@ from fencewatch.workitems.onboarding.shadow.runs import BEGAN, ENDED, RECEIVED, 
 
 
 def because(finding: Finding, facts: Facts) -> str:
-    """The code of the cause; see BECAUSE."""
+    """Return the key in BECAUSE of a finding's most likely cause."""
     if finding.lost:
         return "lost"
     if not finding.ran_twice:
@@ -28,7 +28,7 @@ def because(finding: Finding, facts: Facts) -> str:
 
 
 def sentence(finding: Finding, facts: Facts, *, now: float) -> str:
-    """Why it happened, and what to change."""
+    """Return the explanation of a finding, with the setting to change."""
     if not finding.runs:
         return ""
     first = finding.runs[0]

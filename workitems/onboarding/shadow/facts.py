@@ -1,20 +1,20 @@
-"""What the workers say about their settings, and what follows from it: why a task ran twice, and what to change."""
+"""The relevant settings of a Celery application, and the explanations and warnings derived from them."""
 
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass, fields
 from typing import Any, Self
 
-ALMOST = 0.9  # of the visibility timeout: the worker tells the arrival a little later than the broker counts it
+ALMOST = 0.9  # fraction of the visibility timeout; a worker reports a receipt slightly after the broker's timer starts
 NEAR = 0.5
 
 
 @dataclass(frozen=True, kw_only=True)
 class Facts:
-    """What is known of an application. It is stored as it is, so it holds no secret.
+    """An application's settings and the watcher's statistics. Stored as JSON, so it must contain no secret.
 
-    `redelivery_seconds`: after this time the broker delivers again what no worker has acknowledged; None: never, or not
-    known. `acked_late`: the tasks that are acknowledged after their end. `put_back`: those that Celery delivers again if
-    their process is killed. `silent_tasks` send no events. `tells_sent`: whether it tells when it sends a task.
+    `redelivery_seconds` is the broker's visibility timeout, or None if it has none or is unknown. `acked_late`,
+    `put_back` and `silent_tasks` name the tasks with acks_late, with reject_on_worker_lost, and without send_events.
+    `tells_sent` is task_send_sent_event.
     """
 
     redelivery_seconds: float | None = None
@@ -29,7 +29,7 @@ class Facts:
 
     @classmethod
     def read(cls, stored: Mapping[str, Any]) -> Self:
-        """From the database, as any version of this class has written it."""
+        """Build an instance from stored JSON, ignoring fields that another release wrote."""
         known = {field.name for field in fields(cls)}
         found: dict[str, Any] = {
             name: tuple(value) if isinstance(value, list) else value for name, value in stored.items()
@@ -37,7 +37,7 @@ class Facts:
         return cls(**{name: value for name, value in found.items() if name in known})
 
     def as_stored(self) -> dict[str, Any]:
-        """For the database."""
+        """Return the fields as a dict, to be stored as JSON."""
         return asdict(self)
 
 
@@ -69,11 +69,11 @@ BECAUSE = {
     ),
     "": "",
 }
-"""Why something went wrong and which setting to change, by its code."""
+"""The explanation and the suggested fix for each cause."""
 
 
 def warning(facts: Facts, *, longest_held: float) -> str:
-    """What will go wrong if a task takes only a little longer; empty if nothing is near."""
+    """Return a warning if a task was held for half the visibility timeout or longer, or else an empty string."""
     limit = facts.redelivery_seconds
     if limit is None or longest_held < limit * NEAR:
         return ""
@@ -84,7 +84,7 @@ def warning(facts: Facts, *, longest_held: float) -> str:
 
 
 def spell(seconds: float) -> str:
-    """`less than 0.1 s`, `0.4 s`, `45 s`, `12 min` or `3 h 20 min`."""
+    """Format a duration as `less than 0.1 s`, `0.4 s`, `45 s`, `12 min` or `3 h 20 min`."""
     if seconds < 0.05:
         return "less than 0.1 s"
     if seconds < 10:

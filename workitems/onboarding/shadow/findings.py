@@ -1,4 +1,4 @@
-"""Findings: operations that ran twice or were lost, decided from their runs."""
+"""Detects duplicate, overlapping and lost runs among the runs of one Celery task id."""
 
 import uuid
 from collections import defaultdict
@@ -9,18 +9,18 @@ from itertools import pairwise
 from fencewatch.workitems.onboarding.shadow.runs import BEGAN, ENDED, Outcome, Run
 
 SURE_AFTER_SECONDS = 2.0
-"""Celery may notice at once that a task has succeeded before, and then skips it. So a second run must last this long."""
+"""A second run counts only after this long, because Celery may skip a task that has already succeeded."""
 SAME_TIME_SECONDS = 0.1
-"""How exactly the clocks of two workers can be compared. Less than this is no overlap."""
+"""The precision with which two workers' clocks can be compared. A shorter overlap is ignored."""
 REAL_ENDS = (Outcome.SUCCEEDED, Outcome.FAILED, Outcome.RETRIED)
 
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """What went wrong with one operation. `runs` are in the order of their begin.
+    """An operation that ran twice or was lost. `runs` is ordered by start time.
 
-    `overlapped`: two runs were under way at the same time. `ended_late`: a run ended after another one had taken over.
-    `lost`: its worker ended in the middle, and nobody runs it again. `sent`: how often it was sent, if that is known.
+    `overlapped` means that two runs were concurrent, `ended_late` that a run finished after the next had started, and
+    `lost` that the worker died mid-run and no redelivery follows. `sent` counts the sends, if they are reported.
     """
 
     finding_id: uuid.UUID
@@ -38,7 +38,7 @@ class Finding:
 
     @property
     def what(self) -> tuple[str, ...]:
-        """The names of what is true of it, as the columns of `shadow_task` have them."""
+        """The names in KINDS that apply to this finding. They are also columns of `shadow_task`."""
         return tuple(name for name in KINDS if getattr(self, name))
 
 
@@ -47,9 +47,9 @@ KINDS = ("ran_twice", "overlapped", "ended_late", "lost")
 
 @dataclass(slots=True, eq=False)
 class Operation:
-    """Everything that was seen of one task id. `sent`: the number of retries in each message that was sent, if told.
+    """Everything observed about one task id.
 
-    `told` and `ends_told` say what was reported about it so far.
+    `sent` holds the retry count of each message sent. `told` and `ends_told` hold what was last reported about it.
     """
 
     runs: list[Run] = field(default_factory=list)
@@ -60,9 +60,9 @@ class Operation:
 
 
 def recognise(runs: Sequence[Run]) -> None:
-    """Find the message of runs whose arrival was not seen, as in the first moment of a new worker.
+    """Infer the message of runs whose task-received event was missed, as happens just after a worker starts.
 
-    If another run of the same id ended without sending a new message, they had the same one.
+    If another run of the same task id ended without sending a new message, both runs had the same message.
     """
     ends = (Outcome.SUCCEEDED, Outcome.FAILED, Outcome.GONE, Outcome.PUT_BACK)
     known = [run for run in runs if run.message is not None and run.ran and run.outcome in ends]
@@ -72,7 +72,7 @@ def recognise(runs: Sequence[Run]) -> None:
 
 
 def repeated(runs: Sequence[Run], *, now: float) -> list[Run]:
-    """The runs of a message that ran more than once. Retries are messages of their own, so they are not among them."""
+    """Return the runs of a message that ran more than once. A Celery retry is a new message, so it does not count."""
     of_message: dict[int, list[Run]] = defaultdict(list)
     for run in runs:
         if run.message is not None and run.ran:
@@ -86,11 +86,11 @@ def repeated(runs: Sequence[Run], *, now: float) -> list[Run]:
 
 
 type Heard = Callable[[str], float | None]
-"""When a worker process was last heard; None if it has ended."""
+"""Returns the time of a worker process's last event, or None if the process has exited."""
 
 
 def is_undecided(runs: Sequence[Run], *, heard: Heard) -> bool:
-    """Whether an earlier run may still be under way, or its worker may have died: nobody has heard of it since."""
+    """Return whether an unfinished run's worker has been silent since the next run began, so that it may have died."""
     for earlier, later in pairwise(runs):
         heard_at = heard(earlier.process)
         if earlier.outcome is None and heard_at is not None and heard_at <= _began(later):
@@ -99,7 +99,7 @@ def is_undecided(runs: Sequence[Run], *, heard: Heard) -> bool:
 
 
 def overlap(runs: Sequence[Run], *, heard: Heard) -> tuple[bool, bool]:
-    """Whether two of these runs overlapped, and whether one ended after the next one had taken over."""
+    """Return whether two of the runs overlapped, and whether one finished after the next had started."""
     overlapped = ended_late = False
     for earlier, later in pairwise(runs):
         ended = earlier.times[ENDED]
@@ -114,13 +114,13 @@ def overlap(runs: Sequence[Run], *, heard: Heard) -> tuple[bool, bool]:
 
 
 def lost(runs: Sequence[Run], *, acked_late: Collection[str]) -> list[Run]:
-    """A run whose worker ended in the middle, and that nobody repeats; at most one.
+    """Return the first run whose worker died mid-run and that will not be redelivered, as a list of at most one.
 
-    `acked_late`: tasks that Celery acknowledges after their end. If their worker ends, the broker delivers them again.
+    `acked_late` names the tasks with acks_late, which the broker redelivers when their worker dies.
     """
     for run in runs:
         if run.outcome is Outcome.GONE and run.times[BEGAN] is not None:
-            was_told = run.clocks[ENDED] is not None  # Celery itself gave it up
+            was_told = run.clocks[ENDED] is not None  # Celery itself reported the failure
             came_again = any(other.message == run.message and other is not run for other in runs)
             if not came_again and (was_told or run.task not in acked_late):
                 return [run]
@@ -129,5 +129,5 @@ def lost(runs: Sequence[Run], *, acked_late: Collection[str]) -> list[Run]:
 
 def _began(run: Run) -> float:
     began = run.times[BEGAN]
-    assert began is not None  # `ran` says so
+    assert began is not None  # guaranteed by `Run.ran`
     return began

@@ -1,10 +1,9 @@
-"""Questions to the workers of an application, by Celery's own control commands. They change nothing but one switch:
-that workers send events about tasks. It is switched back at the end."""
+"""Queries Celery workers with remote control commands. The only change is to enable task events until the end."""
 
 import logging
 import re
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from contextlib import suppress
 from queue import SimpleQueue
 from threading import Event, Thread
@@ -21,17 +20,14 @@ log = logging.getLogger(__name__)
 EVENTS_EVERY_SECONDS = 5.0
 FACTS_EVERY_SECONDS = 60.0
 ANSWER_SECONDS = 1.0
-# What brokers do unless it is set, in seconds.
+# Each broker's default visibility timeout, in seconds.
 REDELIVERY_SECONDS = {"redis": 3600.0, "rediss": 3600.0, "sentinel": 3600.0, "sqs": 1800.0}
 _TASK = re.compile(r"(.+) \[(.*)\]")
 type Answers = dict[str, Any]
 
 
 class Questions(Thread):
-    """Asks the workers in a thread of its own, since they may need a second to answer.
-
-    `found` holds what the watcher has to do with the answers.
-    """
+    """A thread that polls the workers, whose replies can take a second. Results go into the queue `found`."""
 
     def __init__(self, app: Celery, url: str) -> None:
         super().__init__(name="questions", daemon=True)
@@ -45,7 +41,7 @@ class Questions(Thread):
         self._to_look_up: dict[str, list[str]] = {}
 
     def run(self) -> None:
-        """Ask until `end`."""
+        """Poll the workers until `end` is called."""
         while not self._ends.is_set():
             try:
                 with self._app.connection_for_write(self._url) as connection:
@@ -53,28 +49,28 @@ class Questions(Thread):
                         self._wakes.clear()
                         self._ask(connection)
                         self._wakes.wait(EVENTS_EVERY_SECONDS)
-            except Exception as error:  # noqa: BLE001  # of any transport; the watcher itself tells that the broker is away
+            except Exception as error:  # noqa: BLE001  # from any transport; the watcher reports an unreachable broker
                 log.info("the workers could not be asked: %s", type(error).__name__)
                 self._ends.wait(1)
 
     def end(self) -> None:
-        """Ask no more, and switch off the events that were switched on here."""
+        """Stop polling, and disable task events on the workers for which this thread enabled them."""
         self._ends.set()
         self._wakes.set()
         self.join(10)
         if self.switched_on:
             with suppress(OperationalError), self._app.connection_for_write(self._url) as connection:
-                connection.ensure_connection(max_retries=0)  # if the broker is away, they stay on
+                connection.ensure_connection(max_retries=0)  # if the broker is unreachable, events stay enabled
                 self._app.control.broadcast(
                     "disable_events", destination=sorted(self.switched_on), connection=connection
                 )
 
     def hurry(self) -> None:
-        """Ask now: there is a new worker, which may send no events yet."""
+        """Poll immediately, because a new worker may not be sending task events yet."""
         self._wakes.set()
 
     def look_up(self, running: dict[str, list[str]]) -> None:
-        """Find out whether workers still have these tasks; by process."""
+        """Schedule a check of whether these task ids, keyed by worker process, are still running."""
         self._to_look_up = running
 
     def _ask(self, connection: Connection) -> None:
@@ -90,7 +86,7 @@ class Questions(Thread):
             self.found.put(("switched_on", new))
         if new or time.monotonic() > self._due_facts:
             self._due_facts = time.monotonic() + FACTS_EVERY_SECONDS
-            # Events tell nothing about what began before.
+            # No event will announce the tasks that are already running.
             self.found.put(("active", inspect.active(safe=True) or {}))
             if facts := facts_of(self._url, inspect.conf() or {}, registered(inspect)):
                 self.found.put(("facts", facts))
@@ -105,7 +101,7 @@ class Questions(Thread):
 
 
 def registered(inspect: Any) -> dict[str, dict[str, str]]:
-    """Settings of the tasks, by their names."""
+    """Return the relevant settings of each registered task, keyed by task name."""
     tasks = {}
     for listed in (inspect.registered("acks_late", "reject_on_worker_lost", "send_events") or {}).values():
         for match in filter(None, map(_TASK.fullmatch, listed)):
@@ -114,12 +110,12 @@ def registered(inspect: Any) -> dict[str, dict[str, str]]:
 
 
 def facts_of(url: str, settings: Answers, tasks: dict[str, dict[str, str]]) -> Facts | None:
-    """What matters of the workers' settings; None if no worker answered. Everything else is dropped here."""
+    """Extract the relevant values from the workers' settings, or return None if no worker replied."""
     if not settings:
         return None
 
     def values(setting: str) -> list[Any]:
-        """Of each worker. A namespace may stand before the name, such as CELERY_ in Django projects."""
+        """Return each worker's value of a setting, whose name may have a prefix such as CELERY_."""
         return [value for one in settings.values() for name, value in one.items() if name.lower().endswith(setting)]
 
     options = [found for found in values("broker_transport_options") if isinstance(found, dict)]
@@ -137,14 +133,8 @@ def facts_of(url: str, settings: Answers, tasks: dict[str, dict[str, str]]) -> F
     )
 
 
-def each(found: SimpleQueue[tuple[str, Any]], do: Callable[[str, Any], None]) -> None:
-    """Do something with each answer that is there."""
-    while not found.empty():
-        do(*found.get())
-
-
 def of_active(answers: Answers) -> Iterable[tuple[str, str, str, float]]:
-    """Worker, task id, task and the time of its begin on the worker's clock, from the answers about running tasks."""
+    """Yield (worker, task id, task name, start time on the worker's clock) from the replies to `inspect.active`."""
     for name, running in answers.items():
         for task in running:
             if task.get("id") and task.get("time_start"):

@@ -1,4 +1,4 @@
-"""The ledger: takes the events of an application, counts what is clean, and keeps what went wrong or is still open."""
+"""The in-memory state of shadow mode: groups Celery events by task id, counts runs, and collects findings."""
 
 import uuid
 from collections import OrderedDict
@@ -19,18 +19,18 @@ from fencewatch.workitems.onboarding.shadow.findings import (
 from fencewatch.workitems.onboarding.shadow.runs import BEGAN, ENDED, ENDS, RECEIVED, Outcome, Run, run_of
 
 REMEMBERED = 100_000
-"""Ended operations that are remembered, in case one runs again: so many short ones, and as many long ones."""
+"""The number of finished operations kept to detect a rerun. Short and long operations each have this limit."""
 LONG_SECONDS = 20.0
-"""Only what a worker holds for long is likely to be delivered again. So it is not forgotten for the sake of the rest."""
+"""Operations held longer than this are likely to be redelivered, so short ones must not evict them."""
 MAX_OPEN = 500_000
-MAX_TASKS = 1_000  # names; a task can choose its name for monitoring by itself, and could make a new one for each run
+MAX_TASKS = 1_000  # distinct names; a task can override its monitoring name, and could use a new one for each run
 MAX_FINDINGS = 2_000  # in one report; all others are only counted
 OTHERS = "(other tasks)"
 
 
 @dataclass(slots=True)
 class Count:
-    """What was seen of a task since the last report."""
+    """The statistics of one task name since the last report."""
 
     runs: int = 0
     ran_twice: int = 0
@@ -42,7 +42,7 @@ class Count:
 
 
 class Ledger:
-    """Operations by their task id. `acked_late` and `put_back` name tasks, as in `Facts`."""
+    """Tracks operations by Celery task id. `acked_late` and `put_back` hold task names, as in `Facts`."""
 
     def __init__(self) -> None:
         self.acked_late: Collection[str] = ()
@@ -57,11 +57,11 @@ class Ledger:
 
     @property
     def under_way(self) -> int:
-        """How many operations have not ended."""
+        """The number of unfinished operations."""
         return len(self._open)
 
     def take(self, event: Mapping[str, Any], *, process: str, at: float) -> None:
-        """Take an event about a task. `at`: when it happened, on the watcher's clock."""
+        """Process a task event. `at` is the event's time on the watcher's clock."""
         kind, task_id = event["type"], event.get("uuid")
         if not isinstance(task_id, str):
             return
@@ -75,7 +75,7 @@ class Ledger:
             self._of(task_id).sent.append(int(event.get("retries") or 0))
 
     def found_running(self, task_id: str, task: str, *, process: str, began_at: float) -> None:
-        """Take a run that began before its worker sent events. Its message is not known."""
+        """Add a run that started before its worker sent events, and whose message is therefore unknown."""
         operation = self._of(task_id)
         if not any(run.process == process for run in operation.runs):
             run = Run(process=process, task=self._name(task))
@@ -83,16 +83,16 @@ class Ledger:
             operation.runs.append(run)
 
     def process_ended(self, process: str, *, at: float) -> None:
-        """Close the runs of a worker that has ended. If it was only silent and tells more later, that is taken too."""
+        """Close the runs of a worker presumed dead. If it was only silent, its later events are still accepted."""
         self._close(((task_id, run) for task_id, run in self._running() if run.process == process), Outcome.GONE, at)
 
     def end_unseen(self, task_ids: Collection[str], *, process: str, at: float) -> None:
-        """Close runs that their worker does not have any more, although it told no end. Celery's Ignore does that."""
+        """Close runs that left their worker without a final event, as happens when a task raises Celery's Ignore."""
         found = ((task_id, run) for task_id, run in self._running() if task_id in task_ids and run.process == process)
         self._close(found, Outcome.UNSEEN, at)
 
     def running_since(self, before: float) -> dict[str, list[str]]:
-        """Task ids that have been running since before this moment, by the process that runs them."""
+        """Return the ids of the unfinished tasks that started before `before`, keyed by worker process."""
         found: dict[str, list[str]] = {}
         for task_id, run in self._running():
             began = run.times[BEGAN]
@@ -101,7 +101,7 @@ class Ledger:
         return found
 
     def settle(self, *, now: float, heard: Heard) -> None:
-        """Decide what went wrong, as far as that is known now."""
+        """Evaluate the suspect operations, and record a finding for each one that can be decided now."""
         for task_id in list(self._suspects):
             operation = self._open.get(task_id) or self._long.get(task_id)
             if operation is None:
@@ -112,12 +112,11 @@ class Ledger:
                 self._suspects.discard(task_id)
 
     def collect(self) -> tuple[dict[str, Count], list[Finding]]:
-        """What is new since the last call."""
+        """Return the counts and findings gathered since the last call, and reset them."""
         counts, findings = self._counts, list(self._findings.values())
         self._counts, self._findings = {}, {}
         return counts, findings
 
-    # -- events -------------------------------------------------------------------------------------------------------
     def _received(self, task_id: str, event: Mapping[str, Any], *, process: str, at: float) -> None:
         run = self._note(task_id, event, process=process, moment=RECEIVED, at=at)
         if run is not None:
@@ -183,7 +182,7 @@ class Ledger:
         return operation
 
     def _put_away(self, task_id: str, operation: Operation) -> None:
-        """Move an operation to those that are remembered for a while, if all its runs have ended."""
+        """Move an operation whose runs have all finished from the open operations to a bounded cache."""
         if not all(run.has_ended for run in operation.runs):
             return
         del self._open[task_id]
@@ -202,7 +201,6 @@ class Ledger:
             self._names.add(task)
         return task
 
-    # -- what became of them ------------------------------------------------------------------------------------------
     def _running(self) -> Iterator[tuple[str, Run]]:
         return ((task_id, run) for task_id, found in self._open.items() for run in found.runs if not run.has_ended)
 
@@ -219,11 +217,11 @@ class Ledger:
             return
         count = self._counts.setdefault(run.task, Count())
         count.runs += 1
-        if run.outcome is Outcome.UNSEEN:  # nobody knows when it ended
+        if run.outcome is Outcome.UNSEEN:  # its end time is unknown
             return
         ran, held = run.seconds or 0.0, run.held_seconds or 0.0
         count.longest_run = max(count.longest_run, ran)
-        # Other tasks are acknowledged at their begin, for which they may wait long too, as with a countdown.
+        # Without acks_late, a message is unacknowledged only until its run starts; a countdown can make that long.
         count.longest_held = max(count.longest_held, held if run.task in self.acked_late else held - ran)
 
     def _judge(self, task_id: str, operation: Operation, *, now: float, heard: Heard) -> None:
@@ -260,16 +258,16 @@ class Ledger:
 
 
 def _message(event: Mapping[str, Any]) -> int:
-    """A number that stands for the content of a message. It is another one in each process, and is never stored.
+    """Return a hash of a message's content. The hash differs between processes, and is never stored.
 
-    If a task replaces itself, the new message has the old id, and the old task as its parent.
+    `parent_id` is included because a task that replaces itself sends a new message with the same task id.
     """
     content = ("name", "retries", "root_id", "parent_id", "eta", "args", "kwargs")
     return hash(tuple(str(event.get(part)) for part in content))
 
 
 def _process_died(event: Mapping[str, Any]) -> bool:
-    """Some versions of Celery name the error only in the last line of the traceback."""
+    """Return whether a failure is a WorkerLostError, which some Celery versions name only in the traceback."""
     last_line = str(event.get("traceback")).rstrip().rpartition("\n")[2]
     names = ("WorkerLostError", "billiard.exceptions.WorkerLostError")
     return str(event.get("exception")).startswith(names) or last_line.startswith(names)

@@ -1,4 +1,4 @@
-"""What the terminal says: a line for each operation that went wrong, and now and then how it goes."""
+"""Terminal output of shadow mode: a line for each finding, and a periodic summary."""
 
 import time
 from collections.abc import Callable, Sequence
@@ -12,11 +12,11 @@ from fencewatch.workitems.onboarding.shadow.record import Record
 from fencewatch.workitems.onboarding.shadow.runs import Run
 
 SUMMARY_SECONDS = 60.0
-MAX_LINES = 20  # of one report; the page has the rest
+MAX_LINES = 20  # per report; the dashboard shows the rest
 
 
 class Lines:
-    """Prints what the watcher tells."""
+    """Prints the watcher's reports."""
 
     def __init__(self, record: Record, *, say: Callable[[str], None]) -> None:
         self._record = record
@@ -27,7 +27,7 @@ class Lines:
         self._summary_at = 0.0
 
     def tell(self, counts: dict[str, Count], findings: list[Finding], facts: Facts) -> None:
-        """Print what is new."""
+        """Print new findings and warnings, and a summary every SUMMARY_SECONDS."""
         new = [finding for finding in findings if set(finding.what) - set(self._told.get(finding.finding_id, ()))]
         for finding in new[:MAX_LINES]:
             self._say(self._line(finding, facts))
@@ -59,7 +59,7 @@ class Lines:
 
 
 def what(finding: Finding) -> str:
-    """What happened, in a sentence without its subject."""
+    """Describe a finding as the rest of a sentence that begins with the task's name."""
     if finding.lost:
         return f"was lost: {_ran(finding.runs[0])}."
     how = "at the same time" if finding.overlapped else "one after the other"

@@ -1,4 +1,4 @@
-"""What the page about Celery applications shows: each application, its tasks, and what went wrong with them."""
+"""The data for the dashboard's shadow page: each Celery application, its tasks and their findings."""
 
 import datetime
 from collections.abc import Iterator, Mapping, Sequence
@@ -17,7 +17,7 @@ ENDS = {
     "failed": "failed",
     "retried": "ended with a retry",
     "stopped": "was stopped",
-    "unseen": "ended without a word",
+    "unseen": "ended without an event",
     "gone": "its worker ended in the middle",
     "put_back": "Celery put it back",
     None: "no end seen",
@@ -26,7 +26,7 @@ ENDS = {
 
 @dataclass(frozen=True, kw_only=True)
 class Bar:
-    """One run in the picture of an operation. `start` and `width` are in percent of the whole time."""
+    """One run in an operation's timeline. `start` and `width` are percentages of the timeline."""
 
     worker: str
     began_at: datetime.datetime
@@ -49,7 +49,7 @@ class Happened:
 
 @dataclass(frozen=True, kw_only=True)
 class Task:
-    """A task. `clean_since` is None if it is not watched now, or has not run since the last gap."""
+    """A Celery task's statistics. `clean_since` is None if it is not watched or has not run since the last gap."""
 
     seen: ShadowTask
     clean_since: datetime.datetime | None
@@ -58,13 +58,13 @@ class Task:
 
     @property
     def went_wrong(self) -> int:
-        """How many operations ran twice or were lost, ever."""
+        """The total number of operations that ran twice or were lost."""
         return self.seen.ran_twice + self.seen.lost
 
 
 @dataclass(frozen=True, kw_only=True)
 class Application:
-    """An application. `watched_since` is None if nobody watches it now. `gap`: when it was last not watched."""
+    """A Celery application. `watched_since` is None if no watcher is running; `gap` is the last unwatched period."""
 
     name: str
     facts: Facts
@@ -75,12 +75,12 @@ class Application:
 
     @property
     def wrong(self) -> tuple[Task, ...]:
-        """Tasks of which operations ran twice or were lost."""
+        """The tasks that have findings."""
         return tuple(task for task in self.tasks if task.happened)
 
 
 def applications(*, at: datetime.datetime) -> tuple[Application, ...]:
-    """All applications, those that are watched first."""
+    """Return up to 20 applications, the currently watched ones first."""
     found = [_application(row, at=at) for row in ShadowApplication.objects.order_by("application")[:20]]
     return tuple(sorted(found, key=lambda application: application.watched_since is None))
 
@@ -142,7 +142,7 @@ def _bars(runs: Sequence[Mapping[str, Any]]) -> Iterator[Bar]:
     last = max(time for pair in times for time in pair if time)
     whole = max((last - first).total_seconds(), 0.001)
     for run, (began, ended) in zip(runs, times, strict=True):
-        assert began is not None  # only what began is a run
+        assert began is not None  # findings contain only runs that started
         start = (began - first).total_seconds() / whole * 100
         until = 100.0 if ended is None else (ended - first).total_seconds() / whole * 100
         yield Bar(

@@ -1,4 +1,4 @@
-"""The record: writes what the watcher saw to the database, and learns the database's time from it."""
+"""Writes the shadow watcher's observations to the database, and converts its timestamps to database time."""
 
 import json
 import re
@@ -11,9 +11,10 @@ from datetime import UTC, datetime
 from typing import Any
 
 from django.db import Error as DatabaseError
-from django.db import connections, transaction
+from django.db import transaction
 
 from fencewatch.workitems import identifiers
+from fencewatch.workitems.db.statements import fetch_value
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.onboarding.shadow.causes import sentence
 from fencewatch.workitems.onboarding.shadow.facts import Facts
@@ -23,16 +24,16 @@ from fencewatch.workitems.onboarding.shadow.runs import BEGAN, ENDED, RECEIVED, 
 
 
 class TakenOver(FencewatchError):
-    """Another process watches this application now. One is enough, so this one ends."""
+    """Another process has taken over watching this application, so this one must exit."""
 
 
 def name_of(broker_url: str) -> str:
-    """The address of a broker without user, password and options."""
+    """Return a broker's URL without credentials and options, for use as the application's name."""
     return re.sub(r"//[^/;]*@", "//", broker_url.partition("?")[0])[:300]
 
 
 class Record:
-    """What is written about one application. Times of the watcher are those of `time.monotonic`."""
+    """The database writer for one Celery application. Input times are `time.monotonic` values."""
 
     def __init__(self, application: str) -> None:
         self._application = application
@@ -41,18 +42,18 @@ class Record:
         self._ahead = 0.0
 
     def begin(self) -> bool:
-        """Begin to watch. False: another process does, or did until a moment ago."""
+        """Register as the application's watcher. Return False if another one reported in the last ten seconds."""
         key = self._call("begin_shadow")
         self._id_key = bytes(key or b"")
         return key is not None
 
     def end(self) -> None:
-        """Let another process begin at once."""
+        """Deregister, so that another watcher can start immediately."""
         with suppress(DatabaseError):
             self._call("end_shadow")
 
     def report(self, facts: Facts, *, sees_all: bool, is_whole: bool) -> None:
-        """Say how the watcher is doing. Raises: TakenOver."""
+        """Store the watcher's heartbeat and statistics, and resynchronise with the database clock. Raises TakenOver."""
         asked_at = time.monotonic()
         clock = self._call("report_shadow", json.dumps(facts.as_stored()), sees_all, is_whole)
         if clock is None:
@@ -60,7 +61,7 @@ class Record:
         self._ahead = clock.timestamp() - (asked_at + time.monotonic()) / 2
 
     def add(self, counts: Mapping[str, Count], findings: Sequence[Finding], facts: Facts) -> None:
-        """Write what is new."""
+        """Store new counts and findings in one transaction."""
         with transaction.atomic(using="keeper"):
             if counts:
                 seen = [{"task": task} | asdict(count) for task, count in counts.items()]
@@ -69,7 +70,7 @@ class Record:
                 self._call("put_shadow_findings", json.dumps([self._row(finding, facts) for finding in findings]))
 
     def label(self, task_id: str) -> str:
-        """What people see of a task id. Celery's own are random, so they say nothing; others may name a customer."""
+        """Return a task id for display. Any id but a random UUID is hashed, because it may identify a customer."""
         try:
             if str(known := uuid.UUID(task_id)) == task_id and known.version == 4:
                 return task_id
@@ -78,7 +79,7 @@ class Record:
         return identifiers.show(identifiers.task_digest(self._id_key, task_id=task_id), prefix="id")
 
     def time_of(self, at: float | None) -> datetime | None:
-        """The database's time for a time of the watcher."""
+        """Convert a `time.monotonic` value to database time."""
         return None if at is None else datetime.fromtimestamp(at + self._ahead, tz=UTC)
 
     def _row(self, finding: Finding, facts: Facts) -> dict[str, Any]:
@@ -106,6 +107,4 @@ class Record:
 
     def _call(self, function: str, *arguments: Any) -> Any:
         given = [self._application, self._watcher, *arguments]
-        with connections["keeper"].cursor() as cursor:
-            cursor.execute(f"SELECT fencewatch.{function}({', '.join(['%s'] * len(given))})", given)
-            return cursor.fetchone()[0]
+        return fetch_value(f"SELECT fencewatch.{function}({', '.join(['%s'] * len(given))})", given, using="keeper")

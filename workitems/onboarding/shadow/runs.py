@@ -1,25 +1,25 @@
-"""Runs: one delivery of a Celery message to a worker, and what became of it. Events are matched to runs here."""
+"""Matches Celery events to runs. A run is one delivery of a message to a worker."""
 
 from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Final
 
 RECEIVED, BEGAN, ENDED = range(3)
-"""The three moments of a run, each told by an event."""
+"""Indexes into `Run.times` and `Run.clocks`, one for each of a run's three events."""
 
 
 class Outcome(StrEnum):
-    """How a run ended."""
+    """The ways in which a run can end."""
 
     SUCCEEDED = "succeeded"
     FAILED = "failed"
-    RETRIED = "retried"  # Celery sent a new message, which counts one retry more
-    GIVEN_BACK = "given_back"  # the code rejected the message, so that it comes again
+    RETRIED = "retried"  # Celery sent a new message with a higher retry count
+    GIVEN_BACK = "given_back"  # the task rejected the message and requeued it
     PUT_BACK = "put_back"  # its process was killed, and Celery put the message back
     STOPPED = "stopped"  # revoked, expired or cancelled
-    SKIPPED = "skipped"  # Celery knew that it had succeeded before, and did not run the code
-    UNSEEN = "unseen"  # its worker does not have it any more, and told no end
-    GONE = "gone"  # its worker ended in the middle
+    SKIPPED = "skipped"  # the task had already succeeded, so Celery did not run it
+    UNSEEN = "unseen"  # the task left its worker without a final event
+    GONE = "gone"  # its worker died mid-run
 
 
 ENDS: Final = {
@@ -35,13 +35,10 @@ ENDS: Final = {
 
 @dataclass(slots=True, eq=False)
 class Run:
-    """One run. `process` is the worker process that had it. Times are the watcher's, in seconds.
+    """One delivery of a message to the worker process `process`. Times are seconds on the watcher's clock.
 
-    `message` stands for the content of the message: when a broker delivers a message again, it is the same. None: the
-    event that tells it was not seen.
-
-    Celery numbers the events of a process (`clock`). With these numbers, events find their run although they arrive
-    late, twice or in another order.
+    `message` is a hash of the message, equal for redeliveries, or None if the task-received event was missed. `clocks`
+    holds Celery's logical clock for each event, which matches late, duplicate or reordered events to their run.
     """
 
     process: str
@@ -58,27 +55,27 @@ class Run:
 
     @property
     def ran(self) -> bool:
-        """Whether the task's code ran, and nobody asked for another run of the same message."""
+        """True if the task's code ran, and did not itself requeue the message."""
         return self.times[BEGAN] is not None and self.outcome not in (Outcome.GIVEN_BACK, Outcome.SKIPPED)
 
     @property
     def seconds(self) -> float | None:
-        """How long it ran."""
+        """The run's duration in seconds, or None if it is unknown."""
         began, ended = self.times[BEGAN], self.times[ENDED]
         return None if began is None or ended is None else max(0.0, ended - began)
 
     @property
     def held_seconds(self) -> float | None:
-        """How long its worker had the message, from its arrival to the end of the run."""
+        """The seconds from the worker's receipt of the message to the end of the run, or None if unknown."""
         received, ended = self.times[RECEIVED], self.times[ENDED]
         return None if received is None or ended is None else max(0.0, ended - received)
 
     def knows(self, *, process: str, moment: int, clock: int) -> bool:
-        """Whether this event is here already."""
+        """Return whether this event is already recorded on this run."""
         return self.clocks[moment] == clock and self.process == process
 
     def fits(self, *, process: str, moment: int, clock: int) -> bool:
-        """Whether an event of this moment can belong to this run."""
+        """Return whether an event can belong to this run, given its worker process and logical clock."""
         if self.process != process or self.clocks[moment] is not None:
             return False
         if moment != ENDED and self.outcome in (Outcome.GONE, Outcome.UNSEEN):
@@ -89,15 +86,15 @@ class Run:
         )
 
     def note(self, *, moment: int, clock: int, at: float) -> None:
-        """Add what an event told."""
+        """Record an event's logical clock and time."""
         self.clocks[moment] = clock
         self.times[moment] = at
 
 
 def run_of(runs: list[Run], *, process: str, moment: int, clock: int, began_at: float | None = None) -> Run | None:
-    """The run to which an event belongs: a new one if none fits, and None if the event came twice.
+    """Return the run that an event belongs to, creating one if none fits, or None if the event is a duplicate.
 
-    `began_at`: the event of an end tells when the run began. That decides if a worker runs the same task twice at once.
+    `began_at`, derived from a final event's runtime, selects among concurrent runs of one task id on one worker.
     """
     fitting = []
     for run in runs:

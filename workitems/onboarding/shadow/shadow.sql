@@ -1,9 +1,8 @@
--- What `fencewatch shadow` writes down about a Celery application, and since when a task is clean.
+-- The functions with which `fencewatch shadow` stores its observations of a Celery application.
 
--- Since when a task has been watched without a gap, and without an operation that ran twice or was lost. Null: it is
--- not watched now, or it has not run since the last gap. A pause of the watcher below a minute is no gap. If
--- applications of several brokers have a task of this name, a finding in any of them counts, also if nobody
--- watches that one any more.
+-- Return the time since which a task has been watched without a gap and without a finding. Null if it is not being
+-- watched, or has not run since the last gap. A pause of less than a minute is not a gap. Findings for the same task
+-- name in any application count, even if that application is no longer watched.
 CREATE OR REPLACE FUNCTION fencewatch.shadow_clean_since(of_task text) RETURNS timestamptz
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT max(greatest(t.watched_since,
@@ -16,8 +15,8 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
        AND t.watched_since >= p.began_at
 $$;
 
--- Begin to watch an application. Returns the key for digests of its task ids, or null if another process watches it.
--- If that process was killed, another one can begin ten seconds after its last report.
+-- Register a watcher for an application. Returns the key for hashing its task ids, or null if it has another watcher. A
+-- watcher that was killed can be replaced ten seconds after its last report.
 CREATE OR REPLACE FUNCTION fencewatch.begin_shadow(of_application text, by_watcher uuid) RETURNS bytea
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     INSERT INTO fencewatch.shadow_application AS a (application, watcher)
@@ -30,8 +29,8 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     RETURNING a.id_key
 $$;
 
--- Note how a watcher is doing. `sees_all`: it has every event until now, and is not behind. `is_whole`: no event was
--- lost since the last report. Returns the time, or null if another process watches this application now.
+-- Store a watcher's heartbeat. `sees_all` means that it is not lagging, and `is_whole` that no event was lost since its
+-- last report. Returns the current time, or null if another watcher has taken over.
 CREATE OR REPLACE FUNCTION fencewatch.report_shadow(
     of_application text, by_watcher uuid, with_facts jsonb, sees_all boolean, is_whole boolean)
 RETURNS timestamptz
@@ -57,7 +56,7 @@ BEGIN
     RETURN clock;
 END $$;
 
--- Add what was seen of tasks. Times are in seconds before now, since the watcher has another clock.
+-- Add a report's counts to the statistics of each task.
 CREATE OR REPLACE FUNCTION fencewatch.add_shadow_tasks(of_application text, by_watcher uuid, seen jsonb) RETURNS void
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     INSERT INTO fencewatch.shadow_task AS t
@@ -84,7 +83,7 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
                                 THEN excluded.watched_since ELSE t.watched_since END
 $$;
 
--- Write down findings, or what became of them. Of each task the newest thousand stay.
+-- Insert or update findings, keeping the newest 1,000 for each task.
 CREATE OR REPLACE FUNCTION fencewatch.put_shadow_findings(of_application text, by_watcher uuid, found jsonb)
 RETURNS void
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -117,7 +116,7 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
                          OFFSET 999 LIMIT 1)
 $$;
 
--- The watcher ends, and another one may begin at once.
+-- Deregister a watcher, so that another can start immediately.
 CREATE OR REPLACE FUNCTION fencewatch.end_shadow(of_application text, by_watcher uuid) RETURNS void
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     UPDATE fencewatch.shadow_application SET watcher = NULL

@@ -1,4 +1,4 @@
-"""The watcher: receives the events of an application and keeps its record until it is told to end."""
+"""The main loop of shadow mode: consumes a Celery application's events, and stores a report every two seconds."""
 
 import time
 from collections.abc import Callable
@@ -22,15 +22,15 @@ from fencewatch.workitems.onboarding.shadow.workers import Workers
 
 REPORT_SECONDS = 2.0
 BEHIND_SECONDS = 5.0
-"""If events arrive so much later than they were written, nothing is called lost until the watcher has caught up."""
+"""While events arrive with more lag than this, no finding is decided."""
 LONG_SECONDS = 60.0
-"""Runs that take longer are looked up at their worker, since some end without an event."""
+"""Runs older than this are checked with their worker, since some runs end without an event."""
 
 type Tell = Callable[[dict[str, Count], list[Finding], Facts], None]
 
 
 class Receiver(EventReceiver):
-    """Celery's receiver, without its clocks: it hands each event on as it came."""
+    """A Celery event receiver that passes events on unmodified, without adjusting their clocks."""
 
     def __init__(self, *arguments: Any, take: Callable[[dict[str, Any]], None], turn: Callable[[], None], **more: Any):
         super().__init__(*arguments, **more)
@@ -38,7 +38,7 @@ class Receiver(EventReceiver):
         self._turn = turn
 
     def on_iteration(self) -> None:
-        """At least once a second, also if no event arrives."""
+        """Call the periodic callback. Celery calls this at least once a second, even without events."""
         self._turn()
 
     def _receive(self, body: Any, message: Any) -> None:
@@ -47,7 +47,7 @@ class Receiver(EventReceiver):
 
 
 class Watcher:
-    """Watches one application. `tell` is called with what is new, every two seconds."""
+    """Watches one Celery application, and passes new counts and findings to `tell` every two seconds."""
 
     def __init__(self, url: str, *, record: Record, tell: Tell, say: Callable[[str], None]) -> None:
         self._app = Celery("fencewatch-shadow", broker=url, amqp=AMQP, set_as_current=False)
@@ -66,11 +66,11 @@ class Watcher:
         self._lag = 0.0
         self._missing = 0
         self._ends = False
-        self._failure = ""  # the last one that was told
+        self._failure = ""  # the last connection error that was printed
         self._unwritten: tuple[dict[str, Count], list[Finding]] | None = None
 
     def run(self) -> None:
-        """Watch until `end`. Raises: TakenOver."""
+        """Consume events until `end` is called. Raises TakenOver."""
         self._questions.start()
         try:
             while not self._ends:
@@ -79,13 +79,13 @@ class Watcher:
             self._questions.end()
 
     def end(self) -> None:
-        """Stop soon. A handler of signals may call this."""
+        """Ask the watcher to stop. Safe to call from a signal handler."""
         self._ends = True
         if self._receiver is not None:
             self._receiver.should_stop = True
 
     def _receive(self) -> None:
-        """Receive until the end, or until the connection breaks."""
+        """Consume events until the watcher is stopped or the connection breaks."""
         with self._app.connection_for_read(self._url) as connection:
             errors: Any = (OperationalError, *connection.connection_errors, *connection.channel_errors)
             try:
@@ -106,7 +106,6 @@ class Watcher:
                     )
                 time.sleep(1)
 
-    # -- events -------------------------------------------------------------------------------------------------------
     def _take(self, event: dict[str, Any]) -> None:
         now = time.monotonic()
         self._events += 1
@@ -126,13 +125,14 @@ class Watcher:
             self._turn()
 
     def _turn(self) -> None:
-        """Every two seconds: decide, and write down what is new."""
+        """Evaluate the ledger and store a report, at most once every REPORT_SECONDS."""
         now = time.monotonic()
         if now < self._report_at:
             return
         self._failure = ""
         self._report_at = now + REPORT_SECONDS
-        inspection.each(self._questions.found, self._use)
+        while not self._questions.found.empty():
+            self._use(*self._questions.found.get())
         is_behind = self._lag > BEHIND_SECONDS
         if not is_behind:
             for worker in self._workers.ended(now=now):
@@ -152,7 +152,7 @@ class Watcher:
         self._write(sees_all=not is_behind)
 
     def _write(self, *, sees_all: bool) -> None:
-        """Write what is new. What the database does not take now, it gets next time."""
+        """Store new counts and findings. After a database error, they are retried with the next report."""
         try:
             self._record.report(self._facts, sees_all=sees_all, is_whole=not self._missing)
             if self._unwritten is None:
@@ -166,7 +166,6 @@ class Watcher:
         self._unwritten = None
         self._tell(counts, findings, self._facts)
 
-    # -- answers of the workers ---------------------------------------------------------------------------------------
     def _use(self, kind: str, answer: Any) -> None:
         now = time.monotonic()
         if kind == "switched_on":

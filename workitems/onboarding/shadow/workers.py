@@ -1,27 +1,26 @@
-"""The workers of an application: which are there, how their clocks differ from ours, and whether events are missing."""
+"""Tracks a Celery application's workers: their liveness, their clock offsets, and events that were lost."""
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
 SILENT_SECONDS = 30.0
-"""Workers send a heartbeat every two seconds. After so long without one, a worker counts as ended."""
+"""A worker is presumed dead after this long without an event. Workers send a heartbeat every two seconds."""
 GOODBYE_SECONDS = 15 * 60.0
-"""A worker that shuts down in order sends no more heartbeats, but goes on with what it runs. So it gets longer."""
+"""The longer limit after a warm shutdown, during which a worker finishes its tasks but sends no heartbeats."""
 FORGOTTEN_SECONDS = 6 * 60 * 60.0
-"""A worker may be paused for long, and then go on."""
+"""A silent worker is remembered this long, because it may be paused and resume."""
 CLOCK_SECONDS = 60.0
-"""How long the difference between two clocks is used, before it is measured again."""
+"""The interval at which a worker's clock offset is measured afresh."""
 MISSING_SECONDS = 10.0
-"""An event may come later than the heartbeat that counts it, but not so much later."""
+"""An event counts as lost if it has not arrived this long after the heartbeat that counted it."""
 
 
 @dataclass(slots=True, eq=False)
 class Clock:
-    """Turns the times of a worker into ours.
+    """Converts a worker's timestamps to the watcher's clock.
 
-    An event needs some time to arrive, and never less than none. So the smallest difference between its arrival and its
-    time of writing is the best measure of how much the clocks differ.
+    Latency is never negative, so the smallest difference between arrival time and timestamp best estimates the offset.
     """
 
     least: float = float("inf")
@@ -29,20 +28,20 @@ class Clock:
     measured_since: float = 0.0
 
     def ours(self, written_at: float, *, arrived_at: float) -> float:
-        """When something happened, on our clock. `written_at` is the worker's time of it."""
+        """Update the offset estimate from an event, and return its timestamp `written_at` on the watcher's clock."""
         if arrived_at - self.measured_since > CLOCK_SECONDS:
             self.least_before, self.least, self.measured_since = self.least, float("inf"), arrived_at
         self.least = min(self.least, arrived_at - written_at)
         return self.convert(written_at)
 
     def convert(self, written_at: float) -> float:
-        """A time of the worker, on our clock."""
+        """Convert a worker's timestamp to the watcher's clock."""
         return written_at + min(self.least, self.least_before)
 
 
 @dataclass(slots=True, eq=False)
 class Worker:
-    """A worker process. `begun`: how many tasks it began, by its events; `processed`: by its heartbeats."""
+    """A Celery worker process. `begun` counts its task-started events; `processed` is the count in its heartbeats."""
 
     name: str
     pid: int
@@ -57,7 +56,7 @@ class Worker:
 
 
 class Workers:
-    """The worker processes of an application, by their name and process id."""
+    """An application's worker processes, keyed by host name and process id."""
 
     def __init__(self) -> None:
         self._workers: dict[tuple[str, int], Worker] = {}
@@ -65,15 +64,15 @@ class Workers:
         self._listens_since = float("-inf")
         self.lag = 0.0
         self.counts_events = False
-        """Whether every task sends events. Otherwise nobody can say whether events are missing."""
+        """True if every task sends events. Otherwise lost events cannot be detected."""
 
     def of(self, event: Mapping[str, Any], *, now: float) -> Worker:
-        """The worker that sent an event."""
+        """Return the worker that sent an event, registering it if it is new, and mark it as alive."""
         key = str(event.get("hostname"))[:200], int(event.get("pid") or 0)
         worker = self._workers.get(key)
         processed = event.get("processed")
         if worker is not None and processed is not None and processed < worker.processed:
-            # In containers, a new process often has the id of the old one. But it counts from the beginning.
+            # In containers, a restarted worker often reuses the pid. Its task count starting over reveals that.
             self._workers[worker.name, -self._starts] = worker
             worker.heard_at = min(worker.heard_at, now - SILENT_SECONDS - 1)
             worker = None
@@ -87,7 +86,7 @@ class Workers:
         return worker
 
     def happened_at(self, worker: Worker, event: Mapping[str, Any], *, now: float) -> float:
-        """When an event happened, on our clock."""
+        """Return an event's time on the watcher's clock."""
         written_at = event.get("timestamp")
         if not isinstance(written_at, float):
             return now
@@ -96,7 +95,7 @@ class Workers:
         return at
 
     def count(self, worker: Worker, event: Mapping[str, Any], *, now: float) -> None:
-        """Count what a worker began, and compare it later with what it says in its heartbeats."""
+        """Count a worker's task-started events, for comparison with the task count in its heartbeats."""
         if event["type"] == "task-started":
             worker.begun += 1
         elif isinstance(processed := event.get("processed"), int):
@@ -107,7 +106,7 @@ class Workers:
             worker.processed = processed
 
     def missing(self, *, now: float) -> int:
-        """How many events got lost since the last call."""
+        """Return the number of events found to be lost since the last call."""
         lost = 0
         for worker in self._workers.values():
             while worker.due and worker.due[0][0] <= now:
@@ -117,17 +116,17 @@ class Workers:
         return lost if self.counts_events else 0
 
     def start_counting(self) -> None:
-        """Forget what was counted: events were switched on just now, or the connection was lost."""
+        """Reset the event counts, after events were enabled or the connection was lost."""
         for worker in self._workers.values():
             worker.processed = -1
             worker.due.clear()
 
     def heard_nothing(self, *, since: float) -> None:
-        """The watcher itself was away until now, so that silence before says nothing."""
+        """Ignore any worker silence before `since`, because the watcher itself was disconnected until then."""
         self._listens_since = since
 
     def ended(self, *, now: float) -> list[Worker]:
-        """The workers that have ended since the last call. One that was only silent may come back later."""
+        """Return the workers newly presumed dead. A worker that was only silent may reappear."""
         found = []
         for key, worker in list(self._workers.items()):
             silent = now - max(worker.heard_at, self._listens_since)
@@ -140,9 +139,9 @@ class Workers:
 
     @property
     def present(self) -> list[Worker]:
-        """Those that are there."""
+        """The workers that are alive and not shutting down."""
         return [worker for worker in self._workers.values() if not worker.is_gone and not worker.said_goodbye]
 
     def heard(self) -> Callable[[str], float | None]:
-        """When each process was last heard. None: it has ended, or is about to."""
+        """Return a function that gives a process's last event time, or None if it is dead or shutting down."""
         return {worker.process: worker.heard_at for worker in self.present}.get

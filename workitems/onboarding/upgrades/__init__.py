@@ -1,1 +1,4 @@
-"""The upgrade of a database of format 1 (docs/operate/upgrade-from-format-1.md). Later formats need only migrations."""
+"""The one-time upgrade of a database from storage format 1 (docs/operate/upgrade-from-format-1.md).
+
+Start with `format_1.upgrade`. Later formats need only ordinary migrations.
+"""

@@ -1,4 +1,4 @@
--- Lock the tables of format 1, and remove its rules. Nothing here cascades, so nothing of a user's goes with them.
+-- Locks the tables of format 1 and drops its policies, triggers and functions. No CASCADE, so user objects are safe.
 SET LOCAL lock_timeout = '5s';
 LOCK TABLE public.work_item;   -- first, as workers do
 DO $clear$

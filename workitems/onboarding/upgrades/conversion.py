@@ -1,4 +1,4 @@
-"""The conversion of format 1. The caller holds the transaction, as fencewatch_owner on the alias `owner`."""
+"""Converts the tables of format 1. The caller provides the transaction, as fencewatch_owner on the alias `owner`."""
 
 from importlib import import_module
 from typing import Any
@@ -9,7 +9,7 @@ from fencewatch.workitems.db.audit_context import audit_context
 from fencewatch.workitems.db.guards import formats, sql
 from fencewatch.workitems.onboarding.upgrades import names
 
-# The rights that a new database of format 1 had. One that is missing was withdrawn.
+# The default permissions of format 1. If a database lacks one, it was revoked on purpose.
 FIRST_RIGHTS = {
     "viewer": "search",
     "operator": "search revoke hold release_hold propose_lossless confirm_lossless withdraw_lossless reconcile redrive"
@@ -17,13 +17,13 @@ FIRST_RIGHTS = {
     "approver": "search check approve replace reject reveal reveal_payload",
     "auditor": "search read_audit export_audit",
 }
-# Format 1 removed none of these by itself. Its programs may also read finished items in the work table.
+# Format 1 never deleted these kinds of data, and its programs may read finished items in the work table.
 KEPT_FOR_EVER = ("work", "payload", "history", "message", "conflict", "reason", "work_table")
 
 
 def obstacles(cursor: Any) -> list[str]:
-    """What the conversion would lose or break, one sentence each."""
-    cursor.execute("SET LOCAL search_path = pg_catalog")  # so that the sentences name each schema
+    """Return a message for each object that the conversion would lose or break."""
+    cursor.execute("SET LOCAL search_path = pg_catalog")  # so that the messages name each schema
     cursor.execute(
         sql("onboarding/upgrades/obstacles.sql"),
         {"tables": names.TABLES, "triggers": names.TRIGGERS, "policies": names.POLICIES, "functions": names.FUNCTIONS},
@@ -32,7 +32,7 @@ def obstacles(cursor: Any) -> list[str]:
 
 
 def convert(cursor: Any) -> None:
-    """Convert to the tables of the first migration, then migrate on and install the rules."""
+    """Convert the tables to those of migration 0001, then run the later migrations, which install the guard."""
     cursor.execute("SELECT set_config('fencewatch.format_1_tables', %s::text[]::text, true)", [names.TABLES])
     cursor.execute("SET CONSTRAINTS ALL IMMEDIATE")  # a table with deferred checks cannot be altered
     _run(cursor, sql("onboarding/upgrades/clear.sql"))
@@ -60,9 +60,9 @@ def _rights(cursor: Any, schema: str) -> set[tuple[str, str]]:
 
 
 def _settle_rights(cursor: Any, *, had: set[tuple[str, str]], first: set[tuple[str, str]]) -> None:
-    """Leave the rights as people decided them, and give those that format 1 did not know, with audit entries.
+    """Keep the permissions that administrators chose, and grant those that are new since format 1, with audit entries.
 
-    The install has given all rights of a new database without entries, so they are taken back without entries too.
+    The install granted every default permission without audit entries, so they are revoked without entries too.
     """
     given = _rights(cursor, "fencewatch")
     cursor.execute("ALTER TABLE fencewatch.verb_right DISABLE TRIGGER enter_administration")
@@ -74,5 +74,5 @@ def _settle_rights(cursor: Any, *, had: set[tuple[str, str]], first: set[tuple[s
 
 
 def _run(cursor: Any, text: str) -> None:
-    # The cursor of psycopg runs several statements at once, and takes % as it is.
+    # Unlike Django's cursor, the raw connection runs several statements at once and leaves % alone.
     cursor.connection.execute(text.encode())

@@ -1,4 +1,4 @@
-"""The upgrade of format 1: roles, tables and rules change in one transaction, so a failure leaves all as it was."""
+"""Upgrades a database from format 1 in one transaction, so that a failure changes nothing."""
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
@@ -21,7 +21,7 @@ NEEDS_A_STOP = (
     "The role fencewatch_worker loses advisory locks, pg_notify() and DO. If handlers or their triggers need these, see"
     " docs/operate/upgrade-from-format-1.md."
 )
-# Programs with roles of their own may stay. They wait for the tables, and go on afterwards.
+# Sessions that must stop. Programs with their own roles may stay connected: they block on the locks, then continue.
 _SESSIONS = """
 SELECT usename || coalesce(', ' || nullif(application_name, ''), '') || ': pid '
        || string_agg(pid::text, ', ' ORDER BY pid)
@@ -31,7 +31,7 @@ SELECT usename || coalesce(', ' || nullif(application_name, ''), '') || ': pid '
  GROUP BY usename, application_name
  ORDER BY 1
 """
-# The server ends the transaction of a killed upgrade within a second, and not only after its statement.
+# If the upgrade is killed, the server aborts its transaction within a second, not only after the current statement.
 _SESSION_SETTINGS = (
     "-c statement_timeout=0 -c idle_in_transaction_session_timeout=0 -c client_connection_check_interval=1s"
 )
@@ -51,10 +51,10 @@ def upgrade(
     may_replace: bool,
     say: Callable[[str], None],
 ) -> None:
-    """Upgrade the database, and write the variables to fencewatch.env.
+    """Upgrade the database that the connection parameters `at` lead to, and write `variables` to fencewatch.env.
 
-    If the role of `at` is no administrator, a DBA must have run the scripts. `may_replace`: the key of signed contexts.
-    Raises: CannotSetUp, UnknownFormat, CommandError. The database is then as it was.
+    If `at` is not an administrator's connection, a DBA must have run `scripts`. `may_replace` permits a new context
+    key. Raises CannotSetUp, UnknownFormat or CommandError, leaving the database unchanged.
     """
     try:
         with database_setup.administrator(at) as connection:
@@ -75,8 +75,8 @@ def upgrade(
             cursor.execute("SELECT EXISTS (SELECT FROM fencewatch.teams_decide)")
             (has_teams,) = cursor.fetchone()
             cursor.connection.execute(step_down.encode())
-            _require_stop(cursor)  # a supervisor may have started one again
-            # Before the commit, so that no new password is lost.
+            _require_stop(cursor)  # a supervisor may have restarted a process
+            # Write the file before the commit, so that a new password cannot be lost.
             environment_file.write(storable(variables))
     except (psycopg.Error, DatabaseError) as error:
         raise CannotSetUp(_about(error)) from None
@@ -91,7 +91,7 @@ def upgrade(
 
 
 def about_script(new_passwords: Mapping[str, str]) -> str:
-    """What the script for a DBA means for the processes of format 1."""
+    """Return a note on how the DBA's script affects running format 1 processes."""
     if not new_passwords:
         return " Format 1 goes on working until then."
     roles = ", ".join(f"fencewatch_{role}" for role in new_passwords)
@@ -99,14 +99,14 @@ def about_script(new_passwords: Mapping[str, str]) -> str:
 
 
 def storable(variables: Mapping[str, str]) -> dict[str, str]:
-    """Those of the variables that fencewatch.env can hold."""
+    """Return the variables whose values fencewatch.env can hold."""
     return {name: value for name, value in variables.items() if environment_file.can_hold(value)}
 
 
 def forget_search_paths(variables: Mapping[str, str]) -> None:
-    """Remove the search paths that db/guards/roles.sql set for format 1. Each role may remove its own.
+    """Reset the per-role search paths that format 1 set, by logging in as each role.
 
-    Today's code works with them too. So it does no harm if this is left to the next set-up.
+    The current code also works with those paths, so a role that cannot connect is left to the next set-up.
     """
     for role, name in VARIABLES.items():
         if role in ("worker", "reconciler"):
@@ -119,7 +119,7 @@ def forget_search_paths(variables: Mapping[str, str]) -> None:
 
 @contextmanager
 def _transaction(at: Mapping[str, str]) -> Iterator[Any]:
-    """A transaction at this address. Meanwhile the alias `owner` leads there, so that migrations run in it too."""
+    """Open a transaction on `at`, and bind it to the alias `owner` so that migrations run inside it too."""
     options = {name: value for name, value in at.items() if name != "dbname"}
     database = {
         "ENGINE": "django.db.backends.postgresql",

@@ -1,4 +1,4 @@
-"""The names of what format 1 has in a database. Anything else there is the user's."""
+"""The names of the database objects that format 1 created. Any other object belongs to the user."""
 # ruff: noqa: SIM905 - as lists of strings, these would fill pages
 
 TABLES = """

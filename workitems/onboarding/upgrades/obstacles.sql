@@ -1,5 +1,5 @@
--- What an upgrade of format 1 would lose or break, one sentence each. The parameters are the lists of names.py.
--- PostgreSQL itself refuses the rest: views on columns that go, and names that are taken.
+-- One message for each object that an upgrade from format 1 would lose or break. The parameters come from names.py.
+-- PostgreSQL itself rejects the other obstacles: views on dropped columns, and name clashes.
 WITH ours AS (
     SELECT name, c.oid, c.relowner
       FROM unnest(%(tables)s::text[]) name
@@ -54,7 +54,7 @@ SELECT DISTINCT format('The role %%I would lose its right to call fencewatch.%%I
   JOIN others o ON o.oid = a.grantee AND o.oid <> p.proowner
  WHERE p.pronamespace = 'fencewatch'::regnamespace AND NOT pg_has_role(o.oid, 'fencewatch_worker', 'USAGE')
 UNION ALL
--- The history gets a new table. The view under a table's old name needs the right to read all its columns.
+-- The history table is replaced. The view under a table's old name needs SELECT on all of its columns.
 SELECT DISTINCT format('The role %%I would lose its rights on %%s. Revoke them, and grant them again afterwards.',
                        o.rolname, t.name)
   FROM ours t
@@ -64,7 +64,7 @@ SELECT DISTINCT format('The role %%I would lose its rights on %%s. Revoke them, 
  CROSS JOIN aclexplode(given.acl) a
   JOIN others o ON o.oid = a.grantee
 UNION ALL
--- What would go with the history's table, or with one of the three columns that format 2 does not have.
+-- Objects that depend on the history table, or on one of the three columns that format 2 lacks.
 SELECT DISTINCT format('The %%s depends on %%s, which is replaced. Drop it, and make it again afterwards.',
                        regexp_replace(object, '^rule _RETURN on ', ''), t.name || coalesce('.' || gone.name, ''))
   FROM (VALUES ('work_event', NULL), ('job_type', 'synced_at'), ('action_token', 'batch'),

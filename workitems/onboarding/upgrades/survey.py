@@ -1,4 +1,4 @@
-"""The first step of a set-up: find out the format of each database."""
+"""Detects each database's storage format, as the first step of a set-up."""
 
 import os
 from collections.abc import Iterable, Mapping
@@ -28,10 +28,9 @@ $format$;
 
 
 def is_format_1(at: Mapping[str, str], *, owners: Iterable[str]) -> bool | None:
-    """Whether the database has format 1. None: nobody can connect to it.
+    """Return whether the database has format 1, or None if no connection succeeds. Raises UnknownFormat.
 
-    If the role of `at` cannot become the owner, the addresses of the owner for that database are tried too.
-    Raises: UnknownFormat.
+    If the role in `at` cannot become fencewatch_owner, the DSNs in `owners` for the same database are tried too.
     """
     answer = None
     for address in (
@@ -46,12 +45,12 @@ def is_format_1(at: Mapping[str, str], *, owners: Iterable[str]) -> bool | None:
 
 
 def unless_format_1(script: str) -> str:
-    """The script for a database that nobody could look at. In one of format 1 it changes nothing."""
+    """Wrap a script for a database of unknown format, so that it fails without changes if the format is 1."""
     return f"BEGIN;\n{_REFUSE_FORMAT_1}\n{script}\nCOMMIT;"
 
 
 def require_others_known(variables: Mapping[str, str]) -> None:
-    """Refuse the format of any of the other databases. One that is away is reported when the rest is migrated."""
+    """Raise CannotSetUp if another shard has format 1 or an unknown format. Unreachable shards are reported later."""
     if OTHERS in variables:
         os.environ[OTHERS] = variables[OTHERS]
     for name, place in databases.addresses(OTHERS, "").items():
@@ -67,12 +66,12 @@ def require_others_known(variables: Mapping[str, str]) -> None:
 
 
 def _ask(connection: psycopg.Connection[Any]) -> tuple[bool, bool]:
-    """Whether it is format 1, and whether the owner has answered."""
+    """Return whether the database has format 1, and whether that was determined as fencewatch_owner."""
     with connection.transaction(force_rollback=True):
         try:
             with connection.transaction():
                 database_setup.become_owner(connection)
             is_owner = True
-        except psycopg.DatabaseError:  # there is no such role yet, or this one may not become it
+        except psycopg.DatabaseError:  # the role does not exist yet, or this role may not switch to it
             is_owner = False
         return formats.is_format_1(connection.cursor()), is_owner

@@ -1,8 +1,8 @@
--- Turn the tables of format 1 into those of migration 0001, which stand empty in the schema fencewatch_0001. Both ends
--- never change. The tables are altered in place, so that users keep their views, foreign keys, indexes and columns on
--- them, and sequences go on. Only the history is copied, because it becomes partitioned.
+-- Converts the tables of format 1 into those of migration 0001, of which the schema fencewatch_0001 holds empty copies.
+-- Both definitions are frozen. Tables are altered in place, which preserves sequences and users' views, foreign keys,
+-- indexes and columns. Only the history is copied, because it becomes partitioned.
 
--- What format 2 lacks, or defines otherwise. The audit entries of a press keep its `batch`.
+-- Drop what format 2 lacks or defines differently. An action request's `batch` survives in its audit entries.
 SET LOCAL search_path = public;
 INSERT INTO fencewatch_0001.job_type_presence (job_type, seen_at)
 SELECT name, synced_at FROM job_type WHERE name <> 'legacy';
@@ -22,8 +22,8 @@ DROP INDEX IF EXISTS
     enqueue_conflict_lately, intake_rejected_lately, work_item_attention, work_item_attention_of_tenant,
     work_item_by_digest, work_item_in_flight, work_item_inbox, work_item_open_of_tenant;
 
--- Move the tables. Those that other programs use leave a view with their old name and columns. It runs with the rights
--- of its caller, so the table's rights and policies still bind them.
+-- Move the tables. Each one that other programs use leaves a security-invoker view with its old name and columns, so
+-- the table's privileges and policies still apply.
 DO $move$
 DECLARE
     found record;
@@ -74,8 +74,8 @@ ALTER TABLE tombstone ADD has_history boolean NOT NULL DEFAULT true, ADD item_st
 ALTER TABLE work_item ADD timeline_shift int NOT NULL DEFAULT 0, ADD effect_system text NOT NULL DEFAULT '',
     ADD runs_alone boolean NOT NULL DEFAULT false, ADD closed boolean NOT NULL DEFAULT false, ADD traceparent text;
 
--- Their values. The system is the one that `job_type` derives from a definition that names none (jobs/registry.py), so
--- the first sync sees no move. The audit log tells when a job type had another target, and who holds it.
+-- Fill the new columns. `system` gets the default that jobs/registry.py derives, so that the first sync sees no change
+-- of system. The audit log shows when a job type had another target, and who put it on hold.
 UPDATE payload_check SET ended_as = 'checked' WHERE ended_as = 'looked';
 CREATE TABLE fencewatch_0001.former_target AS
 SELECT subject ->> 'of' AS job_type, subject #>> '{was,target}' AS target, at AS until
@@ -115,7 +115,7 @@ UPDATE work_item w
                      ELSE false END;
 DROP TABLE fencewatch_0001.former_target;
 
--- New tables that follow from the old ones. Format 1 did not measure `seconds`.
+-- Fill the new tables from the old ones. Format 1 did not measure `seconds`.
 INSERT INTO fencewatch_0001.item_key (op_digest, tenant_digest, tenant_id, operation_id)
 SELECT op_digest, tenant_digest, tenant_id, operation_id FROM work_item;
 INSERT INTO fencewatch_0001.teams_decide (only_row) SELECT true WHERE EXISTS (SELECT FROM team_member);
@@ -128,13 +128,13 @@ SELECT e.event_id, e.item_id, e.tenant_digest, e.at, e.verb, e.state_before, e.s
   LEFT JOIN (SELECT item_id, min(job_type) AS job_type
                FROM (SELECT item_id, job_type FROM work_item UNION ALL SELECT item_id, job_type FROM tombstone) AS known
               GROUP BY item_id) i USING (item_id)
- ORDER BY e.event_id;   -- the index on `at` needs the order of time
+ ORDER BY e.event_id;   -- the index on `at` needs rows in time order
 UPDATE fencewatch_0001.history_part SET opened_at = least(opened_at, (SELECT min(at) FROM public.work_event))
  WHERE part = 1;
 SELECT setval('fencewatch_0001.work_event_event_id_seq', last_value, is_called) FROM public.work_event_event_id_seq;
 DROP TABLE public.work_event;
 
--- The old tables get the checks and indexes that their empty twins have. The tables without a twin are new.
+-- Give the old tables the checks and indexes of their empty copies, and move in the tables that are new.
 DO $finish$
 BEGIN
     EXECUTE (

@@ -1,14 +1,13 @@
-"""UUID keys for a job type of an upgraded installation, whose items otherwise keep getting keys of the old form."""
-
-from django.db import connections
+"""Switches a job type from legacy idempotency keys to UUIDs. Upgraded installations keep legacy keys by default."""
 
 from fencewatch.workitems.cluster.sharding import metadata_sync
 from fencewatch.workitems.db import shards
 from fencewatch.workitems.db.audit_context import audit_context
+from fencewatch.workitems.db.statements import fetch_all
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.jobs.definition_checks import _RESERVED, _is_name
 
-# No worker of this release starts before the migration. An old one that has started since cannot be told from it.
+# Workers that started before the migration are of an earlier release. An old one started later is not detected.
 _OLD_WORKERS = """
 SELECT p.worker
   FROM fencewatch.present_workers() p, fencewatch.django_migrations m
@@ -18,21 +17,20 @@ SELECT p.worker
 
 
 def has_uuid_keys(name: str) -> bool:
-    """Whether new items of this job type get UUIDs."""
+    """Return whether new items of this job type get UUID keys."""
     return bool(_column("SELECT for_all_types OR %s = ANY (for_types) FROM fencewatch.key_namespace", name)[0])
 
 
 def is_registered(name: str) -> bool:
-    """Whether the database knows this job type."""
+    """Return whether this job type exists in the database."""
     return bool(_column("SELECT name FROM fencewatch.job_type WHERE name = %s", name))
 
 
 def use_uuid_keys(name: str, *, reason: str) -> bool:
-    """Give UUIDs to the items of a job type that are enqueued from now on. False: they get them already.
+    """Give UUID keys to a job type's future items. Return False if they already get them.
 
-    A worker of an earlier release replaces an unsent UUID by a key of the old form. If a failover then loses its claim,
-    the next worker sends the UUID, and the provider acts twice. So this refuses while it sees such a worker.
-    Raises: FencewatchError.
+    Raises FencewatchError while a worker of an earlier release is running. Such a worker replaces an unsent UUID with a
+    legacy key; if a failover then loses its claim, the next worker sends the UUID and the provider acts twice.
     """
     if not _is_name(name) or name in _RESERVED:
         raise FencewatchError("this cannot be the name of a job type. Write it as in billing.pay_back.")
@@ -59,6 +57,4 @@ def _old_workers(name: str) -> list[str]:
 
 
 def _column(statement: str, name: str) -> list[str]:
-    with connections["owner"].cursor() as cursor:
-        cursor.execute(statement, [name])
-        return [value for (value,) in cursor.fetchall()]
+    return [value for (value,) in fetch_all(statement, [name], using="owner")]

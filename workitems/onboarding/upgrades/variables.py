@@ -1,4 +1,4 @@
-"""Format 1 had no fencewatch.env. Its passwords, keys and settings come from the environment."""
+"""Collects the passwords, keys and settings of a format 1 installation, which had no fencewatch.env."""
 
 import os
 import re
@@ -12,7 +12,7 @@ from fencewatch.workitems.onboarding.project import database_setup
 from fencewatch.workitems.onboarding.project.database_setup import VARIABLES, CannotSetUp
 
 KEYS = ("FENCEWATCH_SECRET_KEY", "FENCEWATCH_CONTEXT_KEY")
-# Without the switches for demo and debugging, a person's token and a superuser's address.
+# The settings to keep. Omits the demo and debug switches, personal tokens and a superuser's DSN.
 _SETTING = re.compile(
     r"FENCEWATCH_(\w+_(DATABASE_URL|SECONDS)|ALLOWED_HOSTS|AUDIT_KEY_FILE|AUDIT_PUBLISH|BIND|BROKER_URL|CONTEXT_KEY"
     r"|INSECURE_HTTP|JOB_MODULES|LOG_LEVEL|MESSAGES|NOTICES|PAYLOADS|PAYLOADS_ENDPOINT|POOL_SIZE|PROXY_ADDRESSES"
@@ -22,7 +22,7 @@ _LISTS = ("FENCEWATCH_ALLOWED_HOSTS", "FENCEWATCH_JOB_MODULES", "FENCEWATCH_PROX
 
 
 def of_environment(*, in_project: bool) -> dict[str, str]:
-    """Format 1's variables in the environment, under today's names. Another project has a DATABASE_URL of its own."""
+    """Return format 1's environment variables under their current names, ignoring a host project's DATABASE_URL."""
     in_checkout = not in_project and CHECKOUT is not None
     renamed = {new: os.environ.get(old, "") for old, new in RENAMED.items() if in_checkout or old != "DATABASE_URL"}
     named = {name: value for name, value in os.environ.items() if _SETTING.fullmatch(name)}
@@ -36,11 +36,11 @@ def of_environment(*, in_project: bool) -> dict[str, str]:
 def inherit(
     environment: Mapping[str, str], file: Mapping[str, str], *, place: Mapping[str, str], may_replace: bool
 ) -> tuple[dict[str, str], dict[str, str]]:
-    """The variables to keep, and the passwords that have to be set, by role.
+    """Return the variables to keep, and the new password of each role that needs one.
 
-    The environment comes before the file, but an address counts only if its role can sign in. The file is there after
-    `setup --print`, and after a set-up of format 2 that failed and may have set new passwords.
-    Raises: CannotSetUp if an address or a key is missing, unless it may be replaced.
+    The environment takes precedence over the file, but a DSN is used only if it can log in. The file exists after
+    `setup --print`, or after a failed set-up that may have changed passwords. Raises CannotSetUp for a missing DSN or
+    key, unless `may_replace`.
     """
     variables = {**file, **environment}
     sources = [

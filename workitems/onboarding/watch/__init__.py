@@ -1,1 +1,4 @@
-"""`fencewatch watch`: reads a work table with SELECT only, and mirrors its unfinished rows for the pages."""
+"""`fencewatch watch`: a read-only dashboard for any work table, served from a mirror of its unfinished rows.
+
+Start with `polling`, which passes each scan from `reader` to `mirror`.
+"""

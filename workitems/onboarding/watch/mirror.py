@@ -1,6 +1,6 @@
-"""Writes readings into the work table of the embedded database, from which the usual pages read.
+"""Copies scans of the watched table into the work table of an embedded database, which the dashboard reads.
 
-That database exists only while the command runs. Its guard is switched off, since the rows follow another table.
+That database exists only while the command runs. Its guard is disabled, since its rows mirror another table.
 """
 
 import base64
@@ -49,8 +49,8 @@ CREATE OR REPLACE FUNCTION fencewatch.page_clock() RETURNS timestamptz
 LANGUAGE sql VOLATILE
 RETURN coalesce((SELECT s.source_clock FROM fencewatch.watch_status s), clock_timestamp());
 """
-# A heartbeat changes updated_at, so claimed_at keeps its value while the fence and the attempt stay the same.
-# A claim may also leave updated_at alone, but one that the last reading did not show has begun since then.
+# A heartbeat changes updated_at, so claimed_at is kept while the fence and the attempt are unchanged. A claim need not
+# set updated_at, but one that the previous scan did not show must have started after that scan.
 _WRITE = """
 WITH written AS (
     INSERT INTO fencewatch.work_item AS w (
@@ -108,23 +108,23 @@ UPDATE fencewatch.watch_status
        source_clock = to_timestamp(%s), read_at = clock_timestamp() - make_interval(secs => %s), lag_seconds = %s,
        took_seconds = %s, share = %s, is_complete = %s, fault = ''
 """
-UNLISTED = "unlisted"  # the flaw of rows beyond the limit of their state
+UNLISTED = "unlisted"  # the `flaw` of rows that exceed the listing limit of their state
 
 
 class Mirror:
-    """Turns a newly set-up database into a mirror. The connection is a superuser's, in autocommit."""
+    """The writer of the mirror. It needs a superuser's autocommit connection to a newly set-up database."""
 
     def __init__(self, connection: psycopg.Connection[Any], *, longest_claim_seconds: int) -> None:
         self._connection = connection
         self._rows: dict[Key, Row] = {}
         self._tenants: set[str] = set()
-        self._last_at: float | None = None  # of the last reading, if it had all claims
+        self._last_at: float | None = None  # the time of the previous scan, if it listed every claim
         self._analyzed_rows = 0
         connection.execute(_PREPARE)
         connection.execute("UPDATE fencewatch.job_type SET progress_seconds = %s", [longest_claim_seconds])
 
     def add_tenants(self, tenants: Iterable[str]) -> None:
-        """Add those that are new, each with a random key."""
+        """Create the tenants that the mirror lacks, each with a random key."""
         new = set(tenants) - self._tenants
         with self._connection.cursor() as cursor:
             values = [(tenant, *pads(secrets.token_bytes(32))) for tenant in new]
@@ -132,7 +132,7 @@ class Mirror:
         self._tenants |= new
 
     def write(self, reading: Reading) -> None:
-        """Let the pages show this reading instead of the last one. Only rows that differ are written."""
+        """Replace the previous scan with this one, writing only the rows that changed."""
         changed = [row for key, row in reading.rows.items() if self._rows.get(key) != row]
         gone, counts, table = self._rows.keys() - reading.rows.keys(), _counts(reading), reading.table
         self.add_tenants(row.tenant_id for row in changed)
@@ -160,12 +160,12 @@ class Mirror:
             execute("ANALYZE fencewatch.work_item, fencewatch.item_key, fencewatch.tenant, fencewatch.tenant_key")
 
     def note_fault(self, cause: str) -> None:
-        """Let the pages say why the last reading failed. The rows stay as they were."""
+        """Store the reason why the last scan failed, for the dashboard. The mirrored rows stay unchanged."""
         self._connection.execute("UPDATE fencewatch.watch_status SET fault = %s", [cause])
 
 
 def _counts(reading: Reading) -> dict[Group, tuple[int, float | None]]:
-    """The rows with a flaw, and for each state that reached its limit, how many more rows a tenant has."""
+    """Return the counts of flawed rows, and of each tenant's rows beyond the listing limit of a state."""
     found = {group: count for group, count in reading.counts.items() if group.flaw}
     listed = Counter((row.tenant_id, row.state) for row in reading.rows.values())
     more: dict[Group, tuple[int, float | None]] = {}
@@ -178,7 +178,7 @@ def _counts(reading: Reading) -> dict[Group, tuple[int, float | None]]:
 
 
 def _hash(text: str | None) -> bytes:
-    """The bytes of a hash that is written in hex or base64, also after a name such as `sha256:`; else of the text."""
+    """Decode a hex or base64 hash, ignoring a prefix such as `sha256:`. Other text is returned as UTF-8."""
     digits = (text or "").rpartition(":")[2]
     with contextlib.suppress(ValueError):
         return bytes.fromhex(digits)

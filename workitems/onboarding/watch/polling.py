@@ -1,4 +1,4 @@
-"""Keeps the mirror up to date, and goes on when the watched database comes back."""
+"""The polling loop that keeps the mirror up to date, and survives outages of the watched database."""
 
 import contextlib
 import time
@@ -10,11 +10,11 @@ from fencewatch.workitems.onboarding.watch.mirror import Mirror
 from fencewatch.workitems.onboarding.watch.reader import Reader, Reading
 from fencewatch.workitems.onboarding.watch.source import CannotWatch, Source, Stopped, cause_of, pause_after
 
-REST_SECONDS = 2.0  # between two readings, and between two views of the first one
+REST_SECONDS = 2.0  # the minimum time between two scans, and between two partial updates during the first
 
 
 class Poller:
-    """Reads the table again and again."""
+    """Scans the watched table repeatedly, and writes each scan to the mirror."""
 
     def __init__(self, source: Source, reader: Reader, mirror: Mirror, *, say: Callable[[str], None]) -> None:
         self._source, self._reader, self._mirror, self._say = source, reader, mirror, say
@@ -23,15 +23,15 @@ class Poller:
         self._fault = ""
 
     def run(self) -> None:
-        """Poll until the source is told to end."""
+        """Poll until the source is stopped."""
         with contextlib.suppress(Stopped), contextlib.closing(self._source):
             while True:
                 self._source.rest(seconds=max(REST_SECONDS, pause_after(self.poll())))
 
     def poll(self) -> float:
-        """Make one reading, and show it or its fault. Returns the seconds that it took to bring the mirror in line.
+        """Scan the table once, and publish the result or the error. Return the seconds spent updating the mirror.
 
-        They earn a pause too, since this machine may also run the database or its workers.
+        That time is throttled too, since this machine may also run the watched database or its workers.
         """
         try:
             reading = self._reader.read(meanwhile=self._show_beginning)

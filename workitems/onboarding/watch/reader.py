@@ -1,7 +1,7 @@
-"""Reads the unfinished rows of a table, in slices: along an index if there is one, otherwise page by page.
+"""Scans a table's unfinished rows in small slices: along an index if one fits, or else by ranges of heap pages.
 
-A reading has no common snapshot. It finds every row that has not changed since it began, so its beginning is the time
-at which leases are judged. It relies on no timestamp to find changes.
+A scan has no single snapshot. It finds every row that has not changed since it began, so leases are evaluated at its
+start time. It does not rely on timestamps to find changes.
 """
 
 import itertools
@@ -17,7 +17,7 @@ from fencewatch.workitems.onboarding.watch.source import CannotWatch, Source
 from fencewatch.workitems.onboarding.watch.table import Names, Table, inspect
 from fencewatch.workitems.states import State
 
-# So many rows of each state are listed. The others are counted.
+# The maximum number of rows listed for each state. Further rows are only counted.
 LIMITS: Mapping[str, int] = {
     **dict.fromkeys(("claimed", "unknown", "quarantined"), 10_000),
     "queued": 1_000,
@@ -32,7 +32,7 @@ _ORDER: Mapping[str, str] = {
     State.QUARANTINED: "updated_at",
     State.FAILED_TERMINAL: "-updated_at",
 }
-SMALLEST, FIRST, LARGEST = 1, 256, 4096  # a slice has so many pages, or ROWS_OF_PAGE times as many rows of the index
+SMALLEST, FIRST, LARGEST = 1, 256, 4096  # slice sizes in pages; an index slice has ROWS_OF_PAGE rows for each
 ROWS_OF_PAGE = 8
 QUICK_SECONDS, SLOW_SECONDS = 0.1, 0.25  # slices grow after a quick statement, and shrink after a slow one
 TRIES = 3
@@ -41,7 +41,7 @@ MAX_UNMAPPED = 100
 _BY_INDEX = {"enable_seqscan": "off", "enable_bitmapscan": "off", "enable_sort": "off"}
 _BY_PAGES = {**_BY_INDEX, "enable_indexscan": "off"}
 _PASSING = (psycopg.errors.QueryCanceled, psycopg.errors.SerializationFailure, psycopg.errors.DeadlockDetected)
-# A replica that has replayed all that it got, and still gets more, is up to date even if the last commit is old.
+# A streaming replica that has replayed all received WAL is up to date, even if its last commit is old.
 _CLOCK = """
 SELECT date_part('epoch', clock_timestamp()),
        date_part('epoch', CASE WHEN NOT pg_is_in_recovery() THEN clock_timestamp()
@@ -49,7 +49,7 @@ SELECT date_part('epoch', clock_timestamp()),
                                     AND EXISTS (SELECT FROM pg_stat_wal_receiver) THEN clock_timestamp()
                                ELSE coalesce(pg_last_xact_replay_timestamp(), pg_postmaster_start_time()) END)
 """
-_HAS_KEY = "(octet_length(tenant_id) <= 128 AND octet_length(operation_id) <= 2500)"  # null if one of them is
+_HAS_KEY = "(octet_length(tenant_id) <= 128 AND octet_length(operation_id) <= 2500)"  # null if either is null
 _FLAW = """
 CASE WHEN state IS NULL THEN 'unmapped'
      WHEN has_key IS NOT TRUE THEN 'no_key'
@@ -63,7 +63,7 @@ type Key = tuple[str, str]
 
 
 class Row(NamedTuple):
-    """A row under the usual names. Times are seconds since 1970; a missing column is None."""
+    """A watched row under the standard column names. Times are Unix seconds; a missing column is None."""
 
     tenant_id: str
     operation_id: str
@@ -80,18 +80,18 @@ class Row(NamedTuple):
 
     @property
     def key(self) -> Key:
-        """The tenant and the operation."""
+        """The row's tenant id and operation id."""
         return self.tenant_id, self.operation_id
 
     def is_troubled(self, *, at: float) -> bool:
-        """True if it is unknown or quarantined, or its lease had run out at that time."""
+        """Return whether the row is unknown or quarantined, or claimed with a lease that had expired by `at`."""
         if self.state == State.CLAIMED:
             return (self.lease_expires_at or 0) < at
         return self.state in (State.UNKNOWN, State.QUARANTINED)
 
 
 class Group(NamedTuple):
-    """Rows that are counted together. `state` is the table's own name for it if the flaw is `unmapped`."""
+    """The key by which rows are counted. If `flaw` is `unmapped`, `state` is the watched table's raw value."""
 
     tenant_id: str | None
     state: str
@@ -100,18 +100,18 @@ class Group(NamedTuple):
 
 @dataclass(kw_only=True)
 class Reading:
-    """The result of one pass over the table, or of its beginning."""
+    """The result of one scan of the table, which may be incomplete."""
 
     table: Table
     at: float  # the source's clock at the beginning; on a replica that lags, the time of its last commit
     began: float  # the same moment by time.monotonic
     lag_seconds: float
     has_index: bool
-    share: float | None = 0.0  # how much of the table was read; None: that is not known
+    share: float | None = 0.0  # the fraction of the table scanned so far, or None if unknown
     is_complete: bool = False
     rows: dict[Key, Row] = field(default_factory=dict)
-    counts: dict[Group, tuple[int, float | None]] = field(default_factory=dict)  # with the oldest updated_at
-    bounds: dict[str, float] = field(default_factory=dict)  # of states that reached their limit: the last rank listed
+    counts: dict[Group, tuple[int, float | None]] = field(default_factory=dict)  # row count and oldest updated_at
+    bounds: dict[str, float] = field(default_factory=dict)  # for each state at its limit, the last rank listed
 
 
 _ROW = f"json_build_array({', '.join(Row._fields)})"
@@ -120,7 +120,7 @@ _EARLIEST, _LATEST = 946_684_800.0, 221_845_305_600.0
 
 
 class Reader:
-    """Makes one reading after the other."""
+    """Scans the watched table, adapting its slice size and strategy from one scan to the next."""
 
     def __init__(self, source: Source, names: Names, *, limits: Mapping[str, int] = LIMITS) -> None:
         self._source, self._names, self._limits = source, names, limits
@@ -131,7 +131,7 @@ class Reader:
         self._troubled: set[Key] = set()  # listed rows that were stalled, unknown or quarantined in some reading
 
     def read(self, *, meanwhile: Callable[[Reading], None] = lambda _: None) -> Reading:
-        """Read the table once. `meanwhile` gets the reading after each slice. Raises: as Source.read."""
+        """Scan the table once, calling `meanwhile` with the partial result after each slice. Raises as Source.read."""
         table = inspect(self._source, self._names)
         has_index = self._trusts_index and self._has_index(table)
         ((clock, replayed),) = self._source.read(_CLOCK)
@@ -143,25 +143,25 @@ class Reader:
             for _ in self._along_index(reading) if has_index and self._is_sparse() else self._page_by_page(reading):
                 meanwhile(reading)
         except psycopg.errors.QueryCanceled:
-            self._trusts_index = not has_index  # the planner may have left the index for some of the slices
+            self._trusts_index = not has_index  # the planner may have ignored the index for some slices
             raise
         self._follow_up(reading)
         reading.is_complete, self._last, self._trusts_index = True, reading, True
         return reading
 
     def _is_sparse(self) -> bool:
-        """False under a backlog that fills much of the table. The index would then lead to each page many times."""
+        """Return False if a backlog fills much of the table, so that an index scan would revisit each page often."""
         rows = sum(items for items, _ in self._last.counts.values()) if self._last else 0
         return not self._last or rows <= max(self._last.table.pages, LARGEST) * ROWS_OF_PAGE
 
     def _lasting_bounds(self) -> dict[str, float]:
-        """Failures that were too old for the last reading are still too old, as long as enough newer ones are left."""
+        """Return the previous scan's cut-off for listing failed rows, which still applies if that list was full."""
         failed = [row for row in self._last.rows.values() if row.state == State.FAILED_TERMINAL] if self._last else []
         is_full = len(failed) == self._limits[State.FAILED_TERMINAL]
         return {State.FAILED_TERMINAL: max(map(_rank, failed)) + 0.001} if is_full else {}
 
     def _has_index(self, table: Table) -> bool:
-        """Ask the planner. An index fits if it gives the rows in order, and none has to be filtered out."""
+        """Return whether the planner can read the unfinished rows in key order without a filter or a sort."""
         if not all(column.is_not_null for column in table.key):
             return False
         key = ", ".join(column.quoted for column in table.key)
@@ -203,13 +203,13 @@ class Reader:
     def _slice(
         self, reading: Reading, of_size: Callable[[int], tuple[str, list[str]]], settings: Mapping[str, str]
     ) -> tuple[int, int, list[str] | None]:
-        """Add a slice to the reading. Returns its size, the number of its rows, and the key after which more may come."""
+        """Add one slice to the scan. Return its size, its row count, and the key after which the next slice starts."""
         for left in reversed(range(TRIES)):
             size = self._size
             try:
                 ((counts, rows, last),) = self._source.read(*of_size(size), {**settings, **self._zone})
                 break
-            except _PASSING:  # too slow, or in the way of a replica's recovery
+            except _PASSING:  # too slow, or cancelled by a replica's recovery
                 self._size = max(SMALLEST, size // 4)
                 if not left:
                     raise
@@ -229,9 +229,9 @@ class Reader:
         return size, sum(group[-2] for group in counts or ()), last
 
     def _statement(self, reading: Reading, rest: str, *, is_dense: bool, last: str = "NULL") -> str:
-        """Counts of all unfinished rows of a slice, and those of its rows that may be among the first of their state.
+        """Return the query that counts a slice's unfinished rows, and fetches those that may be listed.
 
-        If many rows of the slice are unfinished, it is cheaper to read it twice than to store it in between.
+        If `is_dense`, most rows are unfinished, and reading the slice twice is cheaper than materialising it.
         """
         table = reading.table
         ranks = {state: f"coalesce({order}, '-infinity')" for state, order in _ORDER.items()}
@@ -254,9 +254,9 @@ SELECT (SELECT json_agg(json_build_array(CASE WHEN octet_length(tenant_id) <= 12
 """
 
     def _follow_up(self, reading: Reading) -> None:
-        """Look up the rows that the last reading had and this one has not.
+        """Look up the rows that the previous scan listed and this one missed.
 
-        They have succeeded, were deleted, are beyond a limit, or have moved to a page that was read before.
+        Such rows have succeeded, were deleted, exceed a limit, or have moved to a page that was already scanned.
         """
         known = self._last.rows if self._last else {}
         table, found = reading.table, list[Row]()
@@ -274,7 +274,7 @@ SELECT (SELECT json_agg(json_build_array(CASE WHEN octet_length(tenant_id) <= 12
             ((rows,),) = self._source.read(statement, values, {**_BY_INDEX, **self._zone})
             found += map(_row, rows or ())
         self._add(reading, (row for row in found if row.state != State.SUCCEEDED))
-        # Somebody may have the page of a troubled item open, so these stay longest.
+        # A user may be viewing an item that needed attention, so those are kept longest.
         done = sorted((row for row in found if row.state == State.SUCCEEDED), key=lambda row: -(row.updated_at or 0))
         done.sort(key=lambda row: row.key not in self._troubled)
         reading.rows |= {row.key: row for row in done[: self._limits[State.SUCCEEDED]]}

@@ -1,4 +1,4 @@
-"""The connection to the watched database. Each statement is a short read-only transaction, followed by a pause."""
+"""The throttled connection to the watched database: each statement is a read-only transaction, followed by a pause."""
 
 import re
 import threading
@@ -12,10 +12,10 @@ from psycopg.conninfo import conninfo_to_dict
 
 from fencewatch.workitems.errors import FencewatchError
 
-PAUSE_FACTOR = 20  # a statement is followed by a pause of so many times its length
+PAUSE_FACTOR = 20  # the pause after a statement, as a multiple of its duration
 LONGEST_SECONDS = 2  # the server cancels a statement that takes longer
-OLDEST_SERVER = 14  # earlier ones cannot read a range of pages
-# These hold for one transaction only, so a pooler can give the session to somebody else afterwards.
+OLDEST_SERVER = 14  # earlier versions cannot scan a range of pages
+# These settings are transaction-local, so they are safe behind a connection pooler.
 SETTINGS = {
     "statement_timeout": f"{LONGEST_SECONDS}s",
     "lock_timeout": "500ms",
@@ -33,15 +33,15 @@ _CONNECTION = {
 
 
 class CannotWatch(FencewatchError):
-    """The address, the table or an option does not allow watching. The message says which."""
+    """The URL, the table or an option is unsuitable for watching. The message gives the reason."""
 
 
 class Stopped(Exception):
-    """The command ends, so no further statement is sent."""
+    """The command is shutting down, so no further statement may be sent."""
 
 
 def address_of(url: str) -> dict[str, str]:
-    """The parts of a URL, for libpq. Raises: CannotWatch, whose message never quotes the URL."""
+    """Parse a URL into libpq parameters. Raises CannotWatch, whose message never quotes the URL."""
     try:
         parts = {name: str(value) for name, value in conninfo_to_dict(url).items()}
     except psycopg.ProgrammingError as error:
@@ -61,17 +61,17 @@ def address_of(url: str) -> dict[str, str]:
 
 
 def cause_of(error: Exception) -> str:
-    """The first line of an error. The further ones may quote a statement or a row."""
+    """Return the first line of an error's message. Later lines may quote a statement or a row."""
     return str(error).strip().partition("\n")[0].removeprefix("connection failed: ").rstrip(".")
 
 
 def pause_after(seconds: float) -> float:
-    """The pause that so much work earns. If this process was suspended meanwhile, the server did not work so long."""
+    """Return the pause after `seconds` of work. It is capped, in case this process was suspended meanwhile."""
     return PAUSE_FACTOR * min(seconds, LONGEST_SECONDS + 1)
 
 
 class Source:
-    """One connection, which is opened again after an error. It keeps no state in its session."""
+    """A connection to the watched database that reconnects after an error and keeps no session state."""
 
     def __init__(self, address: Mapping[str, str], *, ends: threading.Event) -> None:
         self._address = {**_CONNECTION, **address, "client_encoding": "UTF8"}
@@ -83,9 +83,9 @@ class Source:
     def read(
         self, statement: str | sql.Composable, values: Sequence[Any] = (), settings: Mapping[str, str] | None = None
     ) -> list[Any]:
-        """Wait until the last pause is over, and run one statement, whose parameters are $1, $2 and so on.
+        """Wait out the previous pause, then run one statement with `$n` parameters and return its rows.
 
-        Raises: psycopg.Error; CannotWatch; Stopped.
+        Raises psycopg.Error, CannotWatch or Stopped.
         """
         self.rest()
         connection = self._connection = self._connection or self._connect()
@@ -100,7 +100,7 @@ class Source:
             self._free_at = time.monotonic() + pause_after(self.last_seconds)
 
     def rest(self, *, seconds: float = 0.0) -> None:
-        """Wait until the last pause is over, and at least so long. Raises: Stopped."""
+        """Wait out the previous pause, but at least `seconds`. Raises Stopped."""
         if self._ends.wait(max(seconds, self._free_at - time.monotonic())):
             raise Stopped
 
@@ -126,7 +126,7 @@ class Source:
 def _in_one_trip(
     connection: psycopg.Connection[Any], statement: Any, values: Sequence[Any], settings: Mapping[str, str]
 ) -> list[Any]:
-    """Send the whole transaction at once, so that it never stays open while the server waits for this process."""
+    """Pipeline the whole transaction, so that the server never holds it open while waiting for this process."""
     with connection.pipeline():
         connection.execute("BEGIN ISOLATION LEVEL READ COMMITTED READ ONLY")
         connection.execute(

@@ -1,24 +1,25 @@
-"""The state of the mirror, for the pages: how old it is, and which rows it lacks."""
+"""The mirror's status for the dashboard: its age, and the rows that it does not list."""
 
 import datetime
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
+from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.db.statements import fetch_all, fetch_row
 from fencewatch.workitems.onboarding.watch.mirror import UNLISTED
 from fencewatch.workitems.onboarding.watch.reader import NOT_LISTED
 from fencewatch.workitems.queries.overview import Overview, Tile
-from fencewatch.workitems.queries.reading import run
 from fencewatch.workitems.states import State
 
 STALE_SECONDS = 120
-SLOW_SECONDS = 15  # the pages name the index if a reading takes longer, and a replica's lag if it is greater
+SLOW_SECONDS = 15  # the threshold for suggesting the index after a slow scan, and for reporting replica lag
 MAX_COUNTS = 20
 _STATUS = """
 SELECT table_name, absent, hides_rows, has_index, index_statement, share, is_complete, fault, lag_seconds,
        took_seconds, source_clock, coalesce(date_part('epoch', clock_timestamp() - read_at), 0)
   FROM fencewatch.watch_status
 """
-# Row security leaves out the tenants of other people. Unmapped states come last, since there may be any number of them.
+# Row security hides other users' tenants. Unmapped states sort last, since there may be any number of them.
 _COUNTS = f"""
 SELECT state, flaw, sum(items)::bigint, min(oldest_at) FROM fencewatch.watch_count
  GROUP BY state, flaw ORDER BY flaw = 'unmapped', flaw, 3 DESC, state LIMIT {MAX_COUNTS}
@@ -28,7 +29,7 @@ _NEED_NOBODY = (State.QUEUED, State.FAILED_TERMINAL)
 
 @dataclass(frozen=True)
 class Count:
-    """Rows of one state that are not listed, or that are listed although something is wrong with them."""
+    """The number of rows in one state that are either not listed, or listed with a flaw."""
 
     state: str
     flaw: str
@@ -37,13 +38,13 @@ class Count:
 
     @property
     def may_hide_trouble(self) -> bool:
-        """True if some of these rows may need a person, and no tile says so."""
+        """True if some of these rows may need an operator without any overview tile showing it."""
         return self.flaw in (*NOT_LISTED, "no_attempts") or (self.flaw == UNLISTED and self.state not in _NEED_NOBODY)
 
 
 @dataclass(frozen=True)
 class Status:
-    """The last reading, as one person may see it. `at` is None before the first one."""
+    """The status of the latest scan, as visible to the current user. `at` is None before the first scan."""
 
     table: str
     absent: Sequence[str]
@@ -61,32 +62,32 @@ class Status:
 
     @property
     def is_stale(self) -> bool:
-        """True if the table may look quite different by now."""
+        """True if the last scan failed or is older than STALE_SECONDS."""
         return bool(self.fault) or self.age_seconds > STALE_SECONDS
 
     @property
     def lags(self) -> bool:
-        """True if a replica is far behind."""
+        """True if the watched replica lags by more than SLOW_SECONDS."""
         return self.lag_seconds > SLOW_SECONDS
 
     @property
     def is_slow(self) -> bool:
-        """True if reading takes long for want of the index."""
+        """True if scans are slow because the index is missing."""
         return not self.has_index and self.took_seconds > SLOW_SECONDS
 
     @property
     def is_uncertain(self) -> bool:
-        """True if no page may say that nothing needs a person."""
+        """True if the mirror is too stale or incomplete for the dashboard to report that nothing needs attention."""
         is_partial = self.hides_rows or any(count.may_hide_trouble for count in self.counts)
         return self.is_stale or self.lags or not self.is_complete or is_partial
 
     @property
     def stamp(self) -> str:
-        """A text that changes whenever something shown changes."""
+        """A string that changes whenever the displayed status changes."""
         return repr((replace(self, age_seconds=0), self.is_stale))
 
     def corrected(self, overview: Overview) -> Overview:
-        """The overview with the rows that are counted but not listed, and without rates, which need a history."""
+        """Return the overview with unlisted rows added to its counts, and without rates, which need a history."""
         unlisted = {count.state: count for count in self.counts if count.flaw == UNLISTED}
         cut = {*unlisted, *(("stalled", "without_progress") if State.CLAIMED in unlisted else ())}
 
@@ -104,6 +105,6 @@ class Status:
 
 
 def status() -> Status:
-    """Read the status. Call it inside the person's context."""
-    (row,) = run(_STATUS, {})
-    return Status(*row, [Count(*count) for count in run(_COUNTS, {})])  # type: ignore[call-arg]
+    """Read the mirror's status. Call this inside the user's database context."""
+    counts = [Count(*count) for count in fetch_all(_COUNTS, using=DASHBOARD)]
+    return Status(*fetch_row(_STATUS, using=DASHBOARD), counts)  # type: ignore[call-arg]

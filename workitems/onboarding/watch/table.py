@@ -1,4 +1,4 @@
-"""The watched table: what its columns and states are called, and the SQL that reads them under the usual names."""
+"""Inspects the watched table, and builds the SQL that maps its columns and states to Fencewatch's standard names."""
 
 import re
 from collections.abc import Mapping, Sequence
@@ -10,7 +10,7 @@ from psycopg import sql
 from fencewatch.workitems.onboarding.watch.source import CannotWatch, Source
 from fencewatch.workitems.states import State
 
-ONLY_TENANT = "main"  # of a table without a column for the tenant
+ONLY_TENANT = "main"  # the tenant id used for a table without a tenant column
 _TEXT, _NUMBER, _TIME = "text", "a whole number", "a timestamp"
 COLUMNS = {
     "tenant_id": _TEXT,
@@ -26,13 +26,13 @@ COLUMNS = {
     "payload_hash": _TEXT,
     "payload_ref": _TEXT,
 }
-_LONGEST = {"payload_ref": 2000, "outcome_code": 100}  # characters, as in our own table
+_LONGEST = {"payload_ref": 2000, "outcome_code": 100}  # characters, as in Fencewatch's work table
 REQUIRED = ("operation_id", "state", "lease_expires_at", "updated_at")
 _TYPES = {
     _NUMBER: ("smallint", "integer", "bigint", "numeric"),
     _TIME: ("timestamp with time zone", "timestamp without time zone"),
 }
-# A name is read as SQL reads it. If no table has that name, it is taken letter for letter.
+# The name is parsed as an SQL identifier first. If no such table exists, it is taken literally.
 _FIND = """
 SELECT format('%I.%I', n.nspname, c.relname), c.relkind::text, row_security_active(c.oid),
        has_table_privilege(c.oid, 'SELECT'), current_user::text,
@@ -59,16 +59,16 @@ _PART = r'(?:"(?:[^"]|"")+"|[^\s."]+)'
 
 @dataclass(frozen=True, kw_only=True)
 class Names:
-    """The options that say how a table differs from the usual one. `states` leads from its states to the usual ones."""
+    """The naming options of a watched table. `columns` is keyed by standard name, `states` by the table's own value."""
 
     table: str = "work_item"
     columns: Mapping[str, str] = field(default_factory=dict)
     states: Mapping[str, str] = field(default_factory=dict)
-    time_zone: str = ""  # of timestamps without one; empty: that of the session
+    time_zone: str = ""  # for timestamps without a zone; empty means the session's
 
 
 def names_of(table: str, *, columns: Sequence[str] = (), states: Sequence[str] = (), time_zone: str = "") -> Names:
-    """Read options of the form USUAL=YOURS. Raises: CannotWatch."""
+    """Parse the --column and --state options, which have the form STANDARD=YOURS. Raises CannotWatch."""
     of_columns = _pairs("--column", columns, list(COLUMNS))
     of_states = [(yours, usual) for usual, yours in _pairs("--state", states, list(State))]
     for option, pairs in (("--column", of_columns), ("--state", of_states)):
@@ -87,7 +87,7 @@ def _pairs(option: str, given: Sequence[str], usual: Sequence[str]) -> list[tupl
 
 @dataclass(frozen=True)
 class Column:
-    """A column as the catalog describes it. `labels`: the values of an enum."""
+    """A column of the watched table. `labels` holds its values if it is an enum."""
 
     name: str
     quoted: str
@@ -99,7 +99,7 @@ class Column:
 
 @dataclass(frozen=True, kw_only=True)
 class Table:
-    """A table that can be watched. `columns` has those that exist, by their usual names."""
+    """A watched table. `columns` maps standard names to the columns that exist."""
 
     name: str  # with its schema, quoted for SQL
     pages: int  # of its largest partition
@@ -109,7 +109,7 @@ class Table:
 
     @property
     def absent(self) -> list[str]:
-        """The usual columns that it lacks."""
+        """The standard columns that the table lacks."""
         return [name for name in COLUMNS if name not in self.columns]
 
     @property
@@ -119,7 +119,7 @@ class Table:
 
     @property
     def unfinished(self) -> str:
-        """The condition for rows that have not succeeded. The index has the same one."""
+        """The SQL condition for rows that have not succeeded. It is also the predicate of the suggested index."""
         state = self.columns["state"]
         done = ", ".join(_literal(yours) for yours, usual in self.states.items() if usual == State.SUCCEEDED)
         condition = f"{state.quoted} NOT IN ({done})"
@@ -127,13 +127,13 @@ class Table:
 
     @property
     def index(self) -> str:
-        """The statement that makes the index for cheap reading."""
+        """The CREATE INDEX statement that makes scans cheap."""
         key = ", ".join(column.quoted for column in self.key)
         return f"CREATE INDEX CONCURRENTLY ON {self.name} ({key}) WHERE {self.unfinished};"
 
     @property
     def selected(self) -> str:
-        """A select list with the usual names. Times are seconds since 1970. `state` is null if it is not mapped."""
+        """A select list with the standard column names. Times are Unix seconds; an unmapped `state` is null."""
         own = f"{self.columns['state'].quoted}::text"
         arms = " ".join(f"WHEN {_literal(yours)} THEN '{usual}'" for yours, usual in self.states.items())
         values = {name: self._value(name) for name in COLUMNS} | {"state": f"CASE {own} {arms} END", "own_state": own}
@@ -153,7 +153,7 @@ class Table:
 
 
 def inspect(source: Source, names: Names) -> Table:
-    """Find the table, and check that it can be read under these names. Raises: CannotWatch; psycopg.Error."""
+    """Find the table and validate its columns, states and key. Raises CannotWatch or psycopg.Error."""
     as_sql = names.table if re.fullmatch(rf"{_PART}(\.{_PART})?", names.table) else None
     try:
         found = source.read(_FIND, [as_sql, names.table], {"TimeZone": names.time_zone or "UTC"})
@@ -201,7 +201,7 @@ def _columns(table: str, present: Mapping[str, Column], given: Mapping[str, str]
 
 
 def _states(column: Column, given: Mapping[str, str]) -> dict[str, str]:
-    """The given states, and the usual names for the others, as far as the column can hold them."""
+    """Map the state column's values to standard states: as `given`, and otherwise by equal name."""
     if column.labels and (wrong := [yours for yours in given if yours not in column.labels]):
         raise CannotWatch(f"--state names {wrong[0]}, but {column.name} can only be {', '.join(column.labels)}.")
     possible = list(State) if column.category == "S" else [state for state in State if state in column.labels]

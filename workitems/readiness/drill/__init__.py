@@ -1,4 +1,7 @@
-"""Drill: tries faults against a job type's own handler and its own target, in staging, and counts the effects there."""
+"""Drills: fault-injection tests of a job type's real handler and target, run in staging (docs/guides/drills.md).
+
+Start with `scenario`, which injects the faults and counts the effects. `verdicts` judges the outcome.
+"""
 
 from fencewatch.workitems.readiness.drill.samples import Operation, drill
 

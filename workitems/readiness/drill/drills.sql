@@ -1,10 +1,10 @@
--- Drills: what they leave behind is removed, and what they found is put on record.
+-- Cleans up after drills, and records their results.
 --
--- A drill has a copy of the job type, `payout.send (drill)`, which no other worker knows, and two tenants of its own,
--- which nobody else uses. Names that begin like theirs are reserved for drills.
+-- A drill uses a copy of the job type that no other worker knows, such as `payout.send (drill)`, and two dedicated
+-- tenants, whose id prefix is reserved for drills.
 
--- Remove everything of one drill, or of all whose process died: these are older than 15 minutes. The answer is the
--- number of items, at most `most`.
+-- Delete the data of one drill or, without `of_copy`, of all drills that have been inactive for 15 minutes. Returns the
+-- number of items deleted, at most `most`.
 CREATE OR REPLACE FUNCTION fencewatch.forget_drills(most int, of_copy text DEFAULT NULL) RETURNS bigint
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -23,7 +23,7 @@ BEGIN
     RETURN fencewatch.clear_drills(copies, most);
 END $$;
 
--- The two tenants of each drill.
+-- Return the ids of each drill's two tenants.
 CREATE OR REPLACE FUNCTION fencewatch.tenants_of_drills(copies text[]) RETURNS text[]
 LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT array_agg(format('fencewatch-drill-%s-%s', n.number, left(split_part(c.name, ' ', 1), 70)))
@@ -31,8 +31,8 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
      CROSS JOIN (VALUES (1), (2)) n (number)
 $$;
 
--- The second half of forget_drills, with the rights of the role that removes what people erase. Their tenants take no
--- work any more, so no tombstone is needed. The copy goes last: until then, the next call goes on.
+-- The deleting half of forget_drills, run as the role that performs erasures. Drill tenants accept no more work, so no
+-- tombstones are needed. The job type's copy is deleted last, so that the next call can resume.
 CREATE OR REPLACE FUNCTION fencewatch.clear_drills(copies text[], most int) RETURNS bigint
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -66,9 +66,9 @@ BEGIN
     RETURN coalesce(cardinality(ids), 0);
 END $$;
 
--- Put the results of a drill on record, with an audit entry. `evidence` has the fields of an evidence file
--- (readiness/drill/evidence.py). The answer: `recorded`; `known`, if that drill is on record already; `other_definition`, if the
--- job type is not registered here as it was drilled; or `future`, if a clock is wrong.
+-- Record a drill's results, with an audit entry. `evidence` has the fields of an evidence file (evidence.py). Returns
+-- `recorded`; `known` for a duplicate; `other_definition` if the drilled definition is not the one registered here; or
+-- `future` if a clock is wrong.
 CREATE OR REPLACE FUNCTION fencewatch.record_drill(evidence jsonb) RETURNS text
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -111,7 +111,7 @@ REVOKE CREATE ON SCHEMA fencewatch FROM fencewatch_keeping, fencewatch_actions;
 REVOKE INSERT, UPDATE, TRUNCATE ON drill FROM fencewatch_owner;
 GRANT SELECT, INSERT ON drill TO fencewatch_actions;
 GRANT EXECUTE ON FUNCTION fencewatch.reason_given() TO fencewatch_actions;
-GRANT USAGE ON SCHEMA fencewatch TO fencewatch_keeping;   -- to give out the next right
+GRANT USAGE ON SCHEMA fencewatch TO fencewatch_keeping;   -- needed for the next GRANT
 SET LOCAL ROLE fencewatch_keeping;
 GRANT EXECUTE ON FUNCTION fencewatch.clear_drills(text[], int) TO fencewatch_owner;
 SET LOCAL ROLE fencewatch_actions;

@@ -1,17 +1,16 @@
-"""Evidence: what a drill found, as a file that goes from staging to production, and how it is put on record."""
+"""The evidence file, which transfers a drill's results from staging to production, and its import there."""
 
 import hashlib
 import json
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from datetime import datetime
 from pathlib import Path
 from typing import Any
 from uuid import UUID, uuid4
 
-from django.db import connections
-
 from fencewatch.workitems.db.audit_context import audit_context
+from fencewatch.workitems.db.statements import fetch_value
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.jobs.payloads import LIMIT_DEPTH
@@ -32,12 +31,12 @@ _REFUSALS = {
 
 
 class BadEvidence(FencewatchError):
-    """The file cannot be put on record. The message says why."""
+    """An evidence file cannot be recorded. The message gives the reason."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class Evidence:
-    """The results of one drill. Its fields are those of the file."""
+    """The results of one drill, with the same fields as the evidence file."""
 
     drill: str
     job_type: str
@@ -48,37 +47,35 @@ class Evidence:
 
     @property
     def fields(self) -> dict[str, Any]:
-        """What the file says."""
+        """The file's content, without the checksum."""
         return {**self.__dict__, "results": [dict(result) for result in self.results]}
 
     @property
     def checksum(self) -> str:
-        """SHA-256 of the fields. Anybody can compute it: it finds accidents, and no forgery."""
+        """The SHA-256 of the fields. It is unkeyed, so it detects corruption but not forgery."""
         return hashlib.sha256(json.dumps(self.fields, sort_keys=True).encode()).hexdigest()
 
 
 def evidence_of(job: JobType, results: Sequence[Result], *, place: str) -> Evidence:
-    """What a drill that has just ended found. The time is the database's."""
-    with connections["owner"].cursor() as cursor:
-        cursor.execute("SELECT clock_timestamp()")
-        ended_at: datetime = cursor.fetchone()[0]
+    """Return the evidence of a drill that has just finished, timestamped with the database's clock."""
+    ended_at: datetime = fetch_value("SELECT clock_timestamp()", using="owner")
     return Evidence(
         drill=str(uuid4()),
         job_type=job.name,
         fingerprint=job.fingerprint,
         place=place,
         ended_at=ended_at.isoformat(timespec="seconds"),
-        results=[result.row for result in results],
+        results=[asdict(result) for result in results],
     )
 
 
 def write(evidence: Evidence, file: Path) -> None:
-    """Write the file. It holds no identifier and no payload."""
+    """Write an evidence file. It contains no tenant id, operation id or payload."""
     file.write_text(json.dumps({**evidence.fields, "checksum": evidence.checksum}, indent=2) + "\n", encoding="utf-8")
 
 
 def read(file: Path) -> Evidence:
-    """Read a file that `write` wrote. Raises: BadEvidence."""
+    """Read and validate an evidence file. Raises BadEvidence."""
     try:
         text = read_path(file, most_bytes=_MAX_BYTES)
         if is_too_deep(text.encode()):
@@ -111,10 +108,9 @@ def read(file: Path) -> Evidence:
 
 
 def record(evidence: Evidence, *, reason: str) -> None:
-    """Put a drill on record, with an audit entry that names the file's checksum. Raises: BadEvidence."""
+    """Store a drill's results, with an audit entry that contains the file's checksum. Raises BadEvidence."""
     entered = json.dumps({**evidence.fields, "checksum": evidence.checksum})
-    with audit_context(reason=reason, using="owner"), connections["owner"].cursor() as cursor:
-        cursor.execute("SELECT fencewatch.record_drill(%s::jsonb)", [entered])
-        answer = cursor.fetchone()[0]
-    if answer != "recorded":
-        raise BadEvidence(_REFUSALS[answer])
+    with audit_context(reason=reason, using="owner"):
+        outcome = fetch_value("SELECT fencewatch.record_drill(%s::jsonb)", [entered], using="owner")
+    if outcome != "recorded":
+        raise BadEvidence(_REFUSALS[outcome])

@@ -1,10 +1,12 @@
-"""Failover: the database fails over while a worker has a claim. The user's own command does it, as in an emergency."""
+"""The failover drill: runs the user's own failover command while a worker holds a claim."""
 
 import subprocess
 import time
+from contextlib import suppress
 
 from django.db import DatabaseError, InterfaceError, connections
 
+from fencewatch.workitems.db.statements import fetch_value
 from fencewatch.workitems.readiness.drill import workers
 from fencewatch.workitems.readiness.drill.processes import CannotDrill
 from fencewatch.workitems.readiness.drill.scenario import Course, Trial
@@ -14,49 +16,42 @@ PATIENCE_SECONDS = 300.0  # many clusters need a minute
 
 
 def fail_over(course: Course, command: str) -> Trial:
-    """Stop a worker in the middle of a claim, run the command, and let the workers go on with the promoted server.
+    """Pause a worker mid-claim, run the failover `command`, and let the workers continue on the promoted server.
 
-    Two items are on their way: one is claimed, and one waits. Raises: CannotDrill if no server was promoted.
+    Two items are involved, one claimed and one queued. Raises CannotDrill if no server is promoted.
     """
     stand_in = course.stand_in
     trial = course.prepare("failover", tenants=(0, 1))
     course.enqueue("failover")
     before = _timeline()
-    process = workers.work(stand_in.job, stand_in.copy, until=Point.ACTING)
-    try:
+    with workers.work(stand_in.job, stand_in.copy, until=Point.ACTING) as process:
         trial.came_to_point = process.wait()
         course.say("A worker is in the middle of a claim. The database fails over now.")
-        done = subprocess.run(command, shell=True, check=False)  # noqa: S602  # the command of whoever calls us
+        done = subprocess.run(command, shell=True, check=False)  # noqa: S602  # the user's own command
         if done.returncode:
             raise CannotDrill(f"the command of --failover ended with {done.returncode}.")
         _await_promotion(before)
-        stand_in.set_lease(stand_in.copy.lease)  # so that the keeper knows that this drill goes on
+        stand_in.set_lease(stand_in.copy.lease)  # shows the keeper that this drill is still active
         if trial.came_to_point:
             process.wake()
         trial.first = process.result()
         course.take_over()
-    finally:
-        process.end()
     course.count([trial])
     return trial
 
 
 def _timeline() -> int:
-    with connections["owner"].cursor() as cursor:
-        cursor.execute("SELECT fencewatch.timeline()")
-        return int(cursor.fetchone()[0])
+    return int(fetch_value("SELECT fencewatch.timeline()", using="owner"))
 
 
 def _await_promotion(before: int) -> None:
-    """Wait until the address of the database leads to a server that was promoted."""
+    """Wait until the owner's DSN reaches a server whose timeline is newer than `before`."""
     deadline = time.monotonic() + PATIENCE_SECONDS
     while True:
         connections.close_all()
-        try:
+        with suppress(DatabaseError, InterfaceError):  # no server accepts writes yet
             if _timeline() > before:
                 return
-        except (DatabaseError, InterfaceError):  # nobody accepts writes yet
-            pass
         if time.monotonic() > deadline:
             raise CannotDrill(
                 "no server was promoted within five minutes, or FENCEWATCH_OWNER_DATABASE_URL does not lead to it. Name"

@@ -1,7 +1,6 @@
-"""Processes of a drill: forks of the command, so that each can be stopped and killed like a worker.
+"""Forked child processes for drills, which can be paused and killed like real workers.
 
-Everything that touches the target runs in one of them. The command itself opens no connection to a target, which its
-forks would then share.
+All code that touches the target runs in a child, so that the parent has no connection for its children to inherit.
 """
 
 import ctypes
@@ -14,7 +13,7 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from tempfile import TemporaryFile
-from typing import Any
+from typing import Any, Self
 
 from django.db import connections
 
@@ -25,14 +24,14 @@ _PR_SET_PDEATHSIG = 1
 
 
 class CannotDrill(FencewatchError):
-    """The drill cannot show anything. The message says why, and what to do."""
+    """A drill cannot produce a result. The message gives the reason and the fix."""
 
 
 class Process:
-    """A fork that runs `task` and keeps what it returns. `task` gets the process, and may call `pause` or `die`."""
+    """A forked child that runs `task`, passing it this object so that it can call `pause` or `die`."""
 
     def __init__(self, task: Callable[["Process"], Any], *, quiet: bool = False) -> None:
-        connections.close_all()  # a connection belongs to one process
+        connections.close_all()  # connections must not be shared across a fork
         sys.stdout.flush()
         self._returned = TemporaryFile()  # noqa: SIM115  # `end` closes it
         self._wakes, self._wake = os.pipe()
@@ -41,12 +40,18 @@ class Process:
         if self.pid == 0:
             self._run(task, command=command, quiet=quiet)
 
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *error: object) -> None:
+        self.end()
+
     def _run(self, task: Callable[["Process"], Any], *, command: int, quiet: bool) -> None:
-        """In the fork: it never returns."""
+        """Run the task in the child, and exit."""
         try:
-            signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C ends the command, which ends its forks
+            signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C stops the parent, which kills its children
             signal.signal(signal.SIGTERM, signal.SIG_DFL)
-            if sys.platform == "linux":  # a fork that is stopped would otherwise outlive a killed command
+            if sys.platform == "linux":  # a paused child would otherwise outlive a killed parent
                 ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, int(signal.SIGKILL), 0, 0, 0)
             if os.getppid() != command:
                 os._exit(1)
@@ -55,7 +60,7 @@ class Process:
             try:
                 answer: tuple[Any, str] = (task(self), "")
             except Exception as error:
-                logging.getLogger(__name__).exception("a function beside the job failed")
+                logging.getLogger(__name__).exception("a function of the job's drill failed")
                 answer = (None, f"{type(error).__name__}: {error}"[:500])
             self._returned.write(pickle.dumps(answer))
             self._returned.flush()
@@ -64,25 +69,22 @@ class Process:
             os._exit(0)
 
     def pause(self) -> None:
-        """In the fork: stop here, until the command calls `wake`."""
+        """Suspend the child until the parent calls `wake`. Call this in the child."""
         os.kill(os.getpid(), signal.SIGSTOP)
         os.read(self._wakes, 1)  # the signal may reach another thread first, and this one must not run on
 
     def die(self) -> None:
-        """In the fork: end at once, like a process that runs out of memory."""
+        """Kill the child with SIGKILL, as the out-of-memory killer would. Call this in the child."""
         os.kill(os.getpid(), signal.SIGKILL)
         os.read(self._wakes, 1)
 
     def wake(self) -> None:
-        """Let a stopped fork go on."""
+        """Resume a paused child."""
         os.write(self._wake, b".")
         os.kill(self.pid, signal.SIGCONT)
 
     def wait(self) -> bool:
-        """Wait until the fork stops or ends. Returns whether it has stopped, and can go on.
-
-        Raises: CannotDrill.
-        """
+        """Wait until the child pauses or exits, and return True if it paused. Raises CannotDrill on timeout."""
         deadline = time.monotonic() + PATIENCE_SECONDS
         while self.pid:
             changed, status = os.waitpid(self.pid, os.WNOHANG | os.WUNTRACED)
@@ -97,7 +99,7 @@ class Process:
         return False
 
     def result(self) -> Any:
-        """Wait for the end, and return what the task returned; None if it was killed. Raises: CannotDrill."""
+        """Wait for the child to exit, and return the task's result, or None if it was killed. Raises CannotDrill."""
         if self.wait():
             raise CannotDrill("a process of the drill was stopped by somebody else.")
         self._returned.seek(0)
@@ -108,7 +110,7 @@ class Process:
         return value
 
     def end(self) -> None:
-        """Kill the fork if it is still there."""
+        """Kill the child if it is still alive, and close its pipe and result file."""
         if self.pid:
             with suppress(ProcessLookupError, ChildProcessError):
                 os.kill(self.pid, signal.SIGKILL)
@@ -121,10 +123,7 @@ class Process:
 
 
 def apart[T](task: Callable[[], T]) -> T:
-    """Run a function in a process of its own, and return what it returns. Raises: CannotDrill if it fails."""
-    process = Process(lambda _: task())
-    try:
-        answer: T = process.result()
-        return answer
-    finally:
-        process.end()
+    """Call a function in a child process and return its result. Raises CannotDrill if it fails."""
+    with Process(lambda _: task()) as process:
+        result: T = process.result()
+        return result

@@ -1,4 +1,4 @@
-"""Samples: with which arguments a job type is drilled, and who counts its effects. Developers write them beside a job."""
+"""The `@drill` decorator, with which a developer declares a job's drill arguments and how to count its effects."""
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
@@ -16,10 +16,10 @@ type Count = Callable[[Operation], int]
 
 @dataclass(frozen=True, kw_only=True)
 class Operation:
-    """One operation of a drill, as the functions beside a job see it.
+    """One operation of a drill, as passed to the functions that build its arguments and count its effects.
 
-    `number`: 1, 2, 3 and so on. `payload`: what the handler gets; empty while the arguments are made.
-    `uuid_key`: None if the job type has keys of the old form.
+    `number` counts the drill's operations from 1. `payload` is what the handler receives, and is empty while the
+    arguments are being built. `uuid_key` is None if the job type uses legacy idempotency keys.
     """
 
     number: int
@@ -31,13 +31,13 @@ class Operation:
 
     @property
     def identity_key(self) -> str:
-        """The idempotency key that the target gets. See `Work.identity_key`."""
+        """The idempotency key that is sent to the target. See `Work.identity_key`."""
         return self.uuid_key or identity_key(tenant_id=self.tenant_id, operation_id=self.operation_id)
 
 
 @dataclass(kw_only=True)
 class Sample:
-    """What a drill needs to know of a job type. Decorate a function with it, which then counts the effects."""
+    """A job type's drill declaration. Used as a decorator, it registers the function that counts effects."""
 
     job: Job | JobType
     arguments: Arguments
@@ -49,11 +49,11 @@ class Sample:
 
     @property
     def definition(self) -> JobType:
-        """The job type."""
+        """The job's `JobType`."""
         return self.job.definition if isinstance(self.job, Job) else self.job
 
     def body(self, operation: Operation) -> bytes:
-        """The payload of an operation. Raises: BadItem, and whatever the developer's function raises."""
+        """Build an operation's payload. Raises BadItem, or whatever the `arguments` function raises."""
         given = self.arguments(operation) if callable(self.arguments) else self.arguments
         if isinstance(self.job, Job):
             return self.job.body(given)
@@ -64,14 +64,14 @@ _samples: dict[str, Sample] = {}
 
 
 def drill(job: Job | JobType, *, arguments: Arguments) -> Sample:
-    """Say how to drill a job. Decorate with this a function that counts the effects of one operation at the target:
+    """Declare a job's drill, by decorating a function that counts one operation's effects at the target.
 
         @drill(pay_back, arguments={"invoice_id": 7, "amount": "1.00"})
         def refunds(operation) -> int:
             return len(provider.refunds(key=operation.identity_key))
 
-    `arguments`: those of the job, or a function that makes them for one operation, such as a new invoice.
-    See docs/guides/drills.md.
+    `arguments` holds the job's arguments, or is a function that builds them for each `Operation`, for example by
+    creating an invoice. See docs/guides/drills.md.
     """
     if not isinstance(job, Job | JobType):
         raise BadJobType("drill: the first argument is the job itself, as in @drill(refund, arguments={...}).")
@@ -81,5 +81,5 @@ def drill(job: Job | JobType, *, arguments: Arguments) -> Sample:
 
 
 def sample_of(job: JobType) -> Sample | None:
-    """The sample of a job type, if somebody wrote one."""
+    """Return a job type's drill declaration, or None if it has none."""
     return _samples.get(job.name)

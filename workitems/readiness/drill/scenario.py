@@ -1,9 +1,8 @@
-"""Course: what a drill does, step by step. It makes the faults side by side, so that it waits for one lease only."""
+"""The steps of a drill. The worker faults are injected concurrently, so that the drill waits for only one lease."""
 
 import math
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from fencewatch.workitems.jobs.payloads import parse
@@ -16,7 +15,7 @@ from fencewatch.workitems.readiness.drill.workers import Point, Ran
 from fencewatch.workitems.states import PENDING, State
 from fencewatch.workitems.worker.attempt import ClaimOutcome
 
-SHORTEST_LEASE = 3  # seconds: a busy machine has to come as far as the fault within it
+SHORTEST_LEASE = 3  # seconds; a worker on a busy machine must reach its fault within the lease
 
 _POINTS = {"pause": Point.CLAIMED, "late": Point.ACTING, "kill": Point.ACTED}
 _OPEN = "(state = 'queued' AND pending_since IS NULL OR state = 'claimed' AND lease_expires_at < clock_timestamp())"
@@ -24,14 +23,14 @@ _OPEN = "(state = 'queued' AND pending_since IS NULL OR state = 'claimed' AND le
 
 @dataclass(kw_only=True)
 class Trial:
-    """What one fault led to. `counted`: the effects of each operation at the target; None: nobody counts them."""
+    """The observations from one injected fault. `counted` is each operation's effect count, or None if uncounted."""
 
     operations: Sequence[Operation]
     bodies: Sequence[bytes] = ()
-    answers: list[Answer] = field(default_factory=list)  # of the enqueues, in their order
+    answers: list[Answer] = field(default_factory=list)  # the outcomes of the enqueues, in order
     came_to_point: bool = True
-    first: Ran | None = None  # how the claim ended that the fault hit
-    counted_before: int | None = None  # when the item had moved on, and the late write was still to come
+    first: Ran | None = None  # the result of the claim that the fault hit
+    counted_before: int | None = None  # the effect count after the takeover, but before the late write
     was_found: bool = False  # by the reconciler
     counted: Sequence[int] | None = None
     outcomes: Sequence[tuple[State | None, str]] = ()
@@ -39,7 +38,7 @@ class Trial:
 
 @dataclass(kw_only=True)
 class Course:
-    """One drill of one job type."""
+    """One run of a job type's drill."""
 
     sample: Sample
     stand_in: StandIn
@@ -48,7 +47,7 @@ class Course:
     _sleepers: dict[str, Process] = field(default_factory=dict)
 
     def run(self) -> Mapping[str, Trial]:
-        """Try the faults that need no standby. Raises: CannotDrill if the job does not even work without a fault."""
+        """Inject every fault except failover. Raises CannotDrill if the job fails even without a fault."""
         for fault in ("same_key", "two_tenants", *_POINTS):
             self.prepare(fault, tenants=(0, 1) if fault == "two_tenants" else (0,))
         self.say("The job runs without a fault, and its key comes again.")
@@ -63,7 +62,9 @@ class Course:
             self.say(
                 f"Two workers sleep, and one is dead. Within {self.stand_in.copy.lease} seconds, another takes over."
             )
-            self._take_over()
+            self.take_over()
+            late = self.trials["late"]
+            (late.counted_before,) = self._count([late])[0] or (None,)
             self.say("The sleeping workers wake up.")
             self._wake()
         finally:
@@ -72,9 +73,8 @@ class Course:
         self.count(list(self.trials.values()))
         return self.trials
 
-    # -- one step after the other -------------------------------------------------------------------------------------
     def prepare(self, fault: str, *, tenants: Sequence[int] = (0,)) -> Trial:
-        """Make the operations of a fault, with their arguments."""
+        """Create the operations and payloads for one fault."""
         made = [self.stand_in.operation(fault, tenant=tenant) for tenant in tenants]
         bodies = apart(lambda: [self.sample.body(operation) for operation in made])
         operations = [replace(one, payload=parse(body)) for one, body in zip(made, bodies, strict=True)]
@@ -82,10 +82,10 @@ class Course:
         return self.trials[fault]
 
     def _same_key(self) -> float:
-        """Enqueue one operation four times, and run it. Returns how many seconds the handler took."""
+        """Enqueue one operation four times, and run it. Return the handler's duration in seconds."""
         self.enqueue("same_key")
         self.enqueue("same_key")
-        with _ended(workers.work(self.stand_in.job, self.stand_in.copy)) as process:
+        with workers.work(self.stand_in.job, self.stand_in.copy) as process:
             ran: Ran | None = process.result()
         trial = self.trials["same_key"]
         state, code = self.stand_in.outcome(trial.operations[0])
@@ -101,7 +101,7 @@ class Course:
         return ran.seconds
 
     def _interrupt(self, fault: str, point: Point) -> None:
-        """Let a worker claim one item, and stop it at this point."""
+        """Let a worker claim one item, and pause or kill the worker at `point`."""
         self.enqueue(fault)
         process = workers.work(self.stand_in.job, self.stand_in.copy, until=point, dies=fault == "kill")
         self._sleepers[fault] = process
@@ -111,18 +111,13 @@ class Course:
             trial.came_to_point = fault == "kill" and trial.first is None
 
     def take_over(self) -> None:
-        """Wait until all leases have run out, and let another worker go on."""
+        """Wait for all leases to expire, then let a new worker take over."""
         deadline = time.monotonic() + self.stand_in.copy.lease + PATIENCE_SECONDS
         while self.stand_in.count("state = 'claimed' AND lease_expires_at >= clock_timestamp()"):
             if time.monotonic() > deadline:
                 raise CannotDrill("a lease of the drill does not end. Does somebody extend it?")
             time.sleep(0.05)
         self._run_rest()
-
-    def _take_over(self) -> None:
-        self.take_over()
-        late = self.trials["late"]
-        (late.counted_before,) = self._count([late])[0] or (None,)
 
     def _wake(self) -> None:
         for fault, process in self._sleepers.items():
@@ -132,41 +127,32 @@ class Course:
         self._run_rest()
 
     def count(self, trials: Sequence[Trial]) -> None:
-        """Note how the items of these trials ended, and count their effects."""
+        """Record the final state of each trial's items, and count their effects."""
         for trial, counted in zip(trials, self._count(trials), strict=True):
             trial.outcomes = [self.stand_in.outcome(operation) for operation in trial.operations]
             trial.was_found = self.stand_in.was_found(trial.operations[0])
             trial.counted = counted
 
-    # -- what the steps are made of -----------------------------------------------------------------------------------
     def enqueue(self, fault: str) -> None:
-        """Enqueue the operations of a fault as they are now."""
+        """Enqueue a fault's operations with their current payloads."""
         trial = self.trials[fault]
         for operation, body in zip(trial.operations, trial.bodies, strict=True):
             trial.answers.append(self.stand_in.enqueue(operation, body))
 
     def _run_rest(self) -> None:
-        """Let new workers do what is due, until nothing is."""
+        """Run new workers until no item is due."""
         deadline = time.monotonic() + PATIENCE_SECONDS
         self.stand_in.sweep()
         while self.stand_in.count(_OPEN):
             if time.monotonic() > deadline:
                 raise CannotDrill("its items do not come to an end.")
-            with _ended(workers.work_on_all(self.stand_in.job, self.stand_in.copy)) as process:
+            with workers.work_on_all(self.stand_in.job, self.stand_in.copy) as process:
                 process.result()
             self.stand_in.sweep()
 
     def _count(self, trials: Sequence[Trial]) -> list[list[int] | None]:
-        """The effects of each operation of these trials; None if nobody counts them."""
+        """Return the effect counts of each trial's operations, or None for each if the drill has no counter."""
         count = self.sample.count
         if count is None:
             return [None] * len(trials)
         return apart(lambda: [[int(count(operation)) for operation in trial.operations] for trial in trials])
-
-
-@contextmanager
-def _ended(process: Process) -> Iterator[Process]:
-    try:
-        yield process
-    finally:
-        process.end()

@@ -1,7 +1,7 @@
-"""Verdicts: whether a job type passed a fault, and what to do if it did not."""
+"""Judges whether a job type survived each injected fault, and suggests a fix if it did not."""
 
-from dataclasses import asdict, dataclass
-from typing import Any
+from collections.abc import Sequence
+from dataclasses import dataclass
 
 from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.protocol import Answer
@@ -18,7 +18,7 @@ _ANSWERS = {
     "same_key": (Answer.ENQUEUED, Answer.REPLAY, Answer.REPLAY, Answer.CONFLICT),
     "two_tenants": (Answer.ENQUEUED, Answer.ENQUEUED),
 }
-# What to do if an effect happened more than once.
+# The advice for each fault if an effect happened more than once.
 _TWICE = {
     "pause": "The worker acted although its claim was over. Let the handler act inside `with work.effect():`.",
     "late": "The target took the late write too. {target}",
@@ -40,26 +40,21 @@ _OF_TARGET = {
 
 @dataclass(frozen=True, kw_only=True)
 class Result:
-    """How a fault ended. `says`: what was counted, and the next step if it did not pass."""
+    """The verdict on one injected fault. `says` gives the counts, and the fix if the job type failed."""
 
     fault: str
     passed: bool
     says: str
 
-    @property
-    def row(self) -> dict[str, Any]:
-        """As an evidence file has it."""
-        return asdict(self)
-
 
 def judge(fault: str, trial: Trial, job: JobType) -> Result:
-    """Judge one fault."""
+    """Return the verdict on one injected fault."""
     fault_found = _fault_in(fault, trial, job)
     return Result(fault=fault, passed=fault_found is None, says=fault_found or _praise(trial, job))
 
 
 def _fault_in(fault: str, trial: Trial, job: JobType) -> str | None:
-    """What is wrong, and what to do. None: nothing is."""
+    """Return a description of what went wrong and its fix, or None if the trial passed."""
     expected = _ANSWERS.get(fault)
     if expected and tuple(trial.answers) != expected:
         return f"The enqueues were answered by {', '.join(trial.answers)} instead of {', '.join(expected)}."
@@ -94,24 +89,23 @@ def _fault_in(fault: str, trial: Trial, job: JobType) -> str | None:
 
 
 def _right_states(fault: str, job: JobType) -> tuple[State, ...]:
-    """After a fault that may have hidden an effect, nobody but a person may know what happened."""
+    """Return the acceptable final states. `unknown` is acceptable after a fault that may have hidden an effect."""
     hides = fault in ("late", "kill", "failover") and job.target not in (Target.A, Target.E)
     return (State.SUCCEEDED, State.UNKNOWN) if hides else (State.SUCCEEDED,)
 
 
 def _was_overtaken(trial: Trial) -> bool:
-    """Whether another worker acted before the late write."""
+    """Return whether another worker produced the effect before the late write."""
     return bool(trial.counted_before) or (trial.counted_before is None and trial.outcomes[0][0] == State.SUCCEEDED)
 
 
 def _is_late(trial: Trial) -> bool:
-    """Whether the effect came only with the late write."""
+    """Return whether every operation had produced its effect once the late write was done."""
     return trial.counted is not None and min(trial.counted) > 0
 
 
-def _effects(counted: object) -> str:
-    numbers = list(counted) if isinstance(counted, list | tuple) else []
-    return " and ".join(f"{number} effect{'' if number == 1 else 's'}" for number in numbers)
+def _effects(counted: Sequence[int] | None) -> str:
+    return " and ".join(f"{number} effect{'' if number == 1 else 's'}" for number in counted or ())
 
 
 def _praise(trial: Trial, job: JobType) -> str:

@@ -1,4 +1,4 @@
-"""Workers of a drill: each claims one item and runs the job's own handler, and stops or dies at a point."""
+"""Drill workers: child processes that run a job's real handler, and pause or die at a chosen point."""
 
 import time
 from collections.abc import Callable
@@ -6,9 +6,8 @@ from dataclasses import dataclass, replace
 from enum import StrEnum
 from typing import Any
 
-from django.db import connections
-
 from fencewatch.workitems import protocol
+from fencewatch.workitems.db.statements import execute
 from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.jobs.stores import PayloadStore, payload_store
 from fencewatch.workitems.jobs.work import Work
@@ -22,16 +21,16 @@ _HOUR = 3600
 
 
 class Point(StrEnum):
-    """How far a worker comes."""
+    """The points in an attempt at which a drill can pause or kill a worker."""
 
-    CLAIMED = "claimed"  # it is about to say that it acts; at types A, D and E its handler has not started
-    ACTING = "acting"  # it has said that it acts now, but nothing has arrived at the target (A: not committed)
-    ACTED = "acted"  # the target has acted, and the worker has not said so yet
+    CLAIMED = "claimed"  # before `begin` is recorded; with targets A, D and E, before the handler starts
+    ACTING = "acting"  # after `begin`, but before anything reaches the target (A: before the commit)
+    ACTED = "acted"  # after the effect, but before the completion is recorded
 
 
 @dataclass(frozen=True, kw_only=True)
 class Ran:
-    """How a worker's claim ended. `refused`: the target itself has refused a write of the claim."""
+    """The result of a drill worker's attempt. `refused` means that the target itself rejected a write."""
 
     ended: ClaimOutcome
     refused: bool
@@ -39,9 +38,9 @@ class Ran:
 
 
 def work(job: JobType, copy: JobType, *, until: Point | None = None, dies: bool = False) -> Process:
-    """Start a worker for one item of the copy. At `until` it stops, or dies.
+    """Start a worker process for one item of `copy`. At the point `until`, it pauses, or is killed if `dies`.
 
-    The process returns a `Ran`, or None if nothing was due.
+    The process's result is a `Ran`, or None if no item was due.
     """
 
     def run(process: Process) -> Ran | None:
@@ -55,7 +54,7 @@ def work(job: JobType, copy: JobType, *, until: Point | None = None, dies: bool 
 
 
 def work_on_all(job: JobType, copy: JobType) -> Process:
-    """Start a worker that does all that is due, and takes over what others have left."""
+    """Start a worker process that runs every due item, including those with expired leases."""
 
     def run(_: Process) -> None:
         while _work(job, copy, reached=lambda _: None, takes_over=True) is not None:
@@ -78,8 +77,8 @@ def _work(
     if not claims:
         return None
 
-    # The worker sleeps right before its stamp. If its handler has acted before that, the next worker acts too, and the
-    # drill shows it. At type D no other worker takes a started item over, so there the worker sleeps earlier.
+    # The worker pauses just before it records `begin`. If its handler has already acted, the next worker acts too, and
+    # the drill detects that. With target D a started item is never taken over, so there the worker pauses earlier.
     stamps = job.target in (Target.B, Target.C)
 
     def send(write: Write) -> State:
@@ -88,9 +87,9 @@ def _work(
         is_pending = write.verb == Verb.DEFER and write.outcome_code == PENDING
         if write.verb == Verb.COMPLETE or (is_pending and mine.call.is_made):
             reached(Point.ACTED)
-        # No drill waits for a provider to finish, and the worker of the next fault must not get this item.
+        # A drill never waits for a pending provider, and the next fault's worker must not claim this item.
         state = protocol.write(replace(write, seconds=_HOUR) if is_pending else write, using="worker")
-        # A job that may act past `work` is stamped at its start too. The late write is that after its own stamp.
+        # A job that may bypass `work` also records `begin` at its start. The late write follows its own `begin`.
         if write.verb == Verb.BEGIN and (mine.call.stamps or not (job.reach.calls_work or job.reach.names_key)):
             reached(Point.ACTING)
         return state
@@ -105,14 +104,13 @@ def _work(
 
 
 def _handler(job: JobType, reached: Callable[[Point], None], *, until: Point | None) -> Any:
-    """The job's own handler. Two targets have no stamp before the effect, so their points are around the handler."""
+    """Wrap the job's handler. Targets A and E record no `begin`, so their pause points surround the handler."""
     handler: Any = job.handler
 
     def in_transaction(work: Any) -> Any:
         returned = handler(work)
-        if until == Point.ACTING:  # the server ends a silent transaction half a minute after its lease; here at once
-            with connections["worker"].cursor() as cursor:
-                cursor.execute("SELECT set_config('idle_in_transaction_session_timeout', '100ms', true)")
+        if until == Point.ACTING:  # the server aborts an idle transaction 30 s after its lease; do it at once
+            execute("SELECT set_config('idle_in_transaction_session_timeout', '100ms', true)", using="worker")
         reached(Point.ACTING)
         reached(Point.ACTED)
         return returned
@@ -134,7 +132,7 @@ def _handler(job: JobType, reached: Callable[[Point], None], *, until: Point | N
 
 @dataclass(frozen=True)
 class _Store:
-    """The payload store. A worker reads the payload after its claim, and before anything else."""
+    """A payload store wrapper that calls `reads` after each read, which is a worker's first step after its claim."""
 
     store: PayloadStore
     reads: Callable[[], None]
