@@ -1,37 +1,35 @@
--- Everything that people do goes through one function: fencewatch.act. It checks the person's right, the token of the
--- form and the reason, and then calls the function of the verb, which holds the verb's condition and its UPDATE. The
--- answer is applied, changed, refused or busy, with a short reason. None of these answers is an error: an error would
--- roll back the entry in the audit log.
+-- The dispatcher for all operator actions. fencewatch.act checks the user's permission, the idempotency token and the
+-- reason, then calls the action's own function, which holds its precondition and its UPDATE. The result is applied,
+-- changed, refused or busy, with a reason code. Refusals do not raise, as that would roll back their audit entry.
 --
--- fencewatch.verbs() is made from the table of the verbs (workitems/verbs). To add a verb, write its row there and its
--- function here in operations/.
+-- fencewatch.verbs() is generated from workitems/verbs. To add an action, declare it there and write its function here.
 
--- One press of a button, or one command. The function of a verb takes it and returns it.
+-- An action request, from a form or a command. Each action's function takes one and returns it with the result.
 CREATE TYPE fencewatch.press AS (
     verb        text,
-    item        bytea,     -- the item's digest; null: the verb is about something else
-    seen_state  text,      -- what the person saw of the item
+    item        bytea,     -- the item's digest; null if the action is not on an item
+    seen_state  text,      -- the item as the user saw it
     seen_fence  bigint,
-    subject     text,      -- a job type, a field to reveal, or the verb that takes a second person
-    given       jsonb,     -- what else this verb takes
+    subject     text,      -- a job type, a field to reveal, or the action that needs a second approver
+    given       jsonb,     -- the action's other inputs
     body        bytea,     -- a new payload
     why         text,
     proof       text,      -- evidence
-    token       uuid,      -- of the form; null: there is none, or it keeps another answer
-    batch       uuid,      -- that carries the verb out, or that it is about
+    token       uuid,      -- the idempotency token; null if missing, or if it stores another result
+    batch       uuid,      -- the batch that performs the action, or that the action is on
     person      bigint,
-    tenant      bytea,     -- of the subject, as far as the person sees it
+    tenant      bytea,     -- the subject's tenant, if the user can see it
     job_type    text,
-    other       bigint,    -- the person who asked for what this one decides about
-    details     jsonb,     -- what the audit log says of the subject
-    is_fit      boolean,   -- the reason names no item, so the audit log may hold it
+    other       bigint,    -- the requester, when this is a decision on a request
+    details     jsonb,     -- the subject's description for the audit log
+    is_fit      boolean,   -- the reason contains no raw id, so the audit log may store it
     outcome     text,      -- null: not decided yet
     because     text,
     state_now   text,
     fence_now   bigint,
-    is_repeated boolean);  -- this form was sent before, and this is its first answer
+    is_repeated boolean);  -- the token was used before, and this is its first result
 
--- Use a verb. The parameters are the columns of fencewatch.press that a form fills in.
+-- Perform an action. The parameters are the input fields of fencewatch.press.
 CREATE OR REPLACE FUNCTION fencewatch.act(
     of_verb text, of_item bytea, seen_state text, seen_fence bigint, of_subject text, given jsonb, body bytea,
     why text, proof text, of_token uuid, of_batch uuid,
@@ -82,7 +80,7 @@ BEGIN
     repeated := press.is_repeated;
 END $$;
 
--- How an item stands, in the work table or in the archive. This role may not read all that fencewatch.items() has.
+-- An item's current state, from the work table or the archive. This role may not read all of fencewatch.items().
 CREATE OR REPLACE FUNCTION fencewatch.item_now(of_item bytea)
 RETURNS TABLE (tenant_digest bytea, job_type text, state text, fence bigint)
 LANGUAGE sql STABLE
@@ -94,8 +92,8 @@ BEGIN ATOMIC
     SELECT a.tenant_digest, a.job_type, a.state, a.fence FROM fencewatch.archived_item a WHERE a.op_digest = of_item;
 END;
 
--- Add the person, and what the press is about. Row security shows this role only the tenants of the signed context, so
--- an item of another tenant gets the same answer as an item that does not exist.
+-- Fill in the request's user and subject. Row-level security limits this role to the signed context's tenants, so
+-- another tenant's item looks like a missing one.
 CREATE OR REPLACE FUNCTION fencewatch.with_subject(INOUT press fencewatch.press)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -134,8 +132,7 @@ BEGIN
     END IF;
 END $$;
 
--- Check whether this person may act, and whether this form was sent before. If the verb may go on, the outcome stays
--- null.
+-- Check the user's permission and the idempotency token. The outcome stays null if the action may proceed.
 CREATE OR REPLACE FUNCTION fencewatch.open_press(INOUT press fencewatch.press)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -172,8 +169,8 @@ BEGIN
                           ELSE press.details END;
 END $$;
 
--- Let a form act once. If the same form comes again with the same input, it gets its first answer; with any other input
--- it is refused. While another transaction carries out the same form, this one waits.
+-- Claim the idempotency token. A repeat with the same input gets the first result; with other input it is refused. A
+-- concurrent request with the same token waits.
 CREATE OR REPLACE FUNCTION fencewatch.take_token(INOUT press fencewatch.press)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -211,7 +208,7 @@ BEGIN
     END IF;
 END $$;
 
--- What is wrong with the reason or the evidence; null: nothing.
+-- The refusal code for an invalid reason or evidence, or null.
 CREATE OR REPLACE FUNCTION fencewatch.text_fault(press fencewatch.press) RETURNS text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT CASE WHEN (SELECT v.takes_reason FROM fencewatch.verbs() v WHERE v.verb = press.verb)
@@ -222,7 +219,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
                 WHEN fencewatch.names_the_item(press.item, press.proof) THEN 'evidence_names_the_item' END
 $$;
 
--- Whether a text holds the raw id of the item, which no audit entry may. Runs with its owner's rights, because the role
+-- True if a text contains the item's raw id, which must stay out of the audit log. SECURITY DEFINER, because
 -- fencewatch_actions cannot read ids.
 CREATE OR REPLACE FUNCTION fencewatch.names_the_item(of_item bytea, what text) RETURNS boolean
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -231,8 +228,8 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
      WHERE (w.tenant_id, w.operation_id) = (SELECT * FROM fencewatch.key_of(of_item))
 $$;
 
--- Call the function of the verb. Its name comes from the list of verbs and never from the form. The triggers of the
--- changed tables read the verb and the reason from the setting fencewatch.action.
+-- Call the action's function. Its name comes from fencewatch.verbs(), never from user input. Audit triggers read the
+-- action and reason from the setting fencewatch.action.
 CREATE OR REPLACE FUNCTION fencewatch.carry_out(INOUT press fencewatch.press)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -261,8 +258,8 @@ EXCEPTION
         press.because := SQLERRM;
 END $$;
 
--- Finish the press. If the outcome is still null, the verb found no row to change: either it is refused, or something
--- has changed since the person looked. The answer is written into the audit log and kept with the form's token.
+-- Finish the request: audit the result and store it with the token. A null outcome means that the action changed no
+-- row, so it becomes refused, or changed if the item is no longer as the user saw it.
 CREATE OR REPLACE FUNCTION fencewatch.close_press(INOUT press fencewatch.press)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -290,7 +287,7 @@ BEGIN
     END IF;
 END $$;
 
--- Write the audit entry of a press, unless a trigger has written it.
+-- Write the request's audit entry, unless a trigger already has.
 CREATE OR REPLACE FUNCTION fencewatch.enter_press(press fencewatch.press) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -313,8 +310,8 @@ BEGIN
         of_batch => press.batch);
 END $$;
 
--- Pages may call only fencewatch.act. It runs as fencewatch_actions, so the rights and the row security of that role
--- bind every verb.
+-- The dashboard may call only fencewatch.act, which runs as fencewatch_actions. That role's privileges and row-level
+-- security therefore bind every action.
 ALTER TABLE action_token ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
 CREATE POLICY actions_own ON action_token TO fencewatch_actions
     USING (user_id = (SELECT fencewatch.context_user()))
@@ -327,7 +324,7 @@ GRANT EXECUTE ON FUNCTION
     fencewatch.text_fault, fencewatch.names_the_item, fencewatch.carry_out, fencewatch.close_press,
     fencewatch.enter_press, fencewatch.item_now
     TO fencewatch_actions;
--- The guard reads the columns that a verb may change, with the rights of the writer.
+-- The guard trigger runs with the writer's privileges, and must look up which columns an action may change.
 GRANT EXECUTE ON FUNCTION fencewatch.verbs TO fencewatch_actions, fencewatch_reconciling;
 GRANT EXECUTE ON FUNCTION fencewatch.act TO fencewatch_web;
 GRANT CREATE ON SCHEMA fencewatch TO fencewatch_actions;

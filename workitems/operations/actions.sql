@@ -1,10 +1,8 @@
--- What operators decide about one item: revoke, redrive, abandon and verdict. Reconcile is in reconcile.sql, reveal in
--- reveal.sql, and the verbs of producer teams are in approvals.sql. People reach all of them through fencewatch.act
--- (act.sql).
+-- The operator actions revoke, redrive, abandon and verdict, all called through fencewatch.act (act.sql). See also
+-- reconcile.sql, reveal.sql and, for producer teams, approvals.sql.
 
--- Revoke: end the claim that the page showed. If it has done nothing yet, or at type A, the item is queued again, and
--- the claim does not count as an attempt. Otherwise the item becomes unknown. The fence rises, so that the former
--- worker can no longer write.
+-- End the claim that the user saw, and raise the fence so that its worker can no longer write. If the claim had not
+-- begun, or the target is type A, requeue the item without spending an attempt. Otherwise it becomes unknown.
 CREATE OR REPLACE FUNCTION fencewatch.revoke(INOUT press fencewatch.press)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -35,8 +33,8 @@ BEGIN
     RETURNING 'applied', w.state, w.fence INTO press.outcome, press.state_now, press.fence_now;
 END $$;
 
--- Redrive: put an unknown item back in the queue. This needs a fresh answer that the effect did not happen. Identity,
--- payload and attempts stay, and the item gets one more attempt, up to the ceiling of its job type.
+-- Requeue an unknown item, given a fresh did_not_happen verdict. It keeps its identity, payload and attempt count, and
+-- gets one more attempt, up to its job type's ceiling.
 CREATE OR REPLACE FUNCTION fencewatch.redrive(INOUT press fencewatch.press)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -55,10 +53,9 @@ BEGIN
     RETURNING 'applied', w.state, w.fence INTO press.outcome, press.state_now, press.fence_now;
 END $$;
 
--- The attempt that the newest answer under the item's fence clears, so that it may act without asking again. Null:
--- none, and the next claim asks first. The answer of a person clears an attempt only if no machine could give one:
--- there is no reconciler, the provider may not drop repeats, or the item may have acted at a system that the reconciler
--- does not know.
+-- The attempt that the newest verdict under the item's fence clears to act without reconciling first; null if none. A
+-- manual verdict clears an attempt only where no automatic one is possible: there is no reconciler, the provider may
+-- not deduplicate, or the item may have acted at a system that the reconciler does not know.
 CREATE OR REPLACE FUNCTION fencewatch.cleared_by_answer(of_item bytea) RETURNS int
 LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT CASE WHEN NOT r.by_person
@@ -73,8 +70,8 @@ LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS 
      LIMIT 1
 $$;
 
--- Abandon: end an item without another try. An unknown item can be ended only after a fresh answer that the effect did
--- not happen. A queued item needs no answer: it fails at once, or becomes unknown if an earlier claim may have acted.
+-- End an item without a retry. An unknown item needs a fresh did_not_happen verdict. A queued item needs none: it fails
+-- at once, or becomes unknown if an earlier claim may have acted.
 CREATE OR REPLACE FUNCTION fencewatch.abandon(INOUT press fencewatch.press)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -88,9 +85,8 @@ BEGIN
     RETURNING 'applied', w.state, w.fence INTO press.outcome, press.state_now, press.fence_now;
 END $$;
 
--- Verdict: record what a person learned elsewhere. If the effect happened, the item succeeds with that outcome code. If
--- not, it stays unknown, and the answer allows a redrive or an abandon. If nobody can tell, it stays unknown and is
--- closed, since nobody can do anything more about it.
+-- Record a user's manual verdict. With happened, the item succeeds with the given outcome code. With did_not_happen, it
+-- stays unknown but can be redriven or abandoned. With cannot_tell, it stays unknown and is closed.
 CREATE OR REPLACE FUNCTION fencewatch.verdict(INOUT press fencewatch.press)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -116,7 +112,7 @@ BEGIN
     END IF;
 END $$;
 
--- What is wrong with the input of a verdict; null: nothing.
+-- The refusal code for invalid verdict input, or null.
 CREATE OR REPLACE FUNCTION fencewatch.verdict_fault(of_verdict text, code text) RETURNS text
 LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT CASE WHEN coalesce(of_verdict NOT IN ('happened', 'did_not_happen', 'cannot_tell'), true)
@@ -125,8 +121,7 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
                 THEN 'outcome_code_unfit' END
 $$;
 
--- Keep a person's verdict with those of reconcilers, under the fence that it made. Runs with its owner's rights,
--- because these rows hold the raw key.
+-- Store a manual verdict as a reconcile run, under the new fence. SECURITY DEFINER, because runs hold the raw key.
 CREATE OR REPLACE FUNCTION fencewatch.keep_verdict(of_item bytea, person bigint, of_verdict text) RETURNS void
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     INSERT INTO fencewatch.reconcile_run (
@@ -138,9 +133,9 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
      WHERE (w.tenant_id, w.operation_id) = (SELECT * FROM fencewatch.key_of(of_item))
 $$;
 
--- Who may see and change what.
+-- Privileges and row-level security.
 
--- The verbs see and change the items of the signed context's tenants, and leave them only in these states.
+-- Actions see and change only the items of the signed context's tenants, and may leave them only in these states.
 CREATE POLICY actions_read ON work_item FOR SELECT TO fencewatch_actions
     USING ((SELECT fencewatch.context_sees_all())
            OR tenant_digest = ANY ((SELECT fencewatch.context_tenants())::bytea[]));

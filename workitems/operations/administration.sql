@@ -1,6 +1,6 @@
--- Memberships, rights and job types. Only these functions write them, and a trigger adds the audit entry in the same
--- statement. The command line calls them as fencewatch_owner, which cannot write the tables itself. The answer is true
--- if something changed, false if it was so already, and null if there is no such thing.
+-- The only functions that write memberships, permissions and job types. A trigger audits each change in the same
+-- statement. Commands call them as fencewatch_owner, which cannot write the tables directly. They return true if
+-- something changed, false if it was already so, and null if the object does not exist.
 
 CREATE OR REPLACE FUNCTION fencewatch.add_membership(of_user bigint, of_tenant text, of_role text) RETURNS boolean
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -25,7 +25,7 @@ BEGIN
     RETURN FOUND;
 END $$;
 
--- As soon as a team has a member, only teams decide about their payloads.
+-- Once any team has a member, only producer teams may decide about payloads.
 CREATE OR REPLACE FUNCTION fencewatch.let_teams_decide() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -59,7 +59,7 @@ BEGIN
     RETURN FOUND;
 END $$;
 
--- Let a role of workers see a tenant; null: every tenant. The answer is null if there is no such role.
+-- Let a worker role see a tenant, or all tenants if null. Returns null if the role does not exist.
 CREATE OR REPLACE FUNCTION fencewatch.allow_worker(of_role text, of_tenant text) RETURNS boolean
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -78,9 +78,9 @@ BEGIN
     RETURN FOUND;
 END $$;
 
--- Stamp all claims of a job type. A handler of type D may act without a stamp, and only the job type tells that it is
--- of type D. So this runs before a job type leaves type D or moves to another system. Runs with its owner's rights,
--- because a role that changes job types sees no items.
+-- Put an effect stamp on all claims of a job type, before it leaves type D or moves to another system. A type D handler
+-- may act without a stamp, and afterwards nothing would show that the claim was type D. SECURITY DEFINER, because the
+-- role that changes job types sees no items.
 CREATE OR REPLACE FUNCTION fencewatch.stamp_claims(of_type text, of_system text) RETURNS void
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     UPDATE fencewatch.work_item w
@@ -91,9 +91,9 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
        AND w.effect_fence IS DISTINCT FROM w.fence
 $$;
 
--- Write the definition of a job type as the code has it. A job type that replaces a Celery task (cut_over.sql) has a
--- second one, `former`. Only people switch from one to the other, so the one in force is replaced by its new version.
--- If it is `former`, and the code no longer has that, nothing changes, and the answer is null.
+-- Register a job type's definition from code. One that replaces a Celery task (cut_over.sql) has a second definition,
+-- `former`. Only users switch between the two, so this updates the active one. If that is `former` and the code no
+-- longer has it, nothing changes and the result is null.
 CREATE OR REPLACE FUNCTION fencewatch.put_job_type(definition jsonb, former jsonb DEFAULT NULL) RETURNS boolean
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -120,8 +120,8 @@ BEGIN
     RETURN is_changed OR FOUND;
 END $$;
 
--- Write the definition that is in force. The keys are columns of job_type; a missing one keeps its value, or gets the
--- default. A hold stays, since people decided it.
+-- Write a job type's active definition. The keys are columns of job_type; a missing key keeps its value or default. An
+-- existing hold is kept.
 CREATE OR REPLACE FUNCTION fencewatch.write_job_type(definition jsonb) RETURNS boolean
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -182,7 +182,7 @@ BEGIN
     RETURN FOUND;
 END $$;
 
--- Put a job type on hold until then: nothing of it is claimed, and running claims go on.
+-- Stop new claims of a job type until the given time. Existing claims keep running.
 CREATE OR REPLACE FUNCTION fencewatch.hold_job_type(of_name text, until timestamptz, because text) RETURNS boolean
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -202,12 +202,12 @@ BEGIN
     RETURN CASE WHEN EXISTS (SELECT FROM fencewatch.job_type t WHERE t.name = of_name) THEN false END;
 END $$;
 
--- The reason for a command's change. The command puts it into a setting of the transaction.
+-- The reason for a change, which the command stores in a transaction-local setting.
 CREATE OR REPLACE FUNCTION fencewatch.reason_given() RETURNS text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp
 AS $$ SELECT left(nullif(current_setting('fencewatch.reason', true), ''), 2000) $$;
 
--- What was missing when somebody cut a job type over anyway (cut_over.sql), for the audit log.
+-- The preconditions that were unmet in a forced cut-over (cut_over.sql), for the audit log.
 CREATE OR REPLACE FUNCTION fencewatch.missing_then() RETURNS jsonb
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT coalesce((SELECT jsonb_build_object('missing', m.missing)
@@ -215,7 +215,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
                       WHERE m.missing IS NOT NULL), '{}')
 $$;
 
--- The verb under which the audit log lists a change of these tables.
+-- The action name under which the audit log records a change to these tables.
 CREATE OR REPLACE FUNCTION fencewatch.administration_verb(of_table text, operation text, was jsonb, now_is jsonb)
 RETURNS text
 LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
@@ -240,14 +240,14 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
                   ELSE 'hold' END END
 $$;
 
--- What one row has and the other lacks, or has with another value. Without the other row, it is the whole row.
+-- The keys of `one` that `other` lacks or holds with a different value; all of `one` if `other` is null.
 CREATE OR REPLACE FUNCTION fencewatch.differing(one jsonb, other jsonb) RETURNS jsonb
 LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT CASE WHEN other IS NULL THEN one
                 ELSE (SELECT jsonb_object_agg(k, v) FROM jsonb_each(one) e (k, v) WHERE v <> other -> k) END
 $$;
 
--- What the audit log calls a row: the name of a job type, or what a rule of retention is for.
+-- A row's name in the audit log: the job type's name, or the subject of a retention rule.
 CREATE OR REPLACE FUNCTION fencewatch.name_of_row(of_row jsonb) RETURNS text
 LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT CASE WHEN of_row ? 'kind'
@@ -256,8 +256,8 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
                 ELSE of_row ->> 'name' END
 $$;
 
--- Write the audit entry of each change, whoever makes it, even a superuser. It holds digests instead of raw ids, and of
--- an update only what changed. Schemas are left out since they may be long; the fingerprint shows that they changed.
+-- Audit every change, even a superuser's. Entries hold digests instead of raw ids and, for updates, only the changed
+-- columns. Schemas can be long and are omitted; the fingerprint shows that they changed.
 CREATE OR REPLACE FUNCTION fencewatch.enter_administration() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -309,10 +309,9 @@ ALTER TABLE fencewatch.worker_scope
 ALTER TABLE verb_right ENABLE ALWAYS TRIGGER enter_administration, ENABLE ALWAYS TRIGGER never_truncated;
 ALTER TABLE job_type ENABLE ALWAYS TRIGGER enter_administration, ENABLE ALWAYS TRIGGER never_truncated;
 
--- A person's tokens for the command line end when the password changes, the account is closed, or any role is taken
--- away, even if the person keeps another role. Runs with its owner's rights, because a role that changes passwords
--- writes no audit entries, and a role that takes roles away changes no tokens. When a tenant is erased, nobody has
--- taken anything from its people.
+-- Revoke a user's command-line tokens when the password changes, the account is deactivated, or any one role is removed
+-- (except by a tenant's erasure). SECURITY DEFINER, because the role that changes passwords cannot write audit entries,
+-- and the role that removes memberships cannot change tokens.
 CREATE OR REPLACE FUNCTION fencewatch.end_tokens() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -367,7 +366,7 @@ ALTER FUNCTION fencewatch.hold_job_type(text, timestamptz, text) OWNER TO fencew
 ALTER FUNCTION fencewatch.release_hold(text) OWNER TO fencewatch_actions;
 REVOKE CREATE ON SCHEMA fencewatch FROM fencewatch_actions;
 
--- The new owner gives out these rights. Those that the former owner gave itself ended with the change of owner.
+-- The new owner grants these privileges again, since the former owner's grants to itself ended with its ownership.
 GRANT USAGE ON SCHEMA fencewatch TO fencewatch_actions;
 SET LOCAL ROLE fencewatch_actions;
 GRANT EXECUTE ON FUNCTION

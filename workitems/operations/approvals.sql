@@ -1,8 +1,8 @@
--- What producer teams decide about a payload: approve, replace, reject. An approval needs a fresh check (checks.sql),
--- made under the present fence of the item. A payload is never edited: a replacement is a new operation. If people
--- decide about several items at once, each item gets a press, and these have a common batch.
+-- The producer teams' actions on a payload: approve, replace and reject. Approval needs a fresh check (checks.sql)
+-- under the item's current fence. Payloads are never edited; a replacement is a new operation. A decision on several
+-- items is one action request per item, with a shared batch id.
 
--- Why such a verb cannot be used on an item in its present state, however many persons agree; null: it can.
+-- The refusal code for a payload action in the item's current state, ignoring two-person approval; null if allowed.
 CREATE OR REPLACE FUNCTION fencewatch.input_refusal(of_verb text, w fencewatch.work_item) RETURNS text
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -52,15 +52,14 @@ BEGIN
                 THEN 'ceiling_reached' END;
 END $$;
 
--- How many attempts a quarantine gives back: one, if the claim that found the fault had not begun, since it did
--- nothing.
+-- The attempts that a quarantine refunds: one if the quarantining claim had not begun, otherwise none.
 CREATE OR REPLACE FUNCTION fencewatch.unspent(state text, fence bigint, stamping_fence bigint) RETURNS int
 LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp
 AS $$ SELECT (state = 'quarantined' AND stamping_fence IS NOT DISTINCT FROM fence)::int $$;
 
--- Whether an earlier claim of a quarantined item may have acted. This is so if a claim began or was made by a worker
--- that stamps nothing, unless the quarantining claim had the answer "it did not happen". At type C a late call may
--- arrive even after such an answer, and the key of a replacement would not stop it.
+-- True if an earlier claim of a quarantined item may have acted: it began, or a non-stamping worker held it, and the
+-- quarantining claim had no did_not_happen verdict. For type C, a delayed call can arrive even after that verdict, and
+-- a replacement's new idempotency key would not stop it.
 CREATE OR REPLACE FUNCTION fencewatch.input_may_have_acted(w fencewatch.work_item, type fencewatch.job_type)
 RETURNS boolean
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -82,9 +81,8 @@ BEGIN   -- PL/pgSQL keeps the plan over all parts of the history
                                       fencewatch.timeline()));
 END $$;
 
--- Approve: let a quarantined item run as it is, or an item whose first run needs an approval. The claim that found the
--- fault did nothing, so it does not count as an attempt. If an earlier claim may have acted, the next one still asks
--- first.
+-- Queue a quarantined item, or one that awaits first-run approval, with its payload unchanged. A claim that only found
+-- the fault does not count as an attempt. If an earlier claim may have acted, the next one still reconciles first.
 CREATE OR REPLACE FUNCTION fencewatch.approve(INOUT press fencewatch.press)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -106,8 +104,7 @@ BEGIN
     RETURNING 'applied', w.state, w.fence INTO press.outcome, press.state_now, press.fence_now;
 END $$;
 
--- Reject: end a quarantined item, or one whose first run needs an approval. If an earlier claim may have acted, the
--- item becomes unknown.
+-- End an item that is quarantined or awaits first-run approval. If an earlier claim may have acted, it becomes unknown.
 CREATE OR REPLACE FUNCTION fencewatch.reject(INOUT press fencewatch.press)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -125,7 +122,7 @@ BEGIN
     RETURNING 'applied', w.state, w.fence INTO press.outcome, press.state_now, press.fence_now;
 END $$;
 
--- What is wrong with the input of a replacement; null: nothing.
+-- The refusal code for invalid replacement input, or null.
 CREATE OR REPLACE FUNCTION fencewatch.replacement_fault(new_operation text, new_body bytea, why text) RETURNS text
 LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT CASE WHEN coalesce(octet_length(new_body) NOT BETWEEN 1 AND 1048576, true) THEN 'payload_unfit'
@@ -138,9 +135,9 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
                 THEN 'reason_names_the_item' END
 $$;
 
--- Whether the item's tenant has or had an operation whose id differs from this one, but looks the same: in another
--- normal form, with other hyphens or spaces, in quotation marks, or with an invisible character at one end. Removed
--- operations have only a digest, so each spelling is looked up. Runs with its owner's rights, which reach the keys.
+-- True if the tenant has or had a different operation id that looks like this one: in another Unicode normal form, with
+-- other hyphens or spaces, in quotes, or with an invisible character at one end. Removed operations leave only a
+-- digest, so each spelling is looked up. SECURITY DEFINER, to read the digest keys.
 CREATE OR REPLACE FUNCTION fencewatch.look_alike_exists(of_item bytea, operation text) RETURNS boolean
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -169,10 +166,9 @@ BEGIN
         OR EXISTS (SELECT FROM fencewatch.tombstone t WHERE t.op_digest = ANY (digests));
 END $$;
 
--- Replace: end the item as superseded, and enqueue a new operation with the new payload, in one transaction. If an
--- earlier claim may have acted, the item becomes unknown. The person names the new operation, or it gets a name. If
--- that operation exists already, or one that looks the same, nothing changes. If a second person has agreed, the
--- payload is already stored, and the form brings none.
+-- End the item as superseded (or unknown, if an earlier claim may have acted) and enqueue a new operation with the new
+-- payload, in one transaction. The new id is the user's, or generated. If it or a look-alike exists, nothing changes.
+-- After two-person approval, the payload comes from the stored request instead of the form.
 CREATE OR REPLACE FUNCTION fencewatch.replace(INOUT press fencewatch.press)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -219,8 +215,7 @@ BEGIN
     VALUES (press.item, made, press.tenant, press.person);
 END $$;
 
--- Store a payload that a person gave. Runs with its owner's rights, because the role of the pages neither reads nor
--- writes payloads.
+-- Store a user-supplied payload. SECURITY DEFINER, because the dashboard's role has no access to payloads.
 CREATE OR REPLACE FUNCTION fencewatch.keep_payload(of_item bytea, new_ref text, new_body bytea) RETURNS void
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     INSERT INTO fencewatch.payload (tenant_id, payload_ref, body)
@@ -229,7 +224,7 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
      WHERE (w.tenant_id, w.operation_id) = (SELECT * FROM fencewatch.key_of(of_item))
 $$;
 
--- Who may see and change what.
+-- Privileges and row-level security.
 
 ALTER TABLE replacement ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
 ALTER TABLE team_member ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
@@ -247,7 +242,7 @@ CREATE POLICY actions_enqueue ON work_item FOR INSERT TO fencewatch_actions
 CREATE POLICY owner_read ON team_member FOR SELECT TO fencewatch_owner USING (true);
 CREATE POLICY actions_all ON team_member TO fencewatch_actions USING (true) WITH CHECK (true);
 CREATE POLICY web_own ON team_member FOR SELECT TO fencewatch_web USING (user_id = (SELECT fencewatch.context_user()));
--- A new payload is checked before it is sent. Lists have no use for the schemas, so the model leaves them out.
+-- The dashboard validates a new payload before submitting it. Lists need no schemas, so the model omits the column.
 GRANT SELECT (schemas) ON job_type TO fencewatch_web;
 GRANT INSERT ON replacement TO fencewatch_actions;
 GRANT SELECT, INSERT, DELETE ON team_member TO fencewatch_actions;

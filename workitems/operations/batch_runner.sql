@@ -1,9 +1,9 @@
--- The keeper carries batches out. Each call of run_batch does a little for the batch that is due, in one transaction:
--- if the keeper dies, that little did not happen, and the next call does it. The verb itself goes through
--- fencewatch.act in the name of the batch's person, with the rights that this person has at that moment.
+-- The keeper's batch runner. Each call of run_batch does one small step of a due batch in one transaction, so if the
+-- keeper crashes, the next call repeats the step. Each action goes through fencewatch.act as the batch's user, with
+-- that user's current permissions.
 
--- Do the next part of one batch. `acted`: how many items had their turn. `pause`: the seconds until a batch is due,
--- below zero if one is due now. Null: there is none.
+-- Run one step of one batch. `acted` is the number of items processed. `pause` is the seconds until a batch is next
+-- due: negative if one is due now, null if there is none.
 CREATE OR REPLACE FUNCTION fencewatch.run_batch(
     software text, OUT acted int, OUT pause float8)
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -40,8 +40,8 @@ BEGIN
                WHERE q.due_at IS NOT NULL);
 END $$;
 
--- Give this transaction the signed context of a person, with the tenants of the person's present roles. Only functions
--- of the owner can call this.
+-- Impersonate a user in this transaction: set a signed context for the user's current tenants. Only the owner's
+-- functions can call this.
 CREATE OR REPLACE FUNCTION fencewatch.stand_in(person bigint) RETURNS void
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT set_config('fencewatch.context',
@@ -60,9 +60,8 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
                   LIMIT 1) k
 $$;
 
--- Let the next items have their turn: at first only a few, until their outcomes are known. Returns how many had it.
--- Locked items have it later. At most 25 at a time, since each leaves two subtransactions, and PostgreSQL keeps 64 of
--- them at hand.
+-- Process the next items and return their number. At first only a few canary items run, until their outcomes are known.
+-- Locked items are retried later. At most 25 per call: each leaves two subtransactions, and PostgreSQL caches 64.
 CREATE OR REPLACE FUNCTION fencewatch.take_turns(b fencewatch.batch) RETURNS int
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -84,8 +83,8 @@ BEGIN
     RETURN turns;
 END $$;
 
--- How many items may have their turn now. No more than fifty questions are open at once: a question that no process
--- takes within two minutes expires.
+-- The number of items that may be processed now. At most 50 reconciles or checks are open at once, because each expires
+-- if no process takes it within two minutes.
 CREATE OR REPLACE FUNCTION fencewatch.room_for_turns(of_batch uuid) RETURNS int
 LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT least(CASE WHEN fencewatch.batch_trouble(b) IS NULL THEN 25 ELSE 0 END, b.per_second,
@@ -101,7 +100,7 @@ LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS 
      WHERE b.batch_id = of_batch AND b.stage = 'running'
 $$;
 
--- Why a batch must not go on; null: it may. Too many outcomes were bad, or its person has lost the right.
+-- The reason to stop a batch (too many bad outcomes, or its user lost permission), or null.
 CREATE OR REPLACE FUNCTION fencewatch.batch_trouble(b fencewatch.batch) RETURNS text
 LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT CASE WHEN NOT fencewatch.may_somewhere(b.verb) THEN 'not_permitted'
@@ -109,8 +108,8 @@ LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS 
                      AND b.ended_badly * 100 > b.stops_at * (b.ended_well + b.ended_badly) THEN 'failures' END
 $$;
 
--- One item's turn: use the verb on it as it was frozen, or first the question that the verb needs. A question that is
--- under way already counts as asked. False: another change locks the item.
+-- Process one item: perform the action against the snapshotted state and fence, or first start the reconcile or check
+-- that it needs, unless one is already running. Returns false if the item is locked.
 CREATE OR REPLACE FUNCTION fencewatch.take_turn(b fencewatch.batch, i fencewatch.batch_item) RETURNS boolean
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -165,7 +164,7 @@ BEGIN
     RETURN answer.outcome <> 'busy';
 END $$;
 
--- Keep what became of an item, and count good and bad outcomes.
+-- Record an item's result, and update the batch's counts of good and bad outcomes.
 CREATE OR REPLACE FUNCTION fencewatch.keep_result(
     i fencewatch.batch_item, new_result text, code text, new_fence bigint DEFAULT NULL)
 RETURNS void
@@ -184,8 +183,8 @@ SET plan_cache_mode = force_custom_plan AS $$   -- the table may have been empty
      WHERE b.batch_id = i.batch_id AND new_result IN ('done', 'failed')
 $$;
 
--- Go on with the items whose question is answered. Returns how many there were. An agreement to record that something
--- happened does not stand against a system that has said no since.
+-- Continue with the items whose reconcile or check has finished, and return their number. An approved happened verdict
+-- is not recorded if the target system has since said that it did not happen.
 CREATE OR REPLACE FUNCTION fencewatch.follow_questions(b fencewatch.batch) RETURNS int
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -218,8 +217,8 @@ BEGIN
     RETURN turns;
 END $$;
 
--- The answer to the question about an item: a verdict; `checked`; `overtaken`, if the item has changed since; or
--- `no_answer`, if no process brought one. Null: it is still under way.
+-- The result of an item's reconcile or check: a verdict, `checked`, `overtaken` (the item has changed since) or
+-- `no_answer` (no process delivered one). Null while it is running.
 CREATE OR REPLACE FUNCTION fencewatch.answer_about(i fencewatch.batch_item) RETURNS text
 LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT CASE WHEN a.ended_as IS NULL AND a.expires_at > clock_timestamp() THEN NULL
@@ -237,9 +236,9 @@ LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS 
      LIMIT 1
 $$;
 
--- Look how items have ended that the verb put back in the queue. Among the first ones, an item that has not ended after
--- five minutes counts as failed; later it does not, since many items may have to wait for a worker. After a resume the
--- five minutes begin again. Returns how many ended.
+-- Record the outcomes of the items that the batch requeued, and return how many ended. A canary item that has not ended
+-- within five minutes (counted again after a resume) is a failure. Later items have no limit, as they may have to wait
+-- for a worker.
 CREATE OR REPLACE FUNCTION fencewatch.follow_outcomes(b fencewatch.batch) RETURNS int
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     WITH looked AS MATERIALIZED (
@@ -271,8 +270,7 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT count(*)::int FROM ended
 $$;
 
--- After each part: end the batch if nothing is left to do, stop it if too many items failed, or say when it is due
--- again.
+-- After each step, end the batch if it is done, stop it if too many items failed, or schedule its next step.
 CREATE OR REPLACE FUNCTION fencewatch.end_or_go_on(of_batch uuid, acted int) RETURNS void
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     WITH now_is AS MATERIALIZED (

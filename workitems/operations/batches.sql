@@ -1,10 +1,9 @@
--- Batches: one verb for many items. A person chooses the items and sees what will happen to each (the preview), gives
--- one reason and starts the batch. A keeper then carries it out (batch_runner.sql), through fencewatch.act like every
--- other verb.
+-- Batches apply one action to many items. A user selects the items, previews the forecast for each, gives a reason and
+-- starts the batch. A keeper then runs it (batch_runner.sql) through fencewatch.act.
 
--- Begin a batch for a verb, without items. Null: this person may use the verb nowhere, or it is not for many items. Of
--- the batches that a person never started, the newest five stay. `of_proof`, `with_two`: a batch from a file brings its
--- evidence, and takes two persons.
+-- Create an empty batch. Returns null if the user has the permission in no tenant, or the action cannot be batched.
+-- Only a user's newest five unstarted batches are kept. `of_proof` and `with_two` are for batches from a provider's
+-- report, which carry evidence and need two-person approval.
 CREATE OR REPLACE FUNCTION fencewatch.open_batch(
     of_verb text, chosen jsonb, of_proof text DEFAULT '', with_two boolean DEFAULT false)
 RETURNS uuid
@@ -28,8 +27,8 @@ BEGIN
     RETURN made;
 END $$;
 
--- Add items to a batch that its person has not started, as they are now. `givens`: the verb's input for each of them.
--- Items that this person does not see are left out, and so are those that the batch has. Returns how many were added.
+-- Add items, with their current state and fence, to an unstarted batch, and return how many were added. `givens` has
+-- per-item inputs. Items that the user cannot see, or that are already in the batch, are skipped.
 CREATE OR REPLACE FUNCTION fencewatch.add_to_batch(of_batch uuid, digests bytea[], givens jsonb[] DEFAULT NULL)
 RETURNS int
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -73,8 +72,8 @@ BEGIN
     RETURN added;
 END $$;
 
--- What the verb of a batch will do to one of its items: `acts`; `asks`, if its system or its payload has to be asked
--- about first; or a short code for why it will do nothing.
+-- Forecast the batch's action for one item: `acts`, `asks` (a reconcile or payload check comes first) or a refusal
+-- code.
 CREATE OR REPLACE FUNCTION fencewatch.forecast(of_verb text, i fencewatch.batch_item) RETURNS text
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -90,14 +89,14 @@ BEGIN
     RETURN CASE WHEN because IS NULL OR because IN ('reconcile_runs', 'check_runs') THEN 'asks' ELSE because END;
 END $$;
 
--- The verb that asks what is missing, if a verb is refused for this reason; null: no question helps.
+-- The action (reconcile or check) that can resolve this refusal, or null.
 CREATE OR REPLACE FUNCTION fencewatch.question_before(because text) RETURNS text
 LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT CASE WHEN because IN ('no_fresh_answer', 'ask_first', 'reconcile_runs') THEN 'reconcile'
                 WHEN because IN ('no_fresh_check', 'check_runs') THEN 'check' END
 $$;
 
--- Make the forecast for at most `most` items of a batch, in the name of its person. Returns how many it looked at.
+-- Forecast up to `most` items of a batch, as its user, and return their number.
 CREATE OR REPLACE FUNCTION fencewatch.examine_batch(of_batch uuid, most int) RETURNS int
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -140,7 +139,7 @@ BEGIN
     RETURN looked;
 END $$;
 
--- Add what a verb about a batch is about. Row security shows a batch only to people who see all its tenants.
+-- Fill in the subject of an action on a batch. Row-level security shows a batch only to users who see all its tenants.
 CREATE OR REPLACE FUNCTION fencewatch.with_batch(INOUT press fencewatch.press)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -160,8 +159,8 @@ BEGIN
     press.details := jsonb_build_object('for', b.verb, 'items', b.items, 'hash', encode(b.items_hash, 'hex'));
 END $$;
 
--- Why a person may not decide about a whole batch; null: the person may. Its own person may always stop it. Items of an
--- erased tenant do not count.
+-- The code that bars a user from deciding about a whole batch, or null. Its creator may always stop it. Items of erased
+-- tenants are ignored.
 CREATE OR REPLACE FUNCTION fencewatch.batch_not_theirs(of_verb text, of_batch uuid, person bigint) RETURNS text
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT min(fencewatch.not_theirs(b.verb, i.tenant_digest, i.job_type, person))
@@ -174,8 +173,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
        AND (b.made_by <> person OR of_verb NOT IN ('start_batch', 'pause_batch', 'cancel_batch'))
 $$;
 
--- Start: let the keeper carry the batch out, or ask a second person first if one of its items takes two. It needs the
--- hash of the items that the page showed.
+-- Start a batch, or request a second approver if any item needs one. Requires the hash of the items that the user saw.
 CREATE OR REPLACE FUNCTION fencewatch.start_batch(INOUT press fencewatch.press)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -202,8 +200,8 @@ BEGIN
     RETURNING 'applied', b.stage INTO press.outcome, press.state_now;
 END $$;
 
--- What is wrong with the form that starts a batch; null: nothing. Runs with its owner's rights, because it compares the
--- reason with the raw ids of all items.
+-- The refusal code for an invalid request to start a batch, or null. SECURITY DEFINER, because it checks the reason
+-- against the raw ids of all items.
 CREATE OR REPLACE FUNCTION fencewatch.start_fault(press fencewatch.press) RETURNS text
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT CASE WHEN NOT EXISTS (SELECT FROM fencewatch.batch_item i
@@ -225,7 +223,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
                 THEN 'reason_names_the_item' END
 $$;
 
--- Agree: the second person lets a batch start, for exactly the items that the page showed.
+-- Approve a batch as the second user, for exactly the items that this user saw.
 CREATE OR REPLACE FUNCTION fencewatch.agree_to_batch(INOUT press fencewatch.press)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -244,8 +242,7 @@ BEGIN
     RETURNING 'applied', b.stage INTO press.outcome, press.state_now;
 END $$;
 
--- Pause: no further item has its turn. What was begun is still watched. The schedule takes care of waiting items again
--- after an hour.
+-- Stop processing items, but keep tracking those already begun. Scheduled reconciles of the rest resume after an hour.
 CREATE OR REPLACE FUNCTION fencewatch.pause_batch(INOUT press fencewatch.press)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -255,7 +252,7 @@ BEGIN
     RETURNING 'applied', b.stage INTO press.outcome, press.state_now;
 END $$;
 
--- Resume: go on with a batch that was paused or that stopped by itself. It begins with a few items again.
+-- Resume a batch that was paused or stopped automatically. It starts with canary items again.
 CREATE OR REPLACE FUNCTION fencewatch.resume_batch(INOUT press fencewatch.press)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -273,7 +270,7 @@ BEGIN
     RETURNING 'applied', b.stage INTO press.outcome, press.state_now;
 END $$;
 
--- Cancel: no further item has its turn. What was begun is still watched until it has ended.
+-- Cancel a batch. Items already begun are still tracked until they end.
 CREATE OR REPLACE FUNCTION fencewatch.cancel_batch(INOUT press fencewatch.press)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -283,8 +280,8 @@ BEGIN
     RETURNING 'applied', b.stage INTO press.outcome, press.state_now;
 END $$;
 
--- Whether a batch will soon have a turn for an item with this fence. Until then the schedule leaves the item alone,
--- since it would raise the fence.
+-- True if a batch will soon process this item at this fence. Scheduled reconciles skip it, as they would raise the
+-- fence.
 CREATE OR REPLACE FUNCTION fencewatch.batch_holds(of_item bigint, of_fence bigint) RETURNS boolean
 LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT EXISTS (SELECT FROM fencewatch.batch_item i
@@ -295,8 +292,8 @@ LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS 
                       AND b.holds_until > clock_timestamp())
 $$;
 
--- The second person who agreed to a batch that carries this verb out on this item, in this transaction. Null: there is
--- none, or that person has lost the right since.
+-- The second approver of the batch that is performing this action on this item in this transaction. Null if there is
+-- none, or that user has since lost permission.
 CREATE OR REPLACE FUNCTION fencewatch.agreed_to_batch(of_verb text, of_item bytea) RETURNS bigint
 LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT b.agreed_by
@@ -314,7 +311,7 @@ ALTER TABLE batch ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
 ALTER TABLE batch_item ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
 CREATE POLICY owner_all ON batch TO fencewatch_owner USING (true) WITH CHECK (true);
 CREATE POLICY owner_all ON batch_item TO fencewatch_owner USING (true) WITH CHECK (true);
--- What a person has not started yet concerns nobody else.
+-- An unstarted batch is visible only to its creator.
 CREATE POLICY by_context ON batch TO fencewatch_web, fencewatch_actions
     USING (((SELECT fencewatch.context_sees_all()) OR tenants <@ (SELECT fencewatch.context_tenants())::bytea[])
            AND (started_at IS NOT NULL OR made_by = (SELECT fencewatch.context_user())));

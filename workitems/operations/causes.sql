@@ -1,8 +1,7 @@
--- A person takes a cause, so that colleagues see who looks after it, and gives it back. The items do not change, and
--- everybody who may act on them still may.
+-- Assignment of the overview's causes to users. It is informational: it changes no item and restricts nobody.
 
--- Take a cause: `subject` is its job type, `given` the rest of it, a note, and `later`: for how many hours it stands at
--- the end of the overview (0: not at all). Taking it again replaces the person's own row.
+-- Assign a cause to this user, replacing the user's earlier assignment to it. `subject` is the job type. `given` has
+-- the rest of the cause, a note, and `later`: the hours for which it moves to the end of the overview (0 for none).
 CREATE OR REPLACE FUNCTION fencewatch.take(INOUT press fencewatch.press)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -27,7 +26,7 @@ BEGIN
     press.details := fencewatch.cause_details(press);
 END $$;
 
--- Give a cause back.
+-- Remove this user's assignment to a cause.
 CREATE OR REPLACE FUNCTION fencewatch.leave(INOUT press fencewatch.press)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -41,7 +40,7 @@ BEGIN
     press.details := fencewatch.cause_details(press);
 END $$;
 
--- What the audit log says of the cause. It does not get the note.
+-- The cause's description for the audit log, without the note.
 CREATE OR REPLACE FUNCTION fencewatch.cause_details(press fencewatch.press) RETURNS jsonb
 LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT jsonb_strip_nulls(jsonb_build_object(

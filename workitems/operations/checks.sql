@@ -1,8 +1,8 @@
--- A check looks at a payload again. A person or the schedule starts it, and a process with the role
--- fencewatch_reconciler does it, since only that role reads payloads. An approval needs a fresh check (approvals.sql).
+-- Payload checks revalidate a payload, as an approval requires (approvals.sql). A user or the schedule starts one, and
+-- a process with the role fencewatch_reconciler runs it, since that role can read payloads.
 
--- Check: start a check of the payload that the page showed. The item does not change, so its fence stays. A check that
--- no process takes within two minutes expires, and another one can be started.
+-- Start a payload check. The item and its fence do not change. The check expires if no process takes it within two
+-- minutes, after which another can be started.
 CREATE OR REPLACE FUNCTION fencewatch.check(INOUT press fencewatch.press)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -19,8 +19,8 @@ BEGIN
     END IF;
 END $$;
 
--- Open a check for a process to take; an earlier one is over. False: somebody else has just started one. Runs with its
--- owner's rights, because checks hold the raw key.
+-- Queue a check and end any earlier one. Returns false if a concurrent request has just queued one. SECURITY DEFINER,
+-- because checks hold the raw key.
 CREATE OR REPLACE FUNCTION fencewatch.open_check(of_item bytea, of_fence bigint, person bigint) RETURNS boolean
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -42,9 +42,9 @@ BEGIN
     RETURN FOUND;
 END $$;
 
--- Start checks without a person: of items that were quarantined within a day or whose first run needs an approval, if
--- they have not been checked under their present fence. It starts at most max_checks, and none of a job type of which
--- so many wait already. It skips locked rows. `of_types`: the job types that the caller can check.
+-- Queue up to max_checks automatic checks, for items quarantined within a day or awaiting first-run approval that have
+-- no check under their current fence. Skips locked rows, and job types that already have that many waiting. `of_types`
+-- lists the job types that the caller can check.
 CREATE OR REPLACE FUNCTION fencewatch.schedule_checks(max_checks int, of_types text[] DEFAULT NULL) RETURNS bigint
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -92,8 +92,7 @@ BEGIN
     RETURN due;
 END $$;
 
--- Take the next waiting check, those of people first, with what the process needs for it. Zero rows: no check waits for
--- these job types.
+-- Claim the next queued check, user-started ones first. Zero rows: none is queued for these job types.
 CREATE OR REPLACE FUNCTION fencewatch.take_check(of_types text[], of_owner text)
 RETURNS TABLE (check_id bigint, tenant_id text, operation_id text, job_type text, fence bigint, payload_ref text,
                payload_hash bytea, op_digest bytea)
@@ -125,8 +124,8 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     RETURNING c.check_id, w.tenant_id, w.operation_id, w.job_type, w.fence, w.payload_ref, w.payload_hash, w.op_digest
 $$;
 
--- Write the result of a check, if the item still has the same fence. False: the item has changed. If the store gave no
--- answer (`try_again`), the check ends as one that expired, so the schedule starts another.
+-- Record a check's result, or return false if the item's fence has changed. If the payload store was unreachable
+-- (`try_again`), the check ends as expired, so that the schedule starts another.
 CREATE OR REPLACE FUNCTION fencewatch.land_check(
     of_check bigint, of_owner text, why_not text, found_hash bytea, found_size bigint, found_facts jsonb)
 RETURNS boolean

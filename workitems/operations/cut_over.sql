@@ -1,8 +1,8 @@
--- A job that replaces a Celery task has two definitions: on the old path a worker hands each operation over to the
--- task, and on the new one it runs the job's own handler. People switch between them. Whatever began on one path stays
--- there: for the rules of effects, the job type has moved to another system (protocol/earlier_claims.sql).
+-- A job that replaces a Celery task has two definitions: the old path forwards each operation to the task, and the new
+-- path runs the job's own handler. Users switch between them. An operation stays on the path where it began: a switch
+-- counts as a move to another system (protocol/earlier_claims.sql).
 
--- What should come before the cut-over of a job type, and is still missing. Empty: nothing. Null: it replaces no task.
+-- The unmet preconditions for a job type's cut-over. Null if it replaces no task.
 CREATE OR REPLACE FUNCTION fencewatch.missing_for_cut_over(of_type text) RETURNS text[]
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT array_remove(ARRAY[
@@ -13,9 +13,8 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
      WHERE r.job_type = of_type
 $$;
 
--- Put the other definition of a job type in force, if it is still as the caller saw it: `seen_at` is when it was last
--- switched. `anyway`: although something is missing, which the audit log then says. Null: done. Otherwise the reason
--- why not.
+-- Activate a job type's other definition, provided that its last switch is still the one at `seen_at`. `anyway`
+-- overrides unmet preconditions, which are then audited. Returns the refusal code, or null on success.
 CREATE OR REPLACE FUNCTION fencewatch.switch_job_type(
     of_type text, to_old boolean, seen_at timestamptz, anyway boolean, why text)
 RETURNS text
@@ -66,7 +65,7 @@ BEGIN
                           WHEN press.because = 'changed_meanwhile' THEN 'changed' END;
 END $$;
 
--- The same for the command line. Here too, the audit log keeps what was refused.
+-- Switch a job type from the command line. Refusals are audited here too.
 CREATE OR REPLACE FUNCTION fencewatch.switch_by_command(
     of_type text, to_old boolean, seen_at timestamptz, anyway boolean, why text)
 RETURNS text
@@ -81,7 +80,7 @@ BEGIN
     RETURN because;
 END $$;
 
--- How each job type stands that replaces a Celery task, by name.
+-- The cut-over status of each job type that replaces a Celery task, by name.
 CREATE OR REPLACE FUNCTION fencewatch.cut_overs()
 RETURNS TABLE (name text, task text, is_cut_over boolean, switched_at timestamptz, clean_since timestamptz,
                drilled_at timestamptz, missing text[], reasons text[])

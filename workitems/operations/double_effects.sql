@@ -1,6 +1,6 @@
--- Known double effects (protocol/late_outcomes.sql) stay open until a person closes them.
+-- Known double effects (protocol/late_outcomes.sql) stay open until a user closes them.
 
--- Close the double effect of an item, if it has as many effects as the page showed. The item does not change.
+-- Close an item's double effect, provided that the number of effects is the one that the user saw.
 CREATE OR REPLACE FUNCTION fencewatch.close_double(INOUT press fencewatch.press)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -15,8 +15,8 @@ BEGIN
     END IF;
 END $$;
 
--- The open ones by job type, of some tenants or of all (null): how many (10,001: more), since when, and the oldest
--- five. It runs with its caller's rights, so that row security binds pages.
+-- Open double effects per job type, for these tenants or all (null): the count (capped at 10,001), the time range and
+-- the oldest five. SECURITY INVOKER, so that row-level security applies to the dashboard.
 CREATE OR REPLACE FUNCTION fencewatch.open_doubles(of_tenants bytea[])
 RETURNS TABLE (job_type text, items int, since timestamptz, newest timestamptz, oldest bytea[], owner text)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
@@ -33,7 +33,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = o
      GROUP BY d.job_type
 $$;
 
--- The same for notices, whose role reads no table.
+-- open_doubles for the notifier, whose role cannot read tables.
 CREATE OR REPLACE FUNCTION fencewatch.doubles_to_tell(of_tenants bytea[])
 RETURNS TABLE (job_type text, items int, since timestamptz, newest timestamptz, oldest bytea[], owner text)
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$

@@ -1,9 +1,8 @@
--- Failovers that lost nothing. After a promotion, every open item that was enqueued before it asks the target before it
--- acts, since a claim that acted may be lost. Two persons can lift this for one step from timeline to timeline, if they
--- have checked that the new primary replayed everything: one proposes it with evidence, and another confirms it before
--- the proposal expires.
+-- Records of lossless failovers. A promotion may lose a claim that acted, so every open item enqueued before it must
+-- reconcile before acting. Two users can lift this for one timeline switch after verifying that the new primary
+-- replayed everything: one proposes a record with evidence, and the other confirms it before it expires.
 
--- The timelines since which nothing was lost, the present one among them. Pages read this once for a statement.
+-- The timelines since which no commit was lost, including the current one. Queries evaluate this once per statement.
 CREATE OR REPLACE FUNCTION fencewatch.safe_timelines() RETURNS bigint[]
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     WITH RECURSIVE reached (timeline) AS (
@@ -13,7 +12,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT array_agg(r.timeline) FROM reached r
 $$;
 
--- Whether two accounts belong to one person: it is the same account, or they have the same e-mail address.
+-- True if two accounts belong to one human: they are the same account, or share an e-mail address.
 CREATE OR REPLACE FUNCTION fencewatch.same_person(one bigint, other bigint) RETURNS boolean
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT one = other
@@ -22,8 +21,8 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
                     WHERE a.id = one AND b.id = other AND btrim(a.email) <> '')
 $$;
 
--- These verbs answer applied, changed, refused or busy, with a reason. None of these answers is an error: an error
--- would roll back the audit entry of a refusal.
+-- These functions return applied, changed, refused or busy with a reason code. They do not raise on a refusal, as that
+-- would roll back its audit entry.
 CREATE OR REPLACE FUNCTION fencewatch.propose_lossless(since bigint, until bigint, why text, proof text,
     OUT outcome text, OUT because text, OUT failover bigint)
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -76,7 +75,7 @@ BEGIN
                              why => left(why, 2000), other_person => found_row.proposed_by);
 END $$;
 
--- Any person with the right can withdraw a confirmation. From the next claim on, items ask again.
+-- Any permitted user can withdraw a confirmation. From their next claim on, items reconcile first again.
 CREATE OR REPLACE FUNCTION fencewatch.withdraw_lossless(
     of_failover bigint, why text, OUT outcome text, OUT because text)
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$

@@ -1,7 +1,6 @@
--- People put a job type on hold, and end the hold. Meanwhile nothing of it is claimed, and running claims go on. A job
--- type belongs to every tenant, so this takes a role in all of them. Each press acts on the hold that the page showed:
--- `seen_until`, or null if there was none. The trigger on job_type (administration.sql) writes the audit entry, with
--- the reason from a setting.
+-- The actions that hold and release a job type. A hold stops new claims, not running ones. It affects every tenant, so
+-- it needs a role in all of them. Each action applies only if the hold still ends at `seen_until` (null for no hold).
+-- The trigger on job_type (administration.sql) writes the audit entry, taking the reason from a setting.
 
 CREATE OR REPLACE FUNCTION fencewatch.hold(INOUT press fencewatch.press)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
@@ -32,7 +31,7 @@ BEGIN
     PERFORM set_config('fencewatch.reason', '', true);
 END $$;
 
--- Why a verb cannot be used on this job type; null: it exists.
+-- The refusal code if this job type does not exist, otherwise null.
 CREATE OR REPLACE FUNCTION fencewatch.job_type_missing(of_type text) RETURNS text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT CASE WHEN NOT EXISTS (SELECT FROM fencewatch.job_type t WHERE t.name = of_type) THEN 'no_such_job_type' END

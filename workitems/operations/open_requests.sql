@@ -1,6 +1,6 @@
--- What pages show of requests to a second person (second_person.sql).
+-- Read-only helpers with which the dashboard shows two-person approval requests (second_person.sql).
 
--- Whether an item still has this state and this fence.
+-- True if an item still has this state and fence.
 CREATE OR REPLACE FUNCTION fencewatch.stands_as(of_item bytea, in_state text, of_fence bigint) RETURNS boolean
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT EXISTS (SELECT FROM fencewatch.work_item w
@@ -9,7 +9,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
                       AND w.fence = of_fence)
 $$;
 
--- Whether the item of a request is still as the first person saw it.
+-- True if a request's item is still as the requester saw it.
 CREATE OR REPLACE FUNCTION fencewatch.is_as_asked(of_request uuid) RETURNS boolean
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT fencewatch.stands_as(r.op_digest, r.state, r.fence)
@@ -17,7 +17,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
      WHERE r.request_id = of_request AND fencewatch.context_sees(r.tenant_digest)
 $$;
 
--- Why the person of the signed context cannot decide on a request; null: the person can.
+-- The code that bars the current user from deciding a request, or null.
 CREATE OR REPLACE FUNCTION fencewatch.bars_from_deciding(of_request uuid) RETURNS text
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT CASE WHEN fencewatch.same_person(r.requested_by, fencewatch.context_user()) THEN 'own_request'
@@ -27,9 +27,8 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
      WHERE r.request_id = of_request AND fencewatch.context_sees(r.tenant_digest)
 $$;
 
--- The answers that a person has to know before deciding on a request: the newest answer of the system (person null),
--- and the verdict of a person after which a redrive or an abandon was requested, in that person's words. Only the
--- person who asked and those who can decide see them.
+-- The evidence for deciding a request: the target system's newest verdict (person is null) and, for a redrive or
+-- abandon, the manual verdict that it rests on. Visible only to the requester and to those who may decide.
 CREATE OR REPLACE FUNCTION fencewatch.evidence_for(of_request uuid)
 RETURNS TABLE (person bigint, verdict text, at timestamptz, words text)
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -62,8 +61,8 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
                           AND e.fence_after = r.fence)
 $$;
 
--- How many requests wait for a decision of the person of the signed context. Requests that differ only by their item
--- are checked once.
+-- The number of requests that the current user may decide. Permission is checked once for requests that differ only in
+-- their item.
 CREATE OR REPLACE FUNCTION fencewatch.requests_to_decide() RETURNS bigint
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT coalesce(sum(alike.requests), 0)::bigint
@@ -78,7 +77,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
      WHERE fencewatch.bars_from_deciding(alike.first) IS NULL
 $$;
 
--- How many batches wait for the agreement of the person of the signed context.
+-- The number of batches that the current user may approve.
 CREATE OR REPLACE FUNCTION fencewatch.batches_to_decide() RETURNS bigint
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT count(*)

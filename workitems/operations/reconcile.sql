@@ -1,9 +1,8 @@
--- A reconcile run asks the authoritative system about an unknown item. A person or the schedule starts it, which raises
--- the item's fence. A reconciler takes the run, closes the door at the target under that fence, looks, and brings the
--- verdict. The verdict counts only if the fence is still the same. An item has at most one open run.
+-- A reconcile run asks the target system whether an unknown item's effect happened. A user or the schedule starts it,
+-- which raises the item's fence. A reconciler claims the run, fences off earlier calls at the target, looks the effect
+-- up and records a verdict, which counts only if the fence is unchanged. An item has at most one open run.
 
--- Reconcile: start a run for the item that the page showed. A run that no process takes within two minutes expires, and
--- another one can be started.
+-- Start a reconcile run. It expires if no process takes it within two minutes, after which another can be started.
 CREATE OR REPLACE FUNCTION fencewatch.reconcile(INOUT press fencewatch.press)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -20,8 +19,8 @@ BEGIN
     END IF;
 END $$;
 
--- Open the run of an item whose fence was raised for it in this transaction; an earlier run is over. Runs with its
--- owner's rights, because runs hold the raw key, which fencewatch_actions cannot read.
+-- Queue a run for an item whose fence this transaction has raised, and end any earlier run. SECURITY DEFINER, because
+-- runs hold the raw key, which fencewatch_actions cannot read.
 CREATE OR REPLACE FUNCTION fencewatch.open_run(of_item bytea, person bigint) RETURNS bigint
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     UPDATE fencewatch.reconcile_run r
@@ -40,15 +39,13 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     RETURNING run_id
 $$;
 
--- When the schedule asks about an unknown item next, and which of its tries that is (3 of 8). The pause doubles from
--- the job type's backoff up to an hour; there are at most eight tries, within a day. No row: people decide. This is so
--- after an answer that leaves the decision to people, without a reconciler, where two persons have to agree, after a
--- person closed the item, and if the job said that it failed while its call was in doubt.
--- A job type from a file starts anew with each change of it, and its second try comes after the settle time.
--- Callers leave out items about which a second person is asked.
+-- The time and number (such as 3 of 8) of an unknown item's next automatic reconcile. The backoff doubles from the job
+-- type's value up to an hour, for at most eight tries within a day. No row means that a user must decide: after a
+-- verdict that leaves the decision to users, without a reconciler, where two-person approval applies, for a closed
+-- item, or if the job reported failure while its call was in doubt. A file-declared job type restarts the count at each
+-- change, and its second try waits for the settle time. Callers must skip items with an open approval request.
 --
--- The body is BEGIN ATOMIC and has no settings, so that PostgreSQL inlines it. The schedule reads every unknown item of
--- a day and would otherwise call this function for each.
+-- BEGIN ATOMIC without settings lets PostgreSQL inline this; the scheduler evaluates it for a day's unknown items.
 CREATE OR REPLACE FUNCTION fencewatch.next_ask(w fencewatch.work_item, t fencewatch.job_type)
 RETURNS TABLE (due_at timestamptz, number int, at_most int)
 LANGUAGE sql STABLE BEGIN ATOMIC
@@ -82,8 +79,7 @@ LANGUAGE sql STABLE BEGIN ATOMIC
            < greatest(w.updated_at, t.declared_at, settled.at) + interval '24 hours';
 END;
 
--- The same for pages, about those of these items that the person of the signed context may see. While a request or a
--- batch waits, there is no time.
+-- next_ask for the dashboard, limited to items that the user may see. The time is null while a request or batch waits.
 CREATE OR REPLACE FUNCTION fencewatch.next_asks(of_items bytea[])
 RETURNS TABLE (item bytea, due_at timestamptz, number int, at_most int)
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -95,9 +91,9 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
      WHERE w.ctid = ANY ((SELECT fencewatch.places_of(of_items))::tid[])
 $$;
 
--- Start the runs that are due (fencewatch.next_ask): at most max_runs, and none of a job type of which so many wait
--- already. The pause before the next run begins when this one ends. It skips locked rows. `of_types`: the job types
--- that the caller can ask about; other runs would only expire.
+-- Start up to max_runs runs that are due (fencewatch.next_ask). Skips locked rows, and job types that already have that
+-- many waiting. The next backoff starts when a run ends. `of_types` lists the job types that the caller can reconcile;
+-- other runs would only expire.
 CREATE OR REPLACE FUNCTION fencewatch.schedule_reconciles(max_runs int, of_types text[] DEFAULT NULL) RETURNS bigint
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -142,9 +138,9 @@ BEGIN
     RETURN coalesce(cardinality(due), 0);
 END $$;
 
--- Take the next waiting run, with what the reconciler needs for it. Runs of people come first, then the order of
--- of_types. A job type with more runs in progress comes later, so that it does not hold up others if each process that
--- asks about it dies. `seconds` is the time that the process has. Zero rows: no run waits for these job types.
+-- Claim the next queued run: user-started ones first, then in the order of of_types. Job types with more runs in
+-- progress come later, so that one whose reconciler keeps crashing cannot starve the others. `seconds` is the time
+-- allowed. Zero rows: no run is queued for these job types.
 CREATE OR REPLACE FUNCTION fencewatch.take_reconcile_run(of_types text[], of_owner text)
 RETURNS TABLE (run_id bigint, tenant_id text, operation_id text, job_type text, target text, fence bigint, attempts int,
                max_attempts int, payload_ref text, payload_hash bytea, op_digest bytea, first_effect_at timestamptz,
@@ -193,8 +189,8 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
               w.idempotency_key::text, date_part('epoch', clock_timestamp() - w.pending_since)
 $$;
 
--- The same for a reconciler from before schema 3. It asks by a key of the old form and knows no pending, so '?' keeps
--- it from saying "did not happen" about such items.
+-- take_reconcile_run for reconcilers from before schema 3. They use the old key format and do not know pending items,
+-- so '?' keeps them from reporting did_not_happen for such items.
 CREATE OR REPLACE FUNCTION fencewatch.take_run(of_types text[], of_owner text)
 RETURNS TABLE (run_id bigint, tenant_id text, operation_id text, job_type text, target text, fence bigint, attempts int,
                max_attempts int, payload_ref text, payload_hash bytea, op_digest bytea, first_effect_at timestamptz,
@@ -208,12 +204,11 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
       FROM fencewatch.take_reconcile_run(of_types, of_owner) r
 $$;
 
--- Write a verdict. If the effect happened, the item succeeds. If the provider has refused it for good, which is
--- did_not_happen with an outcome code, it fails. If it just did not happen, the schedule puts it back in the queue, as
--- often as the job type allows and unless a person wanted to end it. Otherwise the item stays unknown, and people
--- decide with a fresh answer. Null: the item has changed, or another run has it, and nothing was written. An expired
--- run may still bring its verdict, because under the same fence nobody else has asked. This locks the item first, as
--- every verb does.
+-- Record a reconciler's verdict, locking the item first as every action does. With happened, the item succeeds. With
+-- did_not_happen and an outcome code (a permanent refusal), it fails. With a plain did_not_happen, a scheduled run
+-- requeues it, as often as the job type allows and unless a user wanted to end it. Otherwise it stays unknown for a
+-- user to decide. Returns null and writes nothing if the item has changed or another run has it. An expired run's
+-- verdict still counts, because no other run has used that fence.
 CREATE OR REPLACE FUNCTION fencewatch.land_verdict(
     of_run bigint, of_owner text, of_verdict text, code text, proof jsonb)
 RETURNS text
@@ -288,8 +283,8 @@ BEGIN
     RETURN state_now;
 END $$;
 
--- Whether a run has asked about a row of foreign workers before its settle time was over. Their look-up closes no door,
--- so only that time stands for the calls that are under way.
+-- True if a run looked up a foreign worker's item before its settle time was over. Such a lookup cannot fence off calls
+-- in flight, so only the settle time protects against them.
 CREATE OR REPLACE FUNCTION fencewatch.asked_too_early(run fencewatch.reconcile_run) RETURNS boolean
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT run.asked_at < fencewatch.settles_at(w, t.settle_seconds)
@@ -298,7 +293,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
      WHERE w.tenant_id = run.tenant_id AND w.operation_id = run.operation_id
 $$;
 
--- Put an item back in the queue after the answer of this run, and return its state.
+-- Requeue an item after this run's verdict, and return its new state.
 CREATE OR REPLACE FUNCTION fencewatch.redrive_on_schedule(run fencewatch.reconcile_run) RETURNS text
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -322,8 +317,8 @@ BEGIN
     RETURN state_now;
 END $$;
 
--- Write an answer that did not change the item into its history, with the evidence, and into the audit log. Runs with
--- its owner's rights, because no other role writes the history.
+-- Record a verdict that left the item unchanged in its history, with the evidence, and in the audit log. SECURITY
+-- DEFINER, because no other role may write the history.
 CREATE OR REPLACE FUNCTION fencewatch.note_run(of_run bigint, answer jsonb) RETURNS void
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     INSERT INTO fencewatch.work_event (

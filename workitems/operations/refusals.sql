@@ -1,10 +1,8 @@
--- Refused enqueues and messages wait in the inbox until a person of the producer team marks them as seen. The mark
--- changes nothing else.
+-- Enqueue conflicts and rejected messages stay in the inbox until a member of the producer team marks them as seen.
 
--- Mark one line of the inbox as seen. It counts the refused messages of one tenant (null: without a tenant), job type,
--- source and reason; or, if the source is null, for conflicts at enqueue. At most `shown` rows are marked, the oldest
--- first. Rows that came after `shown_until` stay, since the person did not see them. This takes the right to reject
--- payloads of the job type.
+-- Mark one inbox line as seen: the rejected messages of one tenant (null for none), job type, source and reason, or the
+-- enqueue conflicts if the source is null. Marks at most `shown` rows, oldest first, and none newer than `shown_until`,
+-- which the user cannot have seen. Needs permission to reject the job type's payloads.
 CREATE OR REPLACE FUNCTION fencewatch.see_to(INOUT press fencewatch.press)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE

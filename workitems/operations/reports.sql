@@ -1,10 +1,8 @@
--- Reports of providers: what a file says about the unknown items of a job type (docs/guides/reports.md). Pages send the
--- hashes of the file's keys. Each function looks at the signed context itself, since it runs with its owner's
--- rights.
+-- Comparison of a provider's report with a job type's unknown items (docs/guides/reports.md). The dashboard sends only
+-- hashes of the file's keys. These functions are SECURITY DEFINER, so each checks the signed context itself.
 
--- Keep a file's description: the first of its parts follows by keep_report_part. Null: the person may record no
--- verdict there, or the job type has no outside system that writes such files. A person has five files at most; the
--- oldest go.
+-- Register an uploaded report; keep_report_part stores its content. Returns null if the user may not record verdicts
+-- there, or the job type has no external system. Only a user's newest five reports are kept.
 CREATE OR REPLACE FUNCTION fencewatch.open_report(
     of_type text, of_tenant bytea, file_sha256 bytea, file_lines int, file_headings bytea)
 RETURNS uuid
@@ -28,7 +26,7 @@ BEGIN
     RETURN made;
 END $$;
 
--- The tenants whose items a report may be about: those in which the person may record verdicts.
+-- The tenants that a report may cover: those in which the user may record verdicts.
 CREATE OR REPLACE FUNCTION fencewatch.tenants_of_report(of_tenant bytea) RETURNS bytea[]
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT coalesce(array_agg(t.digest), '{}')
@@ -36,7 +34,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
      WHERE of_tenant IS NULL OR t.digest = of_tenant
 $$;
 
--- Keep one sealed part of a file.
+-- Store one encrypted chunk of a report.
 CREATE OR REPLACE FUNCTION fencewatch.keep_report_part(of_report uuid, of_number int, of_sealed bytea) RETURNS void
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     INSERT INTO fencewatch.report_part (report_id, number, sealed)
@@ -45,9 +43,8 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
      WHERE r.report_id = of_report AND r.person = fencewatch.context_user()
 $$;
 
--- The hashes of the keys by which a provider may name an item: its idempotency key, and what the provider has called
--- its effects, with the fence under which that was noted. A file's hexadecimal digits and UUIDs arrive in lower case
--- (operations/reports/columns.py).
+-- The hashes of the keys by which a provider may identify an item: its idempotency key, and each provider reference
+-- with the fence that recorded it. Hex digits and UUIDs from a file arrive in lower case (reports/columns.py).
 CREATE OR REPLACE FUNCTION fencewatch.names_at_provider(of_tenant text, of_operation text, of_key uuid, of_item bigint)
 RETURNS TABLE (key bytea, reference text, fence bigint)
 LANGUAGE sql STABLE
@@ -65,8 +62,8 @@ BEGIN ATOMIC
        AND r.name <> coalesce(of_key::text, fencewatch.hex_key(of_tenant, of_operation));
 END;
 
--- The keys of items of these job types, at most `most` of each kind: that succeeded in a time, or acted in it and
--- succeeded within a week after it; and that are unknown or pending.
+-- The keys of these job types' items, up to `most` of each kind: those that succeeded in a period, or acted in it and
+-- succeeded within a week after it, and those that are unknown or pending.
 CREATE OR REPLACE FUNCTION fencewatch.items_at_provider(
     of_types text[], tenants bytea[], since timestamptz, until timestamptz, most int)
 RETURNS TABLE (item_id bigint, tenant_digest bytea, state text, first_at timestamptz, last_at timestamptz, key bytea,
@@ -99,8 +96,8 @@ BEGIN ATOMIC
      CROSS JOIN LATERAL fencewatch.names_at_provider(i.tenant_id, i.operation_id, i.idempotency_key, i.item_id) n;
 END;
 
--- Which of these keys, counted from 1, name an item of a job type that is unknown or succeeded in a time. Pages find
--- the column of the keys by it, the sign of a payment, and how much later than its attempt a line is dated.
+-- The positions (from 1) of the keys that match an item that is unknown or succeeded in a period. The dashboard uses
+-- this to detect the key column, the sign of payments, and the delay between an attempt and its line's date.
 CREATE OR REPLACE FUNCTION fencewatch.known_keys(
     of_type text, of_tenant bytea, keys bytea[], since timestamptz, until timestamptz)
 RETURNS TABLE (place bigint, is_reference boolean, has_succeeded boolean, first_at timestamptz, last_at timestamptz)
@@ -115,7 +112,7 @@ BEGIN
       JOIN unnest(keys) WITH ORDINALITY AS k (key, place) ON k.key = i.key;
 END $$;
 
--- For pages of schema 5 and before: the columns that hold keys of a job type, with the number of hits, the best first.
+-- For dashboards of schema 5 and earlier: the columns that hold a job type's keys, with their hit counts, best first.
 CREATE OR REPLACE FUNCTION fencewatch.key_columns(of_type text, of_tenant bytea, keys bytea[], columns int[])
 RETURNS TABLE (number int, hits bigint)
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -125,9 +122,9 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
      ORDER BY 2 DESC, 1
 $$;
 
--- What the lines about one item mean together. A payment that the file lists twice may have been made twice. Lines
--- that contradict each other, refunds, and values without a meaning lead to no verdict. A line that says no may be
--- about an earlier try, unless there was only one: then the verdict rests on the absence of the last one.
+-- Combine a report's lines about one item into a finding. A payment listed twice may have been made twice.
+-- Contradictions, refunds and unmapped values yield no verdict. A failure line may refer to an earlier attempt, so with
+-- several attempts the verdict rests on the absence of the last one.
 CREATE OR REPLACE FUNCTION fencewatch.finding(
     happened numeric, did_not numeric, negative numeric, not_known numeric, neither numeric, is_shared boolean,
     had_one_try boolean, is_covered boolean)
@@ -144,10 +141,9 @@ RETURN CASE WHEN happened > 1 THEN 'twice'
             WHEN is_covered THEN 'absent'
             ELSE 'not_covered' END;
 
--- Whether an item would be in a file about this time if its effect had happened. All that it may have done has to
--- lie inside, a quarter of an hour away from both ends. The absence of a key says nothing if a worker of another
--- kind had the item, if it acted at another system, if a failover may have lost a claim, or if the provider has called
--- it pending: many files list only what is finished.
+-- True if a report for this period would list the item had its effect happened. All its possible effects must lie
+-- inside the period, 15 minutes from both ends. Absence proves nothing if a foreign worker held the item, it acted at
+-- another system, a failover may have lost a claim, or it was pending (many reports list only finished payments).
 CREATE OR REPLACE FUNCTION fencewatch.is_covered(
     w fencewatch.work_item, t fencewatch.job_type, safe_timelines bigint[], since timestamptz, until timestamptz)
 RETURNS boolean
@@ -161,8 +157,8 @@ RETURN NOT w.foreign_claimed
        AND greatest(w.effect_at, w.updated_at) + make_interval(secs => t.lease_seconds + t.settle_seconds)
            < until - interval '15 minutes';
 
--- Those of these keys that name no item of the person's tenants: none that has begun and did not succeed, and none that
--- succeeded around this time, in the 90 days before it, or later.
+-- The keys that match no item in the user's tenants: neither a begun item that has not succeeded, nor one that
+-- succeeded from 90 days before this period onwards.
 CREATE OR REPLACE FUNCTION fencewatch.strange_keys(
     r fencewatch.report, keys bytea[], since timestamptz, until timestamptz)
 RETURNS bytea[]
@@ -199,10 +195,10 @@ BEGIN
     RETURN keys;
 END $$;
 
--- What speaks against a file that somebody calls complete. `missing`: how many of the items that `succeeded` or were
--- pending in its time it lacks. `unexplained`: the numbers of the lines that may be payments, and belong to no item.
--- `by_reference`: the column has the provider's own ids, so it cannot name an attempt whose answer was lost.
--- `tenants`: those of which it lists a payment; for the others it may be the file of another account.
+-- The evidence against a report that is claimed to be complete. `missing`: how many of the items that `succeeded` or
+-- were pending in its period it lacks. `unexplained`: the numbers of lines that may be payments but match no item.
+-- `by_reference`: the key column holds provider ids, so it cannot identify an attempt whose response was lost.
+-- `tenants`: those with a listed payment; for the others, the report may be from another account.
 CREATE OR REPLACE FUNCTION fencewatch.gaps_of_report(
     r fencewatch.report, keys bytea[], says text[], numbers int[], since timestamptz, until timestamptz,
     OUT succeeded bigint, OUT missing bigint, OUT unexplained int[], OUT by_reference boolean, OUT tenants bytea[])
@@ -239,10 +235,10 @@ BEGIN
                           ORDER BY l.number);
 END $$;
 
--- Compare a file with the unknown items of its job type, and remember what its columns mean. `keys`, `says` and
--- `numbers` have one entry for each line; the number is 0 unless the line may be a payment of the time from `since` to
--- `until`, which the file covers (null: nobody knows). `of_basis` is kept with the result. Absence counts only if its
--- key `complete` is true, and nothing speaks against that. False: there is no such file.
+-- Compare a report with its job type's unknown items, and save its column mapping. `keys`, `says` and `numbers` have
+-- one entry per line; the number is 0 unless the line may be a payment between `since` and `until` (null if the period
+-- is unknown). `of_basis` is stored with the result. Absence counts only if its key `complete` is true and no evidence
+-- contradicts that. Returns false if the report does not exist.
 CREATE OR REPLACE FUNCTION fencewatch.compare_lines(
     of_report uuid, keys bytea[], says text[], numbers int[], since timestamptz, until timestamptz, columns jsonb,
     of_basis jsonb)
@@ -295,7 +291,7 @@ BEGIN
     RETURN true;
 END $$;
 
--- For pages of schema 5 and before. They do not ask whether a file is complete, so absence proves nothing.
+-- For dashboards of schema 5 and earlier. They do not ask whether a report is complete, so absence proves nothing.
 CREATE OR REPLACE FUNCTION fencewatch.compare_report(
     of_report uuid, keys bytea[], says text[], since timestamptz, until timestamptz, columns jsonb)
 RETURNS boolean
@@ -303,8 +299,8 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT fencewatch.compare_lines(of_report, keys, says, NULL, since, until, columns, NULL)
 $$;
 
--- Write what the file says about each unknown item. Absence counts only for the `vouched` tenants; and, in a column of
--- the provider's ids, only for an item whose last attempt got such an id.
+-- Write the report's finding for each unknown item. Absence counts only in the `vouched` tenants and, if the keys are
+-- provider ids, only for items whose last attempt received one.
 CREATE OR REPLACE FUNCTION fencewatch.write_findings(
     r fencewatch.report, keys bytea[], says text[], since timestamptz, until timestamptz, vouched bytea[],
     by_reference boolean)
@@ -345,8 +341,7 @@ BEGIN
      GROUP BY i.op_digest, i.tenant_digest, i.updated_at, i.had_one_try;
 END $$;
 
--- Remove files whose day is over, in steps: at most ten files, and at most `most` rows of their items. If the answer
--- is below `most`, nothing is left.
+-- Delete expired reports, at most ten files and `most` item rows per call. A result below `most` means none are left.
 CREATE OR REPLACE FUNCTION fencewatch.forget_reports(most int) RETURNS bigint
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -368,7 +363,7 @@ BEGIN
     RETURN CASE cardinality(over) WHEN 10 THEN most ELSE removed END;
 END $$;
 
--- People see their own files, and in them the items of their tenants.
+-- Users see only their own reports, and in them only their tenants' items.
 ALTER TABLE report ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
 ALTER TABLE report_part ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
 ALTER TABLE report_item ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;

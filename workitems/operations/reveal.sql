@@ -1,6 +1,5 @@
--- Reveal: show one raw identifier of one item to one person, after its audit entry is committed. This takes two
--- transactions: the first one decides and writes the entry; in the second one the value can be read, for a minute, by
--- that person and with that form.
+-- A reveal shows one hidden field of one item to one user, only after its audit entry has committed. The first
+-- transaction authorises and audits. In a later one, the same user can read the value with the same token for a minute.
 
 CREATE OR REPLACE FUNCTION fencewatch.reveal(INOUT press fencewatch.press)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
@@ -9,9 +8,9 @@ BEGIN
     press.outcome := CASE WHEN press.because IS NULL THEN 'applied' ELSE 'refused' END;
 END $$;
 
--- Why a field of an item is not shown to this person; null: it is. Fields are its identifiers, its payload, the key by
--- which the provider of a type C item knows it, what a provider calls its effect, and the text of its errors. An error
--- may quote the payload, so it takes the same right.
+-- The code that bars this user from revealing a field, or null. The fields are the item's identifiers, payload,
+-- idempotency key (type C), provider reference and error texts. Errors may quote the payload, so they need the same
+-- permission.
 CREATE OR REPLACE FUNCTION fencewatch.reveal_refusal(of_field text, of_item bytea) RETURNS text
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT CASE WHEN coalesce(of_field NOT IN ('operation_id', 'tenant_id', 'payload_ref', 'identity_key', 'payload',
@@ -25,8 +24,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
      WHERE (w.tenant_id, w.operation_id) = (SELECT * FROM fencewatch.key_of(of_item))
 $$;
 
--- The item and the field of a reveal that was allowed to this person within the last minute and whose entry is
--- committed.
+-- The item and field of a committed reveal that was granted to this user within the last minute.
 CREATE OR REPLACE FUNCTION fencewatch.open_reveal(of_token uuid) RETURNS TABLE (op_digest bytea, field text)
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT w.op_digest, k.subject
@@ -45,7 +43,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
        AND fencewatch.context_sees(w.tenant_digest)
 $$;
 
--- The revealed value; null: there is none, its minute is over, or its entry is not committed yet.
+-- The revealed value. Null if there is none, its minute is over, or its audit entry has not committed.
 CREATE OR REPLACE FUNCTION fencewatch.revealed(of_token uuid) RETURNS text
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT CASE k.field
@@ -67,7 +65,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
       JOIN fencewatch.items() w USING (tenant_id, operation_id)
 $$;
 
--- The same for a payload: its bytes if the database stores them, else null and where they are.
+-- The revealed payload: its bytes if the database stores them, otherwise null and its reference.
 CREATE OR REPLACE FUNCTION fencewatch.revealed_payload(of_token uuid)
 RETURNS TABLE (tenant_id text, payload_ref text, body bytea)
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$

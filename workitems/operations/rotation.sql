@@ -1,9 +1,7 @@
--- The rotation of a tenant's digest key, while everything runs. New items use the new key at once. Then the older items
--- get new digests in small batches, and their old digests lead to them for some time. At the end the old key is
--- destroyed. Commands of the owner run this.
+-- Online rotation of a tenant's digest key, run by the owner's commands. New items use the new key at once. Older items
+-- then get new digests in small batches, while their old digests keep resolving. Finally the old key is destroyed.
 
--- Add a new key. New items use it; older ones keep their key, and are still found by it. The digest of the tenant
--- itself stays.
+-- Add a key for new items. Existing items keep theirs and are still found by it. The tenant's own digest is unchanged.
 CREATE OR REPLACE FUNCTION fencewatch.rotate_tenant_key(of_tenant text, new_inner bytea, new_outer bytea) RETURNS int
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -24,11 +22,10 @@ BEGIN
     RETURN next_version;
 END $$;
 
--- Write new digests for at most max_rows items, under the tenant's newest key, in the order of the primary key. `since`
--- is the last operation of the call before; null: the first call, which gets an audit entry. `last` is where to go on;
--- null: the end. Locked rows are skipped, and the next round finds them. Old links lead to their items for
--- resolve_days.
--- Retention, erasures and the archive find rows by digest, so none of their steps runs at the same time.
+-- Recompute up to max_rows digests under the tenant's newest key, in primary key order. Pass the returned `last` as the
+-- next `since`; a null `since` starts the run and is audited, and a null `last` ends it. Locked rows are left for the
+-- next round. Old links resolve for resolve_days. Retention, erasure and archiving find rows by digest, so their steps
+-- are locked out meanwhile.
 CREATE OR REPLACE FUNCTION fencewatch.redigest(
     of_tenant text, since text, max_rows int, resolve_days int, OUT changed bigint, OUT last text)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
@@ -106,7 +103,7 @@ BEGIN
     PERFORM fencewatch.redigest_replacements(of_tenant) WHERE changed > 0 OR last IS NULL;
 END $$;
 
--- Give these operations of a tenant their digests under this key, unless they have them or are locked.
+-- Write these operations' digests under this key, skipping rows that have them already or are locked.
 CREATE OR REPLACE FUNCTION fencewatch.write_digests(newest fencewatch.tenant_key, operations text[])
 RETURNS TABLE (former bytea, op_digest bytea, tenant_digest bytea, item_id bigint)
 LANGUAGE sql SET search_path = pg_catalog, pg_temp ROWS 100 AS $$
@@ -139,8 +136,8 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp ROWS 100 AS $$
     SELECT * FROM in_work_table UNION ALL SELECT * FROM in_archive
 $$;
 
--- Write the new digests of items that replaced another one, and of twins. These are separate statements: an item may be
--- on both sides of a replacement, and one statement can change a row only once.
+-- Update the digests in replacement and suspected-duplicate links. These are separate statements, because an item may
+-- be on both sides of a replacement, and one statement can change a row only once.
 CREATE OR REPLACE FUNCTION fencewatch.redigest_replacements(of_tenant text) RETURNS void
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
     UPDATE fencewatch.replacement r
@@ -152,9 +149,8 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
     SELECT fencewatch.redigest_twins(t.tenant_digest) FROM fencewatch.tenant t WHERE t.tenant_id = of_tenant
 $$;
 
--- Destroy a key that nothing needs any more. False: rows or tombstones still use it, or it is the newest key. Null:
--- there is no such key. If a producer writes a row under this key at the same moment, the next redigest writes its
--- digest again, for which it does not need the old key.
+-- Destroy an unused key. False if rows or tombstones still use it, or it is the newest; null if it does not exist. If a
+-- producer concurrently writes a row under this key, the next redigest repairs it without needing the old key.
 CREATE OR REPLACE FUNCTION fencewatch.retire_tenant_key(
     of_tenant text, of_version int,
     OUT retired boolean, OUT rows_left boolean, OUT tombstones_left bigint, OUT is_newest boolean)
@@ -185,7 +181,7 @@ BEGIN
                              why => fencewatch.reason_given());
 END $$;
 
--- Pages follow an old link until it expires, for tenants of the signed context.
+-- The dashboard resolves old links until they expire, within the signed context's tenants.
 ALTER TABLE former_digest ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
 CREATE POLICY owner_all ON former_digest TO fencewatch_owner USING (true) WITH CHECK (true);
 CREATE POLICY web_by_context ON former_digest FOR SELECT TO fencewatch_web

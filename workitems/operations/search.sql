@@ -1,8 +1,8 @@
--- Search by a raw operation id. The id comes masked, so that no statement text, parameter or server log holds it. The
--- keys stay in the database, so that no other process can compute digests of guessed ids. Each search gets an audit
--- entry, and a person has 30 searches a minute.
+-- Search by raw operation id. The id arrives masked, so that it appears in no statement text, parameter or server log.
+-- The digest keys stay in the database, so that no other process can test guessed ids. Each search is audited, and
+-- limited to 30 per user and minute.
 
--- Remove the mask of the web process: XOR with a keystream from the context key and a nonce that is used once.
+-- Undo the web process's mask: XOR with a keystream derived from the context key and a single-use nonce.
 CREATE OR REPLACE FUNCTION fencewatch.unmask(masked bytea, nonce bytea, place int) RETURNS text
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -22,10 +22,9 @@ EXCEPTION WHEN character_not_in_repertoire OR no_data_found THEN
     RETURN NULL;
 END $$;
 
--- The digests that operations may have in these tenants, under each of their keys, with their place in the list.
--- People also find a job by the key that it was enqueued with: its operation is `job type/key`. With very many tenants
--- this would take too long, and only the whole operation id finds it. The raw id occurs only in expressions, so that an
--- extension which logs the statements inside functions sees digests.
+-- The candidate digests of these operation ids under each key of these tenants, with their position in the list. An
+-- enqueue key also matches, as the operation `job type/key`, except with very many tenants, where that is too slow. The
+-- raw id occurs only in expressions, so that extensions that log nested statements see only digests.
 CREATE OR REPLACE FUNCTION fencewatch.digests_of(
     masked bytea[], nonce bytea, tenants bytea[], with_keys boolean DEFAULT true)
 RETURNS TABLE (place int, digest bytea)
@@ -56,7 +55,7 @@ BEGIN
     END LOOP;
 END $$;
 
--- How many audit entries with this verb and outcome a person has made in the last minute.
+-- The number of a user's audit entries with this action and outcome in the last minute.
 CREATE OR REPLACE FUNCTION fencewatch.entered_in_a_minute(of_person bigint, of_verb text, of_outcome text)
 RETURNS bigint
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -68,9 +67,8 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
        AND e.at > (SELECT clock_timestamp()) - interval '1 minute'
 $$;
 
--- Find the items with one of these ids, in the tenants where the person may search; at most 21 digests. If retention
--- has removed the item, the answer says how and when it ended. A refusal because of too many searches gets one audit
--- entry a minute.
+-- Find up to 21 items with one of these ids, in the tenants where the user may search. For an item that retention has
+-- removed, return how and when it ended. Rate-limited searches are audited once a minute.
 CREATE OR REPLACE FUNCTION fencewatch.search(masked bytea[], nonce bytea,
     OUT outcome text, OUT because text, OUT hits bytea[], OUT ended_state text, OUT ended_at timestamptz)
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$

@@ -1,10 +1,9 @@
--- Some verbs take two persons: one asks, and another agrees or declines. A request holds for the state, the fence and
--- the payload hash that the first person saw. Both persons need the right at the moment of the decision. An agreement
--- carries the verb out in its own transaction, and counts for nothing else.
+-- Two-person approval: one user requests an action, and another agrees or declines. A request is bound to the state,
+-- fence and payload hash that the requester saw. Both users need the permission at the time of the decision. An
+-- approval performs the action in the same transaction and cannot be reused.
 
--- Whether the system has answered since the last claim that the effect did not happen. Such an answer still counts if a
--- person has changed the item since, or if the system could not tell when it was asked again. After a
--- late outcome it does not.
+-- True if the target system has reported did_not_happen since the last claim. A later user action or an inconclusive
+-- reconcile does not cancel that; a late outcome does.
 CREATE OR REPLACE FUNCTION fencewatch.system_denies(w fencewatch.work_item) RETURNS boolean
 LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT EXISTS (SELECT FROM fencewatch.reconcile_run r
@@ -14,12 +13,13 @@ LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS 
                                        WHERE e.item_id = r.item_id AND e.verb = 'void' AND e.fence > r.fence))
 $$;
 
--- Whether a verb on this item takes two persons. This is so if the job type says so; for a redrive where nothing stops
--- a second effect: at types D and F, also if the job type has moved since, at a provider that may not drop repeats, and
--- after a job that may have acted past `work`; if a person's verdict contradicts the system; and if a replacement could
--- repeat what an earlier claim did. For foreign workers also: an approval of a payload that nobody could check;
--- and a redrive, or an approval after an earlier claim, where the target would not drop a repeat. A row from before an
--- adoption tells only its last change, so its key may be of any age.
+-- True if an action on this item needs two-person approval. That is the case:
+-- - if the job type requires it;
+-- - for a redrive where nothing prevents a duplicate: types D and F (even if the job type has moved since), a provider
+-- that may not deduplicate, or a job that may have acted outside `work`;
+-- - for a manual verdict that contradicts the target system, or a replacement that could repeat an earlier effect;
+-- - with foreign workers, for approving an unchecked payload, and for a redrive or an approval after an earlier claim
+-- if the target would not deduplicate. A pre-adoption row shows only its last change, so its key may be of any age.
 CREATE OR REPLACE FUNCTION fencewatch.takes_two(of_verb text, w fencewatch.work_item) RETURNS boolean
 LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT coalesce((SELECT t.second_person ? of_verb
@@ -39,7 +39,7 @@ LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS 
            AND fencewatch.input_may_have_acted(w, (SELECT t FROM fencewatch.job_type t WHERE t.name = w.job_type))
 $$;
 
--- Why one person cannot use the verb alone; null: one is enough, or another person has agreed in this transaction.
+-- The refusal code if a second approver is needed and has not agreed in this transaction, otherwise null.
 CREATE OR REPLACE FUNCTION fencewatch.second_person_refusal(of_verb text, of_item bytea) RETURNS text
 LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     WITH live AS (
@@ -60,7 +60,7 @@ LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS 
       FROM fencewatch.work_item w WHERE (w.tenant_id, w.operation_id) = (SELECT * FROM fencewatch.key_of(of_item))
 $$;
 
--- The request to which another person has agreed in this transaction.
+-- The request that a second user has approved in this transaction.
 CREATE OR REPLACE FUNCTION fencewatch.agreed(of_verb text, of_item bytea) RETURNS SETOF fencewatch.second_person_request
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT r.*
@@ -71,8 +71,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
        AND r.ended_xid = pg_current_xact_id_if_assigned()
 $$;
 
--- The person who asked for it, or who agreed to the batch that carries it out. The audit entry of the verb names both
--- persons.
+-- The other user behind an action: its requester, or its batch's second approver. The audit entry names both users.
 CREATE OR REPLACE FUNCTION fencewatch.asked_by(of_verb text, of_item bytea) RETURNS bigint
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
@@ -80,8 +79,7 @@ AS $$
                     fencewatch.agreed_to_batch(of_verb, of_item))
 $$;
 
--- Ask: request that another person agrees to the verb `subject`. `given` and `body` are the input of that verb. It will
--- act only on what the first person saw.
+-- Request approval for the action `subject` with the inputs `given` and `body`, bound to what the requester saw.
 CREATE OR REPLACE FUNCTION fencewatch.request(INOUT press fencewatch.press)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -105,8 +103,8 @@ BEGIN
     END IF;
 END $$;
 
--- Write a request; earlier ones that no longer count are over. False: the item has just changed, or somebody else has
--- asked. Runs with its owner's rights, because a request may hold the raw id and the payload of a new operation.
+-- Store a request, and end earlier ones that have lapsed. False if the item has just changed or another request is
+-- open. SECURITY DEFINER, because a request may hold a new operation's raw id and payload.
 CREATE OR REPLACE FUNCTION fencewatch.open_request(press fencewatch.press) RETURNS boolean
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -151,8 +149,7 @@ BEGIN
     RETURN true;
 END $$;
 
--- Until when the answer counts that a redrive or an abandon needs, since a request cannot wait longer than that. Null:
--- no such limit.
+-- The expiry of the verdict that a redrive or abandon relies on, which also limits its request; null if there is none.
 CREATE OR REPLACE FUNCTION fencewatch.answer_ends_at(of_verb text, of_item bigint, of_fence bigint) RETURNS timestamptz
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT max(a.asked_at) + max(fencewatch.answer_valid(t))
@@ -165,18 +162,17 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
        AND a.ended_as = 'answered'
 $$;
 
--- Whether the person who asked still has the right to use the verb on this item.
+-- True if the requester still has permission for the action on this item.
 CREATE OR REPLACE FUNCTION fencewatch.still_may(r fencewatch.second_person_request) RETURNS boolean
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$ SELECT fencewatch.not_theirs(r.verb, r.tenant_digest, r.job_type, r.requested_by) IS NULL $$;
 
--- Whether a request still waits for a decision.
+-- True if a request still awaits a decision.
 CREATE OR REPLACE FUNCTION fencewatch.waits(r fencewatch.second_person_request) RETURNS boolean
 LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$ SELECT r.ended_at IS NULL AND r.expires_at > clock_timestamp() AND fencewatch.still_may(r) $$;
 
--- Whether a request or a batch waits about an item with this fence. Meanwhile the schedule leaves the item alone, since
--- it would raise the fence.
+-- True if a request or batch is waiting on this item and fence. Scheduled reconciles skip it, as they raise the fence.
 CREATE OR REPLACE FUNCTION fencewatch.request_waits(of_item bigint, of_fence bigint) RETURNS boolean
 LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT EXISTS (SELECT FROM fencewatch.second_person_request r
@@ -187,8 +183,7 @@ LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS 
         OR fencewatch.batch_holds(of_item, of_fence)
 $$;
 
--- Add what a decision is about: the item as the first person saw it. Row security shows only requests of the context's
--- tenants.
+-- Fill in a decision's subject: the item as the requester saw it. Row-level security hides other tenants' requests.
 CREATE OR REPLACE FUNCTION fencewatch.with_request(INOUT press fencewatch.press)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -202,8 +197,8 @@ BEGIN
     press.details := jsonb_strip_nulls(jsonb_build_object('request', request, 'for', press.subject));
 END $$;
 
--- Agree: carry out another person's request, with the input that it holds, through fencewatch.act. The answer is that
--- of the verb. The request stays open if the item is locked, or if the payload has to be checked again first.
+-- Approve another user's request: perform its action through fencewatch.act, and return that action's result. The
+-- request stays open if the item is locked or the payload must be checked again first.
 CREATE OR REPLACE FUNCTION fencewatch.agree(INOUT press fencewatch.press)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -228,16 +223,15 @@ BEGIN
     END IF;
 END $$;
 
--- Decline: refuse another person's request.
+-- Decline another user's request.
 CREATE OR REPLACE FUNCTION fencewatch.decline(INOUT press fencewatch.press)
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$ SELECT fencewatch.decide(press, 'declined') $$;
 
--- Withdraw: take back a request, by the person who made it.
+-- Withdraw one's own request.
 CREATE OR REPLACE FUNCTION fencewatch.withdraw(INOUT press fencewatch.press)
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$ SELECT fencewatch.decide(press, 'withdrawn') $$;
 
--- End a request by this person's decision. A request is decided once: a second person waits for the first, and then
--- learns the decision.
+-- Close a request with this user's decision. A concurrent decision waits for the first, and then finds it decided.
 CREATE OR REPLACE FUNCTION fencewatch.decide(INOUT press fencewatch.press, ends_as text)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -267,7 +261,7 @@ BEGIN
     END IF;
 END $$;
 
--- Why this decision is not possible; null: it is.
+-- The refusal code for this decision, or null if it is allowed.
 CREATE OR REPLACE FUNCTION fencewatch.decision_refusal(r fencewatch.second_person_request, press fencewatch.press)
 RETURNS text
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$

@@ -1,9 +1,8 @@
--- What may be done with an item in its present state, and by whom. The verbs, the guard and the pages all use these
--- functions.
+-- The preconditions and permissions of actions on an item, shared by the actions, the guard trigger and the dashboard.
 
--- From when on nothing that was sent can still be under way: the settle time after the effect stamp, after the end of
--- the last claim, or after the end of the lease that a revoked claim had, whichever is latest. A failover may have lost
--- a later claim; it was made before the first run of the present timeline.
+-- The time after which no earlier call can still be in flight: the settle time after the latest of the effect stamp,
+-- the end of the last claim, and a revoked claim's lease expiry. A claim lost in a failover is assumed to predate the
+-- first run of the current timeline.
 CREATE OR REPLACE FUNCTION fencewatch.settles_at(item fencewatch.work_item, settle_seconds int) RETURNS timestamptz
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN   -- PL/pgSQL keeps the plan over all parts of the history
@@ -22,14 +21,14 @@ BEGIN   -- PL/pgSQL keeps the plan over all parts of the history
            + make_interval(secs => settle_seconds);
 END $$;
 
--- Why a verb cannot be used on an item now; null: it can. If it takes two persons, both have to have decided. This is
--- volatile, so that within a write it sees what others have committed until then.
+-- The refusal code for an action on an item now, including two-person approval; null if allowed. VOLATILE, so that
+-- inside an UPDATE it sees concurrent commits.
 CREATE OR REPLACE FUNCTION fencewatch.refusal(of_verb text, of_item bytea) RETURNS text
 LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT coalesce(fencewatch.standing_refusal(of_verb, of_item), fencewatch.second_person_refusal(of_verb, of_item))
 $$;
 
--- The same without the question how many persons agree.
+-- The refusal code for an action on an item, ignoring two-person approval.
 CREATE OR REPLACE FUNCTION fencewatch.standing_refusal(of_verb text, of_item bytea) RETURNS text
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -68,7 +67,7 @@ BEGIN
     RETURN fencewatch.unknown_refusal(of_verb, w, (SELECT t FROM fencewatch.job_type t WHERE t.name = w.job_type));
 END $$;
 
--- The same for an unknown item.
+-- The refusal code for an action on an unknown item.
 CREATE OR REPLACE FUNCTION fencewatch.unknown_refusal(of_verb text, w fencewatch.work_item, t fencewatch.job_type)
 RETURNS text
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -101,10 +100,9 @@ BEGIN
     RETURN fencewatch.denial_refusal(of_verb, w, t);
 END $$;
 
--- The same for a redrive and an abandon, which need a fresh answer that the effect did not happen. An answer is fresh
--- if it has the present fence of the item and is younger than the job type says. An answer from before a failover does
--- not count: the failover may have lost a redrive after this answer, and the claim that acted then. An answer from
--- before the job type moved to another system does not count either, nor that of another job type's look-up.
+-- The refusal code for a redrive or abandon, which need a fresh did_not_happen verdict: one under the current fence and
+-- within the job type's validity period. A verdict from before a failover does not count, since a later redrive and the
+-- claim that then acted may be lost. Nor does one from before a move to another system, or from another job type.
 CREATE OR REPLACE FUNCTION fencewatch.denial_refusal(of_verb text, w fencewatch.work_item, t fencewatch.job_type)
 RETURNS text
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -132,7 +130,7 @@ BEGIN
                 WHEN t.declared_at IS NULL AND fencewatch.key_is_forgotten(w, t) THEN 'key_window_over' END;
 END $$;
 
--- Whether a type C provider may have forgotten the item's key by the time that the next call reaches it.
+-- True if a type C provider may have forgotten the item's idempotency key by the time the next call arrives.
 CREATE OR REPLACE FUNCTION fencewatch.key_is_forgotten(w fencewatch.work_item, t fencewatch.job_type) RETURNS boolean
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
     SELECT t.target = 'C'
@@ -141,8 +139,8 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
                + make_interval(secs => t.key_window_seconds - t.lease_seconds) <= clock_timestamp()
 $$;
 
--- The state of an item that a person ends without success: failed, or unknown if an earlier claim may have acted. An
--- unknown item is ended only after the answer "it did not happen", so it fails too.
+-- The state of an item that a user ends: failed, or unknown if an earlier claim may have acted. An unknown item can be
+-- ended only after a did_not_happen verdict, so it fails.
 CREATE OR REPLACE FUNCTION fencewatch.ended_to(of_item bytea) RETURNS text
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -160,7 +158,7 @@ BEGIN
                      OR fencewatch.input_may_have_acted(w, t) THEN 'unknown' ELSE 'failed_terminal' END;
 END $$;
 
--- Whether this verb may bring an item into this state now. The guard checks this for each such write, whoever makes it.
+-- True if this action may move an item into this state now. The guard trigger checks this for every writer.
 CREATE OR REPLACE FUNCTION fencewatch.verb_may(of_verb text, next_state text, of_item bytea, of_fence bigint)
 RETURNS boolean
 LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -182,8 +180,8 @@ LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS 
                                 AND fencewatch.refusal(of_verb, of_item) IS NULL) END
 $$;
 
--- Why this person may not use a verb on an item, in whatever state it is; null: the person may. If any team has a
--- member, only its producer team decides about a job type's payloads.
+-- The code that bars this user from an action on an item in any state, or null. Once any team has a member, only a job
+-- type's producer team may decide about its payloads.
 CREATE OR REPLACE FUNCTION fencewatch.not_theirs(
     of_verb text, of_tenant bytea, of_type text, person bigint DEFAULT fencewatch.context_user())
 RETURNS text
@@ -200,7 +198,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
                 THEN 'not_your_team' END
 $$;
 
--- The same for all tenants that the person sees: null if the person may in one of them.
+-- not_theirs across all tenants that the user sees: null if any of them allows the action.
 CREATE OR REPLACE FUNCTION fencewatch.refused_everywhere(of_verb text, of_type text) RETURNS text
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT fencewatch.not_theirs(
@@ -211,7 +209,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
       FROM fencewatch.context_user() AS person
 $$;
 
--- For each verb, whether the person of the signed context may use it on an item now, and if not, why.
+-- Each action with the code that currently bars this user from it on an item, or null if it is available.
 CREATE OR REPLACE FUNCTION fencewatch.offers(of_item bytea)
 RETURNS TABLE (verb text, because text, settles_at timestamptz)
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$

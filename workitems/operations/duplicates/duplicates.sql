@@ -1,11 +1,11 @@
--- Twins: items with the same tenant, job type and payload as an earlier one, but with another operation id. Probably a
--- client made a new id for its retry. Two equal requests may both be meant, so nothing here refuses an item.
+-- Suspected duplicates (twins): items with an earlier item's tenant, job type and payload but another operation id,
+-- usually because a client retried with a new id. Both may be intended, so nothing here refuses an item.
 
--- Let new items wait for an approval if an item with the same payload was enqueued a short time ago. Only items whose
--- job type has `hold_twins` come here, in the statement that enqueues them (db/guards/history.sql).
+-- Hold new items for approval if the same payload was enqueued recently. The enqueuing statement calls this for job
+-- types with `hold_twins` (db/guards/history.sql).
 --
--- The key of payload_seen decides, not a look: of two items at the same moment, the second waits until the first is
--- committed, and is its twin. If the first is undone, the second is the first. A replay makes no item, and so no twin.
+-- The unique key of payload_seen settles races: the second of two concurrent items waits for the first to commit, and
+-- counts as the original if that rolls back. A replayed enqueue creates no item, and so no duplicate.
 CREATE OR REPLACE FUNCTION fencewatch.hold_twins(of_tenants text[], of_operations text[]) RETURNS void
 LANGUAGE sql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
     WITH fresh AS MATERIALIZED (
@@ -40,11 +40,11 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $
        AND w.available_at < '8999-12-31 00:00Z'   -- it waits already, as every first run of its job type may
 $$;
 
--- Begin a search for twins: forget what is over, and return from when on the items are to be compared. That is five
--- minutes before the last search, and once an hour an hour before the last one of that kind. So a retry is found within
--- about five minutes if it came soon, and every other one within about an hour, and each item is read four times.
+-- Start a search: delete expired rows, and return the time from which to compare items. That is five minutes before the
+-- last search or, once an hour, an hour before the last hourly search. A quick retry is thus found within about five
+-- minutes and any other within about an hour, and each item is read four times.
 --
--- Commit this before the search. If the search takes too long, the next one does not try the same again.
+-- Commit this before searching, so that a search that times out is not retried on the same range.
 CREATE OR REPLACE FUNCTION fencewatch.begin_twin_search() RETURNS timestamptz
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -62,11 +62,10 @@ BEGIN
                          ELSE least(former.near_to, clock) - interval '5 minutes' END);
 END $$;
 
--- Look for twins among the items since then, and return how many were found.
+-- Find suspected duplicates among the items enqueued since then, and return their number. Concurrent searches agree.
 --
--- An enqueue writes nothing for this, and no payload's hash is copied. Ended items have only the index on `updated_at`,
--- and no item changed before it was enqueued. Items of harmless job types and replacements do not count. Two searches
--- at once find the same.
+-- This adds no write to an enqueue. It filters on `updated_at`, the only index of ended items, which is never earlier
+-- than the enqueue. Harmless job types and replacements are ignored.
 CREATE OR REPLACE FUNCTION fencewatch.find_twins(since timestamptz) RETURNS bigint
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET work_mem = '64MB'
 AS $$
@@ -101,8 +100,8 @@ BEGIN
     RETURN found_twins;
 END $$;
 
--- Forget what is over. An item that still waits for its approval keeps the link to the earlier one. Producers lock the
--- payloads that they send, up to the end of their transactions, so those are left for the next time.
+-- Delete expired rows, except the links of items that still await approval. Rows that a producer's open transaction has
+-- locked are left for the next run.
 CREATE OR REPLACE FUNCTION fencewatch.forget_twins(clock timestamptz) RETURNS void
 LANGUAGE sql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
     DELETE FROM fencewatch.payload_seen s
@@ -116,7 +115,7 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $
                         WHERE k.op_digest = t.op_digest AND w.start_when_approved IS NOT NULL)
 $$;
 
--- After a rotation of the tenant's key, the rows get the new digests of their items (operations/rotation.sql).
+-- Update the stored digests after a rotation of the tenant's key (operations/rotation.sql).
 CREATE OR REPLACE FUNCTION fencewatch.redigest_twins(of_tenant bytea) RETURNS void
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
     UPDATE fencewatch.payload_seen s SET op_digest = f.op_digest

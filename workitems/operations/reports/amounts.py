@@ -1,7 +1,4 @@
-"""Amounts as providers, banks and spreadsheets write them.
-
-Only the sign counts, so it does not matter whether `1.234` is more than a thousand.
-"""
+"""Parsing of the sign of amounts. The magnitude is never needed, so an ambiguous `1.234` does no harm."""
 
 import re
 import unicodedata
@@ -11,7 +8,7 @@ from fencewatch.workitems.text.invisible import visible
 
 PLUS, MINUS, ZERO, NO_AMOUNT = 1, -1, 0, 2
 _AMOUNT = re.compile(r"(\D{0,10}?)([.,]?\d(?:[\d.,'’\s]*\d)?)(?:[eE][-+]?\d{1,3}|[.,][-–—]{1,2})?(\D{0,12})")
-_ALIKE = bytes.maketrans(b"23456789", b"1" * 8)  # a file has many amounts, but few shapes of them
+_ALIKE = bytes.maketrans(b"23456789", b"1" * 8)  # normalises digits so that the cache sees few distinct inputs
 _MINUS = re.compile(r"[-−–—‐‑－(△▲]")  # -1.00, 1.00-, (1.00), EUR -1.00
 _SIDES = {
     MINUS: re.compile(r"d|dr|db|dbit|d[eé]bito?|s|soll|af|out|ausgang", re.IGNORECASE),
@@ -20,7 +17,7 @@ _SIDES = {
 
 
 def sign_of(text: str) -> int:
-    """The sign of an amount such as `25`, `1.234,50 €`, `(12.50)` or `12.50 DR`; `NO_AMOUNT` for any other text."""
+    """Return the sign of an amount such as `25`, `1.234,50 €`, `(12.50)` or `12.50 DR`, or `NO_AMOUNT`."""
     return _sign_of_shape(text.encode(errors="replace").translate(_ALIKE)) if len(text) <= 60 else NO_AMOUNT
 
 
@@ -38,5 +35,5 @@ def _sign_of_shape(shape: bytes) -> int:
 
 @lru_cache(maxsize=256)
 def side_of(text: str) -> int:
-    """`MINUS` for a word such as `DR` or `Soll`, `PLUS` for `CR` or `Haben`; `NO_AMOUNT` for any other text."""
+    """Return `MINUS` for a debit word (`DR`, `Soll`), `PLUS` for a credit word (`CR`, `Haben`), else `NO_AMOUNT`."""
     return next((sign for sign, words in _SIDES.items() if words.fullmatch(visible(text).rstrip("."))), NO_AMOUNT)

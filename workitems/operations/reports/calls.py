@@ -1,4 +1,4 @@
-"""Calls of the database's functions with values from a file. They go apart from the statement, so no log shows them."""
+"""Query helpers that bind parameters on the server, so that a report's values never appear in logged SQL text."""
 
 from collections.abc import Sequence
 from typing import Any
@@ -6,15 +6,17 @@ from typing import Any
 import psycopg
 from django.db import connections
 
+from fencewatch.workitems.conf.databases import DASHBOARD
+
 
 def rows_of(sql: str, values: Sequence[Any]) -> list[Any]:
-    """All rows of the answer."""
-    database = connections["default"]
+    """Execute a query with server-side parameter binding, and return its rows."""
+    database = connections[DASHBOARD]
     database.ensure_connection()
     with database.wrap_database_errors, psycopg.Cursor(database.connection) as cursor:
         return cursor.execute(sql, values).fetchall()
 
 
 def call(sql: str, values: Sequence[Any]) -> Any:
-    """The first value of the answer."""
+    """Execute a query with server-side parameter binding, and return its first value."""
     return rows_of(sql, values)[0][0]

@@ -1,6 +1,6 @@
-"""A bank's statement (ISO 20022 camt.053, also camt.052 and camt.054) as one row for each transaction.
+"""The reader for ISO 20022 bank statements (camt.052, camt.053 and camt.054), with one row per transaction.
 
-The elements that are read have the same paths in all versions, or two paths that are both listed.
+Each element that it reads has one path in all schema versions, or two paths that are both listed here.
 """
 
 import re
@@ -17,9 +17,9 @@ HEADINGS = (
     *("Remittance information", "Amount", "Currency", "Debit or credit", "Status", "Type"),
 )
 MAX_DEPTH = 50
-MAX_NAMES = 5_000  # of elements and attributes; the parser keeps each
-MAX_TEXT_CHARS = 1_000_000  # of a text, a tag or a comment
-MAX_REPEATED_CHARS = 10_000  # of an element that a transaction repeats
+MAX_NAMES = 5_000  # distinct element and attribute names, which the parser interns
+MAX_TEXT_CHARS = 1_000_000  # per text, tag or comment
+MAX_REPEATED_CHARS = 10_000  # total for an element that repeats within a transaction
 
 _MESSAGES = {
     "BkToCstmrAcctRpt": ("camt.052", "Rpt"),
@@ -67,13 +67,13 @@ _TYPES = {  # by the sub-family of the bank transaction code
 }
 
 type _Node = tuple[dict[str, _Node], str]
-"""The children of an element that are read, and the field that it fills."""
+"""A node of the element tree: the children to read, and the field that the element fills."""
 
 _IGNORED: _Node = ({}, "")
 
 
 def table_of(file: IO[bytes], encoding: str) -> Table:
-    """The transactions of all statements in the file. Raises: BadFile, also for any other XML."""
+    """Read the transactions of all statements in a camt file. Raise BadFile for damaged or other XML."""
     reader = _Reader()
     rows = reader.rows(text_parts(file, encoding))
     first = list(islice(rows, 1))
@@ -85,7 +85,7 @@ def table_of(file: IO[bytes], encoding: str) -> Table:
 
 
 def _tree(part: str, namespace: str) -> _Node:
-    """The tree of the XML elements that are read, below the message's element."""
+    """Build the tree of the XML elements to read, rooted at the message element."""
     entry, transaction = f"{part}/Ntry", f"{part}/Ntry/NtryDtls/TxDtls"
     fields = {
         part: "<statement>",
@@ -107,7 +107,7 @@ def _tree(part: str, namespace: str) -> _Node:
 
 
 class _Reader:
-    """Handles the parser's events itself: a tree of elements would take three times as long."""
+    """A streaming camt parser on expat callbacks. Building an element tree would take three times as long."""
 
     def __init__(self) -> None:
         from defusedxml.ElementTree import DefusedXMLParser
@@ -118,7 +118,7 @@ class _Reader:
         self._texts: list[str] = []
         self._statement: dict[str, str] = {}
         self._entry: dict[str, str] = {}
-        self._record = self._statement  # that gets the next field
+        self._record = self._statement  # the record that receives the next field
         self._transactions: list[tuple[int, dict[str, str]]] = []
         self._rows: list[Row] = []
         self._entries = self._entry_line = self._number = self._lines_before = 0
@@ -196,7 +196,7 @@ class _Reader:
             self._record[_CURRENCIES[field]] = attributes.get("Ccy", "")
 
     def _envelope(self, name: str) -> _Node:
-        """An element above the message: its Document, or what a bank has wrapped around that."""
+        """Handle an element outside the camt message: the `Document` root, or a bank's wrapper around it."""
         local = name.rpartition("}")[2]
         if local in _MESSAGES:
             self.format, part = _MESSAGES[local]
@@ -242,7 +242,7 @@ class _Reader:
             self._partial(f"The entry in line {self._entry_line:,} is a batch, but does not list all its payments.")
         is_alone = len(transactions) < 2 and not (is_short and transactions)
         for line, transaction in transactions or [(self._entry_line, {})]:
-            self._number = max(line, self._number + 1)  # in a file without line ends, this counts the transactions
+            self._number = max(line, self._number + 1)  # keeps numbers distinct in a file without line breaks
             self._rows.append((self._number, _fields(entry, transaction, is_alone=is_alone)))
 
     def _close_statement(self) -> None:
@@ -264,7 +264,7 @@ def _sum(numbers: str) -> int:
 
 
 def _fields(entry: dict[str, str], transaction: dict[str, str], *, is_alone: bool) -> list[str]:
-    """The row of a transaction. The amount of the entry is its own only if it is alone there."""
+    """Build a transaction's row. It inherits the entry's amount only if it is the entry's sole transaction."""
     get = (entry | transaction).get
     amount = currency = ""
     for field in _AMOUNTS:

@@ -1,13 +1,13 @@
-"""The classification of a cell's text, and the words by which reports mark their headings, totals and notes.
+"""Classification of cell texts, and the patterns that mark headings, totals and notes in a report.
 
-This is enough to tell the lines of a file apart. It says nothing about the value of a date or an amount.
+This only tells kinds of lines apart; it does not parse dates or amounts.
 """
 
 import re
 from typing import Literal
 
 type Kind = Literal["", "date", "amount", "number", "key", "text"]
-"""An amount has decimals or a currency, a number has neither. A key is one word with digits."""
+"""The kind of a cell. An amount has decimals or a currency, a number has neither, and a key is one word with digits."""
 
 _WORD = r"[^\W\d_]"
 _DAY = r"[0-3]?\d(?:st|nd|rd|th|er)?"
@@ -32,7 +32,7 @@ _AMOUNT = re.compile(
 _NUMBER = re.compile(r"[-+(\u2212]?\d[\d.,:/\s-]*(?:[Ee][-+]?\d+)?[-)%]?")
 _KEY = re.compile(r"(?=\D*\d)\S{6,}|[A-Fa-f-]{32,}|[^\s@]+@\S+")
 _DIGIT, _CAMEL = re.compile(r"\d"), re.compile(r"(?<=[a-z])(?=[A-Z])")
-_LONGEST = 200  # of a cell that is no prose
+_LONGEST = 200  # longer cells are always text
 
 _BALANCE = (
     r"(?:opening|closing|beginning|starting|ending|previous|new|final|available|current) balance"
@@ -45,14 +45,14 @@ _TOTAL = (
     r"|(?:gesamt|zwischen|end)?summen?|(?:ins)?gesamt(?:betrag|ergebnis)?|eindtotaal|suma|summa|soma|razem|celkem|i alt"
     r"|yhteensä|összesen|toplam|итого|всего|合計|合计|总计|小計|小计|합계"
 )
-_OF_WHAT = (  # what may follow such a word, so that "Total Energies" is none
+_OF_WHAT = (  # what may follow a word for "total", so that "Total Energies" does not match
     r"(?:\W+(?:(?-i:[A-Z]{3})\b|(?:for|of|on|as|at|per|vom|am|per|au|du|al|für|général|general|generale|geral|amount|net"
     r"|gross|paid|failed|fees|credits?|debits?|payments|payouts|refunds|transactions|records|rows|count|soll|haben)\b.*"
     r"|\d.*))?\W*"
 )
 BALANCE = re.compile(rf"\W*(?:{_BALANCE}){_OF_WHAT}", re.IGNORECASE)
 TOTAL = re.compile(rf"\W*(?:(?:(?-i:[A-Z]{{3}})|[\d./-]+) )?(?:{_BALANCE}|{_TOTAL}){_OF_WHAT}", re.IGNORECASE)
-_OF_TOTALS = re.compile(  # each of those words has one of these
+_OF_TOTALS = re.compile(  # every word for "total" contains one of these
     "tot|sum|sald|sold|balance|kontostand|gesamt|soma|razem|celkem|i alt|yhteens|összes|toplam|итог|всег|計|计|합계"
 )
 COMMENT = re.compile(r"#(?!\w)|//|sep=|[-=_*`]{3}", re.IGNORECASE)
@@ -92,17 +92,17 @@ def kind_of(text: str) -> Kind:
 
 
 def says(words: re.Pattern[str], text: str) -> bool:
-    """True if the pattern matches the whole of a short text."""
+    """Return whether a text of up to 80 characters fully matches the pattern."""
     return len(text) <= 80 and words.fullmatch(text) is not None
 
 
 def may_name_a_total(fields: list[str]) -> bool:
-    """A quick look at a whole line. False: none of its cells says TOTAL."""
+    """Pre-filter a line cheaply: if this returns False, none of its cells matches `TOTAL`."""
     return _OF_TOTALS.search("\n".join(fields).lower()) is not None
 
 
 def is_usual_heading(text: str) -> bool:
-    """True if the text is a common column heading."""
+    """Return whether the text is a common column heading."""
     if len(text) > 60 or _DIGIT.search(text):
         return False
     return _HEADING.search(_CAMEL.sub(" ", text).lower()) is not None

@@ -1,4 +1,4 @@
-"""The encoding of a provider's file. Older programs write a code page, and nothing in the file names it."""
+"""Character encoding detection for provider reports, including legacy code pages that the file does not declare."""
 
 import codecs
 import re
@@ -8,7 +8,7 @@ from typing import IO
 from fencewatch.workitems.text.files import encoding_of
 
 STRAY_BYTES = "fencewatch.stray_bytes"
-"""The handler of errors for UTF-8 into which somebody has pasted lines in Windows-1252."""
+"""The name of a codec error handler that decodes stray bytes in UTF-8 as Windows-1252."""
 _MAX_STRAY_BYTES = 10_000
 _SAMPLE_BYTES = 50_000
 _LATIN = ("cp1252", "cp1250", "mac_roman", "cp850")  # the most likely one first
@@ -20,14 +20,14 @@ _INSIDE = "\u2019\u00b4\u00a0\u00ad\u2013\u2014\u00b7"  # signs that may stand b
 
 
 def encoding_in(file: IO[bytes]) -> str:
-    """The encoding in which the whole file can be read."""
+    """Detect an encoding that can decode the whole file."""
     file.seek(0)
     start = file.read(400)
     if start[:8].count(0) == 6 and (start[0] or start[3]):
         return "utf-32-le" if start[0] else "utf-32-be"
     encoding = encoding_of(start)
     if encoding.endswith(("-le", "-be")) and 20 * start.count(0) < len(start):
-        return "utf-8"  # too few zeros for UTF-16, so it is no text at all
+        return "utf-8"  # too few zeros for UTF-16, so this is binary data
     if not encoding.startswith("utf-8"):
         return encoding
     file.seek(0)
@@ -52,7 +52,7 @@ def encoding_in(file: IO[bytes]) -> str:
 
 
 def _code_page(sample: bytes, used: bytes) -> str:
-    """Short Western texts give a statistical guess too little to go by, so these are told by their odd characters."""
+    """Guess a legacy code page. Short Latin texts defeat statistics, so pick the one with the fewest odd characters."""
     if 8 * len(_RUN.findall(sample)) > len(re.findall(rb"[\x80-\xff]", sample)):
         from charset_normalizer import from_bytes
 

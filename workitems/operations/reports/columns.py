@@ -1,4 +1,4 @@
-"""The column mapping of a report (key, status, type, amount, time): how it is guessed, and applied to rows."""
+"""A report's column mapping (key, status, type, amount, time): guessing it, and applying it to rows."""
 
 import hashlib
 import re
@@ -30,7 +30,7 @@ __all__ = [
 ]
 
 SIGNS = {"plus": PLUS, "minus": MINUS}
-_HEADINGS = {  # the best first, in the spelling of `plain`
+_HEADINGS = {  # regular expressions over `plain` headings, best first
     "key": (
         *("idempotency", "end ?to ?end", "merchant ?ref", "client ?ref", "external ?id", "referen[cz]", "payment ?id"),
         *("transaction", "id", "key"),
@@ -49,7 +49,8 @@ _HEADINGS = {  # the best first, in the spelling of `plain`
     "debit": ("^(?!.*(credit|card|haben)).*(debit|soll|(paid|money) out|withdraw)",),
     "time": ("creat|initiat", "booking|buchung", "time", "dat[eaou]|fecha", " (at|on)$", "day|tag$"),
 }
-_OF_OTHER_THINGS = re.compile("customer|account|address|card|cv[cv]|avs|3d|refund|dispute|ship")  # no status, no time
+# Never the status or time.
+_OF_OTHER_THINGS = re.compile("customer|account|address|card|cv[cv]|avs|3d|refund|dispute|ship")
 _OTHER_AMOUNTS = re.compile("(?<!after )fee|refund|balance|saldo|solde|tax|rate")
 _DECIMALS = re.compile(r"\D{0,5}(0|[1-9][\d.,' ]{0,11})[.,]\d\d\D{0,5}")
 _FEW_WORDS = re.compile(r"[a-z]+( [a-z]+){0,2}|t\d{4}")
@@ -58,36 +59,36 @@ _KEY = re.compile(r"[0-9A-F]{64}|[0-9A-F]{8}(-[0-9A-F]{4}){3}-[0-9A-F]{12}")
 
 @dataclass(frozen=True, kw_only=True)
 class Columns:
-    """Numbers of columns, from 0 on. None: the file has no such column.
+    """A report's column mapping. Indexes start at 0, and None means that the file has no such column.
 
-    Without a status, each line means that it happened. `meanings` and `kinds` have the hashes of the columns' values.
+    Without a status column, every line counts as happened. `meanings` and `kinds` are keyed by hashes of the values.
     """
 
     key: int
     status: int | None = None
-    kind: int | None = None  # tells payments from refunds and fees
+    kind: int | None = None  # distinguishes payments from refunds and fees
     amount: int | None = None
-    side: int | None = None  # says debit or credit; or has the debits, and `amount` has the credits
+    side: int | None = None  # a debit/credit indicator, or the debit column if `amount` holds the credits
     time: int | None = None
     meanings: Mapping[str, str] = field(default_factory=dict)
     kinds: Mapping[str, str] = field(default_factory=dict)
-    sign: str = ""  # of a payment, one of `SIGNS`; empty: as that of the items that succeeded
+    sign: str = ""  # the sign of payments, from `SIGNS`; if empty, inferred from succeeded items
     date_order: str = ""
-    proposed: Sequence[int | None] = (None, None)  # for the status and the type, when the person chose
+    proposed: Sequence[int | None] = (None, None)  # the status and type columns guessed when the user chose
 
     @property
     def stored(self) -> dict[str, Any]:
-        """This as JSON. It holds no text of the file."""
+        """The mapping as JSON for storage. It contains no text from the file."""
         return asdict(self)
 
 
 def read(file: IO[bytes], described: Described, columns: Columns) -> Lines:
-    """Read the whole file as these columns say. Raises: BadFile."""
+    """Read a whole file and apply the column mapping. Raise BadFile if it cannot be read."""
     return lines_of(open_table(file, encoding=described.encoding).rows, described, columns)
 
 
 def lines_of(rows: Iterable[Row], described: Described, columns: Columns) -> Lines:
-    """Read these rows as these columns say."""
+    """Apply the column mapping to these rows."""
     numbers, signs, moments = array("i"), array("b"), array("d")
     keys: list[bytes] = []
     meanings: list[str] = []
@@ -114,7 +115,7 @@ def lines_of(rows: Iterable[Row], described: Described, columns: Columns) -> Lin
 
 
 def hash_of_key(text: str) -> bytes:
-    """The hash by which the database finds an item; empty for no key. Some programs write a key in capitals."""
+    """Hash a key for matching with items, or return empty bytes for none. Upper-case UUIDs and hashes are lowered."""
     text = text.strip() if text.isascii() else visible(text)
     if len(text) in (36, 64) and _KEY.fullmatch(text):
         text = text.lower()
@@ -122,17 +123,17 @@ def hash_of_key(text: str) -> bytes:
 
 
 def hash_of_value(text: str) -> str:
-    """The hash of a status or a type. Capitals, and spaces around it, do not matter."""
+    """Hash a status or type value, ignoring case and surrounding whitespace."""
     return hashlib.sha256(visible(text).lower().encode()).hexdigest()[:24]
 
 
 def guessed(described: Described) -> Columns:
-    """First values for the form, from known keys, headings and values. Without a status, the form has to ask."""
+    """Guess a column mapping from known keys, headings and values. If it finds no status, the user must choose."""
     every = range(len(described.headings))
     texts = [[fields[number] for _, fields in described.first_rows if fields[number].strip()] for number in every]
 
     def having(fits: Callable[[str], object], among: Iterable[int] = every) -> list[int]:
-        """The columns in which most of the first values fit; those with more values first."""
+        """Return the columns in which most sample values satisfy `fits`, fullest first."""
         found = [number for number in among if 2 * sum(bool(fits(text)) for text in texts[number]) > len(texts[number])]
         return sorted(found, key=lambda number: -len(texts[number]))
 
@@ -167,14 +168,14 @@ def guessed(described: Described) -> Columns:
 
 
 def guessed_kinds(described: Described, column: int) -> dict[str, str]:
-    """Guess the type of each value of a column. Among several types, an unknown one is not taken for a payment."""
+    """Guess the line type of each value in a column. In a type column with several values, unknown ones stay so."""
     values = described.values[column] or ()
     is_strict = len(values) > 1 and _headed(described, "kind", [column]) is not None
     return {hash_of_value(value): kind_of(value, "not_known" if is_strict else "payment") for value in values}
 
 
 def _status(described: Described, few: Mapping[int, Sequence[str]]) -> int | None:
-    """The column that says how a payment ended. None also if there are several, since they may disagree."""
+    """Find the payment status column. Return None if several columns qualify, since they may disagree."""
     ends = ("happened", "did_not_happen")
     telling = [
         number
@@ -190,7 +191,7 @@ def _status(described: Described, few: Mapping[int, Sequence[str]]) -> int | Non
 
 
 def _kind(described: Described, few: Mapping[int, Sequence[str]]) -> int | None:
-    """The column that tells payments from refunds and fees, by its heading or by its values."""
+    """Find the column that distinguishes payments from refunds and fees, by its heading or its values."""
     telling = [
         number
         for number, values in few.items()
@@ -201,7 +202,7 @@ def _kind(described: Described, few: Mapping[int, Sequence[str]]) -> int | None:
 
 
 def _meaning(columns: Columns, is_prose: bool, status: str, kind: str) -> str:
-    """`is_prose`: the types come from a column such as a description, which has new values in each file."""
+    """Return a line's meaning from its status and type. `is_prose` means that the type column is free text."""
     new_kind = kind_of(kind) if is_prose else "not_known"
     of_kind = "payment" if columns.kind is None else columns.kinds.get(hash_of_value(kind), new_kind)
     if of_kind != "payment":
@@ -214,7 +215,7 @@ def _cells(lines: Sequence[Sequence[str]], column: int | None, otherwise: str = 
 
 
 def _sided(sign: int, side: str) -> int:
-    """The sign of an amount beside a word such as `DR`, or of a credit beside a debit."""
+    """Combine an amount's sign with the side column, which holds either a word such as `DR` or a debit amount."""
     if (named := side_of(side)) != NO_AMOUNT:
         return named if sign == PLUS else sign
     if side and sign_of(side) != ZERO:
@@ -223,7 +224,7 @@ def _sided(sign: int, side: str) -> int:
 
 
 def _headed(described: Described, name: str, numbers: Sequence[int], patterns: int | None = None) -> int | None:
-    """The column among these whose heading fits best. `patterns`: only so many of the best count."""
+    """Return the column whose heading best matches the role `name`, trying only the first `patterns` patterns."""
     for pattern in _HEADINGS[name][:patterns]:
         for number in numbers:
             if re.search(pattern, plain(described.headings[number])):

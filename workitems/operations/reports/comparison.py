@@ -1,6 +1,6 @@
-"""Files of providers in the database: kept for a day, and compared with unknown items.
+"""Storage of provider reports for a day, and their comparison with unknown items.
 
-Each function needs a signed context. The database checks what the person may do.
+Call these functions inside a signed context; the database checks the user's permissions.
 """
 
 import hashlib
@@ -33,24 +33,27 @@ from fencewatch.workitems.operations.reports.sealed_file import parts_of, seal, 
 from fencewatch.workitems.operations.reports.table import BadFile, Row
 from fencewatch.workitems.states import State
 
-KEY_LINES = 500  # in which known keys are looked for
-COMPARE_MILLISECONDS = 25_000  # less than the life of a signed context
+KEY_LINES = 500  # lines searched to detect the key column
+COMPARE_MILLISECONDS = 25_000  # shorter than a signed context's lifetime
 VERDICTS: Mapping[str, Mapping[str, str]] = {
     "happened": {"verdict": "happened", "outcome_code": "in_provider_report"},
     "did_not_happen": {"verdict": "did_not_happen"},
     "absent": {"verdict": "did_not_happen", "by_absence": "yes"},
 }
-"""The findings that lead to a verdict."""
+"""The findings that justify a verdict, with the inputs of that verdict."""
 
 
 class NoBatch(FencewatchError):
-    """No batch can be made of this file. The message says why."""
+    """No batch of verdicts can be created from this report. The message says why."""
 
 
 def keep(
     file: IO[bytes], described: Described, *, job_type: str, tenant: bytes | None, rows: Iterable[Row] | None = None
 ) -> UUID | None:
-    """Keep a file for a day. `rows`: its rows, if they are at hand. None: the person may record no verdicts there."""
+    """Store a report encrypted for a day and return its id, or None if the user may not record verdicts there.
+
+    Pass `rows` if they are already parsed.
+    """
     sha256 = bytes.fromhex(described.sha256)
     values = [job_type, tenant, sha256, described.lines, _kind_of_file(described)]
     report = call("SELECT fencewatch.open_report(%s, %s, %s, %s, %s)", values)
@@ -66,17 +69,17 @@ def keep(
 
 
 def find(report: UUID) -> Report | None:
-    """One's own file, if it is still kept."""
+    """Return one of this user's reports, or None if it is no longer stored."""
     return Report.objects.filter(report_id=report).first()
 
 
 def description_of(report: UUID) -> Described | None:
-    """What is in a file. None: it is no longer kept."""
+    """Return a stored report's description, or None if the report is no longer stored."""
     text = _part(report, 0)
     described = None if text is None else Described(**json.loads(text))
     if described is None or described.format:
         return described
-    with TemporaryFile() as file:  # an earlier release may have taken a title for the headings
+    with TemporaryFile() as file:  # an earlier release may have mistaken a title for the headings
         copy_to(file, report)
         try:
             return replace(describe(file, encoding=described.encoding), key=described.key)
@@ -85,7 +88,7 @@ def description_of(report: UUID) -> Described | None:
 
 
 def copy_to(file: IO[bytes], report: UUID) -> None:
-    """Write the provider's file into this one, as far as it is still kept."""
+    """Decrypt a stored report into `file`, stopping at the first missing chunk."""
     for number in count(1):
         part = _part(report, number)
         if part is None:
@@ -94,9 +97,9 @@ def copy_to(file: IO[bytes], report: UUID) -> None:
 
 
 def remembered(job_type: str, described: Described) -> Columns | None:
-    """The column mapping that was saved for the last file with the same headings.
+    """Return the column mapping saved for the last report with the same headings, or None.
 
-    None also if that was under earlier rules, or if only this file shows a column for the status or the type.
+    A mapping is ignored if an earlier release saved it, or if only this file has a recognisable status or type column.
     """
     found = ReportColumns.objects.filter(job_type=job_type, headings=_kind_of_file(described)).first()
     if found is None or "kinds" not in found.chosen:
@@ -110,10 +113,10 @@ def remembered(job_type: str, described: Described) -> Columns | None:
 def compare(
     report: UUID, lines: Lines, columns: Columns, covers: Covered | None = None, *, complete: bool = False
 ) -> bool:
-    """Compare the lines with the unknown items. False: the file is no longer kept.
+    """Compare a report's lines with the unknown items. Return False if the report is no longer stored.
 
-    `covers`: the time that the person has entered. `complete`: the person confirms that the export is complete and
-    includes pending payments. Without that, absence proves nothing.
+    `covers` is the period that the user entered. With `complete`, the user confirms that the export is complete and
+    includes pending payments; without it, an item's absence proves nothing.
     """
     found, described = find(report), description_of(report)
     if found is None or described is None:
@@ -140,22 +143,21 @@ def compare(
 
 
 def findings(report: UUID) -> dict[str, int]:
-    """How many items there are for each finding."""
+    """Return the number of items per finding of a report."""
     found = ReportItem.objects.filter(report_id=report).values_list("finding").annotate(Count("op_digest"))
     return dict(found.order_by("finding"))
 
 
 def items(report: UUID, finding: str, *, after: bytes = b"", take: int) -> list[ReportItem]:
-    """The next items with this finding, in the order of their digests."""
+    """Return the next `take` items with this finding after the digest `after`, in digest order."""
     found = ReportItem.objects.filter(report_id=report, finding=finding, op_digest__gt=after)
     return list(found.order_by("op_digest")[:take])
 
 
 def make_batch(report: Report) -> UUID:
-    """Make a batch of the verdicts that a file proves. Nobody has started it, and it takes two persons.
+    """Create an unstarted two-person batch of the verdicts that a report proves, skipping items that have changed.
 
-    Items that changed since the comparison are left out.
-    Raises: NoBatch, after which the transaction must not be committed.
+    Raises NoBatch, after which the caller must roll back the transaction.
     """
     if report.basis is None:
         raise NoBatch("say first what the columns of this file mean.")
@@ -181,14 +183,17 @@ def make_batch(report: Report) -> UUID:
 
 
 def _unchanged(found: Sequence[ReportItem]) -> list[ReportItem]:
-    """Those that no worker has had since the comparison. A question to their system changes nothing."""
+    """Return the items that no worker has claimed since the comparison. A reconcile does not count as a change."""
     now = WorkItem.objects.by_digest(*(bytes(item.op_digest) for item in found)).filter(state=State.UNKNOWN.value)
     since = {bytes(digest): at for digest, at in now.values_list("op_digest", "updated_at")}
     return [item for item in found if since.get(bytes(item.op_digest)) == item.unknown_since]
 
 
 def evidence_of(report: Report) -> str:
-    """What the audit log says about each verdict. The hash has gaps, since a short id could occur in its digits."""
+    """Return the audit evidence for a report's verdicts.
+
+    The file's hash is split by spaces, so that its digits cannot be mistaken for a short raw id.
+    """
     digits = " ".join(wrap(bytes(report.sha256).hex(), 3))
     covers = "an unknown time"
     if report.covers_from and report.covers_until:
@@ -207,7 +212,7 @@ def evidence_of(report: Report) -> str:
 
 
 def _kind_of_file(described: Described) -> bytes:
-    """The key of a saved column mapping. Pages of schema 5 and before use the bare hash, for their own."""
+    """Return the key of a saved column mapping. It is prefixed, because schema 5 and earlier use the bare hash."""
     return hashlib.sha256(b"2" + described.headings_hash).digest()
 
 
@@ -215,5 +220,5 @@ def _part(report: UUID, number: int) -> bytes | None:
     found = ReportPart.objects.filter(report_id=report, number=number).first()
     try:
         return None if found is None else unseal(bytes(found.sealed), report=report, number=number)
-    except InvalidTag:  # the pages have another secret key now
+    except InvalidTag:  # Django's SECRET_KEY has changed
         return None

@@ -1,4 +1,4 @@
-"""A CSV file as lines of fields: its separator, its quotation marks, and the marks that keep a cell a text."""
+"""The CSV reader: it detects the separator, checks quoting, and strips spreadsheet text markers such as `="0012"`."""
 
 import csv
 import re
@@ -29,7 +29,7 @@ _NAMED_SEPARATOR = re.compile(r"\s*\"?sep=([^\w\"\r\n])", re.IGNORECASE)
 
 
 def table_of(file: IO[bytes], encoding: str) -> Table:
-    """The table in a CSV file. Raises: BadFile."""
+    """Read a CSV file as a table. Raise BadFile if it cannot be read."""
     with closing(_parts(file, encoding)) as parts:
         start = next(parts, [])
     separator, width = _separator(start)
@@ -40,7 +40,7 @@ def table_of(file: IO[bytes], encoding: str) -> Table:
 
 
 def _rows(file: IO[bytes], encoding: str, separator: str, width: int) -> Iterator[Row]:
-    """The fields of each line that has any, with the number of the line where they begin."""
+    """Yield each non-empty record's fields, with the number of the line on which it starts."""
     done = 0
     has_ended = has_marks = has_spaces = False
     outer_space = re.compile(rf' (?:(?<=" )|[{re.escape(separator)}"\r\n]|$)')
@@ -54,13 +54,13 @@ def _rows(file: IO[bytes], encoding: str, separator: str, width: int) -> Iterato
                 raise _too_long(done + 1)
             text = "".join(part)
             waiting, seen = len(text) + (waiting if done == seen else 0), done
-            is_within = done < reader.line_num  # a line that began in the part before
+            is_within = done < reader.line_num  # a record that began in the previous chunk
             has_marks = (has_marks and is_within) or "'" in text or ("=" in text and '="' in text)
             has_spaces = is_within or bool(outer_space.search(text)) or any(space in text for space in other_spaces)
             yield part
         has_ended = True
 
-    # Not strict, since banks write "Shop "Rose" Ltd". What that could hide is checked below.
+    # Parse leniently, since banks write "Shop "Rose" Ltd". The loop below checks for lines that this could swallow.
     reader = csv.reader(chain.from_iterable(parts()), delimiter=separator, skipinitialspace=separator != " ")
     try:
         for fields in reader:
@@ -86,14 +86,14 @@ def _rows(file: IO[bytes], encoding: str, separator: str, width: int) -> Iterato
 
 
 def _parts(file: IO[bytes], encoding: str) -> Generator[list[str]]:
-    """The lines as an editor counts them, many at a time."""
+    """Yield the file's physical lines in chunks."""
     file.seek(0)
     text = TextIOWrapper(file, encoding, STRAY_BYTES if encoding.startswith("utf-8") else "strict", newline="")
     count = 0
     try:
         while part := text.read(_PART_CHARS):
             rest = text.readline(MAX_LINE_CHARS)
-            # Files that were joined have a byte order mark each, and DOS ends a file with Ctrl-Z.
+            # Concatenated files have one byte order mark each, and DOS ends a file with Ctrl-Z.
             part = (part + rest).replace("\ufeff", "").replace("\x1a", "")
             lines = StringIO(part, newline="").readlines()
             if "\0" in part:
@@ -108,12 +108,12 @@ def _parts(file: IO[bytes], encoding: str) -> Generator[list[str]]:
     except UnicodeError:
         raise _undecodable(file, encoding) from None
     finally:
-        with suppress(ValueError):  # somebody else has closed the file
-            text.detach()  # or else this would close it
+        with suppress(ValueError):  # the file is already closed
+            text.detach()  # otherwise the wrapper would close the file
 
 
 def _separator(lines: Sequence[str]) -> tuple[str, int]:
-    """The separator that gives the best headings over lines as wide as they are, and that width."""
+    """Detect the separator that yields the best header row over rows of equal width. Return it with that width."""
     named = _NAMED_SEPARATOR.match("".join(lines[:1]))
     separators = named[1] if named and named[1] in "".join(lines[1:]) else SEPARATORS
     ranks = {separator: _rank(lines, separator) for separator in separators}
@@ -139,7 +139,7 @@ def _rank(lines: Sequence[str], separator: str) -> tuple[bool, bool, int, int]:
 
 
 def _unwrapped(fields: list[str], separator: str) -> list[str]:
-    """A spreadsheet that expects another separator takes a line for one cell, and saves it in quotation marks."""
+    """Split a line that a spreadsheet, expecting another separator, saved as one quoted cell."""
     if len(fields) == 1 and separator in fields[0]:
         with suppress(csv.Error):
             return next(csv.reader(fields, delimiter=separator, skipinitialspace=True))
@@ -147,14 +147,14 @@ def _unwrapped(fields: list[str], separator: str) -> list[str]:
 
 
 def _unmarked(text: str) -> str:
-    """`="0012"` and `'0012` keep a spreadsheet from making a number of a text."""
+    """Strip the markers in `="0012"` and `'0012`, which stop a spreadsheet from converting text to a number."""
     if text.startswith("'"):
         return text[1:].removesuffix("'")
     return text[2:-1] if text.startswith('="') and text.endswith('"') else text
 
 
 def _has_swallowed_a_line(fields: Sequence[str], separator: str, width: int) -> bool:
-    """Between a stray quotation mark and the next one, a field takes in the separators and values of a line."""
+    """Return whether a stray quotation mark has made one field absorb another line's separators and values."""
     for text in fields:
         lines = text.splitlines()
         if len(lines) > 1 and text.count(separator) >= width - 1:
@@ -165,7 +165,7 @@ def _has_swallowed_a_line(fields: Sequence[str], separator: str, width: int) -> 
 
 
 def _check_is_table(lines: Sequence[str], *, has_one_column: bool) -> None:
-    """No separator gives headings. That is right for one column of keys, but no other text is read as one."""
+    """Raise BadFile if a text in which no separator yields headings is anything but a single column of keys."""
     texts = [text[:1_000] for line in lines[:FIRST_LINES] if (text := line.strip())]
 
     def most_have(pattern: str) -> bool:

@@ -7,14 +7,14 @@ from fencewatch.workitems.operations.reports.cells import COMMENT, TOTAL, is_usu
 from fencewatch.workitems.operations.reports.table import BadFile, Row
 from fencewatch.workitems.text.invisible import visible
 
-FIRST_LINES = 300  # among these, without empty ones, the headings are looked for
+FIRST_LINES = 300  # non-empty lines searched for the header row
 _REFERENCES = re.compile(r"ref(?!und)|key|transaction.?id|payment.?id|status")
 _SUMMARY = re.compile(r"(?:opening|closing|beginning|starting|ending).balance|(?:anfangs|end)saldo|\bcount\b|anzahl")
 _TOTAL, _TIME = re.compile(r"total|summe"), re.compile(r"dat[eua]|day|time|created|tag|fecha")
 
 
 def weight(fields: Sequence[str]) -> int:
-    """How much speaks for a line as the headings: many names, and usual ones. 0: it cannot be them."""
+    """Score a line as a header row, by its number of names and of common headings. 0 means it cannot be one."""
     names = list(filter(None, fields))
     odd = 0
     for name in names:
@@ -30,7 +30,7 @@ def weight(fields: Sequence[str]) -> int:
 
 
 def is_summary(fields: Sequence[str]) -> bool:
-    """True if these are the headings of a small table of totals or balances, which no column of references has."""
+    """Return whether these headings belong to a summary of totals or balances, with no reference column."""
     names = "|".join(fields).lower()
     return not _REFERENCES.search(names) and bool(
         _SUMMARY.search(names) or (_TOTAL.search(names) and not _TIME.search(names))
@@ -38,7 +38,7 @@ def is_summary(fields: Sequence[str]) -> bool:
 
 
 def place_in(first: Sequence[Row]) -> int:
-    """The place of the headings among the first lines. Raises: BadFile."""
+    """Return the index of the header row among a file's first lines. Raise BadFile if there is none."""
     weights = [weight(fields) for _, fields in first]
     for place, (_, fields) in enumerate(first):
         # A summary with headings of its own may be wider than the table below it.
@@ -53,12 +53,12 @@ def place_in(first: Sequence[Row]) -> int:
 
 
 def names_of(fields: Sequence[str]) -> list[str]:
-    """The names in a line of headings, for comparing it with another."""
+    """Normalise a header row's names for comparison with another header row."""
     return [name.casefold() for name in map(visible, fields) if name]
 
 
 def no_headings(number: int) -> BadFile:
-    """The refusal of a file whose rows begin in this line."""
+    """Return the error for a file whose data starts at this line without a header row."""
     return BadFile(
         f"Line {number:,} has values, but no headings are above it. Export the file with headings, or write a line that"
         " names the columns."
@@ -66,7 +66,7 @@ def no_headings(number: int) -> BadFile:
 
 
 def _is_like_those_below(fields: Sequence[str], below: Sequence[Row]) -> bool:
-    """A payment without date and amount, such as `op-1,paid`, shares a status or the form of its key with others."""
+    """Return whether a candidate header is really data, such as `op-1,paid`, that resembles the rows below it."""
     others = [other for _, other in below[:50] if other != fields]
     is_usual = any(map(is_usual_heading, fields))
     for column, text in enumerate(fields):
@@ -79,7 +79,7 @@ def _is_like_those_below(fields: Sequence[str], below: Sequence[Row]) -> bool:
 
 
 def _form(text: str) -> str:
-    """The shape that keys of one provider share: the prefix, or else the length."""
+    """Return a key's shape, which one provider's keys share: its prefix, or else its length."""
     prefix = re.match(r"[A-Za-z]{1,8}[-_]|[A-Za-z]{1,8}(?=\d+$)", text)
     if " " in text or not (re.search(r"\d", text) or re.search(r"_.*[a-z][A-Z]", text[:40])):
         return ""

@@ -1,4 +1,4 @@
-"""JSON and JSON Lines as a table: a row for each object of a list, or of the list in each page of an API's answers."""
+"""The JSON and JSON Lines reader. It yields one row per object, also from saved pages of an API's responses."""
 
 import marshal
 import re
@@ -18,7 +18,7 @@ from fencewatch.workitems.operations.reports.json_values import (
 from fencewatch.workitems.operations.reports.table import MAX_COLUMNS, MAX_LINES, BadFile, Notes, Row, Table
 from fencewatch.workitems.operations.reports.text_parts import text_parts
 
-MAX_PAGE_FIELDS = 200_000  # of all pages together, beside their lists
+MAX_PAGE_FIELDS = 200_000  # fields outside the row lists, across all pages
 
 # These match names in lower case and without `_` and `-`, unless they say otherwise.
 _BESIDE = re.compile(r"links|linked|included|errors|warnings|meta|metadata")  # never the payments
@@ -37,11 +37,11 @@ _PAGES = re.compile(r"(.*\.)?(totalpages|pagecount|lastpage|numpages|pages)")
 _TOTAL = re.compile(r"(.*\.)?(total(items|count|records|results|size|elements)|count)|(meta|pagination|paging)\.total")
 
 type _Rows = tuple[int, list[dict[str, str]]]
-"""The number of a row, and the fields of it and of the rows with the next numbers."""
+"""The number of a row, with the fields of that row and the consecutive ones after it."""
 
 
 def table_of(file: IO[bytes], encoding: str) -> Table:
-    """The whole file is read here, because its last object may have a new name. Raises: BadFile."""
+    """Read a JSON file as a table, eagerly because the last object may add a column. Raise BadFile if invalid."""
     reader = _Reader(Values(text_parts(file, encoding)))
     names: set[str] = set()
     filled: set[str] = set()
@@ -67,7 +67,7 @@ def _rows(kept: list[bytes], headings: list[str]) -> Iterator[Row]:
 
 
 def _headings(names: set[str], filled: set[str], notes: Notes) -> list[str]:
-    """Outer names first, then by the alphabet. Of too many, the empty and then the innermost ones are left out."""
+    """Order columns by depth, then name. If there are too many, drop the empty ones and then the deepest."""
     outer = {name[: dot.start()] for name in names for dot in re.finditer(r"\.", name)}
     headings = sorted(names - (outer - filled), key=lambda name: (name.count("."), name))  # null in place of an object
     if len(headings) > MAX_COLUMNS:
@@ -92,7 +92,10 @@ def _holds_list(members: Object) -> bool:
 
 
 def _is_page(value: Value, *, is_alone: bool) -> bool:
-    """A payment may hold a list too, such as its refunds. But it has an amount, or an id and others beside it."""
+    """Return whether an object is an API page, as opposed to a payment with a nested list such as its refunds.
+
+    A payment is recognised by an amount, or by an id if it has sibling objects.
+    """
     if not isinstance(value, tuple) or not _holds_list(value):
         return False
     names = [name for name, _ in value]
@@ -102,7 +105,7 @@ def _is_page(value: Value, *, is_alone: bool) -> bool:
 
 
 class _Reader:
-    """The first object decides whether all are rows, or all are pages."""
+    """A reader of JSON rows. The first object decides whether the top-level objects are rows or API pages."""
 
     def __init__(self, values: Values) -> None:
         self.format = "JSON"
@@ -110,7 +113,7 @@ class _Reader:
         self._of_rows, self._of_pages = Flattener(), Flattener()
         self._count = self._number = self._pages = self._page_fields = 0
         self._list = ""  # the name of the list in the pages
-        self._first: dict[str, str] = {}  # the fields of the first page, beside its list
+        self._first: dict[str, str] = {}  # the first page's fields outside its list
         self._last: dict[str, str] = {}
         self._has_error = False
 
@@ -130,7 +133,7 @@ class _Reader:
                 self._count_page_field()
 
     def partial(self) -> str:
-        """Why the pages are not all, if they say so."""
+        """Return a message if the pages' metadata shows that the export is incomplete, otherwise an empty string."""
         if self._has_error:
             return "One of the provider's answers in the file reports an error."
         first, last = self._first, self._last
@@ -164,7 +167,7 @@ class _Reader:
         self._count += len(objects)
         if self._count > MAX_LINES:
             raise BadFile(f"The file has more than {MAX_LINES:,} objects. Choose a shorter time at the provider.")
-        first = max(line, self._number + 1)  # in a file without line ends, this counts the objects
+        first = max(line, self._number + 1)  # keeps numbers distinct in a file without line breaks
         self._number = first + len(objects) - 1
         return first, self._of_rows.fields_of_all(objects, line)
 
@@ -182,7 +185,7 @@ class _Reader:
         self._pages += 1
 
     def _lists(self, above: str, beside: list[tuple[str, Value]], depth: int) -> Iterator[_Rows]:
-        """The rows in the object that comes next. All else in it is added to `beside`."""
+        """Yield the rows inside the next object, and append its other fields to `beside`."""
         values = self._values
         if depth > MAX_DEPTH:
             raise too_deep(values.line())
@@ -199,7 +202,7 @@ class _Reader:
                     else:
                         self._count_page_field()
                         values.take()
-            else:  # flat at once: many large values would fill the memory as objects
+            else:  # flatten at once, since many large objects would exhaust memory
                 beside += self._of_pages.fields(((name, values.take()),), values.line()).items()
 
     def _choose(self, name: str) -> None:

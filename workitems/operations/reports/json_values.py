@@ -1,4 +1,4 @@
-"""JSON value by value, so that a large file is never in memory as objects."""
+"""An incremental JSON parser, so that a large file is never held in memory as objects."""
 
 import json
 import re
@@ -16,22 +16,22 @@ MAX_NAME_CHARS = 500
 _SOME_CHARS = 20_000
 
 type Object = tuple[tuple[str, Value], ...]
-"""The members in their order. A dict would hide that a name occurs twice."""
+"""A JSON object as ordered pairs. A dict would hide duplicate names."""
 
 type Value = Object | list[Value] | str | bool | None
-"""A number is the text that spells it."""
+"""A JSON value. Numbers are kept as their source text."""
 
 _DECODE = json.JSONDecoder(object_pairs_hook=tuple, parse_float=str, parse_int=str, parse_constant=str).raw_decode
-_FILLED = re.compile(r"[^ \t\n\ufeff\x1e]")  # files that were joined have marks between them
-_NO_TEXT = re.compile("[\0\ud800-\udfff]")  # JSON can spell these, but nothing can store them
+_FILLED = re.compile(r"[^ \t\n\ufeff\x1e]")  # also skips the marks between concatenated files
+_NO_TEXT = re.compile("[\0\ud800-\udfff]")  # valid in JSON, but not storable
 
 
 class TooLarge(BadFile):
-    """The next value cannot be read as a whole."""
+    """The next JSON value exceeds the size limit for decoding in one piece."""
 
 
 class Values:
-    """A position in a text. At least the longest value that is allowed lies ahead of it in memory."""
+    """A cursor over streamed JSON text, which buffers at least one maximum-size value ahead."""
 
     def __init__(self, parts: Iterator[str]) -> None:
         self._parts = parts
@@ -41,7 +41,7 @@ class Values:
         self._column = 0  # of the beginning of `_text`
 
     def peek(self) -> str:
-        """The next character that is no white space, or nothing at the end."""
+        """Skip whitespace and return the next character, or an empty string at the end."""
         while True:
             if self._at >= self._fill_at:
                 self._fill()
@@ -56,19 +56,19 @@ class Values:
         return self._line
 
     def take(self) -> Value:
-        """The value that `peek` has found. Raises: BadFile."""
+        """Decode and consume the value at the cursor. Raise BadFile if it is invalid."""
         value, self._at = self._decode()
         return value
 
     def take_some(self, *, in_list: bool) -> list[Value]:
-        """As `take`, with the objects after it if they stand in the same line, or each in the next. That saves time."""
+        """Consume the next value and, for speed, following objects that share its line or take one line each."""
         text, start = self._text, self._at
         if start >= self._singly_until:
             self._singly_until = until = start + min(_SOME_CHARS, MAX_VALUE_CHARS)
             gaps = ("},{", "}, {", "},\n{") if in_list else ("}\n{",)
             span = text[start : max(start, *(text.rfind(gap, start, until) + 1 for gap in gaps))]
             listed = f"[{span}]" if in_list else "[" + span.replace("}\n{", "},{") + "]"
-            with suppress(json.JSONDecodeError, RecursionError):  # a fault, or the gap is within an object
+            with suppress(json.JSONDecodeError, RecursionError):  # invalid JSON, or the cut fell inside an object
                 values: list[Value]
                 values, end = _DECODE(listed)  # the list of a page may end earlier
                 lines = span.count("\n", 0, end - 2) + 1
@@ -79,12 +79,12 @@ class Values:
         return [self.take()]
 
     def look(self) -> tuple[Value, bool]:
-        """The value that `peek` has found, which stays the next one, and whether it is the last. Raises: BadFile."""
+        """Decode the next value without consuming it, and return it with whether it is the file's last."""
         value, end = self._decode()
         return value, not _FILLED.search(self._text, end)
 
     def each(self, closing: str) -> Iterator[str]:
-        """Enter the list or object that `peek` has found. For each part: its first character; the caller takes it."""
+        """Enter the list or object at the cursor. Yield each element's first character; the caller consumes it."""
         self._at += 1
         if (first := self.peek()) != closing:
             yield first
@@ -96,7 +96,7 @@ class Values:
         self._at += 1
 
     def members(self) -> Iterator[str]:
-        """Enter an object. For each member: its name; the caller takes its value."""
+        """Enter the object at the cursor and yield each member's name. The caller must consume its value."""
         for first in self.each("}"):
             if first != '"':
                 raise self.invalid("expecting a name in double quotes")
@@ -138,7 +138,7 @@ class Values:
         self._column = self._at - start - 1 + (self._column if start < 0 else 0)
         self._text, self._at, self._counted = self._text[self._at :], 0, 0
         self._singly_until = 0
-        ahead = MAX_VALUE_CHARS + 100  # and a word or an escape that is cut
+        ahead = MAX_VALUE_CHARS + 100  # slack for a token that the chunk boundary cuts
         for part in self._parts:
             self._text += part
             if len(self._text) > 2 * ahead:
@@ -148,7 +148,7 @@ class Values:
 
 
 class Flattener:
-    """Turns objects into texts by dotted names. The values of a list share one name, with commas between them."""
+    """A flattener of nested objects into text fields with dotted names. List values are joined with commas."""
 
     def __init__(self) -> None:
         self._below: dict[str, dict[str, str]] = {}
@@ -156,7 +156,7 @@ class Flattener:
         self._outer: set[str] = set()  # names that stay as they are
 
     def fields_of_all(self, objects: list[Any], line: int) -> list[dict[str, str]]:
-        """As `fields`. If all values are plain texts or numbers under known names, `dict` does the work."""
+        """Flatten several objects, with a fast path for those that are already flat and use known names."""
         if len(objects) > 1:
             flat = list(map(dict, objects))
             with suppress(TypeError):
@@ -167,7 +167,7 @@ class Flattener:
         return [self.fields(members, line) for members in objects]
 
     def fields(self, members: Object, line: int) -> dict[str, str]:
-        """Raises: BadFile."""
+        """Flatten one object. Raise BadFile if it is nested too deeply or has too many names."""
         fields: dict[str, str] = {}
         more: list[tuple[str, str]] = []
         self._add(members, "", fields, more, line, 1)
@@ -216,5 +216,5 @@ class Flattener:
 
 
 def too_deep(line: int) -> BadFile:
-    """The refusal of too many levels."""
+    """Return the error for JSON that is nested too deeply."""
     return BadFile(f"The JSON in line {line:,} has more than {MAX_DEPTH} levels. Export a list of plainer objects.")

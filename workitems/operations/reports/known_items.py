@@ -1,4 +1,4 @@
-"""A file is measured against the items that it names: for its column of keys, the sign of a payment, and its clock."""
+"""Calibration of a report against the items that it names, to find its key column, payment sign and clock offset."""
 
 import datetime
 import math
@@ -20,7 +20,7 @@ SAMPLE_LINES = 20_000
 
 
 class Hit(NamedTuple):
-    """A key that names an item, and the times of that item's first and last try."""
+    """A report key that matches an item, with the times of that item's first and last attempt."""
 
     place: int
     is_reference: bool
@@ -30,7 +30,7 @@ class Hit(NamedTuple):
 
 
 def key_column(rows: Sequence[Row], described: Described, *, job_type: str, tenant: bytes | None) -> int | None:
-    """The column in which these rows name items. Our keys name each attempt, so they go before references."""
+    """Return the column with the most matching keys. Idempotency keys outweigh provider references three to one."""
     cells = [(hash_of_key(text), column) for _, fields in rows for column, text in enumerate(fields) if text]
     lines = lines_of(rows, described, guessed(described))
     votes: Counter[int] = Counter()
@@ -40,7 +40,7 @@ def key_column(rows: Sequence[Row], described: Described, *, job_type: str, tena
 
 
 def hits_among_payments(report: Report, lines: Lines) -> list[Hit]:
-    """The first lines that say "happened" and name an item. Keys that occur with both signs are left out."""
+    """Match a sample of the successful payment lines to items, skipping keys that occur with both signs."""
     places = _payments(lines)
     tenant = None if report.tenant_digest is None else bytes(report.tenant_digest)
     hits = _hits([lines.keys[place] for place in places], lines, places, job_type=report.job_type, tenant=tenant)
@@ -48,15 +48,15 @@ def hits_among_payments(report: Report, lines: Lines) -> list[Hit]:
 
 
 def sign_of_payments(lines: Lines, hits: Sequence[Hit], columns: Columns, *, is_camt: bool) -> int:
-    """The sign that most of the items have that succeeded, or else the chosen one, or else plus.
+    """Infer the sign of payments from most succeeded items, falling back to the user's choice and then to plus.
 
-    ZERO, which gives no verdict: those items contradict the choice, or nothing explains why most lines have a minus.
+    Return ZERO, which yields no verdicts, if those items contradict the choice or most lines are inexplicably negative.
     """
     chosen = SIGNS.get(columns.sign)
     voters = [hit.place for hit in hits if hit.has_succeeded]
     if not voters and chosen:
         return chosen
-    if not voters and is_camt:  # it marks what went back, so the other lines are payments
+    if not voters and is_camt:  # camt marks returns explicitly, so the other lines are payments
         voters = [hit.place for hit in hits]
     votes = Counter(lines.signs[place] for place in voters or _payments(lines))
     if votes[MINUS] == votes[PLUS]:
@@ -66,7 +66,7 @@ def sign_of_payments(lines: Lines, hits: Sequence[Hit], columns: Columns, *, is_
 
 
 def by_our_clock(covers: Covered | None, lines: Lines, hits: Sequence[Hit]) -> Covered | None:
-    """The covered time, less by how much nine of ten lines at most are dated later or earlier than their item's tries."""
+    """Shrink a report's period by the 90th percentile of how far its lines' dates lead or lag our attempts."""
     later, earlier = [], []
     for hit in hits:
         at, before, after = lines.times[hit.place], *lines.moments[4 * hit.place + 2 : 4 * hit.place + 4]
@@ -88,7 +88,7 @@ def _payments(lines: Lines) -> list[int]:
 
 
 def _hits(keys: list[bytes], lines: Lines, places: Sequence[int], *, job_type: str, tenant: bytes | None) -> list[Hit]:
-    """Those of the keys that name an item from the time of these lines, or else of the last week."""
+    """Return the keys that match an item from these lines' period, or from the last week if they have no dates."""
     if len(lines.date_orders) == 1:
         times = [lines.times[place] for place in places]
     else:

@@ -1,6 +1,6 @@
-"""Where the headings and the rows are among the lines of a sheet or a text file.
+"""Separation of a sheet's or text file's lines into headings, data rows and other lines.
 
-Each line that is not empty becomes a row, is noted as skipped, or makes the file be refused.
+No line is dropped silently: each non-empty one becomes a row, is recorded as skipped, or raises BadFile.
 """
 
 import re
@@ -34,8 +34,8 @@ from fencewatch.workitems.operations.reports.table import (
 )
 from fencewatch.workitems.text.invisible import visible
 
-MAX_DOUBTFUL_CELLS = 300_000  # in the lines that need a close look, which is slow
-_SIGNS = frozenset("#/=*`")  # with which a comment begins
+MAX_DOUBTFUL_CELLS = 300_000  # limit for lines that need the slow classification
+_SIGNS = frozenset("#/=*`")  # characters that start a comment
 _DIGIT = re.compile(r"\d")
 _DIGITS = re.compile(r"\d+")
 
@@ -48,11 +48,10 @@ def table_of(
     separator: str = "",
     may_be_cut: bool = False,
 ) -> Table:
-    """The table in these lines, which may have any number of fields. Raises: BadFile.
+    """Build a table from stripped, non-empty lines of varying width. Raise BadFile if they form none.
 
-    Their reader has removed the spaces around fields, and left out the empty lines.
-    With a `separator`, they come from a text, where a line with another number of fields may have slipped.
-    `may_be_cut`: that text has no line end after its last line.
+    A `separator` means that they come from a text file, where a line of another width may have shifted columns.
+    `may_be_cut` means that the file does not end with a line break.
     """
     lines, notes = rows, Notes()
     first = list(islice(lines, FIRST_LINES))
@@ -70,21 +69,22 @@ def table_of(
 
 
 def tidied(number: int, fields: list[str]) -> list[str]:
-    """The fields of a line without spaces around them, and without empty ones beyond the limit. Raises: BadFile."""
+    """Strip a line's fields and drop empty ones beyond the column limit. Raise BadFile if those hold text."""
     if len(fields) > MAX_COLUMNS and "".join(fields[MAX_COLUMNS:]).strip():
         raise too_wide(number)
     return [*map(str.strip, fields[:MAX_COLUMNS])]
 
 
 class _Layout:
-    """The columns of a table, as its first lines show them."""
+    """A table's column layout, inferred from its first lines."""
 
     def __init__(self, first: Sequence[Row], place: int, notes: Notes, *, is_text: bool) -> None:
         self._notes, self._parts, self._is_text = notes, Parts(), is_text
         self._headings_at, names = first[place]
         below = [fields for _, fields in first[place + 1 :] if fields != names]
         whole = Usual(below, max(map(len, [names, *below])))
-        # A column without a heading counts if most rows fill it. In a text, the headings must have a field for it.
+        # A column without a heading counts if most rows fill it. In a text file, the header row must have a field for
+        # it.
         named = [column for column, name in enumerate(names) if visible(name)] or [0]
         columns = named + [column for column in whole.filled if column < len(names) or not is_text]
         if 2 * len(named) < len(whole.filled):
@@ -97,17 +97,18 @@ class _Layout:
         self._length = lengths.most_common(1)[0][0] if lengths else len(names)  # with trailing separators
         self._fields_of_headings = len(names) if is_text else MAX_COLUMNS
         self._titles: set[str] = set()
-        self._beginnings = set() if self._usual.values else {name[:4] for name in self._names}  # of lines that repeat
+        # Prefixes of repeated lines.
+        self._beginnings = set() if self._usual.values else {name[:4] for name in self._names}
         self._doubtful_cells = 0
-        self._is_in_summary = self._is_in_table = False  # below other headings
+        self._is_in_summary = self._is_in_table = False  # true below a second header row
         for number, fields in first[:place]:
             self._skip_title(number, fields)
         self._is_in_summary = False
 
     def rows_of(self, lines: Iterator[Row], *, may_be_cut: bool) -> Iterator[Row]:
-        """The rows among the lines below the headings. Raises: BadFile."""
+        """Yield the data rows among the lines below the header row. Raise BadFile for a line that does not fit."""
         start, end, length, usual = self._start, self._end, self._length, self._usual
-        # Most lines fill the usual columns, and have a digit where a label would be. They are passed on at once.
+        # Fast path: most lines fill the usual columns and have a digit where a total's label would be.
         probe = start + usual.probe
         needed = itemgetter(probe, probe, *(start + column for column in usual.filled))
         has_digit, is_trimmed = _DIGIT.search, start > 0 or length > end
@@ -134,7 +135,7 @@ class _Layout:
             self._check_last(number, fields, is_row=last_row == number, follows_row=follows_row)
 
     def _plain_row(self, fields: list[str], *, is_plain: bool) -> list[str] | None:
-        """The row, if a quick look shows that a line is one."""
+        """Return a line as a row if cheap checks show that it is one, otherwise None."""
         start, end, length, usual = self._start, self._end, len(fields), self._usual
         if self._is_in_summary or (length > end and any(fields[end:])) or (start and any(fields[:start])):
             return None
@@ -164,7 +165,7 @@ class _Layout:
         self._skip(number, fields, "a title")
 
     def _why_no_row(self, number: int, fields: list[str]) -> str:
-        """The kind of a line that is no row. Empty: it is one. Raises: BadFile."""
+        """Return why a line is skipped, such as "a total", or an empty string for a data row. May raise BadFile."""
         self._doubtful_cells += max(4, len(fields) - fields.count(""), len(fields) // 4)
         if self._doubtful_cells > MAX_DOUBTFUL_CELLS:
             raise BadFile(f"Up to line {number:,}, too many lines are totals, notes or unlike the first rows.")
@@ -216,7 +217,7 @@ class _Layout:
         return self._padded(own)
 
     def _check_last(self, number: int, fields: list[str], *, is_row: bool, follows_row: bool) -> None:
-        """A last line without a line end is cut off if it lacks fields. Within its last field, that is only likely."""
+        """Check a last line without a line break: raise if it lacks fields, or flag a likely cut in its last field."""
         if not is_row:
             text = next(filter(None, fields))
             is_plain_note = NOTE.match(text) or COMMENT.match(text) or len(text.split()) > 3 or len(fields) >= self._end
@@ -247,6 +248,6 @@ class _Layout:
 
 
 def _label(fields: Sequence[str]) -> str:
-    """By this a title is known again on the next page."""
+    """Return a title's fingerprint, ignoring numbers, so that its repeats on later pages are recognised."""
     first = next(filter(None, fields))
     return f"{sum(map(bool, fields))} {_DIGITS.sub('0', first)}" if kind_of(first) == "text" else "\0".join(fields)

@@ -1,4 +1,4 @@
-"""The lines of a provider's file as they were understood: what each says, and the time that they cover together."""
+"""A provider report's interpreted lines: the meaning of each, and the period that they cover."""
 
 import datetime
 import math
@@ -14,32 +14,33 @@ from fencewatch.workitems.operations.reports.amounts import MINUS, NO_AMOUNT, PL
 from fencewatch.workitems.operations.reports.timestamps import DATE_ORDERS, DAY, in_time
 
 type Covered = tuple[datetime.datetime, datetime.datetime]
-"""From when until when a file names everything that happened."""
+"""The period for which a report lists everything that happened."""
 MANY_LINES = 20
-_NO_PAYMENT = ("did_not_happen", "fee", "reversal")  # the status "refunded" stands on the payment's own line
+# "refund" is absent, because the status "refunded" appears on the payment's own line.
+_NO_PAYMENT = ("did_not_happen", "fee", "reversal")
 
 
 @dataclass(frozen=True, kw_only=True)
 class Lines:
-    """Each sequence has one entry for each line, and `moments` has the four numbers of a `Moment` for each."""
+    """A report's lines in columnar form: one entry per line in each sequence, and four (a `Moment`) in `moments`."""
 
     numbers: Sequence[int]
-    keys: list[bytes]  # hashes; empty: the line has no key
-    meanings: list[str]  # of the status; or of the type: reversal, fee, not_known
+    keys: list[bytes]  # hashes; empty if the line has no key
+    meanings: list[str]  # from the status, or from the type (reversal, fee, not_known)
     signs: Sequence[int]
     moments: "array[float]"
-    sign: int = PLUS  # of a payment; ZERO: not known
+    sign: int = PLUS  # the sign of payments; ZERO if unknown
     chosen_order: str = ""
 
     @cached_property
     def says(self) -> list[str]:
-        """For each line: happened, did_not_happen, neither, negative (money that went back), fee, or not_known."""
+        """Each line's meaning: happened, did_not_happen, neither, negative (money returned), fee or not_known."""
         said = {pair: _says(*pair, of_payments=self.sign) for pair in set(zip(self.meanings, self.signs, strict=True))}
         return [said[pair] for pair in zip(self.meanings, self.signs, strict=True)]
 
     @cached_property
     def date_orders(self) -> tuple[str, ...]:
-        """The orders of day and month that fit. Two: the person has to choose. None: the dates contradict each other."""
+        """The day/month orders that fit all dates. With two, the user must choose; with none, the dates conflict."""
         one, other = self.moments[0::4], self.moments[1::4]
         if one.tobytes() == other.tobytes():
             return (self.chosen_order or DATE_ORDERS[0],)
@@ -53,26 +54,26 @@ class Lines:
 
     @cached_property
     def times(self) -> Sequence[float]:
-        """The time of each line as it is written, in Unix seconds. NaN: not known."""
+        """Each line's time as written, in Unix seconds, or NaN if unknown."""
         if len(self.date_orders) != 1:
             return [math.nan] * len(self.keys)
         return self.moments[DATE_ORDERS.index(self.date_orders[0]) :: 4]
 
     @cached_property
     def covers(self) -> Covered | None:
-        """The time that the lines cover for certain. Refunds, fees, lines without a key and stray lines stretch nothing."""
+        """The period that the lines certainly cover, ignoring refunds, fees, lines without a key and outliers."""
         counts = (key and says not in ("negative", "fee") for key, says in zip(self.keys, self.says, strict=True))
         if not (known := sorted(filter(math.isfinite, compress(self.times, counts)))):
             return None
         first, last = _without_strays(known)
         since = first + self.moments[4 * self.times.index(first) + 3]
         until = last - self.moments[4 * self.times.index(last) + 2]
-        # A time in the future is a date of another kind, such as when a payment is due. It says nothing about the file.
+        # A future time must be another kind of date, such as a due date, and says nothing about the period.
         is_past = until < datetime.datetime.now(datetime.UTC).timestamp()
         return (in_time(since), in_time(until)) if since < until and is_past else None
 
     def to_explain(self, since: datetime.datetime | None) -> list[int]:
-        """The number of each line that may be a payment, and 0 for each other line. `since`: earlier ones are none."""
+        """Return each line's number if it may be a payment, otherwise 0. Lines dated before `since` get 0."""
         start = since.timestamp() if since else -math.inf
         lines = zip(self.numbers, self.meanings, self.signs, self.times, self.moments[3::4], strict=True)
         return [
@@ -84,7 +85,7 @@ class Lines:
 def _says(meaning: str, sign: int, *, of_payments: int) -> str:
     if meaning == "fee":
         return meaning
-    # Whatever its status: a refund that failed is no failed payment.
+    # Regardless of status, since a failed refund is not a failed payment.
     if meaning in ("refund", "reversal") or sign == -(of_payments or PLUS):
         return "negative"
     if of_payments == ZERO:
@@ -93,10 +94,10 @@ def _says(meaning: str, sign: int, *, of_payments: int) -> str:
 
 
 def _without_strays(times: Sequence[float]) -> tuple[float, float]:
-    """The first and the last of these sorted times that belong to the export.
+    """Return the first and last of these sorted times, excluding outliers.
 
-    It begins with the densest half, and grows over each gap that is at most a day, or at most as long as itself.
-    In a file of many lines, the first and the last one never count alone.
+    The range starts as the densest half and grows across gaps of up to a day or its own length. In a large file, the
+    very first and last time are dropped.
     """
     times = times[1:-1] if len(times) >= MANY_LINES else times
     half = len(times) // 2

@@ -1,4 +1,4 @@
-"""The names of formats that are not read, by how their files begin."""
+"""Detection of unsupported file formats by their first bytes, so that the error can name the format."""
 
 import re
 
@@ -43,7 +43,7 @@ _CONTROL = re.compile(r"[\0-\x08\x0e-\x19\x1c-\x1f]")
 
 
 def refusal(name: str) -> BadFile:
-    """The refusal of a file of this format."""
+    """Return the error for a file in this unsupported format."""
     step = "Unpack it, and send the report in it." if re.search("zip|xz|Zst|archive", name) else ""
     return BadFile(
         f"This is {name}. {step or 'Export the report as CSV, xlsx, camt.053 or JSON, then send that file.'}"
@@ -51,14 +51,14 @@ def refusal(name: str) -> BadFile:
 
 
 def check_bytes(start: bytes) -> None:
-    """Raises: BadFile if a file that begins so has a binary format."""
+    """Raise BadFile if these first bytes identify an unsupported binary format."""
     for pattern, name in _BINARY.items():
         if re.match(pattern, start):
             raise refusal(name)
 
 
 def check_text(start: str) -> None:
-    """Raises: BadFile if a file that begins so is no text, or a text of another format."""
+    """Raise BadFile if the start of a file is binary, or identifies an unsupported text format."""
     if len(_CONTROL.findall(start)) > max(1, len(start) // 50):
         raise refusal("a binary file, not a text")
     start = start.replace("\r\n", "\n").replace("\r", "\n")

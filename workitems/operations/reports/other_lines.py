@@ -1,6 +1,6 @@
-"""Tells titles, totals and notes from payments, by comparing a line with the usual rows of its table.
+"""Heuristics that tell titles, totals and notes from payments, by comparing a line with its table's typical rows.
 
-A payment that is left out could be made again. So a line is something else only if it shows that, and in doubt it is a row.
+A payment that is wrongly skipped could be sent again, so a doubtful line always counts as a data row.
 """
 
 import re
@@ -23,7 +23,7 @@ _IBAN = re.compile(r"[A-Z]{2}\d\d[A-Z\d]{11,30}")
 _LONG_KEY = re.compile(r"[0-9A-Fa-f-]{32}")
 _UNIT = re.compile(r"\D{1,3}|[(\[]\D{1,20}[)\]]|[YMDhmsHS./: -]{6,24}")
 _MARK = re.compile(r".{0,3}|\d+ \w+")  # a currency, a sign for debit, "5 payments"
-_INSTEAD = {  # what a column may have beside its usual kind
+_INSTEAD = {  # the cell kinds accepted in a column of each typical kind
     "date": ("date",),
     "amount": ("amount", "number"),
     "number": ("amount", "number", "key"),
@@ -33,7 +33,7 @@ _INSTEAD = {  # what a column may have beside its usual kind
 
 
 class Usual:
-    """The usual kind of cell in each column of a table. A kind is empty if most of them have nothing there."""
+    """The typical cell kind of each column in a table. The kind is empty for a mostly empty column."""
 
     def __init__(self, rows: Sequence[Sequence[str]], width: int) -> None:
         most = sorted(sum(map(bool, fields)) for fields in rows)[-1:]
@@ -51,14 +51,14 @@ class Usual:
         self._keys = [column for column in self.filled if self.kinds[column] == "key"][:3]
 
     def fits(self, fields: Sequence[str]) -> bool:
-        """True if a line with more or fewer fields than usual has its dates and amounts in their columns."""
+        """Return whether a line of unusual width still has its dates and amounts in the right columns."""
         pairs = [(usual, kind_of(text)) for usual, text in zip(self.kinds, fields, strict=False) if text]
         return 2 * len(pairs) > max(len(self.filled), 2) and all(
             kind in _INSTEAD.get(usual, (kind,)) for usual, kind in pairs
         )
 
     def is_title(self, fields: Sequence[str], *, is_in_table: bool = False) -> bool:
-        """True if a line is no payment, of this table or of another. `is_in_table`: other headings are above it."""
+        """Return whether a line is a title and not a payment. `is_in_table` means that another header row precedes it."""
         texts = list(filter(None, fields))
         kinds = list(map(kind_of, texts))
         if self._is_alike(fields) and not (texts[0].endswith(":") or self.total(fields)):
@@ -78,7 +78,7 @@ class Usual:
         return len({"date", "amount", "key"} & {*kinds}) < 2
 
     def total(self, fields: Sequence[str]) -> str:
-        """The kind of total that a line is. Empty: it is none."""
+        """Return "a total" or "a balance" if the line is one, otherwise an empty string."""
         cells = self._cells(fields)
         if self._has_key(cells):
             return ""
@@ -89,7 +89,7 @@ class Usual:
             kinds = {kind for _, kind, _ in cells} - {"text"}
             return "a total" if not words and kinds == {"amount"} and {"date", "key"} <= missing else ""
         is_balance = says(BALANCE, label[1])
-        # A payee may be called Total. But no payment has that for its date, or lacks all else that describes it.
+        # A payee may be called Total, but no payment has that word as its date or lacks every other description.
         has_date = any(kind == "date" for _, kind, _ in cells)
         is_bare = missing and words in ([], [label]) and (is_balance or label[0] == "key" or not has_date)
         if is_bare or label[0] in ("date", "amount") or (label[0] in ("key", "number") and "date" in missing):
@@ -97,7 +97,7 @@ class Usual:
         return ""
 
     def is_note(self, fields: Sequence[str], *, is_short: bool) -> bool:
-        """True if a line below the headings is a comment, a footer or another remark. `is_short`: it lacks fields."""
+        """Return whether a line below the header row is a comment or footer. `is_short` means that it lacks fields."""
         cells = self._cells(fields)
         usual, kind, first = cells[0]
         if self._is_alike(fields) or self._has_key(cells[1:]):
@@ -119,23 +119,23 @@ class Usual:
         return len(cells) == 2 and usual == "date" and bool(fields[1]) and cells[1][0] != "key" and len(self.filled) > 3
 
     def may_be_a_sum(self, fields: Sequence[str]) -> bool:
-        """True if a line may belong to a summary that has headings of its own."""
+        """Return whether a line may belong to a summary table with its own header row."""
         in_place = {kind for usual, kind, _ in self._cells(fields) if kind == usual != "text"}
         return not self._is_alike(fields) and "key" not in in_place and not ("date" in in_place and len(in_place) > 1)
 
     def has_units(self, fields: Sequence[str]) -> bool:
-        """True if a line has only units such as `EUR` or `(UTC)`, one of them where rows have a value."""
+        """Return whether a line holds only units, such as `EUR` or `(UTC)`, with one in a date or number column."""
         cells = self._cells(fields)
         return all(_UNIT.fullmatch(text) for _, _, text in cells) and any(
             usual in ("date", "amount", "number") for usual, _, _ in cells
         )
 
     def has_key(self, fields: Sequence[str]) -> bool:
-        """True if a line has a key in a column of keys."""
+        """Return whether a line has a key in one of the key columns."""
         return "key" in [kind_of(fields[column]) for column in self._keys if column < len(fields)]
 
     def is_plain(self, fields: list[str]) -> bool:
-        """A quick look at a line with a field for each column. True: no rule here would take it for anything else."""
+        """Return True if cheap checks show that a full-width line is certainly a data row."""
         if self.has_key(fields):
             return True
         is_filled = len(fields) - fields.count("") >= min(3, len(self.filled))
@@ -144,11 +144,11 @@ class Usual:
         )
 
     def ends_in_place(self, fields: Sequence[str]) -> bool:
-        """A quick look at a line of another length: a field more or less would have moved its last date or amount."""
+        """Return whether a line's last date or amount is in its usual column, so that no field has shifted."""
         return self._last is not None and kind_of(fields[self._last]) == self.kinds[self._last]
 
     def _cells(self, fields: Sequence[str]) -> list[tuple[Kind, Kind, str]]:
-        """For each text of a line: what its column usually has, what it is, and the text."""
+        """Return the column's typical kind, the actual kind and the text of each non-empty cell."""
         usual = dict(enumerate(self.kinds))
         return [(usual.get(column, ""), kind_of(text), text) for column, text in enumerate(fields) if text]
 
@@ -156,7 +156,7 @@ class Usual:
         return any(kind == "key" and (usual == "key" or _LONG_KEY.search(text)) for usual, kind, text in cells)
 
     def _is_alike(self, fields: Sequence[str]) -> bool:
-        """True if a line has a value of the usual kind wherever rows have one."""
+        """Return whether a line has the typical kind in every date, amount, number and key column."""
         return bool(self.values) and all(
             column < len(fields) and kind_of(fields[column]) == self.kinds[column] for column in self.values
         )

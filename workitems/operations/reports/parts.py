@@ -20,14 +20,14 @@ _NEXT = re.compile(r"continued on|next page|fortsetzung")
 
 
 class Parts:
-    """Collects such remarks. Pages that somebody has joined make a whole."""
+    """A collector of remarks such as "page 1 of 2". A file that contains all its pages counts as complete."""
 
     def __init__(self) -> None:
         self._pages: set[int] = set()
         self._most_pages = self._most_lines = self._more_at = self._next_at = 0
 
     def note(self, number: int, fields: Sequence[str]) -> None:
-        """Take in a line that is no row."""
+        """Scan a skipped line for page numbers, row counts and truncation remarks."""
         text = " ".join(filter(None, fields))[:500].lower()
         if page := _PAGE.search(text):
             self._pages.add(int(page[1]))
@@ -40,7 +40,7 @@ class Parts:
             self._next_at = number
 
     def sentence(self, rows: int, last_row: int) -> str:
-        """Why a file with so many rows, the last of them in this line, is a part. Empty: it does not say so."""
+        """Return a message if the remarks show that the file is partial. `last_row` is its last row's line number."""
         if len(self._pages) < self._most_pages:
             return f"The file says that the export has {self._most_pages:,} pages, but it has {len(self._pages):,} of them."
         if rows < self._most_lines:

@@ -1,4 +1,4 @@
-"""A provider's file of any format: which reader it needs, the limits for all of them, and what is in it."""
+"""The entry point for reading a provider report: format detection, shared size limits, and a summary of the file."""
 
 import hashlib
 import marshal
@@ -31,13 +31,13 @@ ENCODINGS = {
     "cp1251": "Windows-1251 (Cyrillic)",
     "mac_roman": "Mac Roman",
 }
-MAX_VALUES, MAX_VALUE_CHARS = 60, 60  # of a column that may hold a status
+MAX_VALUES, MAX_VALUE_CHARS = 60, 60  # limits for a column that may hold a status
 MAX_HEADING_CHARS = 100
 SAMPLE_LINES = 5
 _XML = re.compile(r"<(?:[?!]|[A-Za-z][\w:.-]*+(?:[\s/]|>(?![,;|\t])))")
 _JSON = re.compile(r"\{(?!\d:)|\[\s*+[\[{\]\"]|\[\s*+-?\d++\s*+[,\]]|\[\s*+$")
 _WORD = re.compile(r"[^\W\d]{0,12}|[-+(]?\d{1,3}[-)]?")
-_FIGURE = re.compile(r"[-+(\u2212]?\d[\d.,'\s]{0,13}[-)]?")  # in a column that is called like an amount or a time
+_FIGURE = re.compile(r"[-+(\u2212]?\d[\d.,'\s]{0,13}[-)]?")  # in a column headed like an amount or a time
 _OF_FIGURES = re.compile(
     r"amount|gross|\bnet|fee|price|total|betrag|montant|importe?|bedrag|date|time|created|datum|_at$"
 )
@@ -46,9 +46,9 @@ _OF_NUMBERS = re.compile(r"card|phone|account|iban|ref|number|(?<![a-z])id\b")
 
 @dataclass(frozen=True, kw_only=True)
 class Described:
-    """What is in a file. `values` of a column are None if there are too many for a status.
+    """A summary of a report file, with a `sample` in which keys and names are shortened.
 
-    In the `sample`, keys and names are shortened.
+    `values` lists each column's distinct values, or None if there are too many for a status column.
     """
 
     encoding: str
@@ -59,7 +59,7 @@ class Described:
     sample: Sequence[Sequence[str]]
     values: Sequence[Sequence[str] | None]
     key: int | None = None  # the column in which known keys were found
-    format: str = ""  # empty: an earlier release described the file, by other rules
+    format: str = ""  # empty if an earlier release described the file, by other rules
     first_rows: Sequence[Row] = ()  # those of the sample, unshortened
     skipped: Sequence[tuple[int, str]] = ()
     skipped_count: int = 0
@@ -67,14 +67,14 @@ class Described:
 
     @property
     def headings_hash(self) -> bytes:
-        """Files of the same kind have the same one."""
+        """A hash of the headings, which identifies reports of the same layout."""
         return hashlib.sha256("\x1f".join(self.headings).encode()).digest()
 
 
 def describe(file: IO[bytes], *, encoding: str = "", spool: IO[bytes] | None = None) -> Described:
-    """Read the whole file once. Raises: BadFile.
+    """Read a whole file once and summarise it. Raise BadFile if it cannot be read.
 
-    `encoding`: as the person said; empty: recognise it. `spool`: an empty file that gets the rows, for `spooled`.
+    An empty `encoding` is detected. If `spool` is given, the parsed rows are written to it for `spooled`.
     """
     table = open_table(file, encoding=encoding)
     headings = table.headings
@@ -112,14 +112,14 @@ def describe(file: IO[bytes], *, encoding: str = "", spool: IO[bytes] | None = N
 
 
 def spooled(spool: IO[bytes]) -> Iterator[Row]:
-    """The rows that `describe` has read. This is much quicker than to parse the file again."""
+    """Yield the rows that `describe` wrote to `spool`, which is much faster than parsing the file again."""
     spool.seek(0)
     while size := int.from_bytes(spool.read(4)):
         yield from marshal.loads(spool.read(size))  # noqa: S302  # written by `describe`
 
 
 def open_table(file: IO[bytes], *, encoding: str = "") -> Table:
-    """The file as a table. Its content tells its format. `encoding`: as in `describe`. Raises: BadFile."""
+    """Open a file as a table, detecting its format and, if not given, its encoding. May raise BadFile."""
     if file.seek(0, SEEK_END) > MAX_BYTES:
         raise BadFile(f"The file is larger than {MAX_BYTES >> 20} MB. Choose a shorter time at the provider.")
     table = _table_of(file, encoding)
@@ -154,7 +154,7 @@ def _limited(rows: Iterator[Row]) -> Iterator[Row]:
 
 
 def _shortened(text: str, heading: str, repeats: bool) -> str:
-    """A field for people. Whole are times, amounts, words, and short values that the column repeats."""
+    """Mask a sample field for display. Dates, amounts, plain words and short repeated values stay whole."""
     text, heading = text.strip(), heading[:MAX_HEADING_CHARS].lower()
     kind, digits = kind_of(text), sum(map(str.isdigit, text))
     if _OF_FIGURES.search(heading) and not _OF_NUMBERS.search(heading):

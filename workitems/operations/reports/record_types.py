@@ -1,7 +1,7 @@
-"""Reports in which the first field says what each line is, as PayPal's settlement and transaction reports do.
+"""The reader for reports whose first field is a record type, such as PayPal's settlement and transaction reports.
 
-A report (RH to RF and RC) has sections (SH to SF and SC), and may go over several files (each FH to FF).
-CH has the headings, and SB is a row. SC, RC and FF count the rows.
+A report (RH to RF and RC) has sections (SH to SF and SC) and may span several files (each FH to FF). CH is the header
+row and SB a data row. SC, RC and FF hold row counts.
 """
 
 from collections.abc import Iterator, Sequence
@@ -17,13 +17,13 @@ _COUNTS = {"SC": "SH", "RC": "RH", "FF": "FH"}  # each counts the rows since tha
 
 
 def are_in(first: Sequence[Row]) -> bool:
-    """True if the first lines of a file have record types."""
+    """Return whether a file's first lines start with record types."""
     types = [_typed(fields)[0] for _, fields in first[:30]]
     return len({*_HEADERS, "CH", "SB"} & {*types}) > 2 or types[:2] in (["CH", "SB"], ["FH", "SB"])
 
 
 def headings_in(first: Sequence[Row]) -> list[str]:
-    """The headings, without the record type. Raises: BadFile."""
+    """Return the headings of the CH line, without the record type. Raise BadFile if there is none."""
     for _, fields in first:
         record_type, names = _typed(fields)
         if record_type == "CH" and any(names):
@@ -37,11 +37,11 @@ def headings_in(first: Sequence[Row]) -> list[str]:
 
 
 def rows_of(first: Sequence[Row], rest: Iterator[Row], notes: Notes, *, may_be_cut: bool) -> Iterator[Row]:
-    """The rows, without the record type. Raises: BadFile."""
+    """Yield the SB rows without their record type, and check the row counts. May raise BadFile."""
     headings = headings_in(first)
     usual = Usual([fields for kind, fields in (_typed(line) for _, line in first) if kind == "SB"], len(headings))
     width, count, short = len(headings), 0, 0
-    opened: dict[str, int] = {}  # the headers whose count has not come yet, and the number of rows before each
+    opened: dict[str, int] = {}  # for each header that awaits its count line, the rows before it
     seen: set[str] = set()
     for number, line in chain(first, rest):
         record_type, fields = _typed(line)

@@ -1,7 +1,7 @@
-"""A file in the database that only the pages can read.
+"""Encryption of stored reports, which hold raw keys and perhaps personal names.
 
-The file holds real keys and perhaps names. So each part is compressed and encrypted with a key that is made from the
-secret key of the pages, which the database and its backups do not have.
+Each chunk is compressed, then encrypted with a key derived from Django's SECRET_KEY, which neither the database nor its
+backups contain.
 """
 
 import hmac
@@ -19,18 +19,18 @@ _LABEL = b"fencewatch/report/1"
 
 
 def parts_of(file: IO[bytes]) -> Iterator[bytes]:
-    """The parts of a file, from its beginning."""
+    """Return an iterator over a file's chunks, from its start."""
     file.seek(0)
     return iter(partial(file.read, PART_BYTES), b"")
 
 
 def seal(part: bytes, *, report: UUID, number: int) -> bytes:
-    """Encrypt one part. Each number of a report is used once, so it can be the nonce."""
+    """Compress and encrypt one chunk. The chunk number is the nonce, since each report has its own key."""
     return _cipher(report).encrypt(number.to_bytes(12), zlib.compress(part, 1), None)
 
 
 def unseal(sealed: bytes, *, report: UUID, number: int) -> bytes:
-    """The part that was encrypted."""
+    """Decrypt and decompress one chunk."""
     return zlib.decompress(_cipher(report).decrypt(number.to_bytes(12), sealed, None))
 
 

@@ -1,4 +1,4 @@
-"""A provider's file of any format as a table of texts, and the limits that hold for every format."""
+"""The format-independent table that every report reader returns, with the shared limits and errors."""
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
@@ -7,30 +7,30 @@ from fencewatch.workitems.errors import FencewatchError
 
 MAX_BYTES = 64 * 1024 * 1024
 MAX_LINES = 500_000
-MAX_LINES_IN_ALL = 1_100_000  # with empty ones; a spreadsheet may save all of its 1,048,576
+MAX_LINES_IN_ALL = 1_100_000  # including empty ones; a spreadsheet may save all its 1,048,576 rows
 MAX_SKIPPED = 50_000
 MAX_COLUMNS = 200
 MAX_SKIPPED_SHOWN = 20
-BATCH_ROWS = 200  # more at a time would wake the garbage collector
+BATCH_ROWS = 200  # larger batches would trigger the garbage collector
 
 type Row = tuple[int, list[str]]
-"""The number by which a person finds a line in the file, and its fields."""
+"""A row's line number in the file, and its fields."""
 
 
 class BadFile(FencewatchError):
-    """This file cannot be read. The message names the line and the next step."""
+    """A report file cannot be read. The message names the line and the next step."""
 
 
 @dataclass(kw_only=True)
 class Notes:
-    """Facts about a file beside its rows. They are complete once all rows have been read."""
+    """A report's skipped lines and partial-export warning. They are complete only after all rows have been read."""
 
-    skipped: list[tuple[int, str]] = field(default_factory=list)  # the first lines that are no rows, with the reason
+    skipped: list[tuple[int, str]] = field(default_factory=list)  # the first skipped lines, with reasons
     skipped_count: int = 0
-    partial: str = ""  # a sentence, if the file itself says that it is only a part of the export
+    partial: str = ""  # a message if the file shows that it is only part of an export
 
     def skip(self, number: int, why: str) -> None:
-        """Note a line that is neither empty nor a row. `why` names its kind, such as "a total", and none of its text."""
+        """Record a skipped non-empty line. `why` names its kind, such as "a total", and must not quote its text."""
         self.skipped_count += 1
         if self.skipped_count > MAX_SKIPPED:
             raise BadFile(f"The file has more than {MAX_SKIPPED:,} totals and notes. Export it without them.")
@@ -40,7 +40,7 @@ class Notes:
 
 @dataclass(frozen=True, kw_only=True)
 class Table:
-    """The rows can be read once, and each has as many fields as there are headings. Reading them raises BadFile."""
+    """A report as headings and a one-shot iterator of rows of the same width. Iterating may raise BadFile."""
 
     format: str  # CSV, xlsx, camt.053, JSON or JSON Lines
     headings: Sequence[str]
@@ -51,12 +51,12 @@ class Table:
 
 
 def too_wide(number: int) -> BadFile:
-    """The refusal of a line with too many columns."""
+    """Return the error for a line with too many columns."""
     return BadFile(f"Line {number:,} has more than {MAX_COLUMNS} columns. Export fewer columns.")
 
 
 def misfit(number: int, fields: int, headings: int) -> BadFile:
-    """The refusal of a line that does not fit the headings."""
+    """Return the error for a line whose number of fields does not match the headings."""
     return BadFile(
         f"Line {number:,} has {fields} field{'' if fields == 1 else 's'}, but the headings have {headings}. Correct this"
         " line, or remove it if it is no payment. Then send the file again."
@@ -64,10 +64,10 @@ def misfit(number: int, fields: int, headings: int) -> BadFile:
 
 
 def cut_off(number: int) -> BadFile:
-    """The refusal of a file that ends within this line."""
+    """Return the error for a file that is truncated within this line."""
     return BadFile(f"Line {number:,} is cut off, so the file is not whole. Download it again.")
 
 
 def too_many_lines() -> BadFile:
-    """The refusal of a file that has too many lines, with the empty ones."""
+    """Return the error for a file with too many lines, counting empty ones."""
     return BadFile(f"The file has more than {MAX_LINES_IN_ALL:,} lines, with empty ones. Choose a shorter time.")

@@ -1,4 +1,4 @@
-"""The text of a report in parts, for the formats whose lines may have any length."""
+"""Chunked decoding for XML and JSON reports, whose lines may have any length."""
 
 import codecs
 from collections.abc import Iterator
@@ -11,7 +11,7 @@ PART_BYTES = 1 << 18
 
 
 def text_parts(file: IO[bytes], encoding: str) -> Iterator[str]:
-    """The text from its beginning, with a line feed for each line end. Raises: BadFile."""
+    """Yield a file's text in chunks, with line endings normalised to LF. Raise BadFile on a decoding error."""
     file.seek(0)
     decoder = IncrementalNewlineDecoder(codecs.getincrementaldecoder(encoding)(), translate=True)
     line = 1

@@ -1,4 +1,4 @@
-"""Dates and times as providers, banks and spreadsheets write them."""
+"""Parsing of the date and time formats that providers, banks and spreadsheets write."""
 
 import datetime
 import math
@@ -9,13 +9,13 @@ from collections.abc import Sequence
 from functools import lru_cache
 from itertools import chain, repeat
 
-YEARS = range(2000, 9000)  # other times do not pass through PostgreSQL and Python
+YEARS = range(2000, 9000)  # the years that are accepted; PostgreSQL and Python can both represent them
 DATE_ORDERS = ("day-first", "month-first")
 HOUR, DAY = 3_600, 86_400
 _EPOCH = (datetime.datetime(1970, 1, 1), datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC))  # noqa: DTZ001
 _FIRST, _LAST = (datetime.datetime(year, 1, 1, tzinfo=datetime.UTC).timestamp() for year in (YEARS.start, YEARS.stop))
-_SPREADSHEET_EPOCH = 25_569  # the number of the day 1970-01-01
-_MONTHS = (  # how their names begin in English, German, Dutch, French, Spanish, Italian and Portuguese
+_SPREADSHEET_EPOCH = 25_569  # the serial number of 1970-01-01
+_MONTHS = (  # name prefixes in English, German, Dutch, French, Spanish, Italian and Portuguese
     "jan|ene|gen", "fe[bv]", "mar|mrz|maa|mrt", "a[pvb]r", "ma[yig]|mei", "jun|juin|giu",
     "jul|juil|lug", "aug|aou|ago", "se[pt]", "o[ckut]t", "nov", "de[cz]|dic",
 )  # fmt: skip
@@ -29,13 +29,15 @@ _COMPACT = re.compile(r"(\d{8})(\d{6})")
 
 
 type Moment = tuple[float, float, float, float]
-"""Unix seconds if the day comes first, and if the month does (NaN: impossible); then how many seconds earlier and later
-the true time may be. A date lasts a day, and a time without a zone may be local anywhere on earth."""
+"""A parsed time: Unix seconds read day-first and month-first (NaN if invalid), then its uncertainty before and after.
+
+The uncertainty is in seconds. A bare date spans a day, and a time without a zone may be in any zone.
+"""
 NO_MOMENT: Moment = (math.nan, math.nan, 0, 0)
 
 
 def moment_of(text: str, in_utc: bool = False) -> Moment:
-    """The time that a text names, or `NO_MOMENT`. `in_utc`: that is the zone if the text has none."""
+    """Parse a date or time, or return `NO_MOMENT`. With `in_utc`, a text without a zone is taken as UTC."""
     text = text.strip()
     if not 4 < len(text) < 80:
         return NO_MOMENT
@@ -51,7 +53,7 @@ def moment_of(text: str, in_utc: bool = False) -> Moment:
 
 
 def moments_in(texts: Sequence[str], in_utc: bool) -> list[float]:
-    """The numbers of the `Moment` of each text, one after the other."""
+    """Parse these texts and return their `Moment` tuples as one flat list."""
     is_iso = all(len(text) > 14 and text[4] == "-" for text in texts)
     found = _all_iso(texts, in_utc) if is_iso else None
     if found is None:
@@ -61,19 +63,19 @@ def moments_in(texts: Sequence[str], in_utc: bool) -> list[float]:
 
 
 def moments_of(text: str) -> tuple[datetime.datetime, datetime.datetime] | None:
-    """The first and the last moment that a text may mean, in either order of day and month. None: it is no time."""
+    """Return the earliest and latest time that a text may mean in either day/month order, or None if it is no date."""
     *both, before, after = moment_of(text)
     times = [at for at in both if not math.isnan(at)]
     return (in_time(min(times) - before), in_time(max(times) + after)) if times else None
 
 
 def in_time(seconds: float) -> datetime.datetime:
-    """Unix seconds as a time in UTC."""
+    """Convert Unix seconds to a UTC datetime."""
     return datetime.datetime.fromtimestamp(seconds, datetime.UTC)
 
 
 def _all_iso(texts: Sequence[str], in_utc: bool) -> list[float] | None:
-    """The quick way for the commonest spelling. None: not all are ISO 8601, or only some have a zone."""
+    """Parse ISO 8601 texts on a fast path. Return None if any is not ISO 8601, or only some have a zone."""
     try:
         times = list(map(datetime.datetime.fromisoformat, texts))
         has_zone = times[0].tzinfo is not None
@@ -103,7 +105,7 @@ def _with_clock(days: tuple[float, float], clock: re.Match[str], in_utc: bool) -
 
 
 def _counted(whole: str, fraction: str | None, in_utc: bool) -> Moment:
-    """A spreadsheet's number of a day; or Unix seconds, milliseconds or microseconds."""
+    """Parse a spreadsheet serial date, or a Unix time in seconds, milliseconds or microseconds."""
     number = float(f"{whole}.{fraction or 0}")
     if len(whole) > 5:
         seconds = number / 10 ** (len(whole) - 10)
@@ -114,11 +116,11 @@ def _counted(whole: str, fraction: str | None, in_utc: bool) -> Moment:
 
 @lru_cache(maxsize=4096)
 def _days_of(text: str) -> tuple[float, float]:
-    """When the day begins in UTC, with the day first and with the month first."""
+    """Return a date's UTC midnight in Unix seconds, read day-first and month-first."""
     plain = unicodedata.normalize("NFKD", text.partition("(")[0].lower()).encode("ascii", "replace").decode()
     numbers = re.findall(r"\d+", plain)
     words = re.findall("[a-z]{3,}", plain.replace("?", ""))
-    # The name of a weekday stands before that of the month, and may begin like one: mardi, martes.
+    # Take the last match: a weekday precedes the month and may start like one (mardi, martes).
     named = [number for word in words for number, name in enumerate(_MONTHS, start=1) if re.match(name, word)][-1:]
     if len(numbers) == 1 and len(numbers[0]) == 8 and not words:
         numbers = [numbers[0][:4], numbers[0][4:6], numbers[0][6:]]

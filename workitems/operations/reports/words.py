@@ -1,4 +1,4 @@
-"""The usual words for a status and for a type of line. They fill in the form, where a person confirms them."""
+"""Common status and line-type words in provider reports. They prefill the mapping form, which the user confirms."""
 
 import re
 import unicodedata
@@ -8,7 +8,7 @@ _REFUND = (
     "|storn|rembours|reembols|devoluc|rimbors|terugbeta"
 )
 _FEE = r"fees?\b|gebuhr|entgelt|\bfrais\b|kosten\b"
-# For a type of line, the first that fits. T0000 to T1299 are PayPal's event codes.
+# The first matching line type wins. T0000 to T1299 are PayPal's event codes.
 _KINDS = {
     "fee": f"{_FEE}|conversion|umrechnung|^t0[12]\\d\\d$",
     "refund": f"{_REFUND}|fail|void|cancel|reject|declin|ruckgabe|^t1[12]\\d\\d$",
@@ -29,13 +29,13 @@ _STATUS = {
 
 
 def plain(text: str) -> str:
-    """A text in small letters, without accents, and with a space for each other sign."""
+    """Normalise a text to lower-case words without accents, separated by single spaces."""
     letters = "".join(each for each in unicodedata.normalize("NFKD", text) if not unicodedata.combining(each))
     return " ".join(re.findall(r"[^\W_]+", letters.lower()))
 
 
 def meaning_of(value: str, heading: str = "") -> str:
-    """Guess the meaning of a status value; empty: it is no known word."""
+    """Guess the meaning of a status value, or return an empty string for an unknown word."""
     if (plain(heading), plain(value)) == ("reporting category", "charge"):  # Stripe's balance lists only what is booked
         return "happened"
     return next((meaning for meaning, words in _STATUS.items() if re.fullmatch(words, plain(value))), "")

@@ -1,7 +1,7 @@
-"""A program that turns the cells of a workbook into texts. `xlsx_file.py` starts it and reads what it writes.
+"""A standalone script that converts a workbook's cells to text. xlsx_file.py runs it as a subprocess.
 
-calamine keeps the whole rectangle of a sheet in memory, with a copy of the text in each cell, and ends its process when it
-gets no more. A file of two kilobytes can ask for gigabytes. So it runs here, with limited memory, and not in the pages.
+calamine holds a sheet's whole rectangle in memory and aborts when allocation fails; a 2 kB file can demand gigabytes.
+It therefore runs here under resource limits instead of in the web process.
 """
 
 import datetime
@@ -21,7 +21,7 @@ CPU_SECONDS = 60
 
 
 def _number(value: float) -> str:
-    """A spreadsheet keeps 15 digits, and fills a longer id up with zeros. The exponent shows that loss, as in its CSV."""
+    """Format a float. An id longer than a spreadsheet's 15 digits keeps its exponent, which shows the lost digits."""
     text = f"{value:.15g}"
     if "e" not in text:
         return text
@@ -47,26 +47,26 @@ def _send(message: list[Any]) -> None:
 
 
 def _limit(kind: int, most: int) -> None:
-    with suppress(ValueError, OSError):  # a lower limit holds already, or the system has no such limit
+    with suppress(ValueError, OSError):  # a lower limit already applies, or the system lacks this one
         resource.setrlimit(kind, (most, most))
 
 
 def main(most_bytes: int) -> None:
-    """Write the name and size of each filled sheet, then the rows of each in batches, and an empty batch after each."""
+    """Write the non-empty sheets' names and sizes, then each sheet's rows in batches, ending with an empty batch."""
     from python_calamine import CalamineWorkbook, SheetTypeEnum, SheetVisibleEnum
 
     _limit(resource.RLIMIT_AS, most_bytes)
     _limit(resource.RLIMIT_CPU, CPU_SECONDS)
     _limit(resource.RLIMIT_CORE, 0)  # a core file would hold the payments
     os.environ["RUST_BACKTRACE"] = "0"  # printing one needs memory
-    os.dup2(os.open(os.devnull, os.O_WRONLY), 2)  # the library's last words may quote them
+    os.dup2(os.open(os.devnull, os.O_WRONLY), 2)  # the library's crash messages may quote payments
     try:
         workbook = CalamineWorkbook.from_filelike(BytesIO(sys.stdin.buffer.read()))
         with workbook:
             names = [sheet.name for sheet in workbook.sheets_metadata if sheet.typ == SheetTypeEnum.WorkSheet]
             sheets = [sheet for sheet in map(workbook.get_sheet_by_name, names) if sheet.end]
             hidden = {sheet.name for sheet in workbook.sheets_metadata if sheet.visible != SheetVisibleEnum.Visible}
-        # The likeliest data comes first. A summary may be longer, but it is narrow: a label and a few values.
+        # Put the likeliest data sheet first. A summary may be longer, but it is narrow.
         sheets.sort(key=lambda sheet: (sheet.name in hidden, sheet.width < 3, -sheet.height * sheet.width**2))
         _send([(sheet.name, sheet.width, sheet.height) for sheet in sheets])
         for sheet in sheets:

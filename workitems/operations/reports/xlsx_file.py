@@ -1,4 +1,4 @@
-"""An Excel workbook as a table: the sheet with the data, and all others that have the same headings."""
+"""The xlsx reader. It joins the main data sheet and all other sheets with the same headings into one table."""
 
 import marshal
 import re
@@ -20,27 +20,27 @@ from fencewatch.workitems.operations.reports.table import MAX_COLUMNS, MAX_LINES
 
 MAX_MEMBERS = 1_000
 MAX_UNPACKED_BYTES = 256 << 20
-MAX_MEMORY_BYTES = 512 << 20  # the address space of the program that reads the cells
+MAX_MEMORY_BYTES = 512 << 20  # address space limit of the subprocess
 
-_MAX_OTHER_LINES = 500  # titles and totals of a sheet that has the most lines
+_MAX_OTHER_LINES = 500  # allowance for titles and totals beyond MAX_LINES
 _PART_BYTES = 1 << 20
 _SAVE_AS_CSV = "Save the sheet with the payments as CSV, then send that file."
 _DAMAGED = "The workbook (xlsx) is damaged or not whole. Download it again."
-_OTHER_FILES = {  # by a member that they have
+_OTHER_FILES = {  # identified by a ZIP member's name
     "xl/workbook.bin": "a binary Excel workbook (xlsb)",
     "content.xml": "an OpenDocument file (such as ods)",
     "word/document.xml": "a Word document (docx)",
     "ppt/presentation.xml": "a PowerPoint file (pptx)",
     "index/document.iwa": "an Apple Numbers or Pages file",
 }
-# A formula that no spreadsheet has computed yet. An empty text has `t="str"`, and a total is not needed.
+# Matches a formula without a cached value. An empty string result has `t="str"`, and totals are not needed.
 _UNCOMPUTED = re.compile(
     rb'<c r="([A-Z]{1,3}\d{1,7})"(?: s="\d+"| t="n")*+><f>(?!SUM\(|SUBTOTAL\()[^<]*+</f>(?:<v ?/>|<v></v>)?</c>'
 )
 
 
 def table_of(file: IO[bytes], encoding: str) -> Table:
-    """A workbook names its own encoding, so `encoding` is not used. Raises: BadFile, also for any other ZIP file."""
+    """Read a workbook as a table; `encoding` is unused. Raise BadFile for a damaged workbook or another ZIP file."""
     messages = _messages(file)
     try:
         sheets: list[tuple[str, int, int]] = next(messages)
@@ -68,13 +68,13 @@ def _sheet(messages: Iterator[Any]) -> Iterator[Row]:
 
 def _batch(messages: Iterator[Any]) -> list[Row]:
     rows: list[Row] | None = next(messages, None)
-    if rows is None:  # the program has ended within a sheet
+    if rows is None:  # the subprocess exited in the middle of a sheet
         raise BadFile(_DAMAGED)
     return rows
 
 
 def _joined(table: Table, others: list[tuple[str, int, int]], messages: Generator[Any]) -> Iterator[Row]:
-    """The rows of a further sheet are numbered as if it stood below the one before."""
+    """Yield the rows of all sheets with the same headings, numbered as if each sheet continued the previous one."""
     with closing(messages):
         last = 0
         for row in table.rows:
@@ -106,7 +106,7 @@ def _quoted(name: str) -> str:
 
 
 def _messages(file: IO[bytes]) -> Generator[Any]:
-    """The messages that `xlsx_cells.py` writes. The program ends when this generator is closed."""
+    """Run xlsx_cells.py on the file and yield its messages. Closing the generator kills the subprocess."""
     command = [sys.executable, "-P", xlsx_cells.__file__, str(MAX_MEMORY_BYTES)]
     with _archive(file) as archive, subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as program:
         assert program.stdin
@@ -134,7 +134,7 @@ def _messages(file: IO[bytes]) -> Generator[Any]:
 
 
 def _archive(file: IO[bytes]) -> zipfile.ZipFile:
-    """The file's list of members, if they are those of a workbook."""
+    """Open a workbook's ZIP archive. Raise BadFile if it is damaged, has too many members or is not xlsx."""
     file.seek(0)
     if sum(part.count(b"PK\1\2") for part in iter(partial(file.read, _PART_BYTES), b"")) > MAX_MEMBERS:
         raise BadFile(f"This ZIP file or workbook has more than {MAX_MEMBERS:,} parts. {_SAVE_AS_CSV}")
@@ -151,14 +151,14 @@ def _archive(file: IO[bytes]) -> zipfile.ZipFile:
 
 
 def _check_members(archive: zipfile.ZipFile) -> None:
-    """Unpack everything once: a header may name a smaller size than the true one."""
+    """Decompress every member to enforce the size limit, since ZIP headers can understate the size."""
     too_large = BadFile(f"The workbook is larger than {MAX_UNPACKED_BYTES >> 20} MiB when unpacked. {_SAVE_AS_CSV}")
     if sum(member.file_size for member in archive.infolist()) > MAX_UNPACKED_BYTES:
         raise too_large
     size = 0
     try:
         for member in archive.infolist():
-            if member.compress_type not in (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED):  # others unpack all at once
+            if member.compress_type not in (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED):  # others decompress unbounded
                 raise BadFile(_DAMAGED)
             member.file_size = sys.maxsize  # or else `zipfile` stops where the header says
             with archive.open(member) as content:
@@ -174,7 +174,7 @@ def _check_members(archive: zipfile.ZipFile) -> None:
 
 
 def _check_formulas(xml: bytes) -> None:
-    """Such a cell would be read as empty, although a person who opens the workbook sees a value."""
+    """Raise BadFile for a formula without a cached value, which would read as empty though a spreadsheet shows one."""
     if b"</f>" in xml and (cell := _UNCOMPUTED.search(xml)):
         raise BadFile(
             f"Cell {cell[1].decode()} has a formula, but no value. Open the workbook in a spreadsheet and save it, then"
