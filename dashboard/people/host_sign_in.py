@@ -29,7 +29,7 @@ class HostAccounts(LimitedTries):
             with shards.watched(shards.MAIN):
                 user = self.authenticate(request, username=username, password=password)
             if user is not None:
-                metadata_sync.carry(shards.MAIN, shards.current_shard())  # a first sign-in creates the user in main
+                metadata_sync.sync_pair(shards.MAIN, shards.current_shard())  # a first sign-in creates the user in main
             return user
         # Some column types match several spellings of a name. Rate-limit them all under the stored spelling.
         person = None if username is None else host_users.find(username)

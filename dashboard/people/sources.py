@@ -17,7 +17,7 @@ from django.http import HttpRequest
 from psycopg.errors import LockNotAvailable, QueryCanceled
 
 from fencewatch.workitems.cluster.replicas import positions
-from fencewatch.workitems.cluster.replicas.monitor import watch_of
+from fencewatch.workitems.cluster.replicas.monitor import monitor_of
 from fencewatch.workitems.cluster.replicas.positions import Position, Primary, Unfit
 from fencewatch.workitems.conf.databases import DASHBOARD, REPLICA
 from fencewatch.workitems.db import shards
@@ -119,17 +119,17 @@ def chosen(user_id: int, *, writes: bool) -> Iterator[Source | None]:
         yield None
         return
     name, primary = shards.current_shard(), connections[DASHBOARD]
-    now = positions.ask_primary(primary, name, user_id=user_id)
+    now = positions.query_primary(primary, name, user_id=user_id)
     found = None if writes or policy.is_post else policy.unfit or _replica(now, policy, user_id)
     source = found if isinstance(found, Source) else Source(position=now.position, unfit=found)
     note(policy.sources, source)
     if not source.is_replica:
         yield source
         return
-    watch = watch_of(name)
+    watch = monitor_of(name)
     replica = connections[DASHBOARD] = connections[REPLICA + name]
     try:
-        with positions.limited(replica, LONGEST_SECONDS, or_until=lambda: watch.fault is Unfit.AWAY):
+        with positions.limited(replica, LONGEST_SECONDS, or_until=lambda: watch.fault is Unfit.UNREACHABLE):
             yield source
     except Error as error:
         if isinstance(error.__cause__, QueryCanceled | LockNotAvailable):
@@ -144,21 +144,21 @@ def _replica(primary: Primary, policy: ReadPolicy, user_id: int) -> Source | Unf
     if primary.is_suspended:
         return Unfit.SUSPENDED  # the replica may not know yet, or may follow the database from before a restore
     now = primary.position
-    watch, connection = watch_of(now.database), connections[REPLICA + now.database]
+    watch, connection = monitor_of(now.database), connections[REPLICA + now.database]
     if fault := watch.fault:
         return fault
     try:
-        replica = positions.ask_replica(connection, user_id=user_id)
+        replica = positions.query_replica(connection, user_id=user_id)
     except Error:
         connection.close()
-        return Unfit.AWAY
+        return Unfit.UNREACHABLE
     if fault := replica.fault(primary):
         return fault
     reached = watch.reached(replica.lsn, now=now)
     if reached is None or (lag := abs((now.at - reached.at).total_seconds())) > settings.REPLICA_LAG_SECONDS:
         return Unfit.BEHIND
     if replica.rights != primary.rights:
-        return Unfit.LACKS_RIGHTS
+        return Unfit.LACKS_PERMISSIONS
     if lag and not policy.allows_lag:
         return Unfit.LACKS_ACTION
     return Source(position=reached, is_replica=True, lag=lag)

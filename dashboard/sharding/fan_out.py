@@ -130,7 +130,7 @@ def _renewing_permissions[Found](sharding: ShardState, reads: Callable[[], Found
     except RightsExpired:
         if shards.MAIN not in sharding.states:
             raise
-    metadata_sync.carry(shards.MAIN, shards.current_shard())
+    metadata_sync.sync_pair(shards.MAIN, shards.current_shard())
     return reads()
 
 
@@ -138,7 +138,7 @@ def _catch_up(sharding: ShardState) -> None:
     """Sync the newest users and permissions to the current shard if it has missed a change."""
     if verified_state(sharding).version < sharding.states[sharding.newest].version:
         high_water.compare()  # a restored main accepts newer permissions only once the restore is detected
-        metadata_sync.carry(sharding.newest, shards.current_shard())
+        metadata_sync.sync_pair(sharding.newest, shards.current_shard())
 
 
 def verified_state(sharding: ShardState) -> metadata_sync.State:

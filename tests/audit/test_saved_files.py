@@ -13,7 +13,7 @@ import pytest
 
 from fencewatch.workitems.audit import check_audit, publication
 from fencewatch.workitems.audit.checkpoints import rotation
-from fencewatch.workitems.audit.publication import Unpublished, place_of, published
+from fencewatch.workitems.audit.publication import Unpublished, published, target_at
 from fencewatch.workitems.audit.signing_keys import BadKey, SigningKey, read_key, read_trusted
 from tests.fixtures.processes import ROOT
 
@@ -62,7 +62,7 @@ def test_files_from_windows_give_the_same_result(encoding: str, check: Check, tm
     assert check(saved(tmp_path / "proof", PROOF, encoding), "--keys", keys, "--rotation", note) == clean
     assert read_trusted(keys)[1:] == (OLD.public,)
     assert read_key(saved(tmp_path / "key", f"{OLD.line}\n", encoding)).public == OLD.public
-    (found,) = published(place_of(str(note))).rotations
+    (found,) = published(target_at(str(note))).rotations
     assert found.note.signed_by(NEW.public)
 
 
@@ -88,7 +88,7 @@ def test_a_proof_is_refused_with_the_place_or_the_limit(
 
 def test_checkpoints_are_refused_at_their_first_fault(tmp_path: Path) -> None:
     with pytest.raises(ValueError, match="line 1 is no checkpoint"):
-        published(place_of(str(saved(tmp_path / "notes", "junk\n\nof another log\n\n\u2014 a b\n"))))
+        published(target_at(str(saved(tmp_path / "notes", "junk\n\nof another log\n\n\u2014 a b\n"))))
 
 
 def test_files_beyond_their_size_are_refused(check: Check, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -103,10 +103,10 @@ def test_files_beyond_their_size_are_refused(check: Check, tmp_path: Path, monke
             read(large)
     for place, limit in ((tmp_path, "1 MiB"), (large, "64 MiB")):
         with pytest.raises(Unpublished, match=f"larger than {limit}"):
-            published(place_of(str(place)))
+            published(target_at(str(place)))
     monkeypatch.setattr(publication, "MAX_FILE_LINES", 3)
     with pytest.raises(Unpublished, match="more than 3 lines"):
-        published(place_of(str(saved(large, ROTATION))))
+        published(target_at(str(saved(large, ROTATION))))
 
 
 @pytest.mark.parametrize(

@@ -110,8 +110,8 @@ def test_a_courier_can_neither_read_nor_change_a_parcel_nor_bring_an_old_right_b
             cursor.execute("SELECT FROM fencewatch.parcel_key")
 
     tenancy.remove_membership(user_id=ada.pk, tenant_id="tenant-north", role="operator")
-    metadata_sync.carry("main", "east")
-    metadata_sync.carry("east", "west")
+    metadata_sync.sync_pair("main", "east")
+    metadata_sync.sync_pair("east", "west")
     for alias in ("keeper", "keeper@east", "keeper@west"):
         call(alias, "take_parcel", old)
     assert in_each(three, "SELECT role FROM membership") == [[], [], []]
@@ -119,7 +119,7 @@ def test_a_courier_can_neither_read_nor_change_a_parcel_nor_bring_an_old_right_b
     three.superusers["east"].execute("ALTER TABLE auth_user ADD CHECK (username <> 'grace')")
     grace = add_person("grace")
     with pytest.raises(DatabaseError, match="does not fit") as refused:
-        metadata_sync.carry("main", "east", role="keeper")
+        metadata_sync.sync_pair("main", "east", role="keeper")
     assert grace.password[:20] not in str(refused.value)
     assert metadata_sync.sync() == {"east": "refuses"}
 
@@ -193,7 +193,7 @@ def test_no_parcel_changes_who_lives_in_a_database(three: Three) -> None:
     west.execute("UPDATE tenant SET lives_in = 'east', moves = 1 WHERE label = 'North'")
     west.execute("UPDATE tenant SET lives_in = NULL, moves = 1 WHERE label = 'South'")
     for source, target in (("west", "main"), ("west", "east"), ("main", "east")):
-        metadata_sync.carry(source, target)
+        metadata_sync.sync_pair(source, target)
     homes = in_each(three, "SELECT lives_in FROM tenant ORDER BY label")
     assert homes == [[None, None], ["main", "west"], ["east", None]]
     assert list(joining.misplaced(list(shards.names())).values()) == [["main", "west"]]
@@ -218,7 +218,7 @@ def test_an_erased_tenant_vanishes_everywhere_and_ends_no_token(three: Three) ->
             )
             tasks.erase()
     add_person("later")
-    metadata_sync.carry("main", "east")  # main does not know yet
+    metadata_sync.sync_pair("main", "east")  # main does not know yet
     carry()
     assert in_each(three, "SELECT label FROM tenant ORDER BY 1") == [["North", "South"]] * 3
     assert in_each(three, "SELECT revoked_at FROM personal_token") == [[None]] * 3

@@ -71,7 +71,7 @@ def test_after_the_movers_death_the_doctor_says_so_and_the_command_goes_on(three
         assert "from main to east is unfinished" in finding.says
         assert "--to east" in finding.run
     move()
-    assert (contents(main), contents(east), list(unfinished.troubles())) == ({}, north, [])
+    assert (contents(main), contents(east), list(unfinished.problems())) == ({}, north, [])
 
 
 def test_between_the_two_commits_nobody_acts_and_nothing_is_lost(three: Three) -> None:

@@ -81,16 +81,16 @@ def test_only_news_of_main_about_the_same_version_renews_the_rights(three: Three
     assert in_each(three, EXPIRED) == [[False]] * 3
 
     let_pass(three, 61, "main", "east", "west")
-    metadata_sync.carry("west", "east")
+    metadata_sync.sync_pair("west", "east")
     assert in_each(three, EXPIRED) == [[False], [True], [True]]
-    metadata_sync.carry_traces()  # all that a keeper does while nothing changes
+    metadata_sync.sync_erasures()  # all that a keeper does while nothing changes
     assert in_each(three, EXPIRED) == [[False]] * 3
 
     add_person("ada")
-    metadata_sync.carry("main", "east")
+    metadata_sync.sync_pair("main", "east")
     let_pass(three, 61, "east", "west")
     call("keeper@east", "take_parcel", old)
-    metadata_sync.carry_traces()
+    metadata_sync.sync_erasures()
     assert in_each(three, EXPIRED) == [[False], [False], [True]]  # west has not got the change
     let_pass(three, 61, "east")
     call("keeper@east", "take_parcel", old)
@@ -109,7 +109,7 @@ def test_the_limit_is_set_in_main_or_while_main_is_away(three: Three) -> None:
         assert run("database limit").count("It refuses all people") == 2
         assert "The database main does not answer" in run("database limit --minutes=600 --reason=outage")
         assert not three.superusers["west"].execute(EXPIRED).fetchall()[0][0]
-    metadata_sync.carry_traces()
+    metadata_sync.sync_erasures()
     assert run("database limit").count("the limit is 10 min") == 3
     entered = "SELECT subject #>> '{is,minutes}' FROM audit_entry WHERE verb = 'rights_limit'"
     assert in_each(three, entered) == [["10"], ["600"], ["600"]]

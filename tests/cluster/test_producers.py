@@ -21,7 +21,7 @@ from fencewatch.workitems.jobs.producer import Call, submit
 from fencewatch.workitems.messages.configuration import Source
 from fencewatch.workitems.messages.http.producers import revoke_producer
 from fencewatch.workitems.messages.intake import MAX_DELIVERIES, Received, read_ahead
-from fencewatch.workitems.messages.shard_router import Sorter
+from fencewatch.workitems.messages.shard_router import ShardRouter
 from fencewatch.workitems.messages.sources import open_queue
 from fencewatch.workitems.messages.sources.rabbitmq import PREFETCH
 from fencewatch.workitems.readiness.acknowledgement import acknowledged_late
@@ -176,7 +176,7 @@ class Mail:
 
     def open(self) -> None:
         self.queue = open_queue(self.source)
-        self.sorter = Sorter(self.queue, self.source)
+        self.sorter = ShardRouter(self.queue, self.source)
 
     def close(self) -> None:
         self.queue.close()

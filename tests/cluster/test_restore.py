@@ -284,7 +284,7 @@ def test_a_suspended_database_sends_nothing_and_takes_part_in_no_move(three: Thr
     for name in shards.names():
         with shards.on_shard(name):
             carry()
-    metadata_sync.carry("main", "east")
+    metadata_sync.sync_pair("main", "east")
     assert (call("keeper", "pack_parcel"), call("keeper", "pack_traces", "east")) == (None, None)
     assert (in_each(three, "SELECT id FROM auth_user")[1:], holds(three)[1:]) == ([[ada.pk]] * 2, [""] * 2)
     assert "east: main confirmed its rights 10 min ago" in run("database limit")

@@ -13,7 +13,7 @@ from fencewatch.workitems.cluster.sharding import metadata_sync
 from fencewatch.workitems.db import shards
 from fencewatch.workitems.db.restore import marks
 from fencewatch.workitems.messages.configuration import Source
-from fencewatch.workitems.messages.shard_router import Sorter
+from fencewatch.workitems.messages.shard_router import ShardRouter
 from fencewatch.workitems.messages.sources import open_queue
 from fencewatch.workitems.readiness.doctor.sharding import examine_all
 from tests.factories.messages import items, message, register_job_type
@@ -56,7 +56,7 @@ def test_its_messages_wait_and_the_others_pass(three: Three, valkey: Valkey) -> 
             kombu.Producer(connection).publish(message(name), routing_key="work", content_type="application/json")
     source = Source(name="test", url=valkey.url, queue="work")
     with closing(open_queue(source)) as queue:
-        sorter = Sorter(queue, source, suspension=partial(marks.check_in, using="intake", force=True))
+        sorter = ShardRouter(queue, source, suspension=partial(marks.check_in, using="intake", force=True))
         wait_until(lambda: stored_in("west"), what="the other message has passed")
         assert (stored_in("east"), sorter.are_all_suspended) == ([], False)
         with shards.on_shard("east"):

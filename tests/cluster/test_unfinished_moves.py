@@ -127,13 +127,13 @@ def test_a_legal_hold_keeps_the_reasons_that_stayed_behind_until_it_is_lifted(th
     main.execute("UPDATE tenant SET hold_told_at = hold_told_at - interval '6 minutes'")  # silence may hide a hold
     tasks.forget()
     assert with_reasons(main) == {claim.op_digest}
-    assert ["main hears nothing" in sentence for sentence, _ in unfinished.troubles()] == [True]
+    assert ["main hears nothing" in sentence for sentence, _ in unfinished.problems()] == [True]
     with transaction.atomic("keeper@west"), connections["keeper@west"].cursor() as cursor:
         cursor.execute("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ")
         with pytest.raises(DatabaseError, match="old news"):
             call("keeper@west", "pack_traces", "main")
     keeper_carries("west")
-    assert list(unfinished.troubles()) == []
+    assert list(unfinished.problems()) == []
     tasks.forget()
     assert with_reasons(main) == set()
 

@@ -10,7 +10,7 @@ from fencewatch.workitems.messages import loop
 from fencewatch.workitems.messages.batching import AT_ONCE_BYTES, portions
 from fencewatch.workitems.messages.configuration import Source
 from fencewatch.workitems.messages.intake import Unavailable
-from fencewatch.workitems.messages.loop import LONGEST_PAUSE_SECONDS, Pause, take_messages
+from fencewatch.workitems.messages.loop import LONGEST_PAUSE_SECONDS, Backoff, take_messages
 from fencewatch.workitems.messages.sources import Delivery, SourceUnreachable
 from tests.factories.messages import items, message, register_job_type
 
@@ -38,7 +38,7 @@ def test_a_batch_has_a_limited_size_and_no_message_is_left_out() -> None:
 
 
 def test_random_pauses_grow_up_to_half_a_minute_and_can_be_reset() -> None:
-    pause = Pause()
+    pause = Backoff()
     longest = [0.5 * 2**number for number in range(6)]
     for most in longest:
         assert most / 2 <= pause.next() <= most

@@ -11,7 +11,7 @@ from django.db import connections
 from django.test import override_settings
 
 from fencewatch.workitems import protocol
-from fencewatch.workitems.alerting.notifications.health import troubles_for_notices
+from fencewatch.workitems.alerting.notifications.health import problems_to_notify
 from fencewatch.workitems.jobs import Answer, Target, Work, cannot_tell, did_not_happen, happened
 from fencewatch.workitems.readiness import checks, database_rules
 from fencewatch.workitems.readiness.board import Standing, board
@@ -320,5 +320,5 @@ def test_the_command_answers_only_about_the_code_that_it_has_checked(system: Sys
 
 
 def test_people_are_told_that_a_check_has_stopped_work(stopped: System) -> None:
-    (told,) = (trouble for trouble in troubles_for_notices([], using="keeper") if trouble.job_type)
+    (told,) = (trouble for trouble in problems_to_notify([], using="keeper") if trouble.job_type)
     assert told.title == f"A failed check has stopped {NAME}"

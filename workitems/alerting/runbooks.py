@@ -12,6 +12,7 @@ from urllib.parse import urlencode
 from django.conf import settings
 
 from fencewatch import version
+from fencewatch.workitems.db import shards
 
 INDEX = "README"
 # By the state that pages and notices show.
@@ -61,7 +62,12 @@ def site() -> str:
     return f"{base if base.endswith(prefix) else base + prefix}/"
 
 
-def address_of(name: str, *, job_type: str = "") -> str:
+def shard_site() -> str:
+    """Return the dashboard's base URL for the current shard, or "" if FENCEWATCH_URL is not set."""
+    return f"{site()}in/{shards.current_shard()}/" if site() and shards.is_sharded() else site()
+
+
+def runbook_url(name: str, *, job_type: str = "") -> str:
     """The address of a runbook for messages; empty if FENCEWATCH_URL is not set."""
     query = f"?{urlencode({'type': job_type})}" if job_type else ""
     return f"{site()}runbooks/{name}/{query}" if site() and name else ""

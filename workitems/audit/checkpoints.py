@@ -9,11 +9,11 @@ import datetime
 import hashlib
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
-
-from django.db import connections
+from typing import Any
 
 from fencewatch.workitems.audit.signed_notes import PLAIN, Note, read_notes, signed
 from fencewatch.workitems.audit.signing_keys import PublicKey, SigningKey, read_public
+from fencewatch.workitems.db.statements import fetch_row
 
 SEAL = "fencewatch-checkpoint 2"
 ROTATION = "fencewatch-key-rotation 1"
@@ -71,19 +71,9 @@ class Seal:
 
     def note(self, key: SigningKey) -> str:
         """The signed note of this seal."""
-        values = (
-            self.seal_id,
-            self.entries,
-            self.entries_total,
-            self.root.hex(),
-            self.previous.hex(),
-            self.chained.hex(),
-        )
-        lines = [
-            key.name,
-            SEAL,
-            *(f"{name} {value}" for name, value in zip(_SEAL_FIELDS, (*values, _time(self.sealed_at)), strict=True)),
-        ]
+        hashes = (self.root.hex(), self.previous.hex(), self.chained.hex())
+        values = (self.seal_id, self.entries, self.entries_total, *hashes, _time(self.sealed_at))
+        lines = [key.name, SEAL, *(f"{name} {value}" for name, value in zip(_SEAL_FIELDS, values, strict=True))]
         return signed("\n".join(lines) + "\n", key)
 
 
@@ -118,29 +108,24 @@ def chained_of(*, previous: bytes, seal_id: int, entries: int, entries_total: in
     return hashlib.sha256(previous + numbers + root).digest()
 
 
-def seal_of(row: Sequence[object]) -> Seal:
+def seal_of(row: Sequence[Any]) -> Seal:
     """A seal from a row of audit_seal: number, time, entries, total, root, previous, chained."""
     seal_id, sealed_at, entries, total, root, previous, chained = row
     return Seal(
-        seal_id=seal_id,  # type: ignore[arg-type]
-        sealed_at=sealed_at,  # type: ignore[arg-type]
-        entries=entries,  # type: ignore[arg-type]
-        entries_total=total,  # type: ignore[arg-type]
-        root=bytes(root),  # type: ignore[call-overload]
-        previous=bytes(previous),  # type: ignore[call-overload]
-        chained=bytes(chained),  # type: ignore[call-overload]
+        seal_id=seal_id,
+        sealed_at=sealed_at,
+        entries=entries,
+        entries_total=total,
+        root=bytes(root),
+        previous=bytes(previous),
+        chained=bytes(chained),
     )
 
 
 def numbered(seal_id: int | None = None, *, using: str = "keeper") -> Seal | None:
     """The seal with this number, or without a number the newest one; None where there is none."""
-    with connections[using].cursor() as cursor:
-        cursor.execute(
-            "SELECT seal_id, sealed_at, entries, entries_total, root, previous, chained"
-            " FROM fencewatch.seal_numbered(%s)",
-            [seal_id],
-        )
-        row = cursor.fetchone()
+    sql = "SELECT seal_id, sealed_at, entries, entries_total, root, previous, chained FROM fencewatch.seal_numbered(%s)"
+    row = fetch_row(sql, [seal_id], using=using)
     return None if row is None else seal_of(row)
 
 

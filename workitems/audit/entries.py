@@ -8,10 +8,12 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
+from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db import shards
+from fencewatch.workitems.db.statements import fetch_all, fetch_row
 from fencewatch.workitems.identifiers import full, show
 from fencewatch.workitems.queries.cursors import Position, seal, unseal
-from fencewatch.workitems.queries.reading import database_clock, run
+from fencewatch.workitems.queries.reading import database_clock
 from fencewatch.workitems.queries.scope import BadFilter, Scope
 
 OUTCOMES = ("applied", "changed", "refused", "busy")
@@ -224,8 +226,8 @@ def audit_scope() -> Scope:
 
     Membership without the right is not enough.
     """
-    ((every, tenants),) = run(
-        "SELECT fencewatch.person_may('read_audit', NULL), fencewatch.tenants_open_to('read_audit')", {}
+    every, tenants = fetch_row(
+        "SELECT fencewatch.person_may('read_audit', NULL), fencewatch.tenants_open_to('read_audit')", using=DASHBOARD
     )
     return Scope(sees_all=True) if every else Scope(tenants=tuple(bytes(digest) for digest in tenants))
 
@@ -290,7 +292,7 @@ def keys(
     params = {**allowed.params, **filters.params, "take": take, "up_to": up_to_seal}
     if position is not None:
         params |= {"at": position.since, "entry_id": int.from_bytes(position.digest, "big")}
-    return [(at, int(entry_id)) for at, entry_id in run(sql, params)]
+    return [(at, int(entry_id)) for at, entry_id in fetch_all(sql, params, using=DASHBOARD)]
 
 
 def rows_of(numbers: Sequence[int]) -> tuple[Entry, ...]:
@@ -298,7 +300,7 @@ def rows_of(numbers: Sequence[int]) -> tuple[Entry, ...]:
     if not numbers:
         return ()
     sql = f"SELECT {_COLUMNS} FROM {_JOINS} WHERE e.entry_id = ANY (%(numbers)s)"  # noqa: S608
-    found = run(sql, {"numbers": list(numbers)})
+    found = fetch_all(sql, {"numbers": list(numbers)}, using=DASHBOARD)
     names = tuple(Entry.__dataclass_fields__)[:-1]  # without `database`
     by_number = {row[0]: _entry(dict(zip(names, row, strict=True))) for row in found}
     return tuple(by_number[number] for number in numbers if number in by_number)

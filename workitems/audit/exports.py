@@ -8,9 +8,10 @@ from dataclasses import dataclass
 from typing import Any
 
 from fencewatch.workitems.audit.entries import Entry, EntryFilters
+from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.db.statements import fetch_all, fetch_row, fetch_value
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.identifiers import full
-from fencewatch.workitems.queries.reading import run
 from fencewatch.workitems.queries.scope import Scope
 from fencewatch.workitems.text.spreadsheets import csv_lines
 
@@ -76,7 +77,7 @@ def begin(filters: EntryFilters, *, form: str, reason: str) -> Export:
         " FROM fencewatch.begin_export(%(form)s, %(filter)s::jsonb, %(tenant)s, %(reason)s)"
     )
     params = {"form": form, "filter": json.dumps(filters.text), "tenant": filters.tenant, "reason": reason}
-    ((outcome, because, export_id, up_to, every, tenants, at),) = run(sql, params)
+    outcome, because, export_id, up_to, every, tenants, at = fetch_row(sql, params, using=DASHBOARD)
     scope = Scope(sees_all=True) if every else Scope(tenants=tuple(bytes(tenant) for tenant in tenants))
     return Export(outcome=outcome, because=because, export_id=export_id, up_to_seal=up_to or 0, scope=scope, at=at)
 
@@ -85,10 +86,10 @@ def end(export: Export, *, rows: int, sha256: bytes, whole: bool) -> bool:
     """Record how an export ended; needs a signed context that may write. False when the end was recorded before."""
     sql = "SELECT outcome FROM fencewatch.end_export(%(export)s, %(rows)s::bigint, %(sha256)s, %(whole)s)"
     params = {"export": export.export_id, "rows": rows, "sha256": sha256, "whole": whole}
-    return bool(run(sql, params)[0][0] == "applied")
+    return bool(fetch_value(sql, params, using=DASHBOARD) == "applied")
 
 
-def require_rights(export: Export) -> None:
+def require_permissions(export: Export) -> None:
     """Check before each piece that the person still has the rights: row security alone would silently omit entries.
 
     Raises: ExportBroken.
@@ -99,31 +100,33 @@ def require_rights(export: Export) -> None:
         " ELSE %(tenants)s::bytea[] <@ fencewatch.tenants_open_to('export_audit')"
         "  AND %(tenants)s::bytea[] <@ fencewatch.tenants_open_to('read_audit') END"
     )
-    if not run(sql, {"every": export.scope.sees_all, **export.scope.params})[0][0]:
+    if not fetch_value(sql, {"every": export.scope.sees_all, **export.scope.params}, using=DASHBOARD):
         raise ExportBroken
 
 
 def covering_checkpoint(up_to_seal: int) -> tuple[int | None, str | None]:
     """The published checkpoint that covers `up_to_seal`, as seal and note; else the newest one; else two Nones."""
-    found = run(
+    found = fetch_row(
         "(SELECT seal_id, note FROM fencewatch.audit_publication WHERE seal_id >= %(seal)s ORDER BY seal_id LIMIT 1)"
         " UNION ALL"
         " (SELECT seal_id, note FROM fencewatch.audit_publication WHERE seal_id < %(seal)s"
         "   ORDER BY seal_id DESC LIMIT 1)"
         " LIMIT 1",
         {"seal": up_to_seal},
+        using=DASHBOARD,
     )
-    return (int(found[0][0]), str(found[0][1])) if found else (None, None)
+    return (int(found[0]), str(found[1])) if found else (None, None)
 
 
 def seals(first: int, last: int, *, take: int) -> list[tuple[list[Any], str]]:
     """Up to `take` seals from `first` to `last`: number, entries, total and root, and the hash of the seal before
     it.
     """
-    rows = run(
+    rows = fetch_all(
         "SELECT seal_id, entries, entries_total, root, previous FROM fencewatch.audit_seal"
         " WHERE seal_id BETWEEN %(first)s AND %(last)s ORDER BY seal_id LIMIT %(take)s",
         {"first": first, "last": last, "take": take},
+        using=DASHBOARD,
     )
     return [
         ([seal, entries, total, bytes(root).hex()], bytes(before).hex()) for seal, entries, total, root, before in rows

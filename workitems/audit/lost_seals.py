@@ -1,12 +1,9 @@
 """Published seals as a high-water mark: a database that lacks one has gone back, or its log was cut."""
 
-import itertools
 from collections.abc import Iterable, Iterator, Sequence
-from typing import Any
-
-from django.db import connections
 
 from fencewatch.workitems.audit.checkpoints import Seal, numbered
+from fencewatch.workitems.db.statements import execute, fetch_all, fetch_value
 from fencewatch.workitems.errors import FencewatchError
 
 
@@ -25,7 +22,7 @@ def missing(newest_first: Iterable[Seal], *, using: str) -> Iterator[Seal]:
 
     Raises: NotInLog for a seal that the log has with the same time and another hash. No restore does that.
     """
-    entered = _ask("SELECT * FROM fencewatch.lost_seals()", using=using)
+    entered = fetch_all("SELECT * FROM fencewatch.lost_seals()", using=using)
     for seal in newest_first:
         in_log = numbered(seal.seal_id, using=using)
         if in_log is not None and in_log.checkpoint == seal.checkpoint:
@@ -45,23 +42,17 @@ def account_for(newest_first: Iterable[Seal], *, using: str) -> None:
     newest = next(lacking, None)
     if newest is None:
         return
-    ((cause,),) = _ask("SELECT fencewatch.why_seal_is_missing(%s)", newest.sealed_at, using=using)
+    cause = fetch_value("SELECT fencewatch.why_seal_is_missing(%s)", [newest.sealed_at], using=using)
     if cause == "failover":
         raise NotInLog(newest, " A failover may have lost it: `fencewatch restored --lost` records that.")
     if cause is None:
-        _ask("SELECT fencewatch.suspend('published_seal')", using=using)
+        execute("SELECT fencewatch.suspend('published_seal')", using=using)
         raise NotInLog(newest, " The database is suspended.")
-    enter(list(itertools.chain([newest], lacking)), using=using)
+    enter([newest, *lacking], using=using)
 
 
 def enter(newest_first: Sequence[Seal], *, using: str) -> None:
     """Write the entry `seals_lost`."""
     first, last = newest_first[-1], newest_first[0]
     values = (first.seal_id, last.seal_id, first.sealed_at, last.sealed_at)
-    _ask("SELECT fencewatch.enter_lost_seals(%s, %s, %s, %s)", *values, using=using)
-
-
-def _ask(statement: str, *values: Any, using: str) -> list[tuple[Any, ...]]:
-    with connections[using].cursor() as cursor:
-        cursor.execute(statement, values)
-        return list(cursor.fetchall())
+    execute("SELECT fencewatch.enter_lost_seals(%s, %s, %s, %s)", values, using=using)

@@ -2,11 +2,11 @@
 
 from django.conf import settings
 from django.core.management.base import CommandError
-from django.db import connections
 
 from fencewatch.workitems.audit import lost_seals, publication
 from fencewatch.workitems.audit.restores import seal_range
 from fencewatch.workitems.db.restore.epochs import Epoch
+from fencewatch.workitems.db.statements import execute
 
 
 def step(*, using: str, epoch: Epoch) -> list[str]:
@@ -17,13 +17,12 @@ def step(*, using: str, epoch: Epoch) -> list[str]:
     Raises: CommandError if a published seal is missing although nothing is said to be lost.
     """
     if epoch.lost_since and epoch.lost_until:
-        with connections[using].cursor() as cursor:
-            cursor.execute("SELECT fencewatch.skip_entry_numbers(%s - %s)", [epoch.lost_until, epoch.lost_since])
+        execute("SELECT fencewatch.skip_entry_numbers(%s - %s)", [epoch.lost_until, epoch.lost_since], using=using)
     if not settings.AUDIT_PUBLISH:
         return []
     try:
-        place = publication.place_of(settings.AUDIT_PUBLISH)
-        lacking = list(lost_seals.missing(publication.newest_seals(place), using=using))
+        target = publication.target_at(settings.AUDIT_PUBLISH)
+        lacking = list(lost_seals.missing(publication.newest_seals(target), using=using))
     except publication.Unpublished as error:
         return [f"The published seals were not compared with the audit log, since {error} The keeper tries again."]
     except lost_seals.NotInLog as error:

@@ -3,39 +3,19 @@
 from collections.abc import Sequence
 from typing import Any
 
-from django.db import connections
-
 from fencewatch.workitems.audit.checkpoints import seal_of
 from fencewatch.workitems.audit.seals import FIELDS
 from fencewatch.workitems.audit.signing_keys import SigningKey
+from fencewatch.workitems.db.statements import fetch_all, fetch_row, fetch_value
 from fencewatch.workitems.errors import FencewatchError
 
 PROOF = "fencewatch-proof 1"
 # The columns of a leaf, in its order.
 NAMES = (
-    "entry_id",
-    "at",
-    "xid",
-    "actor",
-    "actor_rights",
-    "os_user",
-    "db_role",
-    "verb",
-    "outcome",
-    "outcome_reason",
-    "tenant_digest",
-    "op_digest",
-    "state_before",
-    "state_after",
-    "fence_before",
-    "fence_after",
-    "subject",
-    "second_person",
-    "batch",
-    "request_id",
-    "software_version",
-    "text_hash",
-)
+    "entry_id", "at", "xid", "actor", "actor_rights", "os_user", "db_role", "verb", "outcome", "outcome_reason",
+    "tenant_digest", "op_digest", "state_before", "state_after", "fence_before", "fence_after", "subject",
+    "second_person", "batch", "request_id", "software_version", "text_hash",
+)  # fmt: skip
 _SEAL = "s.seal_id, s.sealed_at, s.entries, s.entries_total, s.root, s.previous, s.chained"
 MAX_SEALS = 100_000  # from the entry's seal to the checkpoint
 
@@ -57,19 +37,16 @@ def prove(entry_id: int, *, key: SigningKey | None = None, using: str = "owner")
     if not found:
         return None
     proof = {"format": PROOF, **found[0]}
-    with connections[using].cursor() as cursor:
-        cursor.execute(
-            "SELECT seal_id, note FROM fencewatch.audit_publication WHERE seal_id >= %s ORDER BY seal_id LIMIT 1",
-            [proof["seal"]],
-        )
-        last, note = cursor.fetchone() or (None, None)
-        cursor.execute(
-            f"SELECT {_SEAL} FROM fencewatch.audit_seal s WHERE s.seal_id >= %s"  # noqa: S608
-            " AND (%s::bigint IS NULL OR s.seal_id <= %s::bigint)"
-            " ORDER BY s.seal_id LIMIT %s",
-            [proof["seal"], last, last, MAX_SEALS + 1],
-        )
-        seals = [seal_of(row) for row in cursor.fetchall()]
+    sql = "SELECT seal_id, note FROM fencewatch.audit_publication WHERE seal_id >= %s ORDER BY seal_id LIMIT 1"
+    last, note = fetch_row(sql, [proof["seal"]], using=using) or (None, None)
+    rows = fetch_all(
+        f"SELECT {_SEAL} FROM fencewatch.audit_seal s WHERE s.seal_id >= %s"  # noqa: S608
+        " AND (%s::bigint IS NULL OR s.seal_id <= %s::bigint)"
+        " ORDER BY s.seal_id LIMIT %s",
+        [proof["seal"], last, last, MAX_SEALS + 1],
+        using=using,
+    )
+    seals = [seal_of(row) for row in rows]
     if len(seals) > MAX_SEALS:
         raise TooFar
     if note is None and key is not None:
@@ -83,9 +60,7 @@ def prove(entry_id: int, *, key: SigningKey | None = None, using: str = "owner")
 
 def restores(*, using: str) -> list[dict[str, Any]]:
     """The sealed entries that record restores, as `sealed` gives them. They explain gaps in the numbers of seals."""
-    with connections[using].cursor() as cursor:
-        cursor.execute("SELECT fencewatch.restore_entries()")
-        (entries,) = cursor.fetchone()
+    entries = fetch_value("SELECT fencewatch.restore_entries()", using=using)
     return sealed(entries, using=using) if entries else []
 
 
@@ -94,16 +69,15 @@ def sealed(entries: Sequence[int], *, using: str) -> list[dict[str, Any]]:
 
     Entries that are not sealed, or that the role may not read, are left out.
     """
-    with connections[using].cursor() as cursor:
-        cursor.execute(
-            f"SELECT l.seal_id, l.place, s.entries, encode(t.salt, 'hex'), t.reason, t.evidence, {FIELDS}"  # noqa: S608
-            " FROM fencewatch.audit_entry e JOIN fencewatch.audit_leaf l ON l.entry_id = e.entry_id"
-            " JOIN fencewatch.audit_seal s ON s.seal_id = l.seal_id"
-            " LEFT JOIN fencewatch.audit_text t ON t.entry_id = e.entry_id WHERE e.entry_id = ANY (%s)"
-            " ORDER BY l.seal_id, l.place",
-            [list(entries)],
-        )
-        rows = cursor.fetchall()
+    rows = fetch_all(
+        f"SELECT l.seal_id, l.place, s.entries, encode(t.salt, 'hex'), t.reason, t.evidence, {FIELDS}"  # noqa: S608
+        " FROM fencewatch.audit_entry e JOIN fencewatch.audit_leaf l ON l.entry_id = e.entry_id"
+        " JOIN fencewatch.audit_seal s ON s.seal_id = l.seal_id"
+        " LEFT JOIN fencewatch.audit_text t ON t.entry_id = e.entry_id WHERE e.entry_id = ANY (%s)"
+        " ORDER BY l.seal_id, l.place",
+        [list(entries)],
+        using=using,
+    )
     paths = _paths(rows, using=using)
     return [
         {
@@ -122,19 +96,14 @@ def _paths(rows: Sequence[Sequence[Any]], *, using: str) -> dict[tuple[int, int]
     """The inclusion path of each leaf, from the leaf to the root."""
     places = {int(row[6]): (int(row[0]), int(row[1])) for row in rows}
     found: dict[tuple[int, int], list[str]] = {}
-    with connections[using].cursor() as cursor:
-        if using != "owner":
-            cursor.execute(
-                "SELECT entry_id, sibling FROM fencewatch.inclusion_paths(%s) ORDER BY entry_id, height", [list(places)]
-            )
-            for entry_id, sibling in cursor.fetchall():
-                found.setdefault(places[entry_id], []).append(bytes(sibling).hex())
-            return found
-        for seal_id in dict.fromkeys(seal for seal, _ in places.values()):
-            wanted = [place for seal, place in places.values() if seal == seal_id]
-            cursor.execute(
-                "SELECT place, sibling FROM fencewatch.paths_in(%s, %s) ORDER BY place, height", [seal_id, wanted]
-            )
-            for place, sibling in cursor.fetchall():
-                found.setdefault((seal_id, place), []).append(bytes(sibling).hex())
+    if using != "owner":
+        sql = "SELECT entry_id, sibling FROM fencewatch.inclusion_paths(%s) ORDER BY entry_id, height"
+        for entry_id, sibling in fetch_all(sql, [list(places)], using=using):
+            found.setdefault(places[entry_id], []).append(bytes(sibling).hex())
+        return found
+    for seal_id in dict.fromkeys(seal for seal, _ in places.values()):
+        wanted = [place for seal, place in places.values() if seal == seal_id]
+        sql = "SELECT place, sibling FROM fencewatch.paths_in(%s, %s) ORDER BY place, height"
+        for place, sibling in fetch_all(sql, [seal_id, wanted], using=using):
+            found.setdefault((seal_id, place), []).append(bytes(sibling).hex())
     return found

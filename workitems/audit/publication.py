@@ -19,13 +19,13 @@ from urllib.parse import urlsplit
 import boto3
 from botocore.config import Config
 from botocore.exceptions import BotoCoreError, ClientError
-from django.db import connections
 
 from fencewatch.workitems.audit import lost_seals
 from fencewatch.workitems.audit.checkpoints import Published, Seal, numbered, read_published, rotation
 from fencewatch.workitems.audit.signing_keys import SigningKey
 from fencewatch.workitems.db import shards
 from fencewatch.workitems.db.restore import marks, status
+from fencewatch.workitems.db.statements import fetch_value
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.text.files import BadText, read_path, read_text
 
@@ -42,7 +42,7 @@ class Unpublished(FencewatchError):
     """
 
 
-class Place(Protocol):
+class Target(Protocol):
     """A publication target: texts by name. A text is never overwritten."""
 
     def add(self, name: str, text: str) -> None:
@@ -127,7 +127,7 @@ class Bucket:
 
     def add(self, name: str, text: str) -> None:
         """Put an object, on the condition that no object has this name."""
-        with _answered():
+        with _translate_s3_errors():
             try:
                 self._client.put_object(
                     Bucket=self._bucket,
@@ -143,14 +143,14 @@ class Bucket:
 
     def texts(self) -> Iterator[str]:
         """Every note, sorted by name."""
-        with _answered():
+        with _translate_s3_errors():
             for key in self._keys(self._prefix):
                 if key.endswith(".note") and not key.startswith(f"{self._prefix}{_OTHERS}/"):
                     yield self._read(key)
 
     def newest_first(self) -> Iterator[str]:
         """The notes of seals, from the last one of the last day."""
-        with _answered():
+        with _translate_s3_errors():
             pages = self._client.get_paginator("list_objects_v2").paginate(
                 Bucket=self._bucket, Prefix=self._prefix, Delimiter="/"
             )
@@ -195,7 +195,7 @@ class File:
         return iter(())
 
 
-def place_of(address: str) -> Place:
+def target_at(address: str) -> Target:
     """The target for the present database at `s3://bucket/prefix` or a path: a folder, unless a file exists there."""
     below = "" if shards.current_shard() == shards.MAIN else f"{_OTHERS}/{shards.current_shard()}"
     if address.startswith("s3://"):
@@ -205,14 +205,14 @@ def place_of(address: str) -> Place:
     return File(path) if path.is_file() else Folder(path, below)
 
 
-def publish(place: Place, key: SigningKey, *, using: str = "keeper") -> Seal | None:
+def publish(target: Target, key: SigningKey, *, using: str = "keeper") -> Seal | None:
     """Sign the newest seal and publish it; None when nothing is new.
 
     Raises: Unpublished when the target refuses it, when the database is suspended, or when the newest published seal is
     no longer in the log as it was. That suspends the database, unless a restore or a failover accounts for it.
     """
     require_not_suspended(using=using)
-    newest, earlier = numbered(using=using), newest_seals(place)
+    newest, earlier = numbered(using=using), newest_seals(target)
     last = next(earlier, None)
     try:
         lost_seals.account_for(itertools.chain([last] if last else [], earlier), using=using)
@@ -220,43 +220,39 @@ def publish(place: Place, key: SigningKey, *, using: str = "keeper") -> Seal | N
         raise Unpublished(str(error)) from None
     if newest and last and newest.seal_id <= last.seal_id and newest.checkpoint != last.checkpoint:
         return None  # the first seal after a restore is not made yet, or another keeper was quicker
-    if newest is None or not newest.is_consistent:
-        if newest is not None:
-            raise Unpublished(f"seal {newest.seal_id} contradicts itself: nothing is signed.")
+    if newest is None:
         return None
+    if not newest.is_consistent:
+        raise Unpublished(f"seal {newest.seal_id} contradicts itself: nothing is signed.")
     text = newest.note(key)
     if last is None or last.seal_id != newest.seal_id:
-        place.add(name_of(newest), text)
+        target.add(name_of(newest), text)
     else:
-        text = next(place.newest_first(), text)  # an earlier key may have signed it
-    with connections[using].cursor() as cursor:
-        cursor.execute("SELECT fencewatch.keep_publication(%s, %s)", [newest.seal_id, text])
-        (kept,) = cursor.fetchone()
+        text = next(target.newest_first(), text)  # an earlier key may have signed it
+    kept = fetch_value("SELECT fencewatch.keep_publication(%s, %s)", [newest.seal_id, text], using=using)
     return newest if kept else None
 
 
-def hand_over(place: Place, old: SigningKey, new: SigningKey, *, using: str = "keeper") -> None:
+def hand_over(target: Target, old: SigningKey, new: SigningKey, *, using: str = "keeper") -> None:
     """Publish that the new key replaces the old one, unless that was published before. Raises: Unpublished."""
     require_not_suspended(using=using)
-    before = published(place)
+    before = published(target)
     if any(change.new == new.public for change in before.rotations):
         return
     newest = numbered(using=using)
     signed = max([newest.seal_id if newest else 0, *(seal.seal_id for seal, _ in before.seals)])  # lost ones too
-    with connections[using].cursor() as cursor:
-        cursor.execute("SELECT clock_timestamp()")
-        (at,) = cursor.fetchone()
+    at = fetch_value("SELECT clock_timestamp()", using=using)
     # The old key may be signing the next seal at this moment, so the rotation allows it one seal more.
     text = rotation(old=old, new=new, after_seal=signed + 1, at=at)
-    place.add(f"keys/{old.public.mark.hex()}-{new.public.mark.hex()}.note", text)
+    target.add(f"keys/{old.public.mark.hex()}-{new.public.mark.hex()}.note", text)
 
 
-def published(place: Place) -> Published:
+def published(target: Target) -> Published:
     """Everything that the target holds.
 
     Raises: Unpublished when it cannot be read; ValueError that quotes what is no note.
     """
-    return read_published(place.texts())
+    return read_published(target.texts())
 
 
 def name_of(seal: Seal) -> str:
@@ -264,10 +260,10 @@ def name_of(seal: Seal) -> str:
     return f"{seal.sealed_at.astimezone(datetime.UTC):%Y-%m-%d}/seal-{seal.seal_id:015d}.note"
 
 
-def newest_seals(place: Place) -> Iterator[Seal]:
+def newest_seals(target: Target) -> Iterator[Seal]:
     """The published seals, newest first. Raises: Unpublished."""
     try:
-        for text in place.newest_first():
+        for text in target.newest_first():
             yield from (seal for seal, _ in read_published([text]).seals[:1])
     except OSError as error:
         raise Unpublished(f"the folder cannot be read: {error.strerror}.") from error
@@ -301,7 +297,7 @@ def _readable(name: str) -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def _answered() -> Iterator[None]:
+def _translate_s3_errors() -> Iterator[None]:
     try:
         yield
     except ClientError as error:

@@ -10,9 +10,8 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from django.db import connections
-
 from fencewatch.workitems.audit.checkpoints import Checkpoint
+from fencewatch.workitems.db.statements import fetch_value
 
 REDO = "rights given or withdrawn, tokens made or ended, erasures, holds and key rotations"
 # The entries as one JSON value, so that a page reads them within a statement that it runs anyway.
@@ -83,9 +82,7 @@ class Restore:
 
 def read(*, using: str) -> tuple[Restore, ...]:
     """The restores in the log, oldest first, for the owner role."""
-    with connections[using].cursor() as cursor:
-        cursor.execute(f"SELECT {AS_JSON}")
-        return from_json(cursor.fetchone()[0])
+    return from_json(fetch_value(f"SELECT {AS_JSON}", using=using))
 
 
 def from_json(text: str | None) -> tuple[Restore, ...]:

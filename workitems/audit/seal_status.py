@@ -4,7 +4,8 @@ import datetime
 from dataclasses import dataclass
 
 from fencewatch.workitems.audit.restores import AS_JSON, Restore, from_json
-from fencewatch.workitems.queries.reading import run
+from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.db.statements import fetch_row
 
 LAG_SECONDS = 120  # an entry that waits longer for its seal raises an alarm: beat seals every few seconds
 UNPUBLISHED_SECONDS = 600  # a seal that waits longer to be published raises an alarm
@@ -49,6 +50,6 @@ class SealStatus:
 
 def seal_status() -> SealStatus:
     """How far the log is sealed and published; only for a person who may read the log."""
-    (row,) = run(f"SELECT fencewatch.page_clock(), s.*, {AS_JSON} FROM fencewatch.seal_status() s", {})  # noqa: S608
+    row = fetch_row(f"SELECT fencewatch.page_clock(), s.*, {AS_JSON} FROM fencewatch.seal_status() s", using=DASHBOARD)  # noqa: S608
     values = (*row[:-1], from_json(row[-1]))
     return SealStatus(**dict(zip(SealStatus.__dataclass_fields__, values, strict=True)))

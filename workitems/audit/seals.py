@@ -17,6 +17,7 @@ from django.db import connections, transaction
 from fencewatch.workitems.audit import restores
 from fencewatch.workitems.audit.checkpoints import Checkpoint, chained_of, numbered
 from fencewatch.workitems.audit.restores import Restore
+from fencewatch.workitems.db.statements import execute, fetch_all, fetch_row, fetch_value
 
 LEAF_LABEL = b"fencewatch/entry/1"
 MAX_FAULTS = 20
@@ -36,7 +37,7 @@ FIELDS = (
 
 
 @dataclass(frozen=True, kw_only=True)
-class Fault:
+class Discrepancy:
     """A difference from what was sealed: a sentence, and the entry and the seal that it concerns."""
 
     sentence: str
@@ -57,7 +58,7 @@ class Verified:
     unsealed: int
     lag_seconds: float
     checkpoints: int
-    faults: tuple[Fault, ...]
+    faults: tuple[Discrepancy, ...]
     restores: _Losses = ()
 
     @property
@@ -72,14 +73,14 @@ class Verified:
 
 
 @dataclass
-class _Faults:
+class _Discrepancies:
     """The first faults, in the order of the log."""
 
-    found: list[Fault] = field(default_factory=list)
+    found: list[Discrepancy] = field(default_factory=list)
 
     def add(self, sentence: str, *, entry_id: int | None = None, seal_id: int | None = None) -> None:
         if len(self.found) < MAX_FAULTS:
-            self.found.append(Fault(sentence=sentence, entry_id=entry_id, seal_id=seal_id))
+            self.found.append(Discrepancy(sentence=sentence, entry_id=entry_id, seal_id=seal_id))
 
 
 class Tree:
@@ -131,9 +132,7 @@ def leaf_of(fields: Sequence[str | None]) -> bytes:
 
 def seal(*, limit: int = 5_000, using: str = "keeper") -> int:
     """Seal at most `limit` waiting entries; returns how many. Entries of open transactions are sealed later."""
-    with connections[using].cursor() as cursor:
-        cursor.execute("SELECT fencewatch.seal(%s)", [limit])
-        return int(cursor.fetchone()[0])
+    return int(fetch_value("SELECT fencewatch.seal(%s)", [limit], using=using))
 
 
 def checkpoint(*, using: str = "owner") -> Checkpoint | None:
@@ -147,10 +146,9 @@ def verify(*, checkpoints: Sequence[Checkpoint] = (), using: str = "owner") -> V
 
     Reads the whole log in pieces, in one snapshot. A broken log raises nothing: the result lists its faults.
     """
-    faults = _Faults()
+    faults = _Discrepancies()
     with transaction.atomic(using=using, durable=True):
-        with connections[using].cursor() as cursor:
-            cursor.execute("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ, READ ONLY")
+        execute("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ, READ ONLY", using=using)
         losses: _Losses = tuple((restore, []) for restore in restores.read(using=using))
         seals = _chain(using, checkpoints, losses, faults)
         entries = _batches(using, faults)
@@ -166,7 +164,7 @@ def verify(*, checkpoints: Sequence[Checkpoint] = (), using: str = "owner") -> V
     )
 
 
-def _chain(using: str, checkpoints: Sequence[Checkpoint], losses: _Losses, faults: _Faults) -> int:
+def _chain(using: str, checkpoints: Sequence[Checkpoint], losses: _Losses, faults: _Discrepancies) -> int:
     """Compare each seal with the seal before it and with its published checkpoint; returns the count of seals."""
     published: dict[int, list[Checkpoint]] = {}
     for known in checkpoints:
@@ -208,7 +206,7 @@ def _note_loss(missing: Checkpoint, losses: _Losses) -> bool:
     return False
 
 
-def _batches(using: str, faults: _Faults) -> int:
+def _batches(using: str, faults: _Discrepancies) -> int:
     """Compare each leaf with its entry and each batch with its root; returns the count of leaves."""
     rows = _stream(
         using,
@@ -239,7 +237,9 @@ def _batches(using: str, faults: _Faults) -> int:
     return total
 
 
-def _check_leaf(tree: Tree, where: tuple[int, int, int], leaf: bytes, rest: Sequence[Any], faults: _Faults) -> None:
+def _check_leaf(
+    tree: Tree, where: tuple[int, int, int], leaf: bytes, rest: Sequence[Any], faults: _Discrepancies
+) -> None:
     seal_id, place, entry_id = where
     (salt, reason, evidence), fields = rest[:3], rest[3:]
     if place != tree.size + 1:
@@ -261,28 +261,28 @@ def _text_fits(text_hash: str | None, salt: bytes, reason: str, evidence: str) -
     return hashlib.sha256(salt + f"{reason}\x01{evidence}".encode()).hexdigest() == text_hash
 
 
-def _waiting(using: str, faults: _Faults) -> tuple[int, float]:
+def _waiting(using: str, faults: _Discrepancies) -> tuple[int, float]:
     """The count of entries that wait for their seal, and the age of the oldest.
 
     An entry that does not even wait is a fault.
     """
-    with connections[using].cursor() as cursor:
-        cursor.execute(
-            "SELECT e.entry_id FROM fencewatch.audit_entry e LEFT JOIN fencewatch.audit_leaf l USING (entry_id)"
-            " LEFT JOIN fencewatch.audit_unsealed u USING (entry_id) WHERE l.entry_id IS NULL AND u.entry_id IS NULL"
-            " ORDER BY e.entry_id LIMIT %s",
-            [MAX_FAULTS],
+    rows = fetch_all(
+        "SELECT e.entry_id FROM fencewatch.audit_entry e LEFT JOIN fencewatch.audit_leaf l USING (entry_id)"
+        " LEFT JOIN fencewatch.audit_unsealed u USING (entry_id) WHERE l.entry_id IS NULL AND u.entry_id IS NULL"
+        " ORDER BY e.entry_id LIMIT %s",
+        [MAX_FAULTS],
+        using=using,
+    )
+    for (entry_id,) in rows:
+        faults.add(
+            f"entry {entry_id} is not sealed and does not wait for a seal: it was inserted from outside",
+            entry_id=entry_id,
         )
-        for (entry_id,) in cursor.fetchall():
-            faults.add(
-                f"entry {entry_id} is not sealed and does not wait for a seal: it was inserted from outside",
-                entry_id=entry_id,
-            )
-        cursor.execute(
-            "SELECT count(*), coalesce(extract(epoch FROM (SELECT clock_timestamp()) - min(e.at)), 0)::float8"
-            " FROM fencewatch.audit_unsealed u LEFT JOIN fencewatch.audit_entry e USING (entry_id)"
-        )
-        count, lag = cursor.fetchone()
+    count, lag = fetch_row(
+        "SELECT count(*), coalesce(extract(epoch FROM (SELECT clock_timestamp()) - min(e.at)), 0)::float8"
+        " FROM fencewatch.audit_unsealed u LEFT JOIN fencewatch.audit_entry e USING (entry_id)",
+        using=using,
+    )
     return int(count), float(lag)
 
 

@@ -39,8 +39,8 @@ def publish() -> None:
 
     connections["keeper"].close_if_unusable_or_obsolete()
     try:
-        place = publication.place_of(settings.AUDIT_PUBLISH)
-        publication.publish(place, read_key(Path(settings.AUDIT_KEY_FILE)))
+        target = publication.target_at(settings.AUDIT_PUBLISH)
+        publication.publish(target, read_key(Path(settings.AUDIT_KEY_FILE)))
     except FencewatchError as error:
         log.error("checkpoint not published: %s", error)
     except Exception as error:

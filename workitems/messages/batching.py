@@ -10,17 +10,17 @@ AT_ONCE = 100
 AT_ONCE_BYTES = 8 * 1_048_576
 
 
-def portions(deliveries: Sequence[Delivery]) -> Iterator[list[Delivery]]:
+def batches(deliveries: Sequence[Delivery]) -> Iterator[list[Delivery]]:
     """Divide deliveries into commits: each has a limited size, and a message that was delivered before has its own."""
-    portion: list[Delivery] = []
+    batch: list[Delivery] = []
     for delivery in deliveries:
-        size = len(delivery.body) + sum(len(earlier.body) for earlier in portion)
-        if portion and (delivery.redelivered or portion[-1].redelivered or size > AT_ONCE_BYTES):
-            yield portion
-            portion = []
-        portion.append(delivery)
-    if portion:
-        yield portion
+        size = len(delivery.body) + sum(len(earlier.body) for earlier in batch)
+        if batch and (delivery.redelivered or batch[-1].redelivered or size > AT_ONCE_BYTES):
+            yield batch
+            batch = []
+        batch.append(delivery)
+    if batch:
+        yield batch
 
 
 def received_from(source: Source, delivery: Delivery) -> Received:

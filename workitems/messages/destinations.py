@@ -199,8 +199,4 @@ class Redis:
 
 
 def _connection(destination: Destination, **options: Any) -> Connection:
-    return Connection(
-        destination.url,
-        connect_timeout=CONNECT_SECONDS,
-        transport_options={"max_retries": 0, **options},
-    )
+    return Connection(destination.url, connect_timeout=CONNECT_SECONDS, transport_options={"max_retries": 0, **options})

@@ -17,7 +17,7 @@ from django.db import DatabaseError, InterfaceError, connections, transaction
 
 from fencewatch.workitems import protocol
 from fencewatch.workitems.db import shards
-from fencewatch.workitems.db.statements import watch_replication
+from fencewatch.workitems.db.statements import execute, fetch_all, fetch_value, watch_replication
 from fencewatch.workitems.errors import BadItem, FencewatchError, LivesElsewhere, UnknownTenant
 from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.jobs.payloads.json_errors import first_fault
@@ -34,7 +34,7 @@ MAX_DELIVERIES = 10
 
 # The first characters of the SQLSTATEs that a message can cause: by its data, by a constraint, by a limit of the
 # server, or by our own guard. Other errors, such as a lost connection or a missing right, are not the message's fault.
-_FAULT_OF_MESSAGE = ("22", "23", "54", "FW")
+_CAUSED_BY_MESSAGE = ("22", "23", "54", "FW")
 _UNKNOWN_TENANT = "FW001"
 
 
@@ -144,8 +144,8 @@ def _forget_deliveries(digests: Sequence[bytes], *, source: str, using: str) -> 
     This process is alive and will try again, however long the outage lasts.
     """
     if digests:
-        with suppress(DatabaseError, InterfaceError), connections[using].cursor() as cursor:
-            cursor.execute("SELECT fencewatch.forget_deliveries(%s, %s)", [source, list(digests)])
+        with suppress(DatabaseError, InterfaceError):
+            execute("SELECT fencewatch.forget_deliveries(%s, %s)", [source, list(digests)], using=using)
 
 
 def _count_deliveries(digests: Sequence[bytes], *, source: str, using: str) -> set[bytes]:
@@ -155,10 +155,8 @@ def _count_deliveries(digests: Sequence[bytes], *, source: str, using: str) -> s
     """
     too_often = set()
     for digest in digests:
-        with connections[using].cursor() as cursor:
-            cursor.execute("SELECT fencewatch.count_delivery(%s, %s)", [source, digest])
-            if cursor.fetchone()[0] > MAX_DELIVERIES:
-                too_often.add(digest)
+        if fetch_value("SELECT fencewatch.count_delivery(%s, %s)", [source, digest], using=using) > MAX_DELIVERIES:
+            too_often.add(digest)
     return too_often
 
 
@@ -187,18 +185,12 @@ def _store(
     try:
         return _commit(received, contents, counted=counted, source=source, using=using)
     except (DatabaseError, BadItem, UnknownTenant) as error:
-        if isinstance(error, DatabaseError) and not (_sqlstate(error) or "").startswith(_FAULT_OF_MESSAGE):
+        if isinstance(error, DatabaseError) and not (_sqlstate(error) or "").startswith(_CAUSED_BY_MESSAGE):
             raise
         if len(received) > 1:  # One message has the fault: store each in its own commit, to find it.
             return [
-                _store(
-                    [message],
-                    [content],
-                    counted=[message.digest] if message.redelivered else [],
-                    source=source,
-                    using=using,
-                )[0]
-                for message, content in zip(received, contents, strict=True)
+                _store([one], [content], counted=[one.digest] if one.redelivered else [], source=source, using=using)[0]
+                for one, content in zip(received, contents, strict=True)
             ]
         is_unknown = isinstance(error, UnknownTenant) or _sqlstate(error) == _UNKNOWN_TENANT
         reason = "unknown_tenant" if is_unknown else "not_storable"
@@ -226,8 +218,7 @@ def _commit(
             for message, content in zip(received, contents, strict=True)
         ]
         if counted:
-            with connections[using].cursor() as cursor:
-                cursor.execute("SELECT fencewatch.forget_deliveries(%s, %s)", [source, list(counted)])
+            execute("SELECT fencewatch.forget_deliveries(%s, %s)", [source, list(counted)], using=using)
         if any(result.state == State.QUEUED and result.outcome == Outcome.ENQUEUED for result in results):
             tasks.wake_on_commit(using=using)
     if watch.unreplicated:
@@ -253,8 +244,8 @@ def _store_payloads_elsewhere(messages: Sequence[Message], *, using: str) -> boo
 def _enqueue(messages: Sequence[Message], *, stored_elsewhere: bool, using: str) -> list[Result]:
     if not messages:
         return []
-    with LivesElsewhere.if_told(), connections[using].cursor() as cursor:
-        cursor.execute(
+    with LivesElsewhere.if_told():
+        rows = fetch_all(
             "SELECT outcome, state, outcome_code, fault, op_digest FROM fencewatch.take_in("
             "%s::text[], %s::text[], %s::bytea[], %s::text[], %s::text[], %s::timestamptz[], %s::bytea[], %s::text[],"
             " %s::text[], %s::text[]) ORDER BY place",
@@ -270,8 +261,8 @@ def _enqueue(messages: Sequence[Message], *, stored_elsewhere: bool, using: str)
                 [message.fault if message.reason else None for message in messages],
                 [message.traceparent for message in messages],
             ],
+            using=using,
         )
-        rows = cursor.fetchall()
     results = [
         Result(
             outcome=Outcome(outcome),

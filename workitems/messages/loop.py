@@ -19,10 +19,10 @@ from django.db import DatabaseError, InterfaceError, connections
 
 from fencewatch.workitems.db import shards
 from fencewatch.workitems.db.restore import marks
-from fencewatch.workitems.messages.batching import AT_ONCE, portions, received_from
+from fencewatch.workitems.messages.batching import AT_ONCE, batches, received_from
 from fencewatch.workitems.messages.configuration import Source
 from fencewatch.workitems.messages.intake import Unavailable, store_messages
-from fencewatch.workitems.messages.shard_router import Sorter
+from fencewatch.workitems.messages.shard_router import ShardRouter
 from fencewatch.workitems.messages.sources import Delivery, Queue, SourceUnreachable, open_queue
 
 log = logging.getLogger(__name__)
@@ -32,10 +32,10 @@ KEEP_ALIVE_SECONDS = 5.0
 RECEIVE_SECONDS = 1.0
 ASK_AGAIN_SECONDS = 1.0
 
-_chance = random.SystemRandom()
+_random = random.SystemRandom()
 
 
-class Pause:
+class Backoff:
     """The pause before the next try. It doubles up to half a minute; up to half of it is left out at random."""
 
     def __init__(self) -> None:
@@ -45,7 +45,7 @@ class Pause:
         """Seconds until the next try."""
         longest = min(FIRST_PAUSE_SECONDS * 2.0 ** min(self._tries, 10), LONGEST_PAUSE_SECONDS)
         self._tries += 1
-        return longest * _chance.uniform(0.5, 1.0)
+        return longest * _random.uniform(0.5, 1.0)
 
     def reset(self) -> None:
         """A try succeeded: the next pause is short again."""
@@ -54,7 +54,7 @@ class Pause:
 
 def take_messages(source: Source, *, stop: Event, using: str = "intake") -> None:
     """Store the messages of a source until `stop` is set. Messages in hand are then finished, or left to the broker."""
-    pause = Pause()
+    pause = Backoff()
     while _wait_for_database(source, stop=stop, using=using):
         try:
             with closing(open_queue(source)) as queue:
@@ -84,7 +84,7 @@ def _wait_for_database(source: Source, *, stop: Event, using: str) -> bool:
         except Unavailable:
             return "does not answer"
 
-    said = None
+    reported = None
     while not stop.is_set():
         if shards.is_sharded():
             found = shards.query_each(obstacle, seconds=KEEP_ALIVE_SECONDS, grace=0, suffices=lambda why: not why).found
@@ -92,8 +92,8 @@ def _wait_for_database(source: Source, *, stop: Event, using: str) -> bool:
             found = {shards.current_shard(): obstacle()}
         if "" in found.values():
             return True
-        if found != said:
-            said = found
+        if found != reported:
+            reported = found
             why = ", ".join(f"{name} {found.get(name, 'does not answer')}" for name in shards.names())
             log.warning("nothing is taken in from %s: the database %s", source.name, why)
         stop.wait(ASK_AGAIN_SECONDS)
@@ -106,7 +106,7 @@ def consume(
     *,
     stop: Event,
     using: str,
-    pause: Pause,
+    pause: Backoff,
     among: Sequence[str] = (),
     suspension: Callable[[], str | None] = lambda: None,
 ) -> None:
@@ -115,22 +115,22 @@ def consume(
     It ends when `stop` is set, or when `suspension` gives a reason in every database.
     """
     if shards.is_sharded():
-        sorter = Sorter(queue, source, using=using, among=among, suspension=suspension)
-        while not stop.is_set() and not sorter.are_all_suspended:
-            sorter.step()
+        router = ShardRouter(queue, source, using=using, among=among, suspension=suspension)
+        while not stop.is_set() and not router.are_all_suspended:
+            router.step()
             pause.reset()
         return
     while not stop.is_set():
         deliveries = queue.receive(limit=AT_ONCE, seconds=RECEIVE_SECONDS)
         pause.reset()
-        for portion in portions(deliveries):
-            if stop.is_set() or not _store(portion, queue, source, stop=stop, using=using, suspension=suspension):
+        for batch in batches(deliveries):
+            if stop.is_set() or not _store(batch, queue, source, stop=stop, using=using, suspension=suspension):
                 return
-            queue.acknowledge(portion)
+            queue.acknowledge(batch)
 
 
 def _store(
-    portion: Sequence[Delivery],
+    batch: Sequence[Delivery],
     queue: Queue,
     source: Source,
     *,
@@ -139,8 +139,8 @@ def _store(
     suspension: Callable[[], str | None],
 ) -> bool:
     """Store a portion, however long the database is away; False if it is suspended, or `stop` was set before that."""
-    received = [received_from(source, delivery) for delivery in portion]
-    pause = Pause()
+    received = [received_from(source, delivery) for delivery in batch]
+    pause = Backoff()
     while True:
         try:
             if suspension():

@@ -114,7 +114,7 @@ def read(body: bytes, *, tenants: Sequence[str] = (), job_types: Sequence[str] =
     tenant_id = _member_or_default(members, "tenant_id", tenants)
     job_type = _member_or_default(members, "job_type", job_types)
     name = job_type if isinstance(job_type, str) and _is_name(job_type) else NAMELESS
-    fault = _identity_fault(members.get("operation_id"), tenant_id, job_type, tenants=tenants, job_types=job_types)
+    fault = _identity_error(members.get("operation_id"), tenant_id, job_type, tenants=tenants, job_types=job_types)
     if fault:
         # A sender cannot put a message into the inbox of a tenant that it may not name.
         inbox = tenant_id if not tenants or tenant_id in tenants else tenants[0] if len(tenants) == 1 else None
@@ -170,7 +170,7 @@ def _valid_tenant(tenant_id: object) -> str | None:
     return str(tenant_id)
 
 
-def _identity_fault(
+def _identity_error(
     operation_id: object, tenant_id: object, job_type: object, *, tenants: Sequence[str], job_types: Sequence[str]
 ) -> str:
     if _valid_tenant(tenant_id) is None:

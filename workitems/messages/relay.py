@@ -15,6 +15,7 @@ from typing import Any
 
 from django.db import connections
 
+from fencewatch.workitems.db.statements import execute
 from fencewatch.workitems.messages.configuration import Destination
 from fencewatch.workitems.messages.destinations import Message, OpenDestination, open_destination
 
@@ -92,11 +93,10 @@ def _take(destination: Destination, *, using: str) -> list[Message]:
 
 def _record(batch: Sequence[Message], confirmed: set[int], *, using: str) -> int:
     left = [message.outbox_id for message in batch if message.outbox_id not in confirmed]
-    with connections[using].cursor() as cursor:
-        if confirmed:
-            cursor.execute("SELECT fencewatch.outcomes_sent(%s)", [sorted(confirmed)])
-        if left:
-            cursor.execute("SELECT fencewatch.outcomes_not_sent(%s)", [left])
+    if confirmed:
+        execute("SELECT fencewatch.outcomes_sent(%s)", [sorted(confirmed)], using=using)
+    if left:
+        execute("SELECT fencewatch.outcomes_not_sent(%s)", [left], using=using)
     return len(confirmed)
 
 

@@ -1,7 +1,7 @@
-"""Sorter: with several databases, it brings each message of a queue to the database of its tenant.
+"""The shard router, which stores each message from a broker queue on its tenant's shard.
 
-A message whose database is away or suspended, or whose tenant is being handed over, waits here without an
-acknowledgement. The others pass it. If this process dies, the broker delivers it again.
+A message waits in memory, unacknowledged, while its shard is unreachable or suspended or its tenant is being handed
+over. Other messages overtake it. If this process crashes, the broker redelivers it.
 """
 
 import time
@@ -16,15 +16,16 @@ from typing import Any
 from django.db import OperationalError, connections
 
 from fencewatch.workitems.db import availability, shards
-from fencewatch.workitems.messages.batching import AT_ONCE, portions, received_from
+from fencewatch.workitems.db.statements import fetch_all
+from fencewatch.workitems.messages.batching import AT_ONCE, batches, received_from
 from fencewatch.workitems.messages.configuration import Source
 from fencewatch.workitems.messages.intake import Moved, Received, Unavailable, read_ahead, store_messages
 from fencewatch.workitems.messages.sources import Delivery, Queue
 
-MAX_WAITING, MAX_WAITING_BYTES = 20_000, 128 * 1_048_576  # then the whole queue waits
+MAX_WAITING, MAX_WAITING_BYTES = 20_000, 128 * 1_048_576  # beyond these, consumption pauses
 AGAIN_SECONDS = 0.5
-LONGEST_REST_SECONDS = 30.0
-SLOW_SECONDS = 1.0  # after which this process finds out whether a database is away
+LONGEST_SKIP_SECONDS = 30.0
+SLOW_SECONDS = 1.0  # a slower call triggers a check of whether the shard is reachable
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,8 +35,8 @@ class _Waiting:
     since: float
 
 
-class Sorter:
-    """For one open queue. `among`: only these databases. `suspension` is asked inside a database before each commit."""
+class ShardRouter:
+    """A router from one open queue to the shards in `among` (default: all). It checks `suspension` before each commit."""
 
     def __init__(
         self,
@@ -55,16 +56,16 @@ class Sorter:
         self._homes: dict[str | None, str] = {}
         self._not_found: set[str | None] = set()
         self._look_again_at = 0.0
-        self._rests_until: dict[str, float] = defaultdict(float)
+        self._skipped_until: dict[str, float] = defaultdict(float)
         self._is_behind = False
 
     @property
     def are_all_suspended(self) -> bool:
-        """True if each database was suspended when messages for it last came."""
+        """True if every shard was suspended when it last had messages to store."""
         return all(self._suspended.get(name) for name in self._names)
 
     def step(self) -> None:
-        """Receive some messages, store some in each database, and acknowledge these. Raises: SourceUnreachable."""
+        """Receive some messages, store a batch on each shard, and acknowledge those stored. Raises SourceUnreachable."""
         seconds = 0.01 if self._is_behind else AGAIN_SECONDS
         if self._unread or self._count >= MAX_WAITING or self._bytes >= MAX_WAITING_BYTES:
             self._queue.keep_alive()
@@ -83,7 +84,7 @@ class Sorter:
 
     def _usable(self) -> list[str]:
         now = time.monotonic()
-        return [name for name in self._names if self._rests_until[name] <= now and not availability.is_suspect(name)]
+        return [name for name in self._names if self._skipped_until[name] <= now and not availability.is_suspect(name)]
 
     def _read(self) -> None:
         for name in self._usable():
@@ -100,17 +101,17 @@ class Sorter:
         self._waiting[content.tenant_id].append(waiting)
         self._count, self._bytes = self._count + 1, self._bytes + len(delivery.body)
 
-    def _let_go(self, tenant: str | None) -> None:
+    def _drop_oldest(self, tenant: str | None) -> None:
         gone = self._waiting[tenant].popleft()
         self._count, self._bytes = self._count - 1, self._bytes - len(gone.delivery.body)
 
     def _leave_to_broker(self) -> None:
-        """Redis and SQS deliver a message again after a while, so it need not wait here any longer."""
+        """Drop waiting messages whose visibility timeout has passed, because Redis and SQS redeliver them."""
         if not self._source.scheme.startswith("amqp"):
             before = time.monotonic() - self._source.redeliver_seconds
             for tenant, messages in self._waiting.items():
                 while messages and messages[0].since < before:
-                    self._let_go(tenant)
+                    self._drop_oldest(tenant)
 
     def _look_up(self) -> None:
         if time.monotonic() >= self._look_again_at:
@@ -118,13 +119,13 @@ class Sorter:
         if len(self._homes) > MAX_WAITING:
             self._homes.clear()
         usable = self._usable()
-        # A tenant may have left a database before that went away.
+        # Also look up the tenants of unusable shards: they may have moved away before the outage.
         asked = [one for one in self._waiting.keys() - self._not_found if one and self._homes.get(one) not in usable]
         if asked:
             self._homes.update(homes_of(asked, among=usable, using=self._using).items())
             self._not_found.update(asked)
         if usable:
-            self._homes[None] = usable[0]  # a message without a tenant may be kept anywhere
+            self._homes[None] = usable[0]  # any shard can store a message without a tenant
 
     def _store(self, name: str) -> None:
         tenants = [tenant for tenant in self._waiting if self._homes.get(tenant) == name]
@@ -136,46 +137,46 @@ class Sorter:
             self._suspended[name] = self._suspension()
             if self._suspended[name]:
                 return
-            for portion in portions([one.delivery for _, one in due]):
-                stored = list(islice(oldest, len(portion)))
+            for batch in batches([one.delivery for _, one in due]):
+                stored = list(islice(oldest, len(batch)))
                 try:
                     store_messages([one.received for _, one in stored], source=self._source.label, using=self._using)
                 except Moved:
                     self._homes = {tenant: home for tenant, home in self._homes.items() if home != name}
                     return
-                self._queue.acknowledge(portion)
+                self._queue.acknowledge(batch)
                 for tenant, _ in stored:
-                    self._let_go(tenant)
+                    self._drop_oldest(tenant)
             self._is_behind |= len(due) == AT_ONCE
 
     @contextmanager
     def _in(self, name: str) -> Iterator[None]:
-        """Work in a database. If that fails, it rests: the longer it has held the others up, the longer."""
+        """Run a block on a shard. If that fails, skip the shard for a period that grows with the time lost."""
         started = time.monotonic()
         alarm = Timer(SLOW_SECONDS, availability.start_probe, [name], {"lost_connection": False})
         alarm.start()
         try:
-            with shards.watched(name), _not_again_while_away(name, connections[self._using]):
+            with shards.watched(name), _no_reconnect_while_unreachable(name, connections[self._using]):
                 yield
         except Unavailable:
             lost = 0.0 if availability.is_unreachable(name) else time.monotonic() - started
-            self._rests_until[name] = time.monotonic() + min(AGAIN_SECONDS + 4 * lost, LONGEST_REST_SECONDS)
+            self._skipped_until[name] = time.monotonic() + min(AGAIN_SECONDS + 4 * lost, LONGEST_SKIP_SECONDS)
             availability.start_probe(name, lost_connection=True)
         finally:
             alarm.cancel()
 
 
 @contextmanager
-def _not_again_while_away(name: str, connection: Any) -> Iterator[None]:
-    """After a lost connection Django opens a new one by itself, and would wait for a silent database a second time."""
+def _no_reconnect_while_unreachable(name: str, connection: Any) -> Iterator[None]:
+    """Stop Django from reconnecting to an unreachable shard, which would wait for the timeout a second time."""
     connect = connection.connect
 
-    def unless_away() -> None:
+    def unless_unreachable() -> None:
         if availability.is_unreachable(name):
             raise OperationalError(f"the database {name} is away")
         connect()
 
-    connection.connect = unless_away
+    connection.connect = unless_unreachable
     try:
         yield
     finally:
@@ -183,20 +184,19 @@ def _not_again_while_away(name: str, connection: Any) -> Iterator[None]:
 
 
 def homes_of(tenants: Sequence[str], *, among: Sequence[str], using: str) -> dict[str, str]:
-    """The database that decides on the messages of each tenant. Tenants for which that is not certain are left out."""
+    """Return each tenant's shard, omitting the tenants whose shard is uncertain."""
 
     def ask() -> dict[str, str | None]:
-        with connections[using].cursor() as cursor:
-            cursor.execute("SELECT t, fencewatch.database_of(t) FROM unnest(%s::text[]) t", [list(tenants)])
-            return dict(cursor.fetchall())
+        sql = "SELECT t, fencewatch.database_of(t) FROM unnest(%s::text[]) t"
+        return dict(fetch_all(sql, [list(tenants)], using=using))
 
     answers = shards.query_each(ask, seconds=2 * SLOW_SECONDS, among=among).found
     homes = {}
     for tenant in tenants:
-        said = {name: answer[tenant] for name, answer in answers.items()}
-        named = {home for home in said.values() if home} or {shards.MAIN}
-        if own := [name for name, home in said.items() if home == name]:
+        reported = {name: answer[tenant] for name, answer in answers.items()}
+        named = {home for home in reported.values() if home} or {shards.MAIN}
+        if own := [name for name, home in reported.items() if home == name]:
             homes[tenant] = own[0]
-        elif all(name in said and said[name] is None for name in named):
-            homes[tenant] = min(named)  # it should know the tenant and does not, so it rejects the message
+        elif all(name in reported and reported[name] is None for name in named):
+            homes[tenant] = min(named)  # unknown to the shard that should have it, which will reject the message
     return homes

@@ -6,7 +6,7 @@ from threading import Event
 
 from fencewatch.workitems.db import shards
 from fencewatch.workitems.messages.configuration import Source
-from fencewatch.workitems.messages.loop import Pause, consume
+from fencewatch.workitems.messages.loop import Backoff, consume
 from fencewatch.workitems.messages.sources import Delivery
 from fencewatch.workitems.readiness.database_rules import rolled_back
 from fencewatch.workitems.readiness.result import Result, fails, holds
@@ -46,7 +46,7 @@ def acknowledged_late(using: str) -> Result:
             Source(name="probe", url="", queue="probe"),
             stop=stop,
             using=using,
-            pause=Pause(),
+            pause=Backoff(),
             among=[shards.current_shard()],
         )
     if queue.acknowledged:

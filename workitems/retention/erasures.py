@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from itertools import batched
 from typing import Any
 
-from django.db import connections
-
+from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.db.statements import execute, fetch_row
 from fencewatch.workitems.operations.search import mask
 from fencewatch.workitems.retention.id_list import Listed
 
@@ -51,54 +51,50 @@ class Preview(ErasureResult):
     erasure_id: uuid.UUID | None = None
 
 
-def preview(tenant: bytes, operations: Sequence[Listed] | None, *, key: bytes, using: str = "default") -> Preview:
+def preview(tenant: bytes, operations: Sequence[Listed] | None, *, key: bytes, using: str = DASHBOARD) -> Preview:
     """Find out what an erasure would reach: some operations of a tenant, or the whole tenant. Nothing changes.
 
     `key` is the key that signs contexts, since the ids are masked on their way to the database.
     """
     at_once = min(_AT_ONCE, _FORMS_AT_ONCE // max((len(one.forms) for one in operations or ()), default=1))
-    with connections[using].cursor() as cursor:
-        cursor.execute(
-            "SELECT outcome, because, erasure FROM fencewatch.preview_erasure(%s, %s)", [tenant, operations is None]
-        )
-        outcome, because, made = cursor.fetchone()
-        for part in batched(operations or (), at_once) if made else ():
-            nonce = secrets.token_bytes(16)
-            forms = [(-one.line if one.is_layout else one.line, form) for one in part for form in one.forms]
-            masked = [mask(form, key=key, nonce=nonce, place=place) for place, (_, form) in enumerate(forms, start=1)]
-            lines = [line for line, _ in forms]
-            cursor.execute("SELECT fencewatch.add_to_erasure(%s, %s, %s, %s)", [made, lines, masked, nonce])
+    sql = "SELECT outcome, because, erasure FROM fencewatch.preview_erasure(%s, %s)"
+    outcome, because, made = fetch_row(sql, [tenant, operations is None], using=using)
+    for part in batched(operations or (), at_once) if made else ():
+        nonce = secrets.token_bytes(16)
+        forms = [(-one.line if one.is_layout else one.line, form) for one in part for form in one.forms]
+        masked = [mask(form, key=key, nonce=nonce, place=place) for place, (_, form) in enumerate(forms, start=1)]
+        lines = [line for line, _ in forms]
+        execute("SELECT fencewatch.add_to_erasure(%s, %s, %s, %s)", [made, lines, masked, nonce], using=using)
     return Preview(outcome=outcome, because=because, erasure_id=made)
 
 
 def start(erasure_id: uuid.UUID, *, reason: str) -> ErasureResult:
     """Start an erasure after its preview. That of a whole tenant then waits for a second person."""
-    return _answer("start_erasure", [erasure_id, reason])
+    return _decide("start_erasure", [erasure_id, reason])
 
 
 def agree(erasure_id: uuid.UUID, *, reason: str) -> ErasureResult:
     """Agree to another person's erasure of a tenant, which begins at once and cannot be taken back."""
-    return _answer("agree_to_erasure", [erasure_id, reason])
+    return _decide("agree_to_erasure", [erasure_id, reason])
 
 
 def cancel(erasure_id: uuid.UUID) -> ErasureResult:
     """Take back an erasure that has not begun."""
-    return _answer("cancel_erasure", [erasure_id])
+    return _decide("cancel_erasure", [erasure_id])
 
 
 def place_hold(tenant: bytes, op_digest: bytes | None = None, *, reason: str) -> ErasureResult:
     """Protect a tenant, or one of its operations, from erasure and retention."""
-    return _answer("place_legal_hold", [tenant, op_digest, reason])
+    return _decide("place_legal_hold", [tenant, op_digest, reason])
 
 
 def lift_hold(hold_id: int, *, reason: str) -> ErasureResult:
     """End a legal hold. What it covered is due again as the rules say."""
-    return _answer("lift_legal_hold", [hold_id, reason])
+    return _decide("lift_legal_hold", [hold_id, reason])
 
 
-def _answer(function: str, given: list[Any], *, using: str = "default") -> ErasureResult:
-    with connections[using].cursor() as cursor:
-        places = ", ".join(["%s"] * len(given))
-        cursor.execute(f"SELECT outcome, because FROM fencewatch.{function}({places})", given)  # noqa: S608 - fixed names
-        outcome, because = cursor.fetchone()
+def _decide(function: str, given: list[Any]) -> ErasureResult:
+    places = ", ".join(["%s"] * len(given))
+    sql = f"SELECT outcome, because FROM fencewatch.{function}({places})"  # noqa: S608 - fixed names
+    outcome, because = fetch_row(sql, given, using=DASHBOARD)
     return ErasureResult(outcome=outcome, because=because)

@@ -4,10 +4,12 @@ import datetime
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
+from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.db.statements import fetch_value
 from fencewatch.workitems.models import Erasure, RetentionCount, RetentionRound, RetentionRule
 from fencewatch.workitems.queries import overview
-from fencewatch.workitems.queries.reading import database_clock, run
-from fencewatch.workitems.retention.rules import BESIDE, BY_STATE, COUNTED_FROM, KINDS, LATE
+from fencewatch.workitems.queries.reading import database_clock
+from fencewatch.workitems.retention.rules import BY_STATE, COUNTED_FROM, KINDS, LATE, OTHER_KINDS
 from fencewatch.workitems.states import State
 
 UNREGISTERED = "?"
@@ -41,7 +43,7 @@ class OfJobType:
 
 
 @dataclass(frozen=True, kw_only=True)
-class Beside:
+class OtherData:
     """Data of one kind that stands beside the work."""
 
     title: str
@@ -59,7 +61,7 @@ class Kept:
     counted_at: datetime.datetime | None
     archived_after: int | None  # days; None: never
     job_types: tuple[OfJobType, ...]
-    beside: tuple[Beside, ...]
+    beside: tuple[OtherData, ...]
 
 
 def kept() -> Kept:
@@ -80,7 +82,7 @@ def kept() -> Kept:
             _of(name, rules, owners.get(name, ""), counts.get(name, ()), at, is_counted=bool(counts)) for name in names
         ),
         beside=tuple(
-            Beside(
+            OtherData(
                 title=title.capitalize(),
                 counted_from=COUNTED_FROM[kind],
                 keep_days=rules[kind, "", ""].keep_days,
@@ -88,14 +90,14 @@ def kept() -> Kept:
                 is_sent=kind == "outcome" and rules[kind, "", ""].keep_days is None,
             )
             for kind, title in KINDS.items()
-            if kind in BESIDE and (kind, "", "") in rules
+            if kind in OTHER_KINDS and (kind, "", "") in rules
         ),
     )
 
 
 def may(verb: str) -> bool:
     """Whether this person may `erase`, or place a `legal_hold`, in any tenant."""
-    return bool(run("SELECT fencewatch.may_somewhere(%(verb)s)", {"verb": verb})[0][0])
+    return bool(fetch_value("SELECT fencewatch.may_somewhere(%s)", [verb], using=DASHBOARD))
 
 
 def erasures_asked() -> tuple[Erasure, ...]:

@@ -2,9 +2,10 @@
 
 from typing import TYPE_CHECKING
 
-from django.db import connections, transaction
+from django.db import transaction
 
 from fencewatch.workitems.conf import options
+from fencewatch.workitems.db.statements import execute, fetch_all
 from fencewatch.workitems.jobs.stores import payload_store
 
 if TYPE_CHECKING:
@@ -36,13 +37,11 @@ def delete_leftovers() -> int:
 
     Raises: StoreUnreachable. The next call goes on.
     """
-    with transaction.atomic(using="keeper"), connections["keeper"].cursor() as cursor:
-        cursor.execute("SELECT tenant_id, payload_ref FROM fencewatch.payload_leftovers(%s)", [ROWS])
-        found = cursor.fetchall()
+    with transaction.atomic(using="keeper"):
+        found = fetch_all("SELECT tenant_id, payload_ref FROM fencewatch.payload_leftovers(%s)", [ROWS], using="keeper")
         if found:
             if are_in_bucket():
                 found = _bucket().delete(found)
-            cursor.execute(
-                "SELECT fencewatch.leftovers_deleted(%s, %s)", [[row[0] for row in found], [row[1] for row in found]]
-            )
+            columns = [[row[0] for row in found], [row[1] for row in found]]
+            execute("SELECT fencewatch.leftovers_deleted(%s, %s)", columns, using="keeper")
     return len(found)

@@ -3,9 +3,10 @@
 from dataclasses import dataclass, replace
 from datetime import timedelta
 
-from django.db import IntegrityError, connections
+from django.db import IntegrityError
 
 from fencewatch.workitems.db.audit_context import audit_context
+from fencewatch.workitems.db.statements import fetch_all, fetch_value
 from fencewatch.workitems.errors import FencewatchError
 
 KINDS = {
@@ -38,7 +39,7 @@ COUNTED_FROM = {
 }
 BY_JOB_TYPE = ("work", "payload", "history", "message", "conflict", "outcome")
 BY_STATE = ("work", "payload", "history")
-BESIDE = tuple(kind for kind in KINDS if kind not in (*BY_STATE, "work_table"))
+OTHER_KINDS = tuple(kind for kind in KINDS if kind not in (*BY_STATE, "work_table"))
 FOREVER = "forever"
 LATE = timedelta(hours=6)
 """Due items go within some hours: a round begins every hour, and an item needs two."""
@@ -67,9 +68,8 @@ def set_rule(rule: Rule, *, reason: str, using: str = "owner") -> bool:
         raise BadRule(f"--days must be from {least} to 36,500, or `{FOREVER}`.")
     given = [rule.kind, rule.job_type, rule.state, rule.keep_days, rule.owner]
     try:
-        with audit_context(reason=reason, using=using), connections[using].cursor() as cursor:
-            cursor.execute("SELECT fencewatch.set_retention(%s, %s, %s, %s, %s)", given)
-            (changed,) = cursor.fetchone()
+        with audit_context(reason=reason, using=using):
+            changed = fetch_value("SELECT fencewatch.set_retention(%s, %s, %s, %s, %s)", given, using=using)
     except IntegrityError:
         raise BadRule("an owner has at most 200 characters.") from None
     return bool(changed)
@@ -78,7 +78,7 @@ def set_rule(rule: Rule, *, reason: str, using: str = "owner") -> bool:
 def name_owner(name: str, *, reason: str, using: str = "owner") -> None:
     """Name who answers for the data that belongs to no job type, where nobody is named yet."""
     for rule in rules(using=using):
-        if not rule.owner and rule.kind in BESIDE:
+        if not rule.owner and rule.kind in OTHER_KINDS:
             set_rule(replace(rule, owner=name), reason=reason, using=using)
 
 
@@ -88,9 +88,8 @@ def drop_rule(*, kind: str, job_type: str, state: str, reason: str, using: str =
     Raises: BadRule.
     """
     _check(kind, job_type, state)
-    with audit_context(reason=reason, using=using), connections[using].cursor() as cursor:
-        cursor.execute("SELECT fencewatch.drop_retention(%s, %s, %s)", [kind, job_type, state])
-        (dropped,) = cursor.fetchone()
+    with audit_context(reason=reason, using=using):
+        dropped = fetch_value("SELECT fencewatch.drop_retention(%s, %s, %s)", [kind, job_type, state], using=using)
     return bool(dropped)
 
 
@@ -105,18 +104,16 @@ def _check(kind: str, job_type: str, state: str) -> None:
 
 def is_registered(job_type: str, *, using: str = "owner") -> bool:
     """Whether there is such a job type. Others may have rules too, since their items may still be there."""
-    with connections[using].cursor() as cursor:
-        cursor.execute("SELECT EXISTS (SELECT FROM fencewatch.job_type WHERE name = %s)", [job_type])
-        return bool(cursor.fetchone()[0])
+    return bool(fetch_value("SELECT EXISTS (SELECT FROM fencewatch.job_type WHERE name = %s)", [job_type], using=using))
 
 
 def rules(*, using: str = "owner") -> list[Rule]:
     """All rules, by kind of data; the general one of each kind first."""
-    with connections[using].cursor() as cursor:
-        cursor.execute(
-            "SELECT kind, job_type, state, keep_days, owner FROM fencewatch.retention_rule"
-            " ORDER BY array_position(%s, kind), job_type, state",
-            [list(KINDS)],
-        )
-        names = ("kind", "job_type", "state", "keep_days", "owner")
-        return [Rule(**dict(zip(names, row, strict=True))) for row in cursor.fetchall()]
+    rows = fetch_all(
+        "SELECT kind, job_type, state, keep_days, owner FROM fencewatch.retention_rule"
+        " ORDER BY array_position(%s, kind), job_type, state",
+        [list(KINDS)],
+        using=using,
+    )
+    names = ("kind", "job_type", "state", "keep_days", "owner")
+    return [Rule(**dict(zip(names, row, strict=True))) for row in rows]

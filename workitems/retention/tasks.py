@@ -9,6 +9,7 @@ import time
 from django.db import connections
 
 from fencewatch.workitems.conf import options
+from fencewatch.workitems.db.statements import execute, fetch_row, fetch_value
 from fencewatch.workitems.retention import payloads
 from fencewatch.workitems.worker import tasks
 
@@ -39,13 +40,11 @@ def forget() -> None:
     """
     connections["keeper"].close_if_unusable_or_obsolete()
     try:
-        with connections["keeper"].cursor() as cursor:
-            cursor.execute("SELECT fencewatch.note_snapshots()")
-            for forgets in FORGETS:
-                for _ in range(FORGET_ROUNDS):
-                    cursor.execute(f"SELECT fencewatch.{forgets}(%s)", [FORGET_ROWS])
-                    if cursor.fetchone()[0] < FORGET_ROWS:
-                        break
+        execute("SELECT fencewatch.note_snapshots()", using="keeper")
+        for forgets in FORGETS:
+            for _ in range(FORGET_ROUNDS):
+                if fetch_value(f"SELECT fencewatch.{forgets}(%s)", [FORGET_ROWS], using="keeper") < FORGET_ROWS:
+                    break
     except Exception as error:
         log.error("forgetting ended early", exc_info=error)
 
@@ -68,11 +67,9 @@ def archive() -> None:
     connections["keeper"].close_if_unusable_or_obsolete()
     until = time.monotonic() + ARCHIVE_SECONDS
     try:
-        with connections["keeper"].cursor() as cursor:
-            while True:
-                cursor.execute("SELECT is_over FROM fencewatch.archive(%s)", [ARCHIVE_ROWS])
-                if cursor.fetchone()[0] or time.monotonic() >= until or tasks.shutting_down():
-                    return
+        while not fetch_value("SELECT is_over FROM fencewatch.archive(%s)", [ARCHIVE_ROWS], using="keeper"):
+            if _must_stop(until):
+                return
     except Exception as error:
         log.error("archiving ended early", exc_info=error)
 
@@ -82,17 +79,13 @@ def erase() -> None:
     connections["keeper"].close_if_unusable_or_obsolete()
     until = time.monotonic() + ERASE_SECONDS
     try:
-        with connections["keeper"].cursor() as cursor:
-            more = True
-            while more and time.monotonic() < until and not tasks.shutting_down():
-                cursor.execute(
-                    "SELECT more, erasure, bucket_of FROM fencewatch.erase(%s, %s)",
-                    [ERASE_ROWS, payloads.are_in_bucket()],
-                )
-                more, erasure, tenant_id = cursor.fetchone()
-                if tenant_id:
-                    objects = payloads.delete_tenant(tenant_id)
-                    cursor.execute("SELECT fencewatch.bucket_is_empty(%s, %s)", [erasure, objects])
+        more = True
+        while more and not _must_stop(until):
+            sql = "SELECT more, erasure, bucket_of FROM fencewatch.erase(%s, %s)"
+            more, erasure, tenant_id = fetch_row(sql, [ERASE_ROWS, payloads.are_in_bucket()], using="keeper")
+            if tenant_id:
+                objects = payloads.delete_tenant(tenant_id)
+                execute("SELECT fencewatch.bucket_is_empty(%s, %s)", [erasure, objects], using="keeper")
     except Exception as error:
         log.error("erasing ended early", exc_info=error)
 
@@ -100,11 +93,9 @@ def erase() -> None:
 def turn_history(*, seconds: float) -> None:
     """Open the next part of the history if it is time, and go on with emptying an old one for so long."""
     until = time.monotonic() + seconds
-    with connections["keeper"].cursor() as cursor:
-        while True:
-            cursor.execute("SELECT fencewatch.turn_history(%s)", [FORGET_ROWS])
-            if not cursor.fetchone()[0] or time.monotonic() >= until or tasks.shutting_down():
-                return
+    while fetch_value("SELECT fencewatch.turn_history(%s)", [FORGET_ROWS], using="keeper"):
+        if _must_stop(until):
+            return
 
 
 def retire(*, seconds: float) -> int:
@@ -112,16 +103,20 @@ def retire(*, seconds: float) -> int:
     global _pages
     until = time.monotonic() + seconds
     removed = 0
-    with connections["keeper"].cursor() as cursor:
-        while True:
-            started = time.monotonic()
-            cursor.execute("SELECT removed, is_over FROM fencewatch.retire(%s, %s)", [_pages, payloads.are_in_bucket()])
-            gone, is_over = cursor.fetchone()
-            removed += int(gone)
-            now = time.monotonic()
-            if now - started < STEP_SECONDS[0]:
-                _pages = min(_pages * 2, MAX_PAGES)
-            elif now - started > STEP_SECONDS[1]:
-                _pages = max(_pages // 2, 1)
-            if is_over or now >= until or tasks.shutting_down():
-                return removed
+    while True:
+        started = time.monotonic()
+        gone, is_over = fetch_row(
+            "SELECT removed, is_over FROM fencewatch.retire(%s, %s)", [_pages, payloads.are_in_bucket()], using="keeper"
+        )
+        removed += int(gone)
+        now = time.monotonic()
+        if now - started < STEP_SECONDS[0]:
+            _pages = min(_pages * 2, MAX_PAGES)
+        elif now - started > STEP_SECONDS[1]:
+            _pages = max(_pages // 2, 1)
+        if is_over or _must_stop(until):
+            return removed
+
+
+def _must_stop(until: float) -> bool:
+    return time.monotonic() >= until or tasks.shutting_down()

@@ -123,7 +123,7 @@ class ExportFile:
         position = None
         while True:
             with self._context():
-                exports.require_rights(self._export)
+                exports.require_permissions(self._export)
                 found = keys(
                     self._export.scope,
                     self._filters,

@@ -28,7 +28,11 @@ from fencewatch.dashboard.people.names import names_of
 from fencewatch.dashboard.routing.actions import post_only
 from fencewatch.dashboard.sharding.fan_out import Parts, fans_out
 from fencewatch.dashboard.sharding.request_state import shard_state_of
-from fencewatch.workitems.alerting.notifications.health import is_suspended, troubles, troubles_beside_work
+from fencewatch.workitems.alerting.notifications.health import (
+    health_problems,
+    is_suspended,
+    problems_outside_work_table,
+)
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db import shards
 from fencewatch.workitems.models import NoticeChannel
@@ -114,7 +118,7 @@ def _read(scope: overview.Scope) -> _Read:
     seen = overview.overview(scope)
     tenants = None if scope.sees_all else list(scope.tenants)
     with in_parts() as parts:
-        wrong = parts.read("which work is late", lambda: troubles(scope))
+        wrong = parts.read("which work is late", lambda: health_problems(scope))
         both = parts.read("outcomes that were not sent", lambda: with_open_doubles(tenants))
         late, doubles = both or (
             None,
@@ -122,7 +126,7 @@ def _read(scope: overview.Scope) -> _Read:
         )
         warnings: dict[str, Any] = {
             "database": shards.shown_name(),
-            "troubles": parts.read("whether workers run", troubles_beside_work) if wrong is None else wrong,
+            "troubles": parts.read("whether workers run", problems_outside_work_table) if wrong is None else wrong,
             "doubles": doubles or (),
             "silent": parts.read("failing notifications", _failing_channels) or [],
             "late": late,

@@ -7,7 +7,7 @@ import pytest
 from django.db import connections
 
 from fencewatch.workitems.alerting.notifications.channels import Channel
-from fencewatch.workitems.alerting.notifications.health import HealthProblem, common_problems, troubles
+from fencewatch.workitems.alerting.notifications.health import HealthProblem, common_problems, health_problems
 from fencewatch.workitems.alerting.notifications.notifier import notify
 from fencewatch.workitems.jobs.job_type_table import hold
 from tests.factories.items import add_job_type, enqueue
@@ -20,7 +20,7 @@ from tests.fixtures.cluster import Cluster, Database
 
 def look(user_id: int = NORTH) -> list[HealthProblem]:
     with reading_as(user_id) as person:
-        return list(troubles(person.scope))
+        return list(health_problems(person.scope))
 
 
 def kinds(user_id: int = NORTH) -> list[str]:

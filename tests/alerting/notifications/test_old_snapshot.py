@@ -7,7 +7,7 @@ import pytest
 from django.test import Client
 from django.urls import reverse
 
-from fencewatch.workitems.alerting.notifications.health import troubles, troubles_for_notices
+from fencewatch.workitems.alerting.notifications.health import health_problems, problems_to_notify
 from fencewatch.workitems.queries.scope import Scope
 from fencewatch.workitems.retention.tasks import forget
 from tests.factories.history import old_snapshot
@@ -34,7 +34,7 @@ def hold_for(superuser: Any, *, minutes: int) -> None:
 
 def titles(user_id: int = EVERYBODY) -> list[str]:
     with reading_as(user_id) as person:
-        return [trouble.title for trouble in troubles(person.scope)]
+        return [trouble.title for trouble in health_problems(person.scope)]
 
 
 def test_the_holder_is_named_after_15_minutes_to_those_who_see_all_tenants(session: Any, superuser: Any) -> None:
@@ -44,7 +44,7 @@ def test_the_holder_is_named_after_15_minutes_to_those_who_see_all_tenants(sessi
     holder = f'session {session.info.backend_pid} (role {session.info.user}, application "monthly report")'
     assert titles() == [f"An old snapshot of the database is held by {holder}"]
     assert titles(NORTH) == ["An old snapshot of the database is held by somebody"]
-    (of_doctor,) = troubles(Scope(sees_all=True), using="owner")
+    (of_doctor,) = health_problems(Scope(sees_all=True), using="owner")
     assert (of_doctor.holder, of_doctor.stops_work) == (holder, False)
 
 
@@ -74,4 +74,4 @@ def test_the_overview_shows_it_but_the_health_check_and_notices_do_not(
     assert "An old snapshot of the database is held by somebody" in body
     assert "/runbooks/old-snapshot/" in body
     assert Client().get(reverse("health")).status_code == 200
-    assert troubles_for_notices([], using="keeper") == ()
+    assert problems_to_notify([], using="keeper") == ()

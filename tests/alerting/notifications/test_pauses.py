@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from fencewatch.workitems.alerting.metrics.exposition import exposition
-from fencewatch.workitems.alerting.notifications.health import HealthProblem, troubles, troubles_for_notices
+from fencewatch.workitems.alerting.notifications.health import HealthProblem, health_problems, problems_to_notify
 from fencewatch.workitems.jobs.job_type_table import hold
 from tests.factories.items import add_job_type, enqueue, guard_off
 from tests.factories.readers import EVERYBODY, NORTH, SOUTH, reading_as
@@ -22,7 +22,7 @@ def _late_work(people: tuple[str, str], superuser: Any) -> None:
 
 def look(user_id: int = NORTH) -> tuple[HealthProblem, ...]:
     with reading_as(user_id) as person:
-        return troubles(person.scope)
+        return health_problems(person.scope)
 
 
 def kinds(user_id: int = NORTH) -> list[str]:
@@ -58,7 +58,7 @@ def test_the_time_of_a_pause_does_not_make_work_late(
 ) -> None:
     pause(superuser, since, until)
     assert kinds(NORTH) == kinds(EVERYBODY) == shown
-    assert [one.kind for one in troubles_for_notices((), using="keeper")] == told
+    assert [one.kind for one in problems_to_notify((), using="keeper")] == told
     assert (gauge("paused_seconds") // 60, gauge("queue_age_seconds") // 60, gauge("held")) == (paused, waited, 0)
 
 

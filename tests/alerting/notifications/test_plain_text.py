@@ -17,7 +17,7 @@ from fencewatch.workitems.alerting.notifications import channels
 from fencewatch.workitems.alerting.notifications.double_effects import DoubleLine
 from fencewatch.workitems.alerting.notifications.lines import AnyLine, Line
 from fencewatch.workitems.alerting.notifications.notifier import message_of
-from fencewatch.workitems.alerting.notifications.plain_text import plain_address, plain_cause, plain_words, printable
+from fencewatch.workitems.alerting.notifications.plain_text import plain_cause, plain_url, plain_words, printable
 from fencewatch.workitems.queries.double_effects import OpenDoubles
 from tests.factories.notice_receivers import mail_server
 
@@ -86,5 +86,5 @@ def test_usual_names_and_addresses_stay_as_they_are() -> None:
     assert plain_words("Ada <ada@shop.example>, @payments") == "Ada (ada@shop.example), (at)payments"
     assert printable("billing.pay_back") == "billing.pay_back"
     for address in ("https://ops.example/work/?type=pay_back&order=oldest#top", "http://[::1]:8000/a%20b/"):
-        assert plain_address(address) == address
-    assert unquote(plain_address("https://wiki.example/~ada/Pay_(EU)")) == "https://wiki.example/~ada/Pay_(EU)"
+        assert plain_url(address) == address
+    assert unquote(plain_url("https://wiki.example/~ada/Pay_(EU)")) == "https://wiki.example/~ada/Pay_(EU)"

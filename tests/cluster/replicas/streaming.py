@@ -49,7 +49,7 @@ class Standby:
     def become_known(self, database: str = "main") -> None:
         """Wait until it has everything until now, and this process can tell that."""
         (now,) = self.primary.execute("SELECT clock_timestamp()").fetchone()
-        watching = monitor.watch_of(database)
+        watching = monitor.monitor_of(database)
         wait_until(lambda: any(one.at > now for one in watching._positions), what="a look of the watch")
         self.catch_up()
 
@@ -126,7 +126,7 @@ def replicas_at(addresses: str) -> Iterator[None]:
         try:
             yield
         finally:
-            monitor.end_watches()
+            monitor.stop_monitors()
             for alias in added:
                 connections[alias].close()
                 del connections[alias], connections.settings[alias]

@@ -186,7 +186,11 @@ def test_the_overview_names_an_old_snapshot_of_the_primary(replica: Standby, ada
 
 @pytest.mark.parametrize(
     ("fault", "unfit"),
-    [("cut_off", Unfit.CUT_OFF), ("stopped", Unfit.AWAY), pytest.param("silent", Unfit.AWAY, marks=pytest.mark.long)],
+    [
+        ("cut_off", Unfit.CUT_OFF),
+        ("stopped", Unfit.UNREACHABLE),
+        pytest.param("silent", Unfit.UNREACHABLE, marks=pytest.mark.long),
+    ],
 )
 def test_pages_go_to_the_primary_and_come_back(replica: Standby, ada: Any, fault: str, unfit: Unfit) -> None:
     await_source(ada, CURRENT)

@@ -62,7 +62,12 @@ def test_pages_answer_while_the_replica_has_one_fault_after_another(
         variables |= {"FENCEWATCH_REPLICAS": f"{second.address}/{database.name}", "FENCEWATCH_POOL_SIZE": "0"}
     pages, ended = start_pages(**variables, FENCEWATCH_SHARED_MILLISECONDS="1000"), Event()
     cookies = {name: cookie.value for name, cookie in ada.cookies.items()}
-    faults = {"held_back": Unfit.BEHIND, "cut_off": Unfit.CUT_OFF, "stopped": Unfit.AWAY, "silent": Unfit.AWAY}
+    faults = {
+        "held_back": Unfit.BEHIND,
+        "cut_off": Unfit.CUT_OFF,
+        "stopped": Unfit.UNREACHABLE,
+        "silent": Unfit.UNREACHABLE,
+    }
 
     def look(address: str) -> list[float]:
         seconds = []

@@ -103,7 +103,7 @@ def test_replicas_that_lack_a_move_are_not_read_and_forms_follow_it(
         protocol.note_rejected(claim, tried="complete", outcome_code="paid")
         page = ada.get(f"/work/{claim.op_digest.hex()}/")
         call_command("tenant", "move", claim.tenant_id, "--to", "east", "--reason", "main is full")
-        assert source(ada.get("/work/")).count(Unfit.LACKS_RIGHTS) == 2
+        assert source(ada.get("/work/")).count(Unfit.LACKS_PERMISSIONS) == 2
         answer = send(ada, page, "reconcile")
         assert refusal_message("not_seen") in text(answer)
         assert send(ada, answer, "reconcile").status_code == 303

@@ -7,10 +7,12 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from itertools import product
 
-from django.db import connections, transaction
+from django.db import transaction
 
 from fencewatch.version import __version__
 from fencewatch.workitems.alerting.notifications.descriptions import EVERYWHERE, ONE_JOB_TYPE
+from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.db.statements import execute, fetch_all
 
 UNREGISTERED = "unregistered"
 TIMEOUT_MILLISECONDS = 2_000
@@ -47,7 +49,7 @@ _VERBS = (
     *("enqueue", "claim", "takeover", "begin", "complete", "fail", "release", "park", "quarantine", "sweep"),
     *("error", "late_outcome", "rejected", "reconcile", "redrive", "webhook"),
 )
-_TROUBLES_OF_JOBS = tuple(kind for kind in ONE_JOB_TYPE if kind not in ("held", UNREGISTERED))
+_JOB_TYPE_PROBLEMS = tuple(kind for kind in ONE_JOB_TYPE if kind not in ("held", UNREGISTERED))
 METRICS = (
     Metric(name="queued_items", about="Items that are due and wait for a worker, counted up to 10,000."),
     Metric(
@@ -108,7 +110,7 @@ METRICS = (
         name="job_trouble",
         about="1 while this affects the job type: see the overview.",
         label="kind",
-        values=_TROUBLES_OF_JOBS,
+        values=_JOB_TYPE_PROBLEMS,
     ),
     _of_all(
         "suspended",
@@ -158,10 +160,10 @@ def exposition() -> str:
 
 def _read() -> list[tuple[str, str, str, float]]:
     """One statement, so that all numbers are of the same moment, and a timeout leaves none."""
-    with transaction.atomic(using="default", durable=True), connections["default"].cursor() as cursor:
-        cursor.execute("SELECT set_config('statement_timeout', %s, true)", [str(TIMEOUT_MILLISECONDS)])
-        cursor.execute("SELECT metric, job_type, label, number FROM fencewatch.metrics() ORDER BY job_type, label")
-        return list(cursor.fetchall())
+    with transaction.atomic(using=DASHBOARD, durable=True):
+        execute("SELECT set_config('statement_timeout', %s, true)", [str(TIMEOUT_MILLISECONDS)], using=DASHBOARD)
+        sql = "SELECT metric, job_type, label, number FROM fencewatch.metrics() ORDER BY job_type, label"
+        return fetch_all(sql, using=DASHBOARD)
 
 
 def _lines(metric: Metric, found: Mapping[str, Numbers], job_types: Iterable[str]) -> Iterator[str]:
@@ -184,9 +186,8 @@ def _buckets(name: str, numbers: Numbers, *, sums: Numbers) -> Iterator[str]:
     """A histogram of each job type. Each bucket also counts what is in the smaller ones."""
     for job_type, _ in sums:
         items = 0.0
-        for limit, more in sorted(
-            (float(up_to), more) for (of_type, up_to), more in numbers.items() if of_type == job_type
-        ):
+        buckets = [(float(up_to), more) for (of_type, up_to), more in numbers.items() if of_type == job_type]
+        for limit, more in sorted(buckets):
             items += more
             yield _line(f"{name}_bucket", {"job_type": job_type, "le": _number(limit)}, items)
         yield _line(f"{name}_sum", {"job_type": job_type}, sums[job_type, ""])

@@ -7,6 +7,8 @@ import logging
 
 from django.db import connections
 
+from fencewatch.workitems.db.statements import execute
+
 log = logging.getLogger(__name__)
 
 
@@ -14,8 +16,7 @@ def count() -> None:
     """Add new events of the history to the counters, and fold the counts of what waits for a person."""
     connections["keeper"].close_if_unusable_or_obsolete()
     try:
-        with connections["keeper"].cursor() as cursor:
-            cursor.execute("SELECT fencewatch.count_events()")
-            cursor.execute("SELECT fencewatch.fold_waiting()")
+        execute("SELECT fencewatch.count_events()", using="keeper")
+        execute("SELECT fencewatch.fold_waiting()", using="keeper")
     except Exception as error:
         log.error("counting ended early", exc_info=error)

@@ -11,7 +11,7 @@ import re
 import sys
 import threading
 import time
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
 from pathlib import Path
@@ -24,17 +24,17 @@ from fencewatch.workitems.states import State
 from fencewatch.workitems.text.invisible import visible
 
 KEY_RECORD = "key_record"  # a key record will expire soon; after that no item of its job type is claimed
-STATEMENT = "statement"  # what people stated about a job type ends soon
+ATTESTATION = "statement"  # what people stated about a job type ends soon
 STATES = (
     *(State.UNKNOWN.value, State.QUARANTINED.value, State.FAILED_TERMINAL.value),
-    *("stalled", "first_run", "second_person", KEY_RECORD, STATEMENT),
+    *("stalled", "first_run", "second_person", KEY_RECORD, ATTESTATION),
 )
 CONNECT_SECONDS, READ_SECONDS = 4.0, 8.0
 DEADLINE_SECONDS = 20.0  # for all messages of a run together, because they are sent at the same time
 MAX_CHANNELS, MAX_URLS, MAX_WORDS = 50, 10, 100
 _NAME = re.compile(r"[a-z0-9-]{1,40}")
 BATCH = "batch"  # a batch has ended, or stopped by itself
-TROUBLE = "trouble"  # for example, no worker runs. Every channel is told, unless its entry has trouble = false.
+PROBLEM = "trouble"  # for example, no worker runs. Every channel is told, unless its entry has trouble = false.
 _KEYS = {"name", "urls", "states", "trouble", "job_types", "tenants", "remind_hours", "quiet_minutes"}
 
 
@@ -60,14 +60,14 @@ class Channel:
     quiet_minutes: int = 5
 
     @property
-    def hears_of(self) -> tuple[str, ...]:
+    def subscriptions(self) -> tuple[str, ...]:
         """What the channel is told about: states of work, and with `trouble` also key records, statements and batches."""
-        return (*self.states, KEY_RECORD, STATEMENT, BATCH) if self.trouble else self.states
+        return (*self.states, KEY_RECORD, ATTESTATION, BATCH) if self.trouble else self.states
 
     def covers(self, *, state: str, job_type: str) -> bool:
         """Whether the channel is told about such work. A problem without a job type concerns every channel."""
-        hears = self.trouble if state == TROUBLE else state in self.hears_of
-        return hears and (not job_type or any(fnmatchcase(job_type, pattern) for pattern in self.job_types))
+        subscribed = self.trouble if state == PROBLEM else state in self.subscriptions
+        return subscribed and (not job_type or any(fnmatchcase(job_type, pattern) for pattern in self.job_types))
 
     @property
     def schemes(self) -> dict[str, int]:
@@ -176,7 +176,7 @@ _ASSET = apprise.AppriseAsset(app_id="Fencewatch", app_desc="Fencewatch", storag
 _failures: contextvars.ContextVar[list[str] | None] = contextvars.ContextVar("failures", default=None)
 
 
-class _Kinds(logging.Handler):
+class _FailureCollector(logging.Handler):
     """Receives apprise's log.
 
     Its lines quote addresses, so only the kind of each failure is kept, for the sending thread.
@@ -195,7 +195,7 @@ class _Kinds(logging.Handler):
 
 
 _LOGGER = logging.getLogger("apprise")
-_LOGGER.addHandler(_Kinds())
+_LOGGER.addHandler(_FailureCollector())
 _LOGGER.setLevel(logging.WARNING)
 _LOGGER.propagate = False
 
@@ -208,14 +208,14 @@ def send(messages: Sequence[Message], *, seconds: float = DEADLINE_SECONDS) -> l
     """
     # This loads all services. On a busy machine that takes long, so it comes before the time counts.
     apprise.Apprise.instantiate("json://localhost")
-    answers: queue.Queue[tuple[int, int, str | None]] = queue.Queue()
+    results: queue.Queue[tuple[int, int, str | None]] = queue.Queue()
     waiting = {
         (number, place) for number, message in enumerate(messages) for place, _ in enumerate(message.channel.urls)
     }
 
     def deliver(number: int, place: int) -> None:
         message = messages[number]
-        answers.put((number, place, _deliver(message.channel.urls[place], message)))
+        results.put((number, place, _deliver(message.channel.urls[place], message)))
 
     for number, place in sorted(waiting):
         threading.Thread(target=deliver, args=(number, place), daemon=True).start()
@@ -223,7 +223,7 @@ def send(messages: Sequence[Message], *, seconds: float = DEADLINE_SECONDS) -> l
     end = time.monotonic() + seconds
     while waiting:
         try:
-            number, place, failure = answers.get(timeout=max(0.0, end - time.monotonic()))
+            number, place, failure = results.get(timeout=max(0.0, end - time.monotonic()))
         except queue.Empty:
             break
         waiting.discard((number, place))
@@ -257,8 +257,4 @@ def _deliver(url: str, message: Message) -> str | None:
         )
     except Exception as error:  # noqa: BLE001 - an error in one service's plugin must not stop the others
         return type(error).__name__
-    return None if accepted else _first_kind(kinds)
-
-
-def _first_kind(kinds: Iterable[str]) -> str:
-    return next((kind for kind in kinds if re.fullmatch(r"[\w ]{1,60}", kind)), "not accepted")
+    return None if accepted else next((kind for kind in kinds if re.fullmatch(r"[\w ]{1,60}", kind)), "not accepted")

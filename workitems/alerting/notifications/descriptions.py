@@ -147,8 +147,8 @@ UNDONE = Description(
     runbook="",
 )
 # Only notices tell this one. Its kind is this word and the name of the database.
-AWAY = "away "
-DATABASE_AWAY = Description(
+UNREACHABLE = "away "
+DATABASE_UNREACHABLE = Description(
     title="The database {} does not answer",
     meanwhile="The work of its tenants waits, and no new work is accepted for them. The other databases go on.",
     next_step="Check its server, and the network to it. Workers and intakes go on by themselves when it is back.",

@@ -3,10 +3,9 @@
 from dataclasses import dataclass, replace
 from typing import Any
 
-from fencewatch.workitems.alerting.notifications.channels import TROUBLE
+from fencewatch.workitems.alerting.notifications.channels import PROBLEM
 from fencewatch.workitems.alerting.notifications.plain_text import plain_words, printable
-from fencewatch.workitems.alerting.runbooks import address_of, site
-from fencewatch.workitems.db import shards
+from fencewatch.workitems.alerting.runbooks import runbook_url, shard_site
 from fencewatch.workitems.queries.double_effects import RUNBOOK, OpenDoubles
 
 
@@ -20,7 +19,7 @@ class DoubleLine:
     @property
     def key(self) -> tuple[str, str]:
         """The key of what the database remembers. It differs from that of another trouble of the job type."""
-        return f"{self.job_type} twice", TROUBLE
+        return f"{self.job_type} twice", PROBLEM
 
     @property
     def job_type(self) -> str:
@@ -31,7 +30,7 @@ class DoubleLine:
     def facts(self) -> dict[str, Any]:
         """The facts by which the database tells news from a reminder."""
         newest = self.doubles.newest.isoformat()
-        return {"job_type": self.key[0], "state": TROUBLE, "waiting": self.doubles.count, "newest": newest}
+        return {"job_type": self.key[0], "state": PROBLEM, "waiting": self.doubles.count, "newest": newest}
 
     @property
     def title(self) -> str:
@@ -51,9 +50,9 @@ class DoubleLine:
     @property
     def runbook(self) -> str:
         """The address of the runbook."""
-        return address_of(RUNBOOK, job_type=self.job_type)
+        return runbook_url(RUNBOOK, job_type=self.job_type)
 
     @property
     def link(self) -> str:
         """The address of the overview."""
-        return f"{site()}in/{shards.current_shard()}/" if site() and shards.is_sharded() else site()
+        return shard_site()

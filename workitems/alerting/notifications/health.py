@@ -8,19 +8,26 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
-from django.db import DEFAULT_DB_ALIAS, connections
+from django.db import connections
 
 from fencewatch.workitems.alerting.notifications import descriptions
 from fencewatch.workitems.alerting.notifications.descriptions import (
-    AWAY,
     EVERYWHERE,
     ONE_JOB_TYPE,
     SUSPENDED,
+    UNREACHABLE,
     Description,
 )
+from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.restore.status import explain
 from fencewatch.workitems.queries.scope import CAP, Scope
 
+_OVERVIEW_ONLY = {
+    "old_snapshot": descriptions.OLD_SNAPSHOT,
+    "no_file_keeper": descriptions.NO_FILE_KEEPER,
+    "resend": descriptions.RESEND,
+    "undone": descriptions.UNDONE,
+}
 _NOTHING_WAKES = {"no_worker", "no_broker", "no_beat"}  # each of them explains why work is late
 
 _WITH_FOREIGN = """
@@ -103,21 +110,15 @@ class HealthProblem:
 
     @property
     def _description(self) -> Description:
-        if self.kind == "old_snapshot":
-            return descriptions.OLD_SNAPSHOT
-        if self.kind == "no_file_keeper":
-            return descriptions.NO_FILE_KEEPER
-        if self.kind == "resend":
-            return descriptions.RESEND
-        if self.kind == "undone":
-            return descriptions.UNDONE
+        if self.kind in _OVERVIEW_ONLY:
+            return _OVERVIEW_ONLY[self.kind]
         if self.foreign_workers is not None:
             return descriptions.FOREIGN_BUSY if self.foreign_workers else descriptions.FOREIGN_GONE
         if self.is_pause:
             return descriptions.PAUSES[self.kind]
-        if self.kind.startswith(AWAY):
-            away = descriptions.DATABASE_AWAY
-            return replace(away, title=away.title.format(self.kind.removeprefix(AWAY)))
+        if self.kind.startswith(UNREACHABLE):
+            unreachable = descriptions.DATABASE_UNREACHABLE
+            return replace(unreachable, title=unreachable.title.format(self.kind.removeprefix(UNREACHABLE)))
         return (ONE_JOB_TYPE if self.job_type else EVERYWHERE)[self.kind]
 
 
@@ -126,7 +127,7 @@ def title_of(kind: str) -> str:
     return HealthProblem(kind=kind, since=None).title
 
 
-def troubles(scope: Scope, *, using: str = DEFAULT_DB_ALIAS) -> tuple[HealthProblem, ...]:
+def health_problems(scope: Scope, *, using: str = DASHBOARD) -> tuple[HealthProblem, ...]:
     """What is wrong for this person: first what affects all work, then the job types in `scope`."""
     tenants = None if scope.sees_all else list(scope.tenants)
     sql = (
@@ -144,12 +145,12 @@ def troubles(scope: Scope, *, using: str = DEFAULT_DB_ALIAS) -> tuple[HealthProb
     return _merged(common_problems(using=using), _read(_WITH_FOREIGN.format(sql), [tenants, tenants], using=using))
 
 
-def troubles_beside_work() -> tuple[HealthProblem, ...]:
+def problems_outside_work_table() -> tuple[HealthProblem, ...]:
     """Those troubles that need no look at the work table. An old snapshot may be the reason why that is too slow."""
     return _merged(common_problems(), _read("SELECT 'old_snapshot' AS kind, * FROM fencewatch.old_snapshot()", []))
 
 
-def troubles_for_notices(tenants: Sequence[bytes], *, using: str) -> tuple[HealthProblem, ...]:
+def problems_to_notify(tenants: Sequence[bytes], *, using: str) -> tuple[HealthProblem, ...]:
     """The troubles that stop work, of all tenants or of these."""
     sql = (
         "SELECT * FROM fencewatch.troubles_to_tell(%s::bytea[])"
@@ -158,20 +159,20 @@ def troubles_for_notices(tenants: Sequence[bytes], *, using: str) -> tuple[Healt
     found = _merged(
         common_problems(using=using), _read(_WITH_FOREIGN.format(sql), [list(tenants) or None], using=using)
     )
-    return tuple(trouble for trouble in found if trouble.stops_work)
+    return tuple(problem for problem in found if problem.stops_work)
 
 
-def common_problems(*, using: str = DEFAULT_DB_ALIAS) -> tuple[HealthProblem, ...]:
+def common_problems(*, using: str = DASHBOARD) -> tuple[HealthProblem, ...]:
     """A suspension, or else troubles of workers, broker, beat and seals. It needs no context, and reveals no work."""
     return _read(_COMMON, [], using=using)
 
 
 def is_suspended(found: Sequence[HealthProblem]) -> bool:
     """True if these are the troubles of a suspended database."""
-    return any(trouble.kind == SUSPENDED for trouble in found)
+    return any(problem.kind == SUSPENDED for problem in found)
 
 
-def _read(sql: str, params: list[Any], *, using: str = DEFAULT_DB_ALIAS) -> tuple[HealthProblem, ...]:
+def _read(sql: str, params: list[Any], *, using: str = DASHBOARD) -> tuple[HealthProblem, ...]:
     with connections[using].cursor() as cursor:
         cursor.execute(sql, params)
         names = [column.name for column in cursor.description]
@@ -182,19 +183,19 @@ def _merged(common: tuple[HealthProblem, ...], work: tuple[HealthProblem, ...]) 
     """All troubles in order. Late work is left out if nothing wakes the workers, because that explains it."""
     if is_suspended(common):
         return common
-    is_explained = any(trouble.kind in _NOTHING_WAKES for trouble in common)
-    unserved = [trouble for trouble in work if trouble.kind == "unserved"]
+    is_explained = any(problem.kind in _NOTHING_WAKES for problem in common)
+    unserved = [problem for problem in work if problem.kind == "unserved"]
     explained = [one for one in work if is_explained and one.kind == "late" and one.foreign_workers is None]
-    rest = [trouble for trouble in work if trouble not in unserved and trouble not in explained]
+    rest = [problem for problem in work if problem not in unserved and problem not in explained]
     rest += _together(unserved)
-    return (*common, *sorted(rest, key=lambda trouble: (not trouble.stops_work, trouble.job_type)))
+    return (*common, *sorted(rest, key=lambda problem: (not problem.stops_work, problem.job_type)))
 
 
 def _together(unserved: list[HealthProblem]) -> list[HealthProblem]:
     """One trouble for all of them, since they often lack the same worker."""
     if not unserved:
         return []
-    names = sorted(trouble.job_type for trouble in unserved)
+    names = sorted(problem.job_type for problem in unserved)
     more = [f"{len(names) - NAMED} more"] if len(names) > NAMED else []
-    since = max(trouble.since for trouble in unserved if trouble.since)
+    since = max(problem.since for problem in unserved if problem.since)
     return [replace(unserved[0], since=since, job_type=" and ".join([", ".join(names[:NAMED]), *more]))]

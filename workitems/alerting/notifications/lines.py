@@ -6,13 +6,12 @@ from typing import Any
 from urllib.parse import urlencode
 from uuid import UUID
 
-from fencewatch.workitems.alerting.notifications.channels import BATCH, STATEMENT, TROUBLE
-from fencewatch.workitems.alerting.notifications.descriptions import AWAY
+from fencewatch.workitems.alerting.notifications.channels import ATTESTATION, BATCH, PROBLEM
+from fencewatch.workitems.alerting.notifications.descriptions import UNREACHABLE
 from fencewatch.workitems.alerting.notifications.double_effects import DoubleLine
 from fencewatch.workitems.alerting.notifications.health import HealthProblem, title_of
 from fencewatch.workitems.alerting.notifications.plain_text import plain_words, printable
-from fencewatch.workitems.alerting.runbooks import address_of, site
-from fencewatch.workitems.db import shards
+from fencewatch.workitems.alerting.runbooks import runbook_url, shard_site, site
 from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.queries.rows import spell
 from fencewatch.workitems.queries.scope import CAP
@@ -77,8 +76,8 @@ class Line:
         """The line of a message."""
         if self.state == "key_record":
             return self._of_key_record
-        if self.state == STATEMENT:
-            return Statements(lines=(self,)).text
+        if self.state == ATTESTATION:
+            return AttestationsLine(lines=(self,)).text
         age = spell((self.checked_at - self.oldest_at).total_seconds())
         when = f"in the last day, the first {age} ago" if self.state in _ENDED else f"waiting, the oldest for {age}"
         causes = ", ".join(f"{words} ({count:,})" for words, count in self.causes)
@@ -97,7 +96,7 @@ class Line:
     @property
     def link(self) -> str:
         """The address of these items; empty if FENCEWATCH_URL is not set."""
-        at = _pages()
+        at = shard_site()
         if not at:
             return ""
         if self.state in _PAGE:
@@ -109,7 +108,7 @@ class Line:
 
 
 @dataclass(frozen=True, kw_only=True)
-class Statements:
+class AttestationsLine:
     """The lines about statements that end, as one line of a message, however many job types they are about."""
 
     lines: tuple[Line, ...]
@@ -136,54 +135,54 @@ class Statements:
 
 
 @dataclass(frozen=True, kw_only=True)
-class TroubleLine:
+class ProblemLine:
     """A trouble, or the end of one. ``trouble`` is None if it affected all work and is over."""
 
     name: str  # the kind of a trouble that affects all work, or the job type
-    trouble: HealthProblem | None
+    problem: HealthProblem | None
     is_reminder: bool = False
 
     @property
     def key(self) -> tuple[str, str]:
         """The key of what the database remembers."""
-        return self.name, TROUBLE
+        return self.name, PROBLEM
 
     @property
     def job_type(self) -> str:
         """The job type whose work waits; empty if all work is affected."""
-        return self.trouble.job_type if self.trouble else ""
+        return self.problem.job_type if self.problem else ""
 
     @property
     def facts(self) -> dict[str, Any]:
         """Always the same, so that a trouble is reported once, however much work waits."""
-        waiting = int(self.trouble is not None)
-        return {"job_type": self.name, "state": TROUBLE, "waiting": waiting, "newest": "2000-01-01T00:00:00Z"}
+        waiting = int(self.problem is not None)
+        return {"job_type": self.name, "state": PROBLEM, "waiting": waiting, "newest": "2000-01-01T00:00:00Z"}
 
     @property
     def title(self) -> str:
         """The text for the subject of a message."""
-        if self.trouble is None:
+        if self.problem is None:
             return f"solved: {title_of(self.name)}"
-        return replace(self.trouble, job_type=printable(self.job_type)).title
+        return replace(self.problem, job_type=printable(self.job_type)).title
 
     @property
     def text(self) -> str:
         """The line of a message."""
-        if self.trouble is None:
+        if self.problem is None:
             return f"Solved: {title_of(self.name)}."
         reminder = "Reminder: " if self.is_reminder else ""
-        since = f" since {self.trouble.since:%d %b %H:%M} UTC" if self.trouble.since else ""
-        return f"{reminder}{self.title}{since}. {self.trouble.meanwhile} Next: {self.trouble.next_step}"
+        since = f" since {self.problem.since:%d %b %H:%M} UTC" if self.problem.since else ""
+        return f"{reminder}{self.title}{since}. {self.problem.meanwhile} Next: {self.problem.next_step}"
 
     @property
     def runbook(self) -> str:
         """The address of the runbook; empty if the trouble is over."""
-        return address_of(self.trouble.runbook) if self.trouble else ""
+        return runbook_url(self.problem.runbook) if self.problem else ""
 
     @property
     def link(self) -> str:
         """The address of the overview."""
-        return site() if self.name.startswith(AWAY) else _pages()
+        return site() if self.name.startswith(UNREACHABLE) else shard_site()
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -225,12 +224,7 @@ class BatchLine:
     @property
     def link(self) -> str:
         """The address of its page; empty if FENCEWATCH_URL is not set."""
-        return f"{_pages()}batches/{self.batch_id}/" if _pages() else ""
+        return f"{shard_site()}batches/{self.batch_id}/" if shard_site() else ""
 
 
-type AnyLine = Line | TroubleLine | BatchLine | DoubleLine
-
-
-def _pages() -> str:
-    """The address of the pages for the database that this notice is about."""
-    return f"{site()}in/{shards.current_shard()}/" if site() and shards.is_sharded() else site()
+type AnyLine = Line | ProblemLine | BatchLine | DoubleLine

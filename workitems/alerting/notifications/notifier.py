@@ -13,14 +13,22 @@ from functools import cache
 
 from django.db import connections
 
-from fencewatch.workitems.alerting.notifications.channels import BATCH, STATEMENT, Channel, Message, Sent, send
-from fencewatch.workitems.alerting.notifications.descriptions import AWAY, EVERYWHERE
+from fencewatch.workitems.alerting.notifications.channels import ATTESTATION, BATCH, Channel, Message, Sent, send
+from fencewatch.workitems.alerting.notifications.descriptions import EVERYWHERE, UNREACHABLE
 from fencewatch.workitems.alerting.notifications.double_effects import DoubleLine
-from fencewatch.workitems.alerting.notifications.health import HealthProblem, troubles_for_notices
-from fencewatch.workitems.alerting.notifications.lines import WORDS, AnyLine, BatchLine, Line, Statements, TroubleLine
-from fencewatch.workitems.alerting.notifications.plain_text import plain_address, plain_cause
-from fencewatch.workitems.alerting.runbooks import address_of, for_waiting
+from fencewatch.workitems.alerting.notifications.health import HealthProblem, problems_to_notify
+from fencewatch.workitems.alerting.notifications.lines import (
+    WORDS,
+    AnyLine,
+    AttestationsLine,
+    BatchLine,
+    Line,
+    ProblemLine,
+)
+from fencewatch.workitems.alerting.notifications.plain_text import plain_cause, plain_url
+from fencewatch.workitems.alerting.runbooks import for_waiting, runbook_url
 from fencewatch.workitems.db import shards
+from fencewatch.workitems.db.statements import execute, fetch_all, fetch_row
 from fencewatch.workitems.queries.cause_labels import went_wrong
 from fencewatch.workitems.queries.double_effects import open_doubles
 from fencewatch.workitems.queries.scope import CAP
@@ -30,8 +38,17 @@ log = logging.getLogger(__name__)
 
 ANSWER_SECONDS = 10.0
 LINES = 20
-TROUBLES_IN_SUBJECT = 2
-_ORDER = ("unknown", "stalled", "second_person", "quarantined", "first_run", "key_record", STATEMENT, "failed_terminal")
+PROBLEMS_IN_SUBJECT = 2
+_ORDER = (
+    "unknown",
+    "stalled",
+    "second_person",
+    "quarantined",
+    "first_run",
+    "key_record",
+    ATTESTATION,
+    "failed_terminal",
+)
 _NO_OWNER = "On-call: this job type is not registered"
 
 
@@ -40,17 +57,17 @@ def notify(channels: Sequence[Channel], *, using: str = "keeper", sending: Calla
 
     If a channel fails, this is recorded, and a later run tries again. Raises the database's errors.
     """
-    with connections[using].cursor() as cursor:
-        names = [channel.name for channel in channels]
-        cursor.execute("SELECT fencewatch.keep_channels(%s::text[]), clock_timestamp()", [names])
-        _, at = cursor.fetchone()
-    away, back = _other_databases()
+    names = [channel.name for channel in channels]
+    _, at = fetch_row("SELECT fencewatch.keep_channels(%s::text[]), clock_timestamp()", [names], using=using)
+    unreachable, back = _unreachable_shards()
 
     @cache
     def waiting(tenants: tuple[bytes, ...]) -> list[AnyLine]:
-        states = sorted({state for channel in channels if channel.tenants == tenants for state in channel.hears_of})
-        wrong = troubles_for_notices(tenants, using=using) if any(channel.trouble for channel in channels) else ()
-        lines = (TroubleLine(name=trouble.job_type or trouble.kind, trouble=trouble) for trouble in (*away, *wrong))
+        states = sorted(
+            {state for channel in channels if channel.tenants == tenants for state in channel.subscriptions}
+        )
+        wrong = problems_to_notify(tenants, using=using) if any(channel.trouble for channel in channels) else ()
+        lines = (ProblemLine(name=one.job_type or one.kind, problem=one) for one in (*unreachable, *wrong))
         ended = ended_batches(tenants, using=using) if BATCH in states else []
         doubles = open_doubles(list(tenants) or None, using=using) if any(one.trouble for one in channels) else ()
         return [*lines, *(DoubleLine(doubles=one) for one in doubles), *ended, *waiting_work(states, tenants)]
@@ -67,32 +84,29 @@ def notify(channels: Sequence[Channel], *, using: str = "keeper", sending: Calla
     return sum(bool(sent.took) for sent in results)
 
 
-def _other_databases() -> tuple[list[HealthProblem], list[str]]:
+def _unreachable_shards() -> tuple[list[HealthProblem], list[str]]:
     """The databases that are away, as troubles, and the kinds of such troubles that are over.
 
     Such a database cannot say so itself. Of those that answer, only the first one does.
     """
     if not shards.is_sharded():
         return [], []
-    answers = shards.query_each(lambda: connections["keeper"].cursor().execute("SELECT"), seconds=ANSWER_SECONDS)
-    told = answers.missing if next(iter(answers.found), None) == shards.current_shard() else {}
-    return [HealthProblem(kind=AWAY + name, since=None) for name in told], [AWAY + name for name in answers.found]
+    results = shards.query_each(lambda: execute("SELECT", using="keeper"), seconds=ANSWER_SECONDS)
+    told = results.missing if next(iter(results.found), None) == shards.current_shard() else {}
+    return [HealthProblem(kind=UNREACHABLE + name, since=None) for name in told], [
+        UNREACHABLE + name for name in results.found
+    ]
 
 
 def unreadable(*, using: str = "keeper") -> None:
     """Show on the overview that no notices are sent, because the file of channels is invalid."""
-    with connections[using].cursor() as cursor:
-        cursor.execute("SELECT fencewatch.keep_channels(NULL)")
+    execute("SELECT fencewatch.keep_channels(NULL)", using=using)
 
 
 def waiting_work(states: Sequence[str], tenants: Sequence[bytes] = (), *, using: str = "keeper") -> list[Line]:
     """What waits in these states, for all tenants or for some, the worst first."""
-    with connections[using].cursor() as cursor:
-        cursor.execute(
-            "SELECT * FROM fencewatch.waiting_work(%s::text[], %s::bytea[])",
-            [list(states), list(tenants) or None],
-        )
-        rows = cursor.fetchall()
+    sql = "SELECT * FROM fencewatch.waiting_work(%s::text[], %s::bytea[])"
+    rows = fetch_all(sql, [list(states), list(tenants) or None], using=using)
     lines = [
         Line(
             state=state,
@@ -103,12 +117,12 @@ def waiting_work(states: Sequence[str], tenants: Sequence[bytes] = (), *, using:
             newest_at=newest_at,
             oldest=tuple(bytes(digest) for digest in oldest),
             causes=_causes(state, causes, target=target),
-            owner=_owner(state, *people),
+            owner=_owner(state, *owners),
             checked_at=at,
             runbook=runbook
-            or address_of(for_waiting(state, can_ask=target not in (Target.D, Target.F)), job_type=name),
+            or runbook_url(for_waiting(state, can_ask=target not in (Target.D, Target.F)), job_type=name),
         )
-        for state, name, waiting, is_cut, oldest_at, newest_at, oldest, causes, target, runbook, *people, at in rows
+        for state, name, waiting, is_cut, oldest_at, newest_at, oldest, causes, target, runbook, *owners, at in rows
     ]
     return sorted(lines, key=lambda line: (_ORDER.index(line.state), -line.waiting, line.job_type))
 
@@ -123,11 +137,10 @@ def ended_batches(tenants: Sequence[bytes] = (), *, using: str = "keeper") -> li
 
 def _causes(state: str, stored: str | None, *, target: str | None) -> tuple[tuple[str, int], ...]:
     """Causes in words, each with its number."""
-    found = [
-        (went_wrong(state, code, fault, target=target or ""), count)
+    return tuple(
+        (plain_cause(went_wrong(state, code, fault, target=target or "")), count)
         for code, fault, count in json.loads(stored or "[]")
-    ]
-    return tuple((plain_cause(words), count) for words, count in found)
+    )
 
 
 def message_of(channel: Channel, lines: Sequence[AnyLine]) -> Message:
@@ -138,8 +151,8 @@ def message_of(channel: Channel, lines: Sequence[AnyLine]) -> Message:
     counted = [f"{min(n, CAP):,}{'+' * (n > CAP)} {WORDS[state]}" for state, n in sums.items() if n]
     wrong = [line.title for line in first if not isinstance(line, Line)]
     named = [
-        *wrong[:TROUBLES_IN_SUBJECT],
-        *([f"{len(wrong) - TROUBLES_IN_SUBJECT} more troubles"] if len(wrong) > TROUBLES_IN_SUBJECT else []),
+        *wrong[:PROBLEMS_IN_SUBJECT],
+        *([f"{len(wrong) - PROBLEMS_IN_SUBJECT} more troubles"] if len(wrong) > PROBLEMS_IN_SUBJECT else []),
         *counted,
     ]
     origin = f" from {shards.current_shard()}" if shards.is_sharded() else ""
@@ -150,18 +163,21 @@ def message_of(channel: Channel, lines: Sequence[AnyLine]) -> Message:
     return Message(channel=channel, title=title, body="\n".join([*texts, *more]))
 
 
-def _together(lines: Sequence[AnyLine]) -> list[AnyLine | Statements]:
+def _together(lines: Sequence[AnyLine]) -> list[AnyLine | AttestationsLine]:
     """The lines, with everything about statements as one line at the end."""
-    stated = tuple(line for line in lines if isinstance(line, Line) and line.state == STATEMENT)
-    return [*(line for line in lines if line not in stated), *([Statements(lines=stated)] if stated else [])]
+    attestations = tuple(line for line in lines if isinstance(line, Line) and line.state == ATTESTATION)
+    return [
+        *(line for line in lines if line not in attestations),
+        *([AttestationsLine(lines=attestations)] if attestations else []),
+    ]
 
 
-def _texts(line: AnyLine | Statements) -> Iterator[str]:
+def _texts(line: AnyLine | AttestationsLine) -> Iterator[str]:
     yield line.text
     if line.link:
-        yield plain_address(line.link)
+        yield plain_url(line.link)
     if line.runbook:
-        yield f"What to do: {plain_address(line.runbook)}"
+        yield f"What to do: {plain_url(line.runbook)}"
 
 
 def _open(
@@ -171,32 +187,21 @@ def _open(
     covered = {line.key: line for line in waiting if channel.covers(state=line.key[1], job_type=line.job_type)}
     # while one trouble affects all work, it is not known whether another one is over
     is_well = channel.trouble and not any(name in EVERYWHERE for name, _ in covered)
-    with connections[using].cursor() as cursor:
-        cursor.execute(
-            "SELECT * FROM fencewatch.open_notice(%s, %s::jsonb, %s, %s, %s, %s::text[])",
-            [
-                channel.name,
-                json.dumps([line.facts for line in covered.values()]),
-                at,
-                channel.remind_hours,
-                channel.quiet_minutes,
-                [*(EVERYWHERE if is_well else ()), *solved],
-            ],
-        )
-        due = {(job_type, state): (fence, reminder) for fence, job_type, state, reminder in cursor.fetchall()}
+    facts = json.dumps([line.facts for line in covered.values()])
+    ends = [*(EVERYWHERE if is_well else ()), *solved]
+    sql = "SELECT * FROM fencewatch.open_notice(%s, %s::jsonb, %s, %s, %s, %s::text[])"
+    rows = fetch_all(sql, [channel.name, facts, at, channel.remind_hours, channel.quiet_minutes, ends], using=using)
+    due = {(job_type, state): (fence, reminder) for fence, job_type, state, reminder in rows}
     lines: list[AnyLine] = [replace(covered[key], is_reminder=due[key][1]) for key in covered if key in due]
-    lines += [TroubleLine(name=name, trouble=None) for name, state in due if (name, state) not in covered]
+    lines += [ProblemLine(name=name, problem=None) for name, state in due if (name, state) not in covered]
     return next(iter(due.values()))[0] if due else 0, lines
 
 
 def _close(channel: Channel, fence: int, lines: Sequence[AnyLine], sent: Sent, *, using: str) -> None:
     if sent.failure is not None:
         log.warning("notices by %s did not reach everybody (%s)", channel.name, sent.failure)
-    with connections[using].cursor() as cursor:
-        cursor.execute(
-            "SELECT fencewatch.close_notice(%s, %s, %s, %s, %s::jsonb)",
-            [channel.name, fence, sent.took > 0, sent.failure, json.dumps([line.facts for line in lines])],
-        )
+    result = [channel.name, fence, sent.took > 0, sent.failure, json.dumps([line.facts for line in lines])]
+    execute("SELECT fencewatch.close_notice(%s, %s, %s, %s, %s::jsonb)", result, using=using)
 
 
 def _owner(state: str, owner: str | None, producer_team: str | None, system_owner: str | None) -> str:
@@ -208,6 +213,6 @@ def _owner(state: str, owner: str | None, producer_team: str | None, system_owne
         return "Another person with this right"
     if state == "first_run":
         return f"{producer_team} (producer team)"
-    if state in ("key_record", STATEMENT):
+    if state in ("key_record", ATTESTATION):
         return owner
     return next_owner(State(state), owner=owner, producer_team=producer_team, system_owner=system_owner)

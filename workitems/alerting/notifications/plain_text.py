@@ -32,7 +32,7 @@ def plain_cause(words: str) -> str:
     return plain_words(re.sub(r"(?:[^\w .,:/'()-]|//)+", "?", words, flags=re.ASCII)[:100])
 
 
-def plain_address(address: str) -> str:
+def plain_url(address: str) -> str:
     """The same address, with percent signs for what a chat could read as markup."""
     start = re.match(r"https?://(\[[0-9A-Fa-f:.]+\])?|", address)  # the brackets of IPv6 must stay
     end = start.end() if start else 0

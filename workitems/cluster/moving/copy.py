@@ -37,14 +37,14 @@ class Copy:
         snapshot = self._reader.value("SELECT pg_current_snapshot()::text")
         if self._reader.value(_TIMELINES) != self._safe:
             raise NotMoved("somebody has just decided about a failover. Try again.")
-        sent = sum(self._bring(table) for table in MOVED if is_last or table is not TOKENS)
+        sent = sum(self._sync_table(table) for table in MOVED if is_last or table is not TOKENS)
         self._reader.run("COMMIT")
         self._snapshot = snapshot
         if is_last:
             self._target.run(f"DROP SCHEMA {_SCHEMA} CASCADE")
         return sent
 
-    def _bring(self, table: Table) -> int:
+    def _sync_table(self, table: Table) -> int:
         """A row that changed is removed and added again, since the guard lets only verbs change it."""
         name, key = table.name, ", ".join(table.key)
         arrived = f"{_SCHEMA}.{name}"
@@ -56,7 +56,7 @@ class Copy:
             if not written and wanted == self.rows[name]:
                 return 0
         sent = self._reader.send(query, to=self._target, into=arrived)
-        self._give_numbers(table)
+        self._renumber(table)
         if key and self.rows[name]:
             self._remove(table, f"SELECT {self._values(table, table.key)} FROM {arrived} s")
             if self.rows[name] + sent != wanted:
@@ -91,7 +91,7 @@ class Copy:
             )
         return f"SELECT {', '.join(columns.values())} FROM {tables} WHERE {table.rows} AND {self._is_new(table)}"
 
-    def _give_numbers(self, table: Table) -> None:
+    def _renumber(self, table: Table) -> None:
         """Take new numbers from the target's own sequences, in the order of the old ones."""
         for number in _NUMBERS.keys() & self._columns[table.name]:
             self._target.run(

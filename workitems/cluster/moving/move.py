@@ -14,7 +14,7 @@ from psycopg.errors import DeadlockDetected, IdleInTransactionSessionTimeout, Lo
 
 from fencewatch.workitems.cluster.moving import preconditions, staged_rows
 from fencewatch.workitems.cluster.moving.copy import Copy
-from fencewatch.workitems.cluster.moving.session import NotMoved, Session, comes_true, session
+from fencewatch.workitems.cluster.moving.session import NotMoved, Session, session, wait_until
 from fencewatch.workitems.cluster.moving.tables import ARCHIVE, BY_DIGEST, BY_ID, DIGEST, HISTORY, WORK, Table
 from fencewatch.workitems.db import shards
 from fencewatch.workitems.identifiers import check_tenant_id
@@ -58,7 +58,7 @@ class Move:
                 self._settle(name)
             if (home := self._home()) != self.to:
                 self._move_from(home)
-            self._tell_others()
+            self._update_other_shards()
         except psycopg.Error as error:
             raise NotMoved(sentence(error)) from None
         self.say(f"the tenant lives in {self.to}")
@@ -99,7 +99,7 @@ class Move:
                 self._check(source, target)
                 has_begun = True
                 self._begin(source, target)
-                self._carry(source, reader, target, business)
+                self._copy_and_hand_over(source, reader, target, business)
                 self._finish(source, target)
         except (NotMoved, psycopg.Error, KeyboardInterrupt):
             if not has_begun or not self._settle_after_failure(home):
@@ -113,7 +113,7 @@ class Move:
             return False
 
     def _check(self, source: Session, target: Session) -> None:
-        preconditions.require_free_way(source, target)
+        preconditions.require_no_obstacle(source, target)
         if self.tables is None:
             preconditions.require_no_type_a(source)
 
@@ -131,15 +131,15 @@ class Move:
             source.enter("move_begin", to=self.to)
         source.await_older_transactions(seconds=self.patience)  # they do not know of the gate
 
-    def _carry(self, source: Session, reader: Session, target: Session, business: Sequence[Table]) -> None:
+    def _copy_and_hand_over(self, source: Session, reader: Session, target: Session, business: Sequence[Table]) -> None:
         self.say(f"copying from {source.name} to {self.to}, while work goes on")
         copy = Copy(reader=reader, target=target)
         for _ in range(MAX_ROUNDS):
             if copy.catch_up() < FEW_ROWS:
                 break
         self.say("workers claim no more of this tenant, and finish what they have")
-        rests_since = time.monotonic()
-        comes_true(lambda: not _rest(source), seconds=self.patience)
+        claims_paused_since = time.monotonic()
+        wait_until(lambda: not _pause_claims(source), seconds=self.patience)
         paused_since = self._close_gate(source, copy, business)
         claims = reader.value(_CLAIMS)  # the reader still sees the rows that are set aside, as they were at last
         self._check(reader, target)
@@ -150,7 +150,7 @@ class Move:
         now = time.monotonic()
         self.say(f"handed over: {items:,} items, {copy.rows[HISTORY.name]:,} events, {rows:,} rows of your tables")
         self.say(
-            f"its producers waited for {now - paused_since:.1f} s, and its queued work for {now - rests_since:.1f} s"
+            f"its producers waited for {now - paused_since:.1f} s, and its queued work for {now - claims_paused_since:.1f} s"
         )
         if claims:
             self.say(f"claims that did not end in time: {claims:,}. They are treated as if their worker had died")
@@ -160,7 +160,7 @@ class Move:
         until, waits = time.monotonic() + self.patience, LOCK_SECONDS
         silence = max(SILENT_SECONDS, self.patience)
         while True:
-            _rest(source)
+            _pause_claims(source)
             copy.catch_up()
             since = time.monotonic()
             try:
@@ -246,7 +246,7 @@ class Move:
         with source.connection.transaction():
             staged_rows.end(source)
 
-    def _tell_others(self) -> None:
+    def _update_other_shards(self) -> None:
         """One that is away learns it later. Until then it names the old database, which names the new one."""
         with self._session(self.to) as home:
             moves = home.value(f"SELECT moves FROM tenant WHERE {BY_ID} AND lives_in IS NULL")
@@ -270,7 +270,7 @@ def point(other: Session, *, at: str, moves: int) -> bool:
     return bool(told.rowcount)
 
 
-def _rest(source: Session) -> int:
+def _pause_claims(source: Session) -> int:
     """Keep workers from claiming for some more time. Returns how many claims are under way."""
     source.run(
         f"UPDATE tenant_move SET rests_until = clock_timestamp() + interval '{SILENT_SECONDS}s' WHERE {BY_DIGEST}"

@@ -12,7 +12,7 @@ CLOCKS_DIFFER_SECONDS = 5
 RESEND_PERIOD = "SELECT FROM epoch WHERE resend_until > clock_timestamp()"
 _SYNC = "Run `fencewatch database sync`."
 # The target must have each row that the source has.
-_ALIKE = {
+_MUST_MATCH = {
     "the tenant": f"SELECT tenant_digest FROM tenant WHERE {BY_ID}",
     "job types": "SELECT name, fingerprint, system FROM job_type",
     "holds of job types": "SELECT unnest(held_types()) EXCEPT ALL SELECT job_type FROM rate_limit WHERE until > now()",
@@ -21,7 +21,7 @@ _ALIKE = {
     "rules of retention": "SELECT array_agg((kind, job_type, state, keep_days)::text ORDER BY kind, job_type, state)::text"
     " FROM retention_rule",
 }
-_IN_THE_WAY = {
+_OBSTACLES = {
     (
         "the tenant's database was restored, and its resend period runs. In another one, an operation that is sent again"
         " would run twice. Wait for its end, or end it with `fencewatch restored --end-resend`."
@@ -91,14 +91,14 @@ def require_same_tables(source: Session, target: Session, business: Sequence[Tab
         raise NotMoved(f"fencewatch.fence_base() is lower in {target.name} than in {source.name}. Raise it there too.")
 
 
-def require_free_way(source: Session, target: Session) -> None:
+def require_no_obstacle(source: Session, target: Session) -> None:
     """Nothing is under way that cannot move, and the work will be treated there as it is here."""
     for side in (source, target):
         require_not_suspended(side)
-    for sentence, found in _IN_THE_WAY.items():
+    for sentence, found in _OBSTACLES.items():
         if source.value(f"SELECT EXISTS ({found})"):
             raise NotMoved(sentence)
-    for what, rows in _ALIKE.items():
+    for what, rows in _MUST_MATCH.items():
         if set(source.run(rows)) - set(target.run(rows)):
             raise NotMoved(f"{source.name} and {target.name} differ in {what}. {_SYNC}")
     # Doubt about an item depends on whether its job type moved to another system since the enqueue.

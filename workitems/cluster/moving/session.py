@@ -130,7 +130,7 @@ class Session:
             older.intersection_update(self.run(listing))
             return not older
 
-        if not comes_true(have_ended, seconds=seconds):
+        if not wait_until(have_ended, seconds=seconds):
             raise NotMoved(
                 f"a transaction in {self.name} is older than this move ({min(older)[1]}). Try again when it has ended,"
                 " or with a longer --patience."
@@ -139,11 +139,11 @@ class Session:
     def await_standbys(self, *, seconds: float) -> None:
         """Wait until each connected standby with a slot has all commits so far. Raises: NotMoved."""
         position = self.value("SELECT pg_current_wal_flush_lsn()::text")
-        if not comes_true(lambda: not self.value(_BEHIND, position), seconds=seconds):
+        if not wait_until(lambda: not self.value(_BEHIND, position), seconds=seconds):
             raise NotMoved(f"a standby of {self.name} is behind, so a failover could lose the move. Let it catch up.")
 
 
-def comes_true(condition: Callable[[], bool], *, seconds: float) -> bool:
+def wait_until(condition: Callable[[], bool], *, seconds: float) -> bool:
     """Ask again and again, for at most so long."""
     until = time.monotonic() + seconds
     while not condition():

@@ -10,9 +10,9 @@ from fencewatch.workitems.db import shards
 from fencewatch.workitems.identifiers import show
 
 
-def troubles() -> Iterator[tuple[str, str]]:
+def problems() -> Iterator[tuple[str, str]]:
     """What moves have left undone in the databases that answer: a sentence, and the command that mends it."""
-    with _all_that_answer() as sessions:
+    with _reachable_shards() as sessions:
         for one in sessions:
             if one.value("SELECT EXISTS (SELECT FROM tenant WHERE NOT is_fresh(hold_told_at))"):
                 yield (
@@ -34,7 +34,7 @@ def troubles() -> Iterator[tuple[str, str]]:
 
 
 @contextmanager
-def _all_that_answer() -> Iterator[list[Session]]:
+def _reachable_shards() -> Iterator[list[Session]]:
     with ExitStack() as stack:
         sessions = []
         for name in shards.names():

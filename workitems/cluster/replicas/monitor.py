@@ -17,11 +17,11 @@ from fencewatch.workitems.cluster.replicas.positions import (
     SILENT_SECONDS,
     Position,
     Unfit,
-    ask_primary,
-    ask_replica,
     limited,
+    query_primary,
+    query_replica,
 )
-from fencewatch.workitems.conf.databases import REPLICA
+from fencewatch.workitems.conf.databases import DASHBOARD, REPLICA
 from fencewatch.workitems.db import shards
 
 log = logging.getLogger(__name__)
@@ -32,17 +32,17 @@ IDLE_SECONDS = 900  # without a page, after which the thread ends
 KEPT = 700  # positions: more than the longest lag that can be allowed
 
 _lock = threading.Lock()
-_watches: dict[str, "Watch"] = {}
+_monitors: dict[str, "Monitor"] = {}
 
 
-class Watch(threading.Thread):
+class Monitor(threading.Thread):
     """What this process knows about the replica of one database. `fault`: what the last look found."""
 
     def __init__(self, database: str) -> None:
         super().__init__(name=f"watches the replica of {database}", daemon=True)
         self.database = database
-        self.fault: Unfit | None = Unfit.AWAY
-        self.has_looked = threading.Event()
+        self.fault: Unfit | None = Unfit.UNREACHABLE
+        self.has_checked = threading.Event()
         self.ends_at = time.monotonic() + IDLE_SECONDS
         self._positions: tuple[Position, ...] = ()  # of the primary, the newest first
 
@@ -60,20 +60,24 @@ class Watch(threading.Thread):
         return now
 
     def run(self) -> None:
-        with shards.on_shard(self.database), _own("default") as primary, _own(REPLICA + self.database) as replica:
+        with (
+            shards.on_shard(self.database),
+            _unpooled(DASHBOARD) as primary,
+            _unpooled(REPLICA + self.database) as replica,
+        ):
             while time.monotonic() < self.ends_at:
-                self._note(self._look(primary, replica))
+                self._note(self._check(primary, replica))
                 time.sleep(EVERY_SECONDS)
 
-    def _look(self, primary: Connection, replica: Connection) -> Unfit | None:
+    def _check(self, primary: Connection, replica: Connection) -> Unfit | None:
         try:
-            copy = ask_replica(replica)
+            copy = query_replica(replica)
         except Error:
             replica.close()
-            return Unfit.AWAY
+            return Unfit.UNREACHABLE
         try:
             with limited(primary, SILENT_SECONDS):
-                original = ask_primary(primary, self.database)
+                original = query_primary(primary, self.database)
         except Error:
             primary.close()
             return None  # each page asks the primary itself
@@ -83,39 +87,39 @@ class Watch(threading.Thread):
         return fault
 
     def _note(self, fault: Unfit | None) -> None:
-        before = self.fault if self.has_looked.is_set() else None
+        before = self.fault if self.has_checked.is_set() else None
         if fault != before:
             log.warning("the replica of %s %s", self.database, fault or "follows its primary again")
         if before and not fault:
             # Its connections are dead, and it waits longer and longer before it makes new ones.
             connections[REPLICA + self.database].close_pool()  # type: ignore[attr-defined]
         self.fault = fault
-        self.has_looked.set()
+        self.has_checked.set()
 
 
-def _own(alias: str) -> contextlib.closing[Connection]:
+def _unpooled(alias: str) -> contextlib.closing[Connection]:
     """A connection beside the pool: a pool that is in use says nothing about its server."""
     connection = connections[alias].copy()
     connection.settings_dict["OPTIONS"].pop("pool", None)
     return contextlib.closing(connection)
 
 
-def watch_of(database: str) -> Watch:
+def monitor_of(database: str) -> Monitor:
     """The watch over this database's replica. The first call starts it."""
     with _lock:
-        watch = _watches.get(database)
-        if watch is None or not watch.is_alive():
-            watch = _watches[database] = Watch(database)
-            watch.start()
-        watch.ends_at = time.monotonic() + IDLE_SECONDS
-    watch.has_looked.wait(FIRST_SECONDS)
-    return watch
+        monitor = _monitors.get(database)
+        if monitor is None or not monitor.is_alive():
+            monitor = _monitors[database] = Monitor(database)
+            monitor.start()
+        monitor.ends_at = time.monotonic() + IDLE_SECONDS
+    monitor.has_checked.wait(FIRST_SECONDS)
+    return monitor
 
 
-def end_watches() -> None:
+def stop_monitors() -> None:
     """End the threads, with their connections."""
     with _lock:
-        while _watches:
-            _, watch = _watches.popitem()
-            watch.ends_at = 0
-            watch.join()
+        while _monitors:
+            _, monitor = _monitors.popitem()
+            monitor.ends_at = 0
+            monitor.join()

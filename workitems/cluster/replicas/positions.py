@@ -37,7 +37,7 @@ SELECT fencewatch.origin(), fencewatch.rights_hash(%s),
 class Unfit(enum.StrEnum):
     """Why a page is not read from the replica. Each goes on after "The replica"."""
 
-    AWAY = "does not answer"
+    UNREACHABLE = "does not answer"
     FOREIGN = "is a copy of another database"
     PROMOTED = "is not a standby"
     CUT_OFF = "has no connection to the primary"
@@ -45,7 +45,7 @@ class Unfit(enum.StrEnum):
     SUSPENDED = "is not read while the database is suspended"
     BEHIND = "is behind"
     FAILED = "could not finish this page"
-    LACKS_RIGHTS = "does not have the newest rights or tenants yet"
+    LACKS_PERMISSIONS = "does not have the newest rights or tenants yet"
     LACKS_ACTION = "may not have your last action yet"
     LACKS_PAGE = "does not have this page"
 
@@ -98,14 +98,14 @@ def with_replica() -> list[str]:
     return [alias.removeprefix(REPLICA) for alias in connections.settings if alias.startswith(REPLICA)]
 
 
-def ask_primary(connection: Connection, database: str, *, user_id: int = 0) -> Primary:
+def query_primary(connection: Connection, database: str, *, user_id: int = 0) -> Primary:
     """Where the primary stands now. Call it outside a transaction."""
     origin, rights, timeline, lsn, snapshot, at, is_suspended = _row(connection, _OF_PRIMARY, user_id)
     position = Position(database=database, timeline=timeline, lsn=lsn, snapshot=snapshot, at=at)
     return Primary(origin=origin, rights=rights, position=position, is_suspended=is_suspended)
 
 
-def ask_replica(connection: Connection, *, user_id: int = 0) -> Replica:
+def query_replica(connection: Connection, *, user_id: int = 0) -> Replica:
     """Where the replica stands now. Each later snapshot there has at least as much."""
     with limited(connection, SILENT_SECONDS):
         return Replica(*_row(connection, _OF_REPLICA, user_id))

@@ -2,23 +2,24 @@
 
 import secrets
 from collections import defaultdict
-from typing import Any
 
-from django.db import connections, transaction
+from django.db import transaction
 
 from fencewatch.workitems.cluster.sharding import metadata_sync
 from fencewatch.workitems.db import shards, tenancy
 from fencewatch.workitems.db.shards import MAIN
+from fencewatch.workitems.db.statements import execute, fetch_all, fetch_value
 from fencewatch.workitems.errors import FencewatchError, UnknownTenant
 from fencewatch.workitems.identifiers import check_tenant_id, pads, show
 
+_SET_KEY = "SELECT fencewatch.begin_sharing(%s, %s)"
 _IS_USED = "EXISTS (SELECT FROM fencewatch.tenant) OR EXISTS (SELECT FROM fencewatch.auth_user)"
 
 
 def require_free(name: str) -> None:
     """Check that the database at this name's address may join, or has joined under this name. Raises: FencewatchError."""
     with shards.on_shard(MAIN):
-        _rows("SELECT fencewatch.begin_sharing(%s, %s)", *pads(secrets.token_bytes(32)))  # from now on main is known
+        execute(_SET_KEY, pads(secrets.token_bytes(32)), using="owner")  # from now on main is known
         ours = metadata_sync.state()
     if ours.is_suspended:
         raise FencewatchError(metadata_sync.about({MAIN: "suspended"}))
@@ -28,7 +29,8 @@ def require_free(name: str) -> None:
             if found.name != name:
                 raise FencewatchError(f"this is the database {found.name}, or a copy of it. Name an empty database.")
         elif found.installation or (
-            _rows("SELECT to_regclass('fencewatch.tenant')")[0][0] and _rows(f"SELECT {_IS_USED}")[0][0]
+            fetch_value("SELECT to_regclass('fencewatch.tenant')", using="owner")
+            and fetch_value(f"SELECT {_IS_USED}", using="owner")
         ):
             raise FencewatchError("this database has tenants or people of its own. Name an empty database.")
         elif _has_tenants(name):
@@ -39,7 +41,7 @@ def require_free(name: str) -> None:
 
 def _has_tenants(name: str) -> bool:
     with shards.on_shard(MAIN):
-        return bool(_rows("SELECT FROM fencewatch.tenant WHERE lives_in = %s LIMIT 1", name))
+        return bool(fetch_all("SELECT FROM fencewatch.tenant WHERE lives_in = %s LIMIT 1", [name], using="owner"))
 
 
 def join(name: str) -> None:
@@ -49,19 +51,21 @@ def join(name: str) -> None:
     """
     require_free(name)
     with shards.on_shard(MAIN):
-        (key,) = _rows("SELECT inner_pad, outer_pad FROM fencewatch.parcel_key")
+        (key,) = fetch_all("SELECT inner_pad, outer_pad FROM fencewatch.parcel_key", using="owner")
     with shards.on_shard(name), transaction.atomic(using="owner"):
         naming = (
             f"UPDATE fencewatch.this_database SET name = %s WHERE name = 'main' AND NOT ({_IS_USED}) RETURNING name"  # noqa: S608
         )
-        if _rows(naming, name):
-            _rows("SELECT fencewatch.begin_sharing(%s, %s)", *key)
-    metadata_sync.carry(MAIN, name, role="owner")
+        if fetch_all(naming, [name], using="owner"):
+            execute(_SET_KEY, key, using="owner")
+    metadata_sync.sync_pair(MAIN, name, role="owner")
 
 
 def renew() -> dict[str, str]:
     """As `courier.sync`, but each database compares all its rows with main's, whatever its version says."""
-    shards.query_each(lambda: _rows("SELECT fencewatch.raise_version()"), seconds=metadata_sync.SECONDS, among=[MAIN])
+    shards.query_each(
+        lambda: execute("SELECT fencewatch.raise_version()", using="owner"), seconds=metadata_sync.SECONDS, among=[MAIN]
+    )
     return metadata_sync.sync()
 
 
@@ -80,13 +84,16 @@ def add_tenant(*, tenant_id: str, label: str = "", to: str = MAIN) -> bytes:
         if to == MAIN:
             return tenancy.add_tenant(tenant_id=tenant_id, label=label)
         # Main's row keeps others from adding the same id elsewhere. It commits last: if it is lost, a courier brings it.
-        _rows(
+        execute(
             "INSERT INTO fencewatch.tenant (tenant_id, tenant_digest, label, lives_in) VALUES (%s, %s, %s, %s)",
-            *(tenant_id, secrets.token_bytes(32), label, to),
+            [tenant_id, secrets.token_bytes(32), label, to],
+            using="owner",
         )
         with shards.on_shard(to):
             digest = tenancy.add_tenant(tenant_id=tenant_id, label=label)
-        _rows("UPDATE fencewatch.tenant SET tenant_digest = %s WHERE tenant_id = %s", digest, tenant_id)
+        execute(
+            "UPDATE fencewatch.tenant SET tenant_digest = %s WHERE tenant_id = %s", [digest, tenant_id], using="owner"
+        )
     return digest
 
 
@@ -95,35 +102,29 @@ def home_of(tenant_id: str) -> str:
     if not shards.is_sharded():
         return MAIN
     check_tenant_id(tenant_id)
-    asked = "SELECT lives_in FROM fencewatch.tenant WHERE tenant_id = %s"
-    answers = shards.query_each(lambda: _rows(asked, tenant_id), seconds=metadata_sync.SECONDS)
-    for name, found in answers.found.items():
+    sql = "SELECT lives_in FROM fencewatch.tenant WHERE tenant_id = %s"
+    results = shards.query_each(lambda: fetch_all(sql, [tenant_id], using="owner"), seconds=metadata_sync.SECONDS)
+    for name, found in results.found.items():
         if found == [(None,)]:
             return name
-    if answers.missing:
-        raise FencewatchError(f"the tenant was not found. {metadata_sync.about(answers.missing)}")
-    if any(found == [(name,)] for name, found in answers.found.items()):
+    if results.missing:
+        raise FencewatchError(f"the tenant was not found. {metadata_sync.about(results.missing)}")
+    if any(found == [(name,)] for name, found in results.found.items()):
         raise FencewatchError("a restore has lost the tenant. See `fencewatch tenant recover --help`.")
-    if any(answers.found.values()):
+    if any(results.found.values()):
         raise FencewatchError("the tenant is moving to another database. Try again when the move has ended.")
     raise UnknownTenant
 
 
 def misplaced(among: list[str]) -> dict[str, list[str]]:
     """The tenants that do not live in exactly one database, by their short digests, with the databases that claim them."""
-    asked = "SELECT tenant_id, tenant_digest, t.lives_in FROM fencewatch.known_tenants() JOIN fencewatch.tenant t"
-    asked += " USING (tenant_id, tenant_digest)"
-    answers = shards.query_each(lambda: _rows(asked), seconds=metadata_sync.SECONDS, among=among)
+    sql = "SELECT tenant_id, tenant_digest, t.lives_in FROM fencewatch.known_tenants() JOIN fencewatch.tenant t"
+    sql += " USING (tenant_id, tenant_digest)"
+    results = shards.query_each(lambda: fetch_all(sql, using="owner"), seconds=metadata_sync.SECONDS, among=among)
     homes, shown = defaultdict[str, list[str]](list), {}
-    for name, tenants in answers.found.items():
+    for name, tenants in results.found.items():
         for tenant_id, digest, lives_in in tenants:
             shown[tenant_id] = show(bytes(digest), prefix="tn")
             homes[tenant_id] += [name] if lives_in is None else []
-    all_answered = len(answers.found) == len(shards.names())
+    all_answered = len(results.found) == len(shards.names())
     return {shown[tenant]: found for tenant, found in homes.items() if len(found) > 1 or (all_answered and not found)}
-
-
-def _rows(statement: str, *parameters: Any) -> list[Any]:
-    with connections["owner"].cursor() as cursor:
-        cursor.execute(statement, parameters)
-        return list(cursor.fetchall()) if cursor.description is not None else []

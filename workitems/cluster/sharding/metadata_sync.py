@@ -7,13 +7,13 @@ import logging
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Any
 
-from django.db import DatabaseError, ProgrammingError, connections
+from django.db import DatabaseError, ProgrammingError
 
 from fencewatch.workitems.db import shards
 from fencewatch.workitems.db.restore import marks
 from fencewatch.workitems.db.shards import MAIN
+from fencewatch.workitems.db.statements import execute, fetch_row, fetch_value
 
 log = logging.getLogger(__name__)
 
@@ -62,7 +62,7 @@ def state(role: str = "owner", *, with_news: bool = True) -> State:
         with suppress(ProgrammingError):  # so that a restore is noticed before the database tells anything
             marks.check_in(using=role, advance=False)
     try:
-        return State(*_call("SELECT * FROM fencewatch.common_state(%s)", with_news, role=role))
+        return State(*fetch_row("SELECT * FROM fencewatch.common_state(%s)", [with_news], using=role))
     except ProgrammingError:
         return State()
 
@@ -76,19 +76,16 @@ def survey(
     with_news: bool = True,
 ) -> tuple[dict[str, State], dict[str, str]]:
     """The states of the databases that can be used, and one of the FAULTS for each of the others."""
-    answers = shards.query_each(lambda: state(role, with_news=with_news), seconds=seconds, among=among, grace=grace)
-    ours = (
-        answers.found.get(MAIN)
-        or answers.found.get(shards.current_shard())
-        or next(iter(answers.found.values()), State())
-    )
-    faults: dict[str, str] = dict(answers.missing)
-    for name, found in answers.found.items():
+    results = shards.query_each(lambda: state(role, with_news=with_news), seconds=seconds, among=among, grace=grace)
+    first = next(iter(results.found.values()), State())
+    ours = results.found.get(MAIN) or results.found.get(shards.current_shard()) or first
+    faults: dict[str, str] = dict(results.missing)
+    for name, found in results.found.items():
         if name != MAIN and (found.installation is None or found.installation != ours.installation):
             faults[name] = "not_added"
         elif found.name not in (name, ""):
             faults[name] = "misnamed"
-    return {name: found for name, found in answers.found.items() if name not in faults}, faults
+    return {name: found for name, found in results.found.items() if name not in faults}, faults
 
 
 def differing(states: Mapping[str, State]) -> dict[str, str]:
@@ -98,13 +95,13 @@ def differing(states: Mapping[str, State]) -> dict[str, str]:
     return faults | {name: "suspended" for name, found in states.items() if found.is_suspended}
 
 
-def carry(source: str, target: str, *, role: str = "accounts") -> None:
+def sync_pair(source: str, target: str, *, role: str = "accounts") -> None:
     """Tell one database what another one knows, in this thread. Raises: django.db.DatabaseError."""
     with shards.watched(source):
-        parcel = _pack(role)
+        bundle = _pack(role)
     with shards.watched(target):
-        if parcel:
-            _call("SELECT fencewatch.take_parcel(%s)", parcel, role=role)
+        if bundle:
+            execute("SELECT fencewatch.take_parcel(%s)", [bundle], using=role)
 
 
 def sync(*, role: str = "owner", seconds: float = SECONDS) -> dict[str, str]:
@@ -125,22 +122,22 @@ def sync(*, role: str = "owner", seconds: float = SECONDS) -> dict[str, str]:
     return faults
 
 
-def carry_traces() -> None:
+def sync_erasures() -> None:
     """Let the legal holds and erasures of this database count where their tenants were before (unfinished.sql)."""
-    packed = _call(
+    packed = fetch_value(
         "SELECT array_agg(fencewatch.pack_traces(name) ORDER BY n) FROM unnest(%s::text[]) WITH ORDINALITY d (name, n)",
-        list(shards.names()),
-        role="keeper",
-    )[0]
-    parcels = {name: parcel for name, parcel in zip(shards.names(), packed, strict=True) if parcel}
-    receipts = shards.query_each(lambda: _take_traces(parcels[shards.current_shard()]), seconds=SECONDS, among=parcels)
+        [list(shards.names())],
+        using="keeper",
+    )
+    bundles = {name: bundle for name, bundle in zip(shards.names(), packed, strict=True) if bundle}
+    receipts = shards.query_each(lambda: _take_traces(bundles[shards.current_shard()]), seconds=SECONDS, among=bundles)
     for receipt in filter(None, receipts.found.values()):
-        _call("SELECT fencewatch.take_receipt(%s)", receipt, role="keeper")
+        execute("SELECT fencewatch.take_receipt(%s)", [receipt], using="keeper")
 
 
-def _take_traces(parcel: bytes) -> bytes | None:
+def _take_traces(bundle: bytes) -> bytes | None:
     try:
-        receipt: bytes | None = _call("SELECT fencewatch.take_traces(%s)", parcel, role="keeper")[0]
+        receipt: bytes | None = fetch_value("SELECT fencewatch.take_traces(%s)", [bundle], using="keeper")
     except DatabaseError as error:
         _log_refusal(error)
         return None
@@ -148,21 +145,21 @@ def _take_traces(parcel: bytes) -> bytes | None:
 
 
 def _deliver(sources: list[str], targets: list[str], *, role: str, seconds: float) -> dict[str, str]:
-    parcels = shards.query_each(lambda: _pack(role), seconds=seconds, among=sources)
-    taken = shards.query_each(lambda: _take(parcels.found.values(), role), seconds=seconds, among=targets)
+    bundles = shards.query_each(lambda: _pack(role), seconds=seconds, among=sources)
+    taken = shards.query_each(lambda: _take(bundles.found.values(), role), seconds=seconds, among=targets)
     refusing = {name: "refuses" for name, is_taken in taken.found.items() if not is_taken}
-    return {**parcels.missing, **taken.missing, **refusing}
+    return {**bundles.missing, **taken.missing, **refusing}
 
 
 def _pack(role: str) -> bytes | None:
-    parcel: bytes | None = _call("SELECT fencewatch.pack_parcel()", role=role)[0]
-    return parcel
+    bundle: bytes | None = fetch_value("SELECT fencewatch.pack_parcel()", using=role)
+    return bundle
 
 
-def _take(parcels: Iterable[bytes | None], role: str) -> bool:
+def _take(bundles: Iterable[bytes | None], role: str) -> bool:
     try:
-        for parcel in filter(None, parcels):
-            _call("SELECT fencewatch.take_parcel(%s)", parcel, role=role)
+        for bundle in filter(None, bundles):
+            execute("SELECT fencewatch.take_parcel(%s)", [bundle], using=role)
     except DatabaseError as error:
         _log_refusal(error)
         return False
@@ -174,12 +171,6 @@ def _log_refusal(error: DatabaseError) -> None:
     if not code.startswith(("FW", "25", "42")):  # ours; it is a standby; its functions are of another version
         raise error
     log.error("the database %s refused a parcel (%s)", shards.current_shard(), code)
-
-
-def _call(statement: str, *parameters: Any, role: str) -> Any:
-    with connections[role].cursor() as cursor:
-        cursor.execute(statement, parameters)
-        return cursor.fetchone()
 
 
 def about(faults: Mapping[str, str]) -> str:

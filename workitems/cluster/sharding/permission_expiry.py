@@ -3,12 +3,11 @@
 import datetime
 from dataclasses import dataclass
 
-from django.db import connections
-
 from fencewatch.workitems.cluster.sharding import metadata_sync
 from fencewatch.workitems.db import shards
 from fencewatch.workitems.db.audit_context import audit_context
 from fencewatch.workitems.db.shards import MAIN
+from fencewatch.workitems.db.statements import execute, fetch_row
 from fencewatch.workitems.errors import FencewatchError
 
 LEAST_MINUTES, MAX_MINUTES = 5, 30 * 24 * 60
@@ -46,13 +45,12 @@ def leases(among: list[str]) -> dict[str, Lease]:
 
 
 def _lease() -> Lease | None:
-    with connections["owner"].cursor() as cursor:
-        # By name, since the doctor also asks databases that are not migrated yet.
-        cursor.execute(
-            "SELECT (r ->> 'rights_limit')::interval, clock_timestamp() - (r ->> 'confirmed_at')::timestamptz"
-            " FROM fencewatch.decided d, to_jsonb(d) r WHERE r ? 'rights_limit'"
-        )
-        found = cursor.fetchone()
+    # By name, since the doctor also asks databases that are not migrated yet.
+    found = fetch_row(
+        "SELECT (r ->> 'rights_limit')::interval, clock_timestamp() - (r ->> 'confirmed_at')::timestamptz"
+        " FROM fencewatch.decided d, to_jsonb(d) r WHERE r ? 'rights_limit'",
+        using="owner",
+    )
     return found and Lease(*found)
 
 
@@ -66,5 +64,5 @@ def set_limit(minutes: int, *, reason: str, among: list[str]) -> None:
     if not reason.strip():
         raise FencewatchError("--reason must say why, for the audit log.")
     for name in [MAIN] if MAIN in among else among:
-        with shards.on_shard(name), audit_context(reason=reason), connections["owner"].cursor() as cursor:
-            cursor.execute("SELECT fencewatch.limit_rights(%s)", [minutes])
+        with shards.on_shard(name), audit_context(reason=reason):
+            execute("SELECT fencewatch.limit_rights(%s)", [minutes], using="owner")

@@ -11,7 +11,7 @@ def carry() -> None:
     """Keep all databases the same, and let holds and erasures reach the databases that tenants have left."""
     if shards.is_sharded() and not metadata_sync.state("keeper", with_news=False).is_suspended:
         _catch_up()
-        metadata_sync.carry_traces()
+        metadata_sync.sync_erasures()
 
 
 def _catch_up() -> None:

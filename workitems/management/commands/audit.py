@@ -120,7 +120,7 @@ class Command(PlainCommand):
         if max_lost is not None and (max_lost < 0 or not (published or checkpoints)):
             raise CommandError("--max-lost takes a number from 0, and needs --published.")
         address = published or checkpoints
-        found = Published() if address is None else publication.published(publication.place_of(address))
+        found = Published() if address is None else publication.published(publication.target_at(address))
         trusted = () if keys is None else read_trusted(keys)
         wrong = check_signatures(found, trusted) if keys is not None else []
         seen = seals.verify(checkpoints=found.checkpoints)
@@ -157,10 +157,10 @@ class Command(PlainCommand):
         return read_key(self._key_file) if signs else None
 
     @property
-    def _place(self) -> publication.Place:
+    def _place(self) -> publication.Target:
         if not settings.AUDIT_PUBLISH:
             raise CommandError("FENCEWATCH_AUDIT_PUBLISH is missing. Set it to a folder or s3://bucket/prefix.")
-        return publication.place_of(settings.AUDIT_PUBLISH)
+        return publication.target_at(settings.AUDIT_PUBLISH)
 
 
 def _signed(found: Published, *, checked: bool) -> str:

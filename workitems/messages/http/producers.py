@@ -10,9 +10,8 @@ import hashlib
 import secrets
 from dataclasses import dataclass, field
 
-from django.db import connections
-
 from fencewatch.workitems.db.audit_context import audit_context
+from fencewatch.workitems.db.statements import fetch_all, fetch_row, fetch_value
 from fencewatch.workitems.errors import FencewatchError, UnknownTenant
 from fencewatch.workitems.identifiers import check_tenant_id, is_storable
 
@@ -37,7 +36,7 @@ class NewProducer:
     signing_key: str = field(repr=False)
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
+@dataclass(frozen=True, slots=True)
 class Listed:
     """A producer without its secrets. `status` is good, expired or revoked."""
 
@@ -76,15 +75,15 @@ def add_producer(
         raise UnknownJobType
     token = TOKEN_PREFIX + secrets.token_urlsafe(_SECRET_BYTES)
     key = secrets.token_bytes(_SECRET_BYTES)
-    with audit_context(reason=reason, using=using), connections[using].cursor() as cursor:
-        cursor.execute(
+    with audit_context(reason=reason, using=using):
+        number = fetch_value(
             "SELECT fencewatch.add_producer(%s, %s, %s, %s, %s, %s)",
-            [tenant_id, job_type, label, _hash(token), key, days],
+            [tenant_id, job_type, label, token_hash(token), key, days],
+            using=using,
         )
-        (number,) = cursor.fetchone()
         if number is None:
-            cursor.execute("SELECT FROM fencewatch.tenant WHERE tenant_id = %s", [tenant_id])
-            raise UnknownTenant if cursor.fetchone() is None else UnknownJobType
+            tenants = fetch_all("SELECT FROM fencewatch.tenant WHERE tenant_id = %s", [tenant_id], using=using)
+            raise UnknownJobType if tenants else UnknownTenant
     return NewProducer(producer_id=number, token=token, signing_key=KEY_PREFIX + base64.b64encode(key).decode())
 
 
@@ -95,45 +94,30 @@ def revoke_producer(*, producer_id: int, reason: str = "", using: str = "owner")
     """
     if not 1 <= producer_id <= _LARGEST_NUMBER:
         return None
-    with audit_context(reason=reason, using=using), connections[using].cursor() as cursor:
-        cursor.execute("SELECT fencewatch.revoke_producer(%s::bigint)", [producer_id])
-        (ended,) = cursor.fetchone()
+    with audit_context(reason=reason, using=using):
+        ended = fetch_value("SELECT fencewatch.revoke_producer(%s::bigint)", [producer_id], using=using)
     return None if ended is None else bool(ended)
 
 
 def producers(*, using: str = "owner") -> list[Listed]:
     """Every producer, in the order in which they were added."""
-    with connections[using].cursor() as cursor:
-        cursor.execute(
-            "SELECT token_id, tenant_digest, job_type, label, created_at, expires_at, status"
-            " FROM fencewatch.producers()"
-        )
-        return [
-            Listed(
-                producer_id=number,
-                tenant_digest=bytes(digest),
-                job_type=job_type,
-                label=label,
-                created_at=created_at,
-                expires_at=expires_at,
-                status=status,
-            )
-            for number, digest, job_type, label, created_at, expires_at, status in cursor.fetchall()
-        ]
+    sql = "SELECT token_id, tenant_digest, job_type, label, created_at, expires_at, status FROM fencewatch.producers()"
+    return [Listed(number, bytes(digest), *rest) for number, digest, *rest in fetch_all(sql, using=using)]
 
 
 def producer_of(token: str, *, using: str = "intake") -> Producer | None:
     """The producer with this token, if the token is valid. Raises: django.db.DatabaseError or InterfaceError."""
-    with connections[using].cursor() as cursor:
-        cursor.execute(
-            "SELECT token_id, tenant_id, job_type, signing_key FROM fencewatch.producer_of(%s)", [_hash(token)]
-        )
-        found = cursor.fetchone()
+    found = fetch_row(
+        "SELECT token_id, tenant_id, job_type, signing_key FROM fencewatch.producer_of(%s)",
+        [token_hash(token)],
+        using=using,
+    )
     if found is None:
         return None
     number, tenant_id, job_type, key = found
     return Producer(producer_id=number, tenant_id=tenant_id, job_type=job_type, signing_key=bytes(key))
 
 
-def _hash(token: str) -> bytes:
+def token_hash(token: str) -> bytes:
+    """Return the SHA-256 under which a token is stored."""
     return hashlib.sha256(token.encode(errors="replace")).digest()

@@ -3,7 +3,6 @@
 Only the name of that database is remembered. It checks the token for each request, so a revoked one ends at once.
 """
 
-import hashlib
 import time
 from collections.abc import Callable, Iterable
 from contextlib import suppress
@@ -11,13 +10,13 @@ from functools import partial
 from threading import BoundedSemaphore
 
 from django.conf import settings
-from django.db import connections
 
 from fencewatch.workitems.db import availability, shards
-from fencewatch.workitems.messages.http.producers import Producer, producer_of
+from fencewatch.workitems.db.statements import fetch_value
+from fencewatch.workitems.messages.http.producers import Producer, producer_of, token_hash
 from fencewatch.workitems.messages.intake import Moved, Unavailable
 
-LOOK_SECONDS, STORE_SECONDS, HAND_OVER_SECONDS = 2.0, 20.0, 5.0
+LOOKUP_SECONDS, STORE_SECONDS, HAND_OVER_SECONDS = 2.0, 20.0, 5.0
 AGAIN_SECONDS = 0.2
 
 _last_seen: dict[bytes, str] = {}  # by the hash of a token that was valid
@@ -29,31 +28,31 @@ def find(token: str) -> tuple[Producer | None, str]:
 
     Raises: Moved during a hand-over. Unavailable if the token may be in a database that does not answer.
     """
-    key = hashlib.sha256(token.encode(errors="replace")).digest()
+    key = token_hash(token)
     known = [[_last_seen[key]]] if _last_seen.get(key) in shards.names() else []
     missing: set[str] = set()
     # All are asked twice, since the token may have moved between the answers of two databases.
     for among in (*known, shards.names(), shards.names()):
-        answers = _ask(partial(_look, token), among=set(among) - missing, seconds=LOOK_SECONDS)
-        missing |= set(among) - answers.keys()
-        for name, (producer, home) in answers.items():
+        results = _query(partial(_token_and_home, token), among=set(among) - missing, seconds=LOOKUP_SECONDS)
+        missing |= set(among) - results.keys()
+        for name, (producer, home) in results.items():
             if home == name:
                 _last_seen[key] = name
                 return producer, name
     # A copy of the token in another database proves nothing: it may have been revoked where the tenant lives.
-    if {home for _, home in answers.values() if home} & answers.keys():
+    if {home for _, home in results.values() if home} & results.keys():
         raise Moved
-    if missing or any(home for _, home in answers.values()):
+    if missing or any(home for _, home in results.values()):
         raise Unavailable
     return None, ""
 
 
 def at[Found](name: str, call: Callable[[], Found]) -> Found:
     """Call a function inside this database. Raises: Unavailable."""
-    answers = _ask(call, among=[name], seconds=STORE_SECONDS)
-    if name not in answers:
+    results = _query(call, among=[name], seconds=STORE_SECONDS)
+    if name not in results:
         raise Unavailable
-    return answers[name]
+    return results[name]
 
 
 def after_hand_over[Found](call: Callable[[], Found]) -> Found:
@@ -74,16 +73,14 @@ def after_hand_over[Found](call: Callable[[], Found]) -> Found:
         _may_wait.release()
 
 
-def _ask[Found](call: Callable[[], Found], *, among: Iterable[str], seconds: float) -> dict[str, Found]:
+def _query[Found](call: Callable[[], Found], *, among: Iterable[str], seconds: float) -> dict[str, Found]:
     return shards.query_each(
         call, seconds=seconds, among=[name for name in among if not availability.is_suspect(name)]
     ).found
 
 
-def _look(token: str) -> tuple[Producer | None, str | None]:
+def _token_and_home(token: str) -> tuple[Producer | None, str | None]:
     producer = producer_of(token)
     if producer is None:
         return None, None
-    with connections["intake"].cursor() as cursor:
-        cursor.execute("SELECT fencewatch.database_of(%s)", [producer.tenant_id])
-        return producer, cursor.fetchone()[0]
+    return producer, fetch_value("SELECT fencewatch.database_of(%s)", [producer.tenant_id], using="intake")

@@ -47,7 +47,7 @@ _ADVICE = {
 }
 _NOT_ALLOWED = ("other_tenant", "other_job_type")
 
-Answer = Callable[[HttpRequest], HttpResponseBase]
+View = Callable[[HttpRequest], HttpResponseBase]
 
 
 class Refused(Exception):
@@ -61,7 +61,7 @@ class Refused(Exception):
 class NeverStored:
     """Middleware that forbids caches to keep an answer."""
 
-    def __init__(self, get_response: Answer) -> None:
+    def __init__(self, get_response: View) -> None:
         self.get_response = get_response
 
     def __call__(self, request: HttpRequest) -> HttpResponseBase:
@@ -77,7 +77,7 @@ def take(request: HttpRequest) -> JsonResponse:
 
 def where(request: HttpRequest) -> JsonResponse:
     """Say in which database the tenant of this producer lives."""
-    return _serve(request, lambda request, body: _answer(200, database=_producer(request, body)[1]))
+    return _serve(request, lambda request, body: _response(200, database=_producer(request, body)[1]))
 
 
 def _take(request: HttpRequest, body: bytes) -> JsonResponse:
@@ -91,21 +91,23 @@ def _take(request: HttpRequest, body: bytes) -> JsonResponse:
     )
     store = partial(store_messages, [received], source=f"http:{producer.producer_id}")
     (result,) = shard_lookup.at(home, store) if shards.is_sharded() else store()
-    return _answer_with(result, body)
+    return _response_for(result, body)
 
 
-def _serve(request: HttpRequest, answer: Callable[[HttpRequest, bytes], JsonResponse]) -> JsonResponse:
+def _serve(request: HttpRequest, respond: Callable[[HttpRequest, bytes], JsonResponse]) -> JsonResponse:
     try:
         if request.method != "POST":
             raise Refused(405, "method", "Send messages with POST.", Allow="POST")
         body = _body(request)
         _require_https(request)
         _require_json(request)
-        return shard_lookup.after_hand_over(partial(answer, request, body))
+        return shard_lookup.after_hand_over(partial(respond, request, body))
     except Refused as refused:
-        return _answer(refused.status, refused.headers, outcome="refused", reason=refused.reason, detail=refused.detail)
+        return _response(
+            refused.status, refused.headers, outcome="refused", reason=refused.reason, detail=refused.detail
+        )
     except Unavailable:
-        return _answer(
+        return _response(
             503,
             {"Retry-After": str(RETRY_SECONDS)},
             outcome="unavailable",
@@ -155,13 +157,13 @@ def _producer(request: HttpRequest, body: bytes) -> tuple[Producer, str]:
     timestamp = request.headers.get(signatures.TIMESTAMP_HEADER, "")
     signature = request.headers.get(signatures.SIGNATURE_HEADER, "")
     if scheme.lower() != "bearer" or not token.strip() or not (message_id and timestamp and signature):
-        raise _unproven(
+        raise _unauthenticated(
             "headers",
             f"A request needs the headers Authorization: Bearer, {signatures.ID_HEADER}, {signatures.TIMESTAMP_HEADER}"
             f" and {signatures.SIGNATURE_HEADER} (www.standardwebhooks.com).",
         )
     if not signatures.is_message_id(message_id):
-        raise _unproven(
+        raise _unauthenticated(
             "message_id", f"{signatures.ID_HEADER} has 1 to 200 visible ASCII characters, none of them a full stop."
         )
     _require_fresh(timestamp)
@@ -169,7 +171,7 @@ def _producer(request: HttpRequest, body: bytes) -> tuple[Producer, str]:
     key = producer.signing_key if producer else _UNUSED_KEY
     signed = signatures.is_signed(key=key, message_id=message_id, timestamp=timestamp, body=body, signatures=signature)
     if producer is None or not signed:
-        raise _unproven(
+        raise _unauthenticated(
             "not_proven", "The token is not valid, or the signature was not made with its key for exactly this body."
         )
     return producer, home
@@ -178,11 +180,13 @@ def _producer(request: HttpRequest, body: bytes) -> tuple[Producer, str]:
 def _require_fresh(timestamp: str) -> None:
     sent_at = signatures.seconds_of(timestamp)
     if sent_at is None:
-        raise _unproven("timestamp", f"{signatures.TIMESTAMP_HEADER} is the time of sending in whole Unix seconds.")
+        raise _unauthenticated(
+            "timestamp", f"{signatures.TIMESTAMP_HEADER} is the time of sending in whole Unix seconds."
+        )
     late = int(timezone.now().timestamp()) - sent_at
     if abs(late) <= signatures.TOLERANCE_SECONDS:
         return
-    raise _unproven(
+    raise _unauthenticated(
         "timestamp",
         f"{signatures.TIMESTAMP_HEADER} is {abs(late):,} seconds {'behind' if late > 0 else 'ahead of'} this server's"
         f" clock; {signatures.TOLERANCE_SECONDS} are allowed, so that nobody who captured a request can send it again"
@@ -190,7 +194,7 @@ def _require_fresh(timestamp: str) -> None:
     )
 
 
-def _unproven(reason: str, detail: str) -> Refused:
+def _unauthenticated(reason: str, detail: str) -> Refused:
     return Refused(401, reason, detail, **{"WWW-Authenticate": "Bearer"})
 
 
@@ -203,25 +207,25 @@ def _producer_of(token: str) -> tuple[Producer | None, str]:
         raise Unavailable from None
 
 
-def _answer_with(result: Result, body: bytes) -> JsonResponse:
+def _response_for(result: Result, body: bytes) -> JsonResponse:
     structlog.contextvars.bind_contextvars(outcome=str(result.outcome))
     if result.op_digest is None:
         status = 403 if result.reason in _NOT_ALLOWED else 422
         detail = f"{_ADVICE.get(result.reason, _NO_JSON + '.')}{_where(body)} {_KEPT}"
-        return _answer(status, outcome=result.outcome, reason=result.reason, detail=detail)
+        return _response(status, outcome=result.outcome, reason=result.reason, detail=detail)
     structlog.contextvars.bind_contextvars(operation=show(result.op_digest))
     facts: dict[str, Any] = {"outcome": result.outcome, "operation": full(result.op_digest), "state": result.state}
     if result.outcome == Outcome.CONFLICT:
         other = "another payload" if result.state else "another job type"
         detail = f"This operation came before with {other}. Nothing changed. New work needs a new operation_id."
-        return _answer(409, **facts, detail=detail)
+        return _response(409, **facts, detail=detail)
     if result.outcome == Outcome.REPLAY:
         stored = {"outcome_code": result.outcome_code} | ({"fault": result.fault} if result.fault else {})
-        return _answer(200, None, **facts, **stored)
+        return _response(200, None, **facts, **stored)
     if result.state == State.QUARANTINED:
         detail = f"Quarantined: {quarantined_because(result.outcome_code, result.fault)}.{_where(body)} {_KEPT}"
-        return _answer(202, **facts, reason=result.outcome_code, fault=result.fault, detail=detail)
-    return _answer(201, **facts)
+        return _response(202, **facts, reason=result.outcome_code, fault=result.fault, detail=detail)
+    return _response(201, **facts)
 
 
 def _where(body: bytes) -> str:
@@ -229,23 +233,23 @@ def _where(body: bytes) -> str:
     return f" The body is not valid JSON at {place}." if place else ""
 
 
-def _answer(status: int, headers: Mapping[str, str] | None = None, **members: Any) -> JsonResponse:
+def _response(status: int, headers: Mapping[str, str] | None = None, **members: Any) -> JsonResponse:
     return JsonResponse(members, status=status, headers=headers)
 
 
 def not_understood(request: HttpRequest, exception: Exception) -> JsonResponse:
     """The answer when Django itself refuses a request, for example for an unknown host."""
-    return _answer(400, outcome="refused", reason="bad_request", detail="This is no request for this server.")
+    return _response(400, outcome="refused", reason="bad_request", detail="This is no request for this server.")
 
 
 def not_here(request: HttpRequest, exception: Exception) -> JsonResponse:
     """The answer at every other address."""
-    return _answer(404, outcome="refused", reason="not_found", detail="Send messages to POST /intake/.")
+    return _response(404, outcome="refused", reason="not_found", detail="Send messages to POST /intake/.")
 
 
 def failed(request: HttpRequest) -> JsonResponse:
     """The answer after an error in this server. The log says where; the producer learns that it may try again."""
-    return _answer(
+    return _response(
         500,
         outcome="unavailable",
         detail="This server failed, and may have stored the message or not. Send it again: the answer will say.",

@@ -8,7 +8,7 @@ import logging
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from itertools import islice
-from typing import Any
+from typing import Any, cast
 
 import amqp
 import kombu
@@ -16,7 +16,7 @@ import kombu
 from fencewatch.workitems.conf.brokers import Connection, kind_of
 from fencewatch.workitems.messages import quorum_queues
 from fencewatch.workitems.messages.configuration import Source
-from fencewatch.workitems.messages.sources import Delivery, SourceUnreachable
+from fencewatch.workitems.messages.sources.base import Delivery, SourceUnreachable
 
 log = logging.getLogger(__name__)
 
@@ -47,10 +47,10 @@ class RabbitMQQueue:
         self._source = source
         self._unacknowledged: dict[int, None] = {}  # in the order of their arrival
         try:
-            with self._reached():
+            with self._translate_errors():
                 self._connection.connect()
                 quorum_queues.declare(self._connection, source.queue)
-                self._channel = self._open()
+                self._channel = cast(Any, self._connection.channel())
                 # Get the exact bytes, whatever encoding the sender states.
                 self._channel.auto_decode = False
                 self._consumers = [self._consume()]
@@ -60,7 +60,7 @@ class RabbitMQQueue:
 
     def receive(self, *, limit: int, seconds: float) -> list[Delivery]:
         """See Queue."""
-        with self._reached():
+        with self._translate_errors():
             self._connection.heartbeat_check()
             self._drain(lambda: not self._waiting and not self._near_limit, seconds=seconds)
             self._drain(lambda: len(self._waiting) < limit, seconds=_NO_MORE_SECONDS)
@@ -72,7 +72,7 @@ class RabbitMQQueue:
         """See Queue. If no earlier message waits, one acknowledgement covers them all."""
         tags = [delivery.handle for delivery in deliveries]
         are_first = tags == list(islice(self._unacknowledged, len(tags)))
-        with self._reached():
+        with self._translate_errors():
             for tag in tags[-1:] if are_first else tags:
                 self._channel.basic_ack(tag, multiple=are_first)
         for tag in tags:
@@ -80,7 +80,7 @@ class RabbitMQQueue:
 
     def make_room(self, *, held: int) -> None:
         """See Queue. The limit of a consumer cannot be changed, so more consumers come and go."""
-        with self._reached():
+        with self._translate_errors():
             if len(self._consumers) * PREFETCH - held < PREFETCH // 2:
                 self._consumers.append(self._consume())
             elif len(self._consumers) > 1 and not self._unacknowledged:
@@ -88,7 +88,7 @@ class RabbitMQQueue:
 
     def keep_alive(self) -> None:
         """See Queue. Answers the broker's heartbeats."""
-        with self._reached():
+        with self._translate_errors():
             self._drain(lambda: True, seconds=_NO_MORE_SECONDS)
             self._connection.heartbeat_check()
         self._republish()
@@ -111,9 +111,6 @@ class RabbitMQQueue:
         )
         consumer.consume()
         return consumer
-
-    def _open(self) -> Any:
-        return self._connection.channel()
 
     def _on_message(self, message: Any) -> None:
         body = message.body.encode() if isinstance(message.body, str) else bytes(message.body)
@@ -165,7 +162,7 @@ class RabbitMQQueue:
                 return
 
     @contextmanager
-    def _reached(self) -> Iterator[None]:
+    def _translate_errors(self) -> Iterator[None]:
         gone: tuple[type[BaseException], ...] = (
             *self._connection.connection_errors,
             *self._connection.channel_errors,

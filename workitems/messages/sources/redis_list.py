@@ -21,7 +21,7 @@ from redis.retry import Retry
 from fencewatch.workitems.conf.brokers import kind_of
 from fencewatch.workitems.messages.configuration import BadConfiguration, Source
 from fencewatch.workitems.messages.nodes import at_host
-from fencewatch.workitems.messages.sources import Delivery, SourceUnreachable
+from fencewatch.workitems.messages.sources.base import Delivery, SourceUnreachable
 
 log = logging.getLogger(__name__)
 
@@ -68,7 +68,7 @@ class RedisList:
         self._source = source
         self._notes = [f"{source.queue}:{part}" for part in ("lent", "since", "number")]
         self._lists = [source.queue + ending for ending in ("", *_PRIORITIES)]
-        with self._reached():
+        with self._translate_errors():
             try:
                 self._connect(source.url)
             except MovedError as moved:  # another node of a cluster has the list
@@ -78,7 +78,7 @@ class RedisList:
         """See Queue."""
         until = time.monotonic() + seconds
         while True:
-            with self._reached():
+            with self._translate_errors():
                 given = self._take(limit)
             if given or time.monotonic() >= until:
                 break
@@ -93,7 +93,7 @@ class RedisList:
         """See Queue."""
         numbers = [delivery.handle for delivery in deliveries]
         if numbers:
-            with self._reached(), self._client.pipeline(transaction=True) as steps:
+            with self._translate_errors(), self._client.pipeline(transaction=True) as steps:
                 steps.hdel(self._notes[0], *numbers)
                 steps.zrem(self._notes[1], *numbers)
                 steps.execute()
@@ -132,7 +132,7 @@ class RedisList:
         return self._script(keys=self._notes + self._lists, args=[most, self._source.redeliver_seconds])
 
     @contextmanager
-    def _reached(self) -> Iterator[None]:
+    def _translate_errors(self) -> Iterator[None]:
         try:
             yield
         except ClusterCrossSlotError:

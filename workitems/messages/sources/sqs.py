@@ -15,7 +15,7 @@ from botocore.config import Config
 from botocore.exceptions import BotoCoreError, ClientError
 
 from fencewatch.workitems.messages.configuration import Source
-from fencewatch.workitems.messages.sources import Delivery, SourceUnreachable
+from fencewatch.workitems.messages.sources.base import Delivery, SourceUnreachable
 
 if TYPE_CHECKING:
     from types_boto3_sqs import SQSClient
@@ -52,13 +52,13 @@ class SQSQueue:
 
     def __init__(self, source: Source) -> None:
         self._name = source.name
-        with self._reached():
+        with self._translate_errors():
             self._client = client_of(source.url)
             self._url = self._client.get_queue_url(QueueName=source.queue)["QueueUrl"]
 
     def receive(self, *, limit: int, seconds: float) -> list[Delivery]:
         """See Queue."""
-        with self._reached():
+        with self._translate_errors():
             answer = self._client.receive_message(
                 QueueUrl=self._url,
                 MaxNumberOfMessages=min(limit, MAX_AT_ONCE),
@@ -109,11 +109,11 @@ class SQSQueue:
 
     def _delete(self, entries: list[Any]) -> list[Any]:
         """Delete messages, and return the failures. SQS answers 200 even if all fail."""
-        with self._reached():
+        with self._translate_errors():
             return self._client.delete_message_batch(QueueUrl=self._url, Entries=entries).get("Failed", [])
 
     @contextmanager
-    def _reached(self) -> Iterator[None]:
+    def _translate_errors(self) -> Iterator[None]:
         try:
             yield
         except ClientError as error:

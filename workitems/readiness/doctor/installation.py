@@ -26,7 +26,7 @@ from fencewatch.workitems.readiness.doctor.backups import backups
 from fencewatch.workitems.readiness.doctor.findings import PLACE, Finding, Findings, ask, some
 from fencewatch.workitems.readiness.doctor.restores import restore
 from fencewatch.workitems.readiness.doctor.workers import double_effects, key_records, statements, workers
-from fencewatch.workitems.retention.rules import BESIDE, LATE, rules
+from fencewatch.workitems.retention.rules import LATE, OTHER_KINDS, rules
 
 CLOCKS_DIFFER_SECONDS = 5.0
 SET_OWNER = "fencewatch retention set KIND --days DAYS --owner NAME --reason WHY"
@@ -256,7 +256,7 @@ def _data() -> Findings:
     (overdue,) = ask("SELECT fencewatch.retention_overdue()")
     if overdue > LATE.total_seconds():
         yield Finding("WRONG", "finished work is not removed in time. `fencewatch keeper` does this; read its log.")
-    if any(not rule.owner and rule.kind in BESIDE for rule in rules()):
+    if any(not rule.owner and rule.kind in OTHER_KINDS for rule in rules()):
         yield Finding("note", "nobody answers for some of it. `fencewatch retention list` shows what, and:", SET_OWNER)
 
 

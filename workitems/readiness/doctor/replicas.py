@@ -5,13 +5,13 @@ from collections.abc import Iterator
 
 from django.db import Error, connections
 
-from fencewatch.workitems.cluster.replicas.positions import Unfit, ask_primary, ask_replica, with_replica
+from fencewatch.workitems.cluster.replicas.positions import Unfit, query_primary, query_replica, with_replica
 from fencewatch.workitems.conf.databases import REPLICA, replica_lag_seconds
 from fencewatch.workitems.db import shards
 from fencewatch.workitems.readiness.doctor.findings import Finding
 
 NEXT_STEPS = {
-    Unfit.AWAY: "Check that it runs, that fencewatch_web may sign in there, and that FENCEWATCH_REPLICAS is right.",
+    Unfit.UNREACHABLE: "Check that it runs, that fencewatch_web may sign in there, and that FENCEWATCH_REPLICAS is right.",
     Unfit.FOREIGN: "Correct its address in FENCEWATCH_REPLICAS.",
     Unfit.PROMOTED: "If it was promoted, make a new standby. Name a standby in FENCEWATCH_REPLICAS.",
     Unfit.CUT_OFF: "Read its log, and check its primary_conninfo.",
@@ -38,13 +38,13 @@ def _finding(database: str) -> Finding:
 def fault_of_replica(database: str) -> Unfit | None:
     """Why pages are not read from this replica. It gets as long to catch up as the pages allow it to be behind."""
     with shards.on_shard(database):
-        primary = ask_primary(connections["default"], database)
+        primary = query_primary(connections["default"], database)
     until = time.monotonic() + replica_lag_seconds()
     while time.monotonic() < until:
         try:
-            replica = ask_replica(connections[REPLICA + database])
+            replica = query_replica(connections[REPLICA + database])
         except Error:
-            return Unfit.AWAY
+            return Unfit.UNREACHABLE
         if (fault := replica.fault(primary)) or replica.lsn >= primary.position.lsn:
             return fault
         time.sleep(0.1)

@@ -45,7 +45,7 @@ def _unknown_databases() -> Findings:
 
 
 def _moves() -> Findings:
-    return (Finding("WRONG", sentence, command) for sentence, command in unfinished.troubles())
+    return (Finding("WRONG", sentence, command) for sentence, command in unfinished.problems())
 
 
 def _databases() -> Findings:

@@ -1,7 +1,7 @@
 """The checks of `fencewatch doctor` that are about workers and job types."""
 
 from fencewatch.workitems.alerting.notifications.descriptions import SUSPENDED
-from fencewatch.workitems.alerting.notifications.health import troubles
+from fencewatch.workitems.alerting.notifications.health import health_problems
 from fencewatch.workitems.queries.double_effects import open_doubles
 from fencewatch.workitems.queries.key_records import ending_facts
 from fencewatch.workitems.queries.scope import Scope
@@ -18,7 +18,7 @@ def workers() -> Findings:
         yield Finding("ok", f"{count} of other programs seen by their claims, the last at {seen_at:%H:%M:%S} UTC")
     elif are_all:
         yield Finding("note", "only your own do the work here, and no claim of the last 15 minutes is on record.")
-    for trouble in troubles(Scope(sees_all=True), using="owner"):
+    for trouble in health_problems(Scope(sees_all=True), using="owner"):
         if trouble.kind == SUSPENDED:
             yield Finding("-", "not looked at, since the database is suspended")
             return
