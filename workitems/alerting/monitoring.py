@@ -1,4 +1,4 @@
-"""The files for Prometheus and Grafana. Their links lead to the pages of one installation."""
+"""The bundled Prometheus alert rules and Grafana dashboard, with links adjusted to this installation."""
 
 from pathlib import Path
 
@@ -9,6 +9,6 @@ FILES = {"alerts": "alerts.yml", "dashboard": "dashboard.json"}
 
 
 def monitoring_file(what: str, *, site: str) -> str:
-    """The alert rules or the dashboard. `site`: the address of the pages, with a slash at its end."""
+    """Return the alert rules or the Grafana dashboard, with links to `site`, a base URL with a trailing slash."""
     folder = Path(version.__file__).with_name("monitoring")
     return (folder / FILES[what]).read_text("utf-8").replace(EXAMPLE, site)

@@ -1,7 +1,4 @@
-"""Runbooks: what an alert or a trouble means, and what to do.
-
-They are the pages of docs/runbooks. The package contains them, so that people can read them without the internet.
-"""
+"""Access to the runbooks (docs/runbooks), which ship in the package so that the dashboard can serve them offline."""
 
 import re
 from collections.abc import Mapping
@@ -15,14 +12,14 @@ from fencewatch import version
 from fencewatch.workitems.db import shards
 
 INDEX = "README"
-# By the state that pages and notices show.
+# Runbooks by the state that the dashboard and notifications show.
 _OF_WAITING = {
     "stalled": "work-stalled",
     "without_progress": "no-progress",
     "quarantined": "many-quarantined",
     "unknown": "many-unknown",
 }
-# Refusals after which a person has to do something outside Fencewatch first.
+# Runbooks for the refused actions that first need a step outside Fencewatch.
 _OF_REFUSAL = {
     "unregistered": "work-waits",
     "suspended": "database-restored",
@@ -32,30 +29,30 @@ _OF_REFUSAL = {
 
 @cache
 def runbooks() -> Mapping[str, str]:
-    """The Markdown of each runbook by its name, such as `many-unknown`. `README` lists all alerts."""
+    """Return each runbook's Markdown by name, such as `many-unknown`. `README` is the index of all alerts."""
     folder = Path(version.__file__).with_name("runbooks")
     return {page.stem: page.read_text("utf-8") for page in sorted(folder.glob("*.md"))}
 
 
 def title_of(name: str) -> str:
-    """The heading of a runbook."""
+    """Return a runbook's heading."""
     found = re.match(r"# (.+)", runbooks()[name])
     return found[1] if found else name
 
 
 def for_waiting(state: str, *, can_ask: bool = True) -> str:
-    """The name of the runbook for items that wait in a state; empty: none. `can_ask`: the job type has a reconciler."""
+    """Return the runbook name for items waiting in a state, or "". `can_ask` says that the job type has a reconciler."""
     return "unknown-too-long" if state == "unknown" and not can_ask else _OF_WAITING.get(state, "")
 
 
 def for_refusal(because: str | None) -> str:
-    """The name of the runbook that helps after a refusal; empty: its sentence says enough."""
+    """Return the runbook name for a refused action's reason code, or "" if it needs none."""
     return _OF_REFUSAL.get(because or "", "")
 
 
 def site() -> str:
-    """The address of the pages, with a slash at its end; empty if FENCEWATCH_URL is not set."""
-    url = getattr(settings, "URL", "")  # where only jobs run, there is none
+    """Return the dashboard's base URL with a trailing slash, or "" if FENCEWATCH_URL is not set."""
+    url = getattr(settings, "URL", "")  # the setting is absent in processes that only run jobs
     if not url:
         return ""
     base, prefix = url.rstrip("/"), settings.FORCE_SCRIPT_NAME or ""
@@ -68,6 +65,6 @@ def shard_site() -> str:
 
 
 def runbook_url(name: str, *, job_type: str = "") -> str:
-    """The address of a runbook for messages; empty if FENCEWATCH_URL is not set."""
+    """Return a runbook's absolute URL, or "" if `name` is empty or FENCEWATCH_URL is not set."""
     query = f"?{urlencode({'type': job_type})}" if job_type else ""
     return f"{site()}runbooks/{name}/{query}" if site() and name else ""

@@ -32,7 +32,7 @@ NAMES = (
     "tenant_digest", "op_digest", "state_before", "state_after", "fence_before", "fence_after", "subject",
     "second_person", "batch", "request_id", "software_version", "text_hash",
 )  # fmt: skip
-# The first release wrote `said_by` for `os_user`. A leaf holds the values in their order, and no names.
+# The first release named `os_user` `said_by`. Both give the same leaf hash, which covers the values but not the names.
 FORMER_NAMES = tuple("said_by" if name == "os_user" else name for name in NAMES)
 SEAL = "fencewatch-checkpoint 2"
 SEAL_FIELDS = ("seal", "entries", "entries-total", "root", "previous", "chained", "time")
@@ -42,12 +42,13 @@ LOST_SEALS = "published and lost: seals {first_seal} to {last_seal}, sealed from
 LOSSLESS = "a move or a restore that is recorded as lossless"
 
 MIB = 1 << 20
-MAX_DOCUMENT_BYTES = 32 * MIB  # a proof or a manifest; the longest proof has about 25 MiB in UTF-16
-MAX_BYTES = MIB  # a file of keys, a rotation, a line of an export, and the ZIP's list of files
-MAX_VALUES = 1_000_000  # of one JSON text; the longest proof has half as many
+MAX_DOCUMENT_BYTES = 32 * MIB  # for a proof or a manifest; the longest proof is about 25 MiB in UTF-16
+MAX_BYTES = MIB  # for a key file, a rotation note, a line of an export, and the ZIP's central directory
+MAX_VALUES = 1_000_000  # per JSON document; the longest proof has half as many
 MAX_DEPTH = 64
-MAX_SEALS_BYTES = 2048 * MIB  # of seals.jsonl, which is about as much as its seals need in memory
-# An export may unpack to so many bytes, or to so many times its size. Hashes keep a real one far below that ratio.
+MAX_SEALS_BYTES = 2048 * MIB  # for seals.jsonl, whose seals need about as much memory
+# Zip bomb limit: an export may unpack to this many bytes, or to this multiple of its size if that is more. Real exports
+# consist of hashes, and stay far below the ratio.
 MAX_UNPACKED_BYTES, MAX_RATIO = 64 * MIB, 200
 DAMAGED = (
     LookupError,
@@ -64,15 +65,15 @@ STRING = re.compile(r'"[^"]*"')
 
 
 class Wrong(Exception):
-    """The log, the proof or the export does not fit together. The message says where."""
+    """Verification failed: the proof or export is inconsistent. The message says where."""
 
 
 class Unchecked(Exception):
-    """The check could not be made. The message says why."""
+    """Verification could not be performed. The message says why."""
 
 
 class Chain:
-    """Seals by their rising numbers, packed into 88 bytes each, because an export may have millions."""
+    """A sequence of seals in ascending order, packed into 88 bytes each because an export may have millions."""
 
     def __init__(self):
         self.numbers, self.counts, self.hashes = array.array("Q"), array.array("Q"), bytearray()
@@ -85,7 +86,7 @@ class Chain:
         self.hashes += root + chained
 
     def get(self, seal):
-        """Its entries, total, root and chained hash; None if the chain has no such seal."""
+        """Return a seal's entry count, running total, root and chained hash, or None if it is not in the chain."""
         at = bisect.bisect_left(self.numbers, seal)
         if at == len(self.numbers) or self.numbers[at] != seal:
             return None
@@ -94,7 +95,7 @@ class Chain:
 
 
 class ZipInPieces(io.BufferedReader):
-    """zipfile reads its list of files at once, however long it is. All else is read in small pieces."""
+    """A reader that rejects reads over 1 MiB, because zipfile loads a central directory of any size in one read."""
 
     def read(self, size=-1):
         if size is not None and size > MAX_BYTES:
@@ -107,7 +108,7 @@ def blocks_of(file):
 
 
 def text_of(file, name, most):
-    """A text as editors and shells save it: UTF-8 or UTF-16, with or without a byte order mark, with any line ends."""
+    """Read and decode a UTF-8 or UTF-16 file, with or without a byte order mark, and normalise its line endings."""
     data = b"".join(itertools.islice(blocks_of(file), (most >> 16) + 1))
     if len(data) > most:
         raise Unchecked(f"{name} is larger than {most // MIB} MiB")
@@ -125,7 +126,7 @@ def read_file(path, most=MAX_BYTES):
 
 
 def json_of(text, name, first_line=1):
-    """The value of a JSON text that begins in this line of a file."""
+    """Parse JSON within the size and depth limits. `first_line` offsets the line numbers in error messages."""
     if len(text) > MAX_VALUES or text.count("[") + text.count("{") > MAX_DEPTH:
         if sum(map(text.count, ",[{")) > MAX_VALUES or text.count('"') > 4 * MAX_VALUES:
             raise Unchecked(f"{name} has more than {MAX_VALUES:,} values")
@@ -141,7 +142,7 @@ def json_of(text, name, first_line=1):
 
 
 def lines_of(archive, name):
-    """The values of a file of JSON Lines, one at a time."""
+    """Yield the parsed lines of a JSON Lines file in the ZIP."""
     with archive.open(name) as file:
         lines = io.BufferedReader(file, 1 << 16)
         for number, line in enumerate(iter(lambda: lines.readline(MAX_BYTES + 1), b""), 1):
@@ -155,12 +156,12 @@ def sha256(data):
 
 
 def leaf_of(entry):
-    """The entry's leaf by RFC 6962: 0x00, a label, then each field with its length before it; null has its own mark."""
+    """Return an entry's RFC 6962 leaf hash: SHA-256 of 0x00, a label, and each field (length-prefixed, or 0x00 for null)."""
     names = NAMES if "os_user" in entry else FORMER_NAMES
     if not isinstance(entry, dict) or set(entry) != set(names):
         raise Wrong("an entry does not have the fields of format 1")
     parts = [b"\x00fencewatch/entry/1"]
-    for name in names:  # not in the file's order, which tools for JSON change
+    for name in names:  # in a fixed order, because JSON tools may reorder keys
         value = entry[name]
         if value is None:
             parts.append(b"\x00")
@@ -173,7 +174,7 @@ def leaf_of(entry):
 
 
 def root_of(leaf, place, size, path):
-    """The root that follows from a leaf and its inclusion path. `place` counts from 1."""
+    """Compute the Merkle root from a leaf and its inclusion path. `place` is the leaf's 1-based index."""
     if not 1 <= place <= size:
         raise Wrong("a place lies outside its batch")
     node, index, rest = leaf, place - 1, [bytes.fromhex(sibling) for sibling in path]
@@ -190,13 +191,13 @@ def root_of(leaf, place, size, path):
 
 
 def chained_of(previous, seal, entries, total, root):
-    """The chained hash of a seal. Through `previous` it depends on every seal before it."""
+    """Compute a seal's chained hash, which depends on all earlier seals through `previous`."""
     numbers = b"".join(number.to_bytes(8, "big") for number in (seal, entries, total))
     return sha256(previous + numbers + root)
 
 
 def check_entry(line, seals):
-    """Compare an entry with the root of its batch, and its reason with the salted hash in the entry."""
+    """Verify an entry against its seal's Merkle root, and its reason against the entry's salted hash."""
     name = f"entry {line['entry'].get('entry_id')}"
     text = line.get("text")
     if text is not None:
@@ -214,7 +215,7 @@ def check_entry(line, seals):
 
 
 def chain_of(document, chain):
-    """The seals of a chain, and its restores in words."""
+    """Verify a chain of seals. Return it as a Chain, with a description of the restores that the document records."""
     seals, before, last = Chain(), bytes.fromhex(document["previous"]), None
     restores = document.get("restores", ())
     after_gap = {line["seal"] for line in restores if facts_of(line).get("last_seal") == line["seal"] - 1}
@@ -229,14 +230,14 @@ def chain_of(document, chain):
 
 
 def facts_of(line):
-    """The subject of an entry that records a restore."""
+    """Return the parsed subject of an entry that records a restore."""
     if line["entry"]["verb"] not in ("restored", "seals_lost"):
         raise Wrong(f"entry {line['entry']['entry_id']} records no restore")
     return json_of(line["entry"]["subject"], "the subject of a restore")
 
 
 def check_restore(line, seals):
-    """Check an entry that records a restore; returns it in words, after a line break."""
+    """Verify an entry that records a restore, and return its description, preceded by a newline."""
     check_entry(line, seals)
     facts = facts_of(line)
     words = LOST_SEALS if "last_seal" in facts else LOST_PERIOD if facts.get("lost_since") else LOSSLESS
@@ -244,14 +245,14 @@ def check_restore(line, seals):
 
 
 def read_signed(text):
-    """A signed note as its body, the lines of the body, and its signatures."""
+    """Split a signed note into its body, the body's lines, and its signatures."""
     body, _, signed = text.partition("\n\n")
     pairs = [line[len(DASH) :].partition(" ") for line in signed.splitlines() if line.startswith(DASH)]
     return body + "\n", body.split("\n"), [(name, base64.b64decode(encoded)) for name, _, encoded in pairs]
 
 
 def signed_by(note, key):
-    """Whether a key signed a note. `note` is a result of read_signed."""
+    """Return True if `key` signed `note`, which is a result of read_signed."""
     from cryptography.exceptions import InvalidSignature
     from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
 
@@ -267,7 +268,7 @@ def signed_by(note, key):
 
 
 def read_note(note):
-    """The fields of a checkpoint's note. Refuses a note whose hash does not follow from its other fields."""
+    """Return the fields of a checkpoint note. Raise Wrong if its chained hash does not match its other fields."""
     lines = note[1]
     fields = dict(line.split(" ", 1) for line in lines[2:] if " " in line)
     if len(lines) != 2 + len(SEAL_FIELDS) or lines[1] != SEAL or tuple(fields) != SEAL_FIELDS:
@@ -280,7 +281,7 @@ def read_note(note):
 
 
 def check_note(text, keys):
-    """The fields of a checkpoint's note that one of the keys signed. With `keys` None, no signature is checked."""
+    """Verify that one of `keys` signed a checkpoint note, and return its fields. Skip the signature if `keys` is None."""
     note = read_signed(text)
     fields = read_note(note)
     if keys is not None and not any(signed_by(note, key) for key in keys):
@@ -289,7 +290,7 @@ def check_note(text, keys):
 
 
 def read_key(line):
-    """A public key from its line: name, mark and raw key."""
+    """Parse a public key line, `name+mark+key`, into name, key id and raw key."""
     name, _, rest = line.strip().partition("+")
     mark, _, encoded = rest.partition("+")
     try:
@@ -306,7 +307,7 @@ def trimmed(text):
 
 
 def keys_of(options):
-    """The keys of the command's options."""
+    """Return the trusted public keys from the command-line options, including their rotated successors."""
     try:
         listed = [line for path in options.keys for line in trimmed(read_file(path))]
         rotations = ["\n".join(trimmed(read_file(path))) for path in options.rotation]
@@ -324,7 +325,7 @@ def keys_of(options):
 
 
 def with_successors(keys, rotations):
-    """The keys, and the keys that replaced them. The old and the new key must both sign the note of a rotation."""
+    """Extend `keys` with their successors. A rotation note must be signed by both the old and the new key."""
     unread = [read_signed(text) for text in rotations]
     while True:
         for note in unread:
@@ -344,7 +345,7 @@ def with_successors(keys, rotations):
 
 
 def require_in_chain(fields, seals):
-    """Refuse a checkpoint that is not in the chain; returns the number of its seal."""
+    """Return a checkpoint's seal number. Raise Wrong if the chain lacks that seal or differs from it."""
     seal = int(fields["seal"])
     found = seals.get(seal)
     if found is None:
@@ -355,7 +356,7 @@ def require_in_chain(fields, seals):
 
 
 def check_proof(document, keys):
-    """Check a proof document; returns the result as a sentence."""
+    """Verify a proof document, and return the result as a sentence."""
     if document.get("format") != "fencewatch-proof 1":
         raise Wrong("this is no proof of format 1")
     seals, told = chain_of(document, document["chain"])
@@ -371,7 +372,7 @@ def check_proof(document, keys):
 
 
 def check_export(archive, keys):
-    """Check an exported ZIP; returns the result as a sentence."""
+    """Verify an exported ZIP, and return the result as a sentence."""
     if archive.getinfo("seals.jsonl").file_size > MAX_SEALS_BYTES:
         raise Unchecked("seals.jsonl is larger than 2 GiB")
     with archive.open("manifest.json") as file:
@@ -405,12 +406,12 @@ def check_export(archive, keys):
 
 
 def check_file(path, keys):
-    """Check a proof or an export; returns the result as a sentence."""
+    """Verify a proof or an export, and return the result as a sentence."""
     if not (os.path.isfile(path) and zipfile.is_zipfile(path)):
         return check_proof(json_of(read_file(path, MAX_DOCUMENT_BYTES), "the proof"), keys)
     with ZipInPieces(io.FileIO(path)) as file, zipfile.ZipFile(file) as archive:
         members = archive.infolist()
-        methods = (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED)  # only with these, zipfile keeps to the stated sizes
+        methods = (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED)  # zipfile enforces the declared sizes only for these
         if any(one.compress_type not in methods or one.flag_bits & 1 for one in members):
             raise Unchecked("the ZIP is encrypted, or packed by another method than an export is")
         if sum(one.file_size for one in members) > max(MAX_UNPACKED_BYTES, MAX_RATIO * os.path.getsize(path)):

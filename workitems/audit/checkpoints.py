@@ -1,8 +1,7 @@
-"""Checkpoints: a checkpoint is a seal as a signed note, published outside the database.
+"""Checkpoints: seals of the audit log, written as signed notes for publication outside the database.
 
-The note holds everything that the seal's hash is made of, so that the hash can be computed from the note alone.
-One seal and one key always give the same text, so publishing it twice does no harm. Rotation notes lead a verifier from
-the first key to the current one.
+A note holds every input of the seal's hash, so the hash can be recomputed from the note alone. Signing is
+deterministic, so publishing a seal twice is harmless. Rotation notes link the first signing key to the current one.
 """
 
 import datetime
@@ -23,9 +22,9 @@ _ROTATION_FIELDS = ("from", "to", "after-seal", "time")
 
 @dataclass(frozen=True, kw_only=True)
 class Checkpoint:
-    """A point to compare the log with: a seal's number, the count of entries up to its end, and its chained hash.
+    """A published state of the audit log: a seal's number, the running total of entries, and the chained hash.
 
-    Only a signed note has a time.
+    `sealed_at` is None for a checkpoint that was read from an unsigned line.
     """
 
     seal_id: int
@@ -35,13 +34,13 @@ class Checkpoint:
 
     @property
     def line(self) -> str:
-        """The checkpoint as a line of text without a signature: `fencewatch-checkpoint 1 <seal> <entries> <hash>`."""
+        """The checkpoint as an unsigned line: `fencewatch-checkpoint 1 <seal> <entries> <hash>`."""
         return f"{PLAIN} {self.seal_id} {self.entries_total} {self.chained.hex()}"
 
 
 @dataclass(frozen=True, kw_only=True)
 class Seal:
-    """A row of audit_seal. `sealed_at` is by the database's clock."""
+    """A Merkle checkpoint over a batch of audit entries: one row of audit_seal. `sealed_at` is database time."""
 
     seal_id: int
     sealed_at: datetime.datetime
@@ -53,14 +52,14 @@ class Seal:
 
     @property
     def checkpoint(self) -> Checkpoint:
-        """The part of the seal that `verify` compares."""
+        """The fields of this seal that `verify` compares with the published copy."""
         return Checkpoint(
             seal_id=self.seal_id, entries_total=self.entries_total, chained=self.chained, sealed_at=self.sealed_at
         )
 
     @property
     def is_consistent(self) -> bool:
-        """Whether the chained hash follows from the other fields."""
+        """True if the chained hash matches the seal's other fields."""
         return self.chained == chained_of(
             previous=self.previous,
             seal_id=self.seal_id,
@@ -70,7 +69,7 @@ class Seal:
         )
 
     def note(self, key: SigningKey) -> str:
-        """The signed note of this seal."""
+        """Return this seal as a note signed with `key`."""
         hashes = (self.root.hex(), self.previous.hex(), self.chained.hex())
         values = (self.seal_id, self.entries, self.entries_total, *hashes, _time(self.sealed_at))
         lines = [key.name, SEAL, *(f"{name} {value}" for name, value in zip(_SEAL_FIELDS, values, strict=True))]
@@ -79,7 +78,7 @@ class Seal:
 
 @dataclass(frozen=True, kw_only=True)
 class Rotation:
-    """A signing key is replaced by the next: both sign the note. The old key signs no seal after `after_seal`."""
+    """The replacement of a signing key, in a note signed by both keys. The old key is valid up to seal `after_seal`."""
 
     old: PublicKey
     new: PublicKey
@@ -89,7 +88,7 @@ class Rotation:
 
 @dataclass(frozen=True, kw_only=True)
 class Published:
-    """What a publication target holds: seals with their notes, rotations, and checkpoint lines without a signature."""
+    """The contents of a publication target: signed seals, key rotations and unsigned checkpoint lines."""
 
     seals: tuple[tuple[Seal, Note], ...] = ()
     rotations: tuple[Rotation, ...] = ()
@@ -97,19 +96,19 @@ class Published:
 
     @property
     def checkpoints(self) -> tuple[Checkpoint, ...]:
-        """Every checkpoint that the log can be compared with, sorted by seal."""
+        """All signed and unsigned checkpoints, sorted by seal number."""
         found = (*(seal.checkpoint for seal, _ in self.seals), *self.plain)
         return tuple(sorted(found, key=lambda checkpoint: checkpoint.seal_id))
 
 
 def chained_of(*, previous: bytes, seal_id: int, entries: int, entries_total: int, root: bytes) -> bytes:
-    """The chained hash of a seal. Through `previous` it depends on every seal before it."""
+    """Compute a seal's chained hash, which depends on all earlier seals through `previous`."""
     numbers = b"".join(number.to_bytes(8, "big") for number in (seal_id, entries, entries_total))
     return hashlib.sha256(previous + numbers + root).digest()
 
 
 def seal_of(row: Sequence[Any]) -> Seal:
-    """A seal from a row of audit_seal: number, time, entries, total, root, previous, chained."""
+    """Build a Seal from a row of audit_seal: number, time, entries, total, root, previous, chained."""
     seal_id, sealed_at, entries, total, root, previous, chained = row
     return Seal(
         seal_id=seal_id,
@@ -123,24 +122,21 @@ def seal_of(row: Sequence[Any]) -> Seal:
 
 
 def numbered(seal_id: int | None = None, *, using: str = "keeper") -> Seal | None:
-    """The seal with this number, or without a number the newest one; None where there is none."""
+    """Return the seal with this number, by default the newest, or None if there is no such seal."""
     sql = "SELECT seal_id, sealed_at, entries, entries_total, root, previous, chained FROM fencewatch.seal_numbered(%s)"
     row = fetch_row(sql, [seal_id], using=using)
     return None if row is None else seal_of(row)
 
 
 def rotation(*, old: SigningKey, new: SigningKey, after_seal: int, at: datetime.datetime) -> str:
-    """The note by which an old key is replaced by a new key of the same name."""
+    """Return a key rotation note, signed by the old key and by the new key of the same name."""
     values = (old.public.line, new.public.line, after_seal, _time(at))
     lines = [old.name, ROTATION, *(f"{name} {value}" for name, value in zip(_ROTATION_FIELDS, values, strict=True))]
     return signed("\n".join(lines) + "\n", old, new)
 
 
 def read_published(texts: Iterable[str]) -> Published:
-    """Read published texts: signed notes and lines without a signature, in any order.
-
-    Raises: ValueError that quotes the text which is neither.
-    """
+    """Parse signed notes and unsigned checkpoint lines, in any order. Raise ValueError for any other text."""
     seals, rotations, plain = [], [], []
     for part in (part for text in texts for part in read_notes(text)):
         if not isinstance(part, Note):
@@ -155,7 +151,7 @@ def read_published(texts: Iterable[str]) -> Published:
 
 
 def check_signatures(published: Published, trusted: Iterable[PublicKey]) -> list[str]:
-    """Check the signatures with the trusted keys and the keys that replaced them; returns each fault as a sentence."""
+    """Verify all signatures against the trusted keys and their successors. Return one sentence per failure."""
     keys = dict.fromkeys(trusted)  # key -> the last seal that it may sign
     faults, unchecked = [], sorted(published.rotations, key=lambda change: change.after_seal)
     while checkable := [change for change in unchecked if change.old in keys]:
@@ -187,10 +183,7 @@ def check_signatures(published: Published, trusted: Iterable[PublicKey]) -> list
 
 
 def read_seal(note: Note) -> Seal:
-    """Read the seal of a note.
-
-    Raises: ValueError when a field is missing or wrong, or when the hash does not follow from the other fields.
-    """
+    """Parse a note into a Seal. Raise ValueError if a field is missing or invalid, or the chained hash is wrong."""
     fields = _fields(note, _SEAL_FIELDS)
     try:
         found = Seal(

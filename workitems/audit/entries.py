@@ -1,4 +1,4 @@
-"""Entries of the audit log as pages list and show them: newest first, and only entries that the person may read."""
+"""The dashboard's queries on the audit log: newest first, and limited to the entries that the user may read."""
 
 import datetime
 import hashlib
@@ -17,9 +17,9 @@ from fencewatch.workitems.queries.reading import database_clock
 from fencewatch.workitems.queries.scope import BadFilter, Scope
 
 OUTCOMES = ("applied", "changed", "refused", "busy")
-COMMAND = "command"  # the value of the filter `actor` for entries that a command made, not a person
+COMMAND = "command"  # the `actor` filter's value for entries written by a command instead of a user
 
-_SUMMARY = ("of", "role", "verb", "format", "rows", "version", "failover")  # the facts of a subject that a list shows
+_SUMMARY = ("of", "role", "verb", "format", "rows", "version", "failover")  # the subject's keys that lists show
 _COLUMNS = (
     "e.entry_id, e.at, e.actor, e.actor_rights, e.os_user, e.db_role, e.verb, e.outcome, e.outcome_reason,"
     " e.tenant_digest, coalesce(tn.label, '') AS tenant_label, e.op_digest,"
@@ -39,10 +39,7 @@ _JOINS = (
 
 @dataclass(frozen=True, kw_only=True)
 class EntryFilters:
-    """Which entries a list shows. `until` itself is not in the range.
-
-    `actor` is a person's number, or 0 for commands.
-    """
+    """The filters of an audit log listing. `until` is exclusive; `actor` is a user id, or 0 for commands."""
 
     since: datetime.datetime | None = None
     until: datetime.datetime | None = None
@@ -59,7 +56,7 @@ class EntryFilters:
 
     @property
     def text(self) -> dict[str, str]:
-        """The filters as text, for a cursor, for the audit entry of an export and for the export's manifest."""
+        """The active filters as strings, for pagination cursors and for an export's audit entry and manifest."""
         texts = {
             "from": self.since.isoformat() if self.since else "",
             "to": self.until.isoformat() if self.until else "",
@@ -74,15 +71,12 @@ class EntryFilters:
 
     @property
     def name(self) -> str:
-        """A short text that differs whenever the filters differ."""
+        """A short hash of the filters, which ties a pagination cursor to them."""
         return "audit" + hashlib.sha256(repr(self.text).encode()).hexdigest()[:16]
 
     @property
     def conditions(self) -> list[str]:
-        """The SQL conditions on an entry `e`; they use the names in `params`.
-
-        The scope adds the condition on the tenant.
-        """
+        """The SQL conditions on an entry `e`, with placeholders from `params`. `keys` adds the tenant condition."""
         wanted = {
             "e.at >= %(since)s": self.since,
             "e.at < %(until)s": self.until,
@@ -97,17 +91,14 @@ class EntryFilters:
 
     @property
     def params(self) -> dict[str, Any]:
-        """The values for `conditions`."""
+        """The query parameters for `conditions`."""
         names = ("since", "until", "actor", "verb", "outcome", "item", "batch")
         return {name: getattr(self, name) for name in names}
 
 
 @dataclass(frozen=True, kw_only=True)
 class Entry:
-    """One entry of the audit log.
-
-    `reason` is None where no reason was given or where it was erased. After an erasure `text_hash` is still there.
-    """
+    """One entry of the audit log. `reason` is None if none was given or it was erased; erasure keeps `text_hash`."""
 
     entry_id: int
     at: datetime.datetime
@@ -154,26 +145,24 @@ class Entry:
 
     @property
     def item_short(self) -> str:
-        """The work item's short digest as people read it, or ''."""
+        """The work item's short digest for display, or ''."""
         return show(bytes(self.op_digest)) if self.op_digest else ""
 
     @property
     def is_erased(self) -> bool:
-        """Whether the entry had a reason that was erased."""
+        """True if the entry had a reason that has been erased."""
         return self.text_hash is not None and self.reason is None
 
     @property
     def has_change(self) -> bool:
-        """Whether the entry records a state or a fence of a work item."""
+        """True if the entry records a work item's state or fence."""
         return any(
             value is not None for value in (self.state_before, self.state_after, self.fence_before, self.fence_after)
         )
 
     @property
     def about(self) -> str:
-        """What the decision concerned apart from a work item and a person, such as a job type or a role; '' if
-        nothing.
-        """
+        """A short summary of the entry's subject, such as a job type or a role, or ''. It omits work items and users."""
         facts = self._facts
         if "erasure" in facts:
             number = (facts.get("found") or facts.get("erased") or {}).get("operations")
@@ -185,7 +174,7 @@ class Entry:
 
     @property
     def about_person(self) -> int | None:
-        """The number of the person whose membership was changed, or None."""
+        """The id of the user whose membership changed, or None."""
         person = self._facts.get("user_id")
         return person if isinstance(person, int) else None
 
@@ -197,10 +186,7 @@ class Entry:
 
     @property
     def subject_rows(self) -> list[tuple[str, Any, Any]]:
-        """The facts of the subject as rows: name, value before, value after.
-
-        A fact that did not change has only the value after.
-        """
+        """The subject as (name, old value, new value) rows. A field that records no change has only the new value."""
         subject = self.subject if isinstance(self.subject, dict) else {}
         before, after = subject.get("was") or {}, subject.get("is") or {}
         if not isinstance(before, dict) or not isinstance(after, dict):
@@ -213,7 +199,7 @@ class Entry:
 
 @dataclass(frozen=True, kw_only=True)
 class EntryPage:
-    """One page of the log, newest first. `at` is the database's time when it was read."""
+    """One page of the audit log, newest first. `at` is the database time at which it was read."""
 
     rows: tuple[Entry, ...]
     at: datetime.datetime
@@ -222,10 +208,7 @@ class EntryPage:
 
 
 def audit_scope() -> Scope:
-    """The tenants whose entries the person of the signed context may read.
-
-    Membership without the right is not enough.
-    """
+    """Return the tenants in which the current user has the `read_audit` permission; membership is not enough."""
     every, tenants = fetch_row(
         "SELECT fencewatch.person_may('read_audit', NULL), fencewatch.tenants_open_to('read_audit')", using=DASHBOARD
     )
@@ -233,9 +216,9 @@ def audit_scope() -> Scope:
 
 
 def entries(scope: Scope, filters: EntryFilters, cursor: str | None = None, size: int = 50) -> EntryPage:
-    """One page of the entries that `scope` allows and `filters` select.
+    """Return one page of the entries in `scope` that match `filters`.
 
-    Raises: BadCursor for a cursor that was altered or belongs to other filters.
+    Raises BadCursor if the cursor was altered or belongs to other filters.
     """
     position = None if not cursor else unseal(cursor, of_list=filters.name)
     back = position is not None and position.back
@@ -262,10 +245,7 @@ def keys(
     ascending: bool,
     up_to_seal: int | None = None,
 ) -> list[tuple[datetime.datetime, int]]:
-    """The times and numbers of up to `take` entries after `position`.
-
-    `up_to_seal` leaves out entries that were sealed later.
-    """
+    """Return the (time, id) keys of up to `take` entries after `position`, optionally only those sealed by `up_to_seal`."""
     allowed = scope.only(filters.tenant)
     if allowed.is_empty:
         return []
@@ -296,7 +276,7 @@ def keys(
 
 
 def rows_of(numbers: Sequence[int]) -> tuple[Entry, ...]:
-    """The entries with these numbers, in this order, without those that the person may not read."""
+    """Return the entries with these ids, in the given order, omitting any that the user may not read."""
     if not numbers:
         return ()
     sql = f"SELECT {_COLUMNS} FROM {_JOINS} WHERE e.entry_id = ANY (%(numbers)s)"  # noqa: S608
@@ -307,10 +287,7 @@ def rows_of(numbers: Sequence[int]) -> tuple[Entry, ...]:
 
 
 def entry(scope: Scope, entry_id: int) -> Entry | None:
-    """One entry.
-
-    None means that it does not exist or that `scope` does not allow it: the answer does not tell which.
-    """
+    """Return one entry, or None if it does not exist or is outside `scope`. The two cases are indistinguishable."""
     found = None if scope.is_empty else next(iter(rows_of([entry_id])), None)
     if found is None or not (scope.sees_all or (found.tenant_digest and bytes(found.tenant_digest) in scope.tenants)):
         return None
@@ -318,7 +295,7 @@ def entry(scope: Scope, entry_id: int) -> Entry | None:
 
 
 def position_of(key: tuple[datetime.datetime, int], *, back: bool = False) -> Position:
-    """The position in a list directly after the entry with this time and number."""
+    """Return the pagination position directly after the entry with this (time, id) key."""
     return Position(since=key[0], digest=key[1].to_bytes(8, "big"), back=back)
 
 

@@ -1,10 +1,8 @@
--- The audit log has one entry for each decision. Only fencewatch.enter and triggers write it. Entries are never changed
--- or removed.
+-- The append-only audit log, with one entry per decision. Only fencewatch.enter and triggers write it.
 
--- Write one entry. The actor is the person of the signed context, with the roles that this person has in that tenant at
--- this moment. Without a context, a command made the change: it says who ran it in the setting fencewatch.os_user,
--- which proves nothing. Request and software version are settings of the transaction too. Runs with its owner's rights,
--- because no role that signs in may write entries.
+-- Write one audit entry. The actor is the user of the signed context, with their current roles in the tenant. Without a
+-- context the change came from a command, which reports its (unverified) OS user in the setting fencewatch.os_user. The
+-- request id and software version also come from settings. SECURITY DEFINER, because no login role may write entries.
 CREATE OR REPLACE FUNCTION fencewatch.enter(
     of_verb text, of_outcome text, of_reason_code text DEFAULT NULL, of_tenant bytea DEFAULT NULL,
     of_item bytea DEFAULT NULL, was_state text DEFAULT NULL, is_state text DEFAULT NULL, was_fence bigint DEFAULT NULL,
@@ -40,7 +38,7 @@ BEGIN
     RETURN made;
 END $$;
 
--- Each entry waits for its seal.
+-- Queue each new entry for sealing.
 CREATE OR REPLACE FUNCTION fencewatch.await_seal() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -50,8 +48,8 @@ END $$;
 CREATE TRIGGER await_seal AFTER INSERT ON audit_entry FOR EACH ROW EXECUTE FUNCTION fencewatch.await_seal();
 ALTER TABLE audit_entry ENABLE ALWAYS TRIGGER await_seal;
 
--- The log cannot be changed or removed, whoever tries. A superuser can remove these triggers, but then the seals do not
--- match any more.
+-- These triggers reject changes to the log from every role. A superuser can drop them, but any change then breaks the
+-- seals.
 CREATE TRIGGER append_only BEFORE UPDATE OR DELETE ON audit_entry FOR EACH ROW
     EXECUTE FUNCTION fencewatch.refuse_removal();
 CREATE TRIGGER append_only BEFORE UPDATE OR DELETE ON audit_text FOR EACH ROW
@@ -76,18 +74,17 @@ ALTER TABLE audit_seal ENABLE ALWAYS TRIGGER append_only, ENABLE ALWAYS TRIGGER 
 ALTER TABLE audit_leaf ENABLE ALWAYS TRIGGER append_only, ENABLE ALWAYS TRIGGER never_truncated;
 ALTER TABLE audit_unsealed ENABLE ALWAYS TRIGGER never_truncated;
 
--- Seals: batches of entries under one Merkle root (RFC 6962), each chained to the one before. The statement that writes
--- an entry does not seal it, because decisions would then have to wait for each other. audit/seals.py computes the same
--- hashes from the rows alone.
+-- A seal is the Merkle root (RFC 6962) of a batch of entries, chained to the previous seal. Sealing is asynchronous,
+-- because doing it on write would serialise all decisions. audit/seals.py recomputes the same hashes from the rows.
 
--- One column of an entry as it is hashed.
+-- Encode one column of an entry for hashing.
 CREATE OR REPLACE FUNCTION fencewatch.sealed_field(field text) RETURNS bytea
 LANGUAGE sql IMMUTABLE PARALLEL SAFE
 RETURN CASE WHEN field IS NULL THEN '\x00'::bytea ELSE '\x01'::bytea || fencewatch.length_prefixed(field) END;
 
--- The leaf of an entry, format 1: sha256(0x00 || label || every column as text). Each text has its length before it,
--- and null differs from an empty text. Times are microseconds since 1970, bytes are hexadecimal, lists are joined by
--- commas, and JSON is as PostgreSQL prints jsonb.
+-- Return an entry's leaf hash, format 1: sha256(0x00 || label || every column as text). Each text is length-prefixed,
+-- and null differs from an empty string. Times are microseconds since 1970, bytes are hexadecimal, lists are
+-- comma-separated, and JSON is PostgreSQL's text form of jsonb.
 CREATE OR REPLACE FUNCTION fencewatch.entry_leaf(e fencewatch.audit_entry) RETURNS bytea
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT sha256('\x00'::bytea || 'fencewatch/entry/1'::bytea
@@ -115,7 +112,8 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
                   || fencewatch.sealed_field(encode(e.text_hash, 'hex')))
 $$;
 
--- One level of the Merkle tree (RFC 6962): hashes are joined in pairs, and an odd last one moves up as it is.
+-- Compute the next level of the Merkle tree (RFC 6962): hash the nodes in pairs, and promote an odd last node
+-- unchanged.
 CREATE OR REPLACE FUNCTION fencewatch.merkle_level(below bytea[]) RETURNS bytea[]
 LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT array_agg(CASE WHEN p.other IS NULL THEN p.one
@@ -136,13 +134,12 @@ BEGIN
     RETURN level[1];
 END $$;
 
--- Seal at most max_entries waiting entries. What is sealed depends on the transaction and not on the number of an
--- entry: an entry that is committed late goes into a later batch. After a restore, entries may have transaction numbers
--- from the future; their transactions ended long ago. If two seal at once, the second one waits for the first. Nobody
--- who writes an entry waits for either.
+-- Seal at most max_entries waiting entries. Entries are chosen by transaction, not by entry id, so one that commits
+-- late goes into a later batch. After a restore, entries may have transaction ids from the future; those transactions
+-- count as ended. Concurrent calls run one after the other, and never block writers of entries.
 --
--- A suspended database seals nothing. The seal of an entry `seals_lost` skips the numbers that were published before
--- the restore (audit/restores.sql).
+-- A suspended database seals nothing. The seal of a `seals_lost` entry skips the seal numbers that were published
+-- before the restore (audit/restores.sql).
 CREATE OR REPLACE FUNCTION fencewatch.seal(max_entries int, OUT sealed bigint)
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -194,7 +191,7 @@ BEGIN
     DELETE FROM fencewatch.audit_unsealed u WHERE u.entry_id = ANY (ids);
 END $$;
 
--- Who may read and write the log.
+-- Row-level security and privileges.
 
 ALTER TABLE audit_entry ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
 ALTER TABLE audit_text ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
@@ -219,8 +216,8 @@ GRANT SELECT ON audit_entry, audit_seal, audit_leaf, audit_unsealed TO fencewatc
 GRANT INSERT ON audit_seal, audit_leaf TO fencewatch_keeping;
 GRANT DELETE ON audit_unsealed TO fencewatch_keeping;
 
--- Pages show the entries of a tenant to people who may read its log. Entries without a tenant are for people who may
--- read the log of all tenants. A restore concerns every auditor, but its reason may name other tenants.
+-- The dashboard shows a tenant's entries to users with `read_audit` in that tenant. Entries without a tenant need that
+-- permission for all tenants. Every auditor sees restore entries, but not their reasons, which may name other tenants.
 CREATE POLICY web_by_right ON audit_entry FOR SELECT TO fencewatch_web
     USING ((SELECT fencewatch.person_may('read_audit', NULL))
            OR tenant_digest = ANY ((SELECT fencewatch.tenants_open_to('read_audit'))::bytea[])

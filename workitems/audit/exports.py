@@ -1,4 +1,4 @@
-"""Exports of the audit log: the log records the start before the first byte is sent, and records the end too."""
+"""Exports of the audit log. Each is itself audited: once before the first byte is sent, and again when it ends."""
 
 import datetime
 import json
@@ -50,16 +50,14 @@ HEADINGS = tuple(_COLUMNS)
 
 
 class ExportBroken(FencewatchError):
-    """The person lost the right to export or to read during the export: it ends here, and what was sent is
-    incomplete.
-    """
+    """The user lost the permission to read or export the audit log during an export, so the output is incomplete."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class Export:
-    """The answer to `begin`: `applied`, `refused` or `busy`, and why.
+    """The result of `begin`: the outcome (`applied`, `refused` or `busy`) and its reason.
 
-    The export holds the entries in `scope` that were sealed up to the seal `up_to_seal`.
+    The export contains the entries in `scope` that were sealed up to and including seal `up_to_seal`.
     """
 
     outcome: str
@@ -71,7 +69,7 @@ class Export:
 
 
 def begin(filters: EntryFilters, *, form: str, reason: str) -> Export:
-    """Record that an export begins; needs a signed context that may write. This fixes which entries it holds."""
+    """Record the start of an export, which fixes the entries that it contains. Needs a writable signed context."""
     sql = (
         "SELECT outcome, because, export_id, up_to_seal, every_tenant, tenants, clock_timestamp()"
         " FROM fencewatch.begin_export(%(form)s, %(filter)s::jsonb, %(tenant)s, %(reason)s)"
@@ -83,17 +81,14 @@ def begin(filters: EntryFilters, *, form: str, reason: str) -> Export:
 
 
 def end(export: Export, *, rows: int, sha256: bytes, whole: bool) -> bool:
-    """Record how an export ended; needs a signed context that may write. False when the end was recorded before."""
+    """Record the end of an export, or return False if that was already done. Needs a writable signed context."""
     sql = "SELECT outcome FROM fencewatch.end_export(%(export)s, %(rows)s::bigint, %(sha256)s, %(whole)s)"
     params = {"export": export.export_id, "rows": rows, "sha256": sha256, "whole": whole}
     return bool(fetch_value(sql, params, using=DASHBOARD) == "applied")
 
 
 def require_permissions(export: Export) -> None:
-    """Check before each piece that the person still has the rights: row security alone would silently omit entries.
-
-    Raises: ExportBroken.
-    """
+    """Raise ExportBroken if the user has lost a permission. Call it per chunk: row security would omit entries silently."""
     sql = (
         "SELECT CASE WHEN %(every)s"
         " THEN fencewatch.person_may('export_audit', NULL) AND fencewatch.person_may('read_audit', NULL)"
@@ -105,7 +100,7 @@ def require_permissions(export: Export) -> None:
 
 
 def covering_checkpoint(up_to_seal: int) -> tuple[int | None, str | None]:
-    """The published checkpoint that covers `up_to_seal`, as seal and note; else the newest one; else two Nones."""
+    """Return (seal, note) of the first published checkpoint covering `up_to_seal`, else of the newest, else two Nones."""
     found = fetch_row(
         "(SELECT seal_id, note FROM fencewatch.audit_publication WHERE seal_id >= %(seal)s ORDER BY seal_id LIMIT 1)"
         " UNION ALL"
@@ -119,9 +114,7 @@ def covering_checkpoint(up_to_seal: int) -> tuple[int | None, str | None]:
 
 
 def seals(first: int, last: int, *, take: int) -> list[tuple[list[Any], str]]:
-    """Up to `take` seals from `first` to `last`: number, entries, total and root, and the hash of the seal before
-    it.
-    """
+    """Return up to `take` seals from `first` to `last`, each as ([number, entries, total, root], previous hash)."""
     rows = fetch_all(
         "SELECT seal_id, entries, entries_total, root, previous FROM fencewatch.audit_seal"
         " WHERE seal_id BETWEEN %(first)s AND %(last)s ORDER BY seal_id LIMIT %(take)s",
@@ -134,15 +127,15 @@ def seals(first: int, last: int, *, take: int) -> list[tuple[list[Any], str]]:
 
 
 def as_csv(rows: Sequence[Entry], names: Names) -> str:
-    """Lines of comma-separated values."""
+    """Format entries as CSV lines."""
     return csv_lines([column(row, names) for column in _COLUMNS.values()] for row in rows)
 
 
 def csv_headings() -> str:
-    """The first line of a CSV."""
+    """Return the CSV header line."""
     return csv_lines([HEADINGS])
 
 
 def as_jsonl(lines: Sequence[Mapping[str, Any]]) -> str:
-    """Each object as one line of JSON."""
+    """Format objects as JSON Lines."""
     return "".join(json.dumps(line, ensure_ascii=False) + "\n" for line in lines)

@@ -1,14 +1,14 @@
--- Exports of the audit log. The log gets an entry before the first byte is sent, and another one at the end, with what
--- was sent.
+-- Exports of the audit log. Each export is audited twice: before the first byte is sent, and at the end with what was
+-- sent.
 
--- The newest seal. An export holds what is sealed when it begins, so that it holds the same entries however long it
--- takes.
+-- Return the number of the newest seal. An export stops at the seal that was newest when it began, so its contents do
+-- not depend on how long it takes.
 CREATE OR REPLACE FUNCTION fencewatch.sealed_up_to() RETURNS bigint
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT max(s.seal_id) FROM fencewatch.audit_seal s
 $$;
 
--- The tenants of a running export, one row each (null: every tenant). Zero rows: the export has ended.
+-- Return the tenants of a running export, one row each (null: all tenants). Zero rows: the export has ended.
 CREATE OR REPLACE FUNCTION fencewatch.open_export(of_export uuid, of_person bigint) RETURNS TABLE (tenant_digest bytea)
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT b.tenant_digest
@@ -20,9 +20,9 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
        AND NOT EXISTS (SELECT FROM fencewatch.audit_entry e WHERE e.batch = of_export AND e.verb = 'end_export')
 $$;
 
--- Begin an export of one tenant's entries, or of all that the person may export (of_tenant is null). Each tenant gets
--- an entry, so that its auditors see the export. A person who may export all tenants gets one entry without a tenant.
--- Ten exports a minute are allowed.
+-- Begin an export of one tenant's entries, or of all that the user may export (of_tenant is null). Each tenant gets an
+-- audit entry, so that its auditors see the export; a user who may export all tenants gets one entry without a tenant.
+-- The rate limit is ten exports a minute.
 CREATE OR REPLACE FUNCTION fencewatch.begin_export(
     of_format text, of_filter jsonb, of_tenant bytea, why text, OUT outcome text, OUT because text, OUT export_id uuid,
     OUT up_to_seal bigint, OUT every_tenant boolean, OUT tenants bytea[])
@@ -70,8 +70,8 @@ BEGIN
              WHERE NOT every_tenant) t;
 END $$;
 
--- Write how an export ended: with what was sent, or that it broke off after so many rows. This works once, and only for
--- the person who began it.
+-- Record the end of an export: what was sent, or the row count at which it was aborted. This works once, and only for
+-- the user who began the export.
 CREATE OR REPLACE FUNCTION fencewatch.end_export(of_export uuid, of_rows bigint, checksum bytea, is_whole boolean,
     OUT outcome text, OUT because text)
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$

@@ -1,4 +1,4 @@
-"""Published seals as a high-water mark: a database that lacks one has gone back, or its log was cut."""
+"""Detection of lost seals. A database that lacks a published seal was restored, or its audit log was truncated."""
 
 from collections.abc import Iterable, Iterator, Sequence
 
@@ -8,7 +8,7 @@ from fencewatch.workitems.errors import FencewatchError
 
 
 class NotInLog(FencewatchError):
-    """A published seal is not in the log as it was, and no restore accounts for that."""
+    """A published seal is missing from the audit log or differs from it, and no restore explains that."""
 
     def __init__(self, seal: Seal, consequence: str = "") -> None:
         super().__init__(
@@ -18,9 +18,9 @@ class NotInLog(FencewatchError):
 
 
 def missing(newest_first: Iterable[Seal], *, using: str) -> Iterator[Seal]:
-    """The published seals that the log neither has nor has entered as lost, back to the first one that it has.
+    """Yield the published seals that the log lacks and has not recorded as lost, stopping at the first that it has.
 
-    Raises: NotInLog for a seal that the log has with the same time and another hash. No restore does that.
+    Raises NotInLog if the log has a seal with the same time but a different hash, which no restore can cause.
     """
     entered = fetch_all("SELECT * FROM fencewatch.lost_seals()", using=using)
     for seal in newest_first:
@@ -34,9 +34,9 @@ def missing(newest_first: Iterable[Seal], *, using: str) -> Iterator[Seal]:
 
 
 def account_for(newest_first: Iterable[Seal], *, using: str) -> None:
-    """Enter missing seals as lost if a restore came after them. Suspend the database if no failover lost them either.
+    """Record missing published seals as lost if a restore explains them, and raise NotInLog otherwise.
 
-    Raises: NotInLog unless the log may be signed.
+    If a failover cannot explain them either, the database is suspended first.
     """
     lacking = missing(newest_first, using=using)
     newest = next(lacking, None)
@@ -52,7 +52,7 @@ def account_for(newest_first: Iterable[Seal], *, using: str) -> None:
 
 
 def enter(newest_first: Sequence[Seal], *, using: str) -> None:
-    """Write the entry `seals_lost`."""
+    """Write a `seals_lost` audit entry for these seals."""
     first, last = newest_first[-1], newest_first[0]
     values = (first.seal_id, last.seal_id, first.sealed_at, last.sealed_at)
     execute("SELECT fencewatch.enter_lost_seals(%s, %s, %s, %s)", values, using=using)

@@ -1,4 +1,4 @@
-"""The audit log's step of `fencewatch restored`."""
+"""The step of `fencewatch restored` that reconciles the audit log with its published seals."""
 
 from django.conf import settings
 from django.core.management.base import CommandError
@@ -10,11 +10,10 @@ from fencewatch.workitems.db.statements import execute
 
 
 def step(*, using: str, epoch: Epoch) -> list[str]:
-    """Skip the numbers of lost entries, and enter the published seals that the database lacks.
+    """Skip the ids of lost audit entries, record the published seals that the database lacks, and return lines to print.
 
-    If the published seals cannot be read here, the publisher enters them later.
-
-    Raises: CommandError if a published seal is missing although nothing is said to be lost.
+    If the published seals cannot be read now, the keeper records them later. Raises CommandError if a published seal is
+    missing although the restore was declared lossless.
     """
     if epoch.lost_since and epoch.lost_until:
         execute("SELECT fencewatch.skip_entry_numbers(%s - %s)", [epoch.lost_until, epoch.lost_since], using=using)

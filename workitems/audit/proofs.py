@@ -1,4 +1,4 @@
-"""Proofs that an entry is part of the published log. `check_audit.py` checks them without the database."""
+"""Inclusion proofs for audit entries, which `check_audit.py` verifies without the database."""
 
 from collections.abc import Sequence
 from typing import Any
@@ -10,14 +10,14 @@ from fencewatch.workitems.db.statements import fetch_all, fetch_row, fetch_value
 from fencewatch.workitems.errors import FencewatchError
 
 PROOF = "fencewatch-proof 1"
-# The columns of a leaf, in its order.
+# The columns of an entry, in the order in which they are hashed.
 NAMES = (
     "entry_id", "at", "xid", "actor", "actor_rights", "os_user", "db_role", "verb", "outcome", "outcome_reason",
     "tenant_digest", "op_digest", "state_before", "state_after", "fence_before", "fence_after", "subject",
     "second_person", "batch", "request_id", "software_version", "text_hash",
 )  # fmt: skip
 _SEAL = "s.seal_id, s.sealed_at, s.entries, s.entries_total, s.root, s.previous, s.chained"
-MAX_SEALS = 100_000  # from the entry's seal to the checkpoint
+MAX_SEALS = 100_000  # between the entry's seal and the checkpoint
 
 
 class TooFar(FencewatchError):
@@ -25,13 +25,11 @@ class TooFar(FencewatchError):
 
 
 def prove(entry_id: int, *, key: SigningKey | None = None, using: str = "owner") -> dict[str, Any] | None:
-    """The proof of one entry as a JSON document; None when the entry is not sealed or the role may not read it.
+    """Return an entry's inclusion proof as a JSON document, or None if the entry is unsealed or the role may not read it.
 
-    The proof leads to the first published checkpoint that covers the entry. If there is none yet, it leads to the
-    newest seal, signed with `key` if one is given. The connection `owner` can prove any entry; `default` needs a signed
-    context and proves only the entries that the person may read.
-
-    Raises: TooFar.
+    The proof ends at the first published checkpoint that covers the entry, or else at the newest seal, signed with
+    `key` if given. The `owner` connection can prove any entry; the dashboard's needs a signed context and proves only
+    entries that the user may read. Raises TooFar.
     """
     found = sealed([entry_id], using=using)
     if not found:
@@ -59,15 +57,15 @@ def prove(entry_id: int, *, key: SigningKey | None = None, using: str = "owner")
 
 
 def restores(*, using: str) -> list[dict[str, Any]]:
-    """The sealed entries that record restores, as `sealed` gives them. They explain gaps in the numbers of seals."""
+    """Return the sealed entries that record restores, in the format of `sealed`. They explain gaps in seal numbers."""
     entries = fetch_value("SELECT fencewatch.restore_entries()", using=using)
     return sealed(entries, using=using) if entries else []
 
 
 def sealed(entries: Sequence[int], *, using: str) -> list[dict[str, Any]]:
-    """Sealed entries with their text (unless erased), seal, place and inclusion path, sorted by seal and place.
+    """Return entries with their text (unless erased), seal, leaf index and inclusion path, sorted by seal and index.
 
-    Entries that are not sealed, or that the role may not read, are left out.
+    Unsealed entries, and those that the role may not read, are omitted.
     """
     rows = fetch_all(
         f"SELECT l.seal_id, l.place, s.entries, encode(t.salt, 'hex'), t.reason, t.evidence, {FIELDS}"  # noqa: S608
@@ -93,7 +91,7 @@ def sealed(entries: Sequence[int], *, using: str) -> list[dict[str, Any]]:
 
 
 def _paths(rows: Sequence[Sequence[Any]], *, using: str) -> dict[tuple[int, int], list[str]]:
-    """The inclusion path of each leaf, from the leaf to the root."""
+    """Return each entry's inclusion path, from leaf to root, keyed by (seal, leaf index)."""
     places = {int(row[6]): (int(row[0]), int(row[1])) for row in rows}
     found: dict[tuple[int, int], list[str]] = {}
     if using != "owner":

@@ -1,7 +1,7 @@
-"""Where checkpoints are published: a folder or a bucket outside the database. Notes are added there and never changed.
+"""Publication of signed checkpoints to an append-only directory or S3 bucket outside the database.
 
-Before a new checkpoint is signed, the newest published one is compared with the log, so that a rewritten log is not
-signed. A suspended database signs and publishes nothing.
+Before signing, the newest published checkpoint is compared with the log, so that a rewritten log is never signed. A
+suspended database signs and publishes nothing.
 """
 
 import contextlib
@@ -31,48 +31,39 @@ from fencewatch.workitems.text.files import BadText, read_path, read_text
 
 MAX_NOTE_BYTES = 1 << 20
 MAX_FILE_BYTES, MAX_FILE_LINES = 64 << 20, 2_000_000  # a note has 11 lines and about 450 bytes
-_OTHERS = "in"  # below it, each database but the main one has a place for its own log
+_OTHERS = "in"  # each shard other than main publishes below in/<name>
 _SEAL_NAME = re.compile(r"\d{4}-\d\d-\d\d/seal-\d{15}\.note")
 
 
 class Unpublished(FencewatchError):
-    """The checkpoint could not be published; the message says why.
-
-    No other work waits for it, and the next beat tries again.
-    """
+    """A checkpoint could not be published. This blocks no other work, and the keeper retries on its next run."""
 
 
 class Target(Protocol):
-    """A publication target: texts by name. A text is never overwritten."""
+    """A write-once store for published notes, keyed by name."""
 
     def add(self, name: str, text: str) -> None:
-        """Add a text. Adding the same text again changes nothing.
-
-        Raises: Unpublished when the name has another text.
-        """
+        """Store a note, idempotently. Raise Unpublished if the name already holds a different text."""
 
     def texts(self) -> Iterator[str]:
-        """Every text."""
+        """Yield every stored note."""
 
     def newest_first(self) -> Iterator[str]:
-        """The texts of the seals, newest first. Each is read only when it is needed."""
+        """Lazily yield the notes of seals, newest first."""
 
 
 class Folder:
-    """A folder on this host, with a folder for each day and a file for each note.
-
-    It should be copied to another host.
-    """
+    """A publication target in a local directory: a subdirectory per day, a file per note. Copy it to another host."""
 
     def __init__(self, path: Path, below: str = "") -> None:
         self._root, self._path = path, path / below
 
     def add(self, name: str, text: str) -> None:
-        """Write a temporary file, then link it to its name: the note appears complete or not at all."""
+        """Store a note atomically, by writing a temporary file and hard-linking it to its name."""
         target = self._path / name
         temporary = target.with_name(f".{secrets.token_hex(8)}")
         try:
-            self._root.stat()  # if a disk is not mounted, this must fail
+            self._root.stat()  # fail if the disk is not mounted
             target.parent.mkdir(parents=True, exist_ok=True)
             with temporary.open("x") as file:
                 file.write(text)
@@ -89,7 +80,6 @@ class Folder:
                 temporary.unlink()
 
     def texts(self) -> Iterator[str]:
-        """Every note, sorted by name."""
         self._require()
         try:
             for path in sorted(self._path.glob("*/*.note")):
@@ -98,7 +88,6 @@ class Folder:
             raise Unpublished(f"the folder cannot be read: {error.strerror}.") from error
 
     def newest_first(self) -> Iterator[str]:
-        """The notes of seals, from the last one of the last day."""
         self._require()
         for day in sorted(self._path.glob("????-??-??"), reverse=True):
             for path in sorted(day.glob("seal-*.note"), reverse=True):
@@ -110,10 +99,7 @@ class Folder:
 
 
 class Bucket:
-    """Objects below a prefix in S3. Each request is sent once, because the next beat tries again.
-
-    boto3 finds the credentials.
-    """
+    """A publication target below an S3 prefix, with boto3's credentials. It never retries: the keeper's next run does."""
 
     def __init__(self, *, bucket: str, prefix: str, client: Any = None) -> None:
         self._bucket = bucket
@@ -126,7 +112,7 @@ class Bucket:
         )
 
     def add(self, name: str, text: str) -> None:
-        """Put an object, on the condition that no object has this name."""
+        """Store a note with a conditional PUT, which fails if the object exists."""
         with _translate_s3_errors():
             try:
                 self._client.put_object(
@@ -142,14 +128,12 @@ class Bucket:
                 _require_same(name, existing=self._read(self._prefix + name), text=text)
 
     def texts(self) -> Iterator[str]:
-        """Every note, sorted by name."""
         with _translate_s3_errors():
             for key in self._keys(self._prefix):
                 if key.endswith(".note") and not key.startswith(f"{self._prefix}{_OTHERS}/"):
                     yield self._read(key)
 
     def newest_first(self) -> Iterator[str]:
-        """The notes of seals, from the last one of the last day."""
         with _translate_s3_errors():
             pages = self._client.get_paginator("list_objects_v2").paginate(
                 Bucket=self._bucket, Prefix=self._prefix, Delimiter="/"
@@ -168,22 +152,20 @@ class Bucket:
             body = self._client.get_object(Bucket=self._bucket, Key=key)["Body"]
             with contextlib.closing(body):
                 start = body.read(MAX_NOTE_BYTES + 1)
-                start += body.read(1)  # only a read at the end checks that the body was whole
+                start += body.read(1)  # boto3 checks the body's length only on a read at its end
             return read_text(io.BytesIO(start), most_bytes=MAX_NOTE_BYTES)
 
 
 class File:
-    """One file with notes and checkpoint lines that somebody kept. It can only be read."""
+    """A read-only publication target: a single saved file of notes and checkpoint lines."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
 
     def add(self, name: str, text: str) -> None:
-        """Always refused. Raises: Unpublished."""
         raise Unpublished("a single file can only be read; to publish, name a folder or s3://bucket/prefix.")
 
     def texts(self) -> Iterator[str]:
-        """The text of the file."""
         with _readable("the file of checkpoints"):
             text = read_path(self._path, most_bytes=MAX_FILE_BYTES)
         if text.count("\n") > MAX_FILE_LINES:
@@ -191,12 +173,12 @@ class File:
         yield "\n".join(line.rstrip() for line in text.split("\n"))  # copying from a terminal adds spaces
 
     def newest_first(self) -> Iterator[str]:
-        """No text: only `publish` needs them, and nothing is published to a file."""
+        """Yield nothing: only publishing needs this order, and a file is read-only."""
         return iter(())
 
 
 def target_at(address: str) -> Target:
-    """The target for the present database at `s3://bucket/prefix` or a path: a folder, unless a file exists there."""
+    """Return the current shard's publication target at `s3://bucket/prefix`, in a directory, or in an existing file."""
     below = "" if shards.current_shard() == shards.MAIN else f"{_OTHERS}/{shards.current_shard()}"
     if address.startswith("s3://"):
         parts = urlsplit(address)
@@ -206,10 +188,10 @@ def target_at(address: str) -> Target:
 
 
 def publish(target: Target, key: SigningKey, *, using: str = "keeper") -> Seal | None:
-    """Sign the newest seal and publish it; None when nothing is new.
+    """Sign and publish the newest seal. Return it, or None if there is nothing new.
 
-    Raises: Unpublished when the target refuses it, when the database is suspended, or when the newest published seal is
-    no longer in the log as it was. That suspends the database, unless a restore or a failover accounts for it.
+    Raises Unpublished if the target rejects the note, the database is suspended, or the log no longer matches the
+    newest published seal. A mismatch also suspends the database, unless a restore or failover explains it.
     """
     require_not_suspended(using=using)
     newest, earlier = numbered(using=using), newest_seals(target)
@@ -219,7 +201,7 @@ def publish(target: Target, key: SigningKey, *, using: str = "keeper") -> Seal |
     except lost_seals.NotInLog as error:
         raise Unpublished(str(error)) from None
     if newest and last and newest.seal_id <= last.seal_id and newest.checkpoint != last.checkpoint:
-        return None  # the first seal after a restore is not made yet, or another keeper was quicker
+        return None  # nothing was sealed since a restore, or another keeper published first
     if newest is None:
         return None
     if not newest.is_consistent:
@@ -234,34 +216,31 @@ def publish(target: Target, key: SigningKey, *, using: str = "keeper") -> Seal |
 
 
 def hand_over(target: Target, old: SigningKey, new: SigningKey, *, using: str = "keeper") -> None:
-    """Publish that the new key replaces the old one, unless that was published before. Raises: Unpublished."""
+    """Publish the rotation from the old signing key to the new one, unless already published. Raises Unpublished."""
     require_not_suspended(using=using)
     before = published(target)
     if any(change.new == new.public for change in before.rotations):
         return
     newest = numbered(using=using)
-    signed = max([newest.seal_id if newest else 0, *(seal.seal_id for seal, _ in before.seals)])  # lost ones too
+    signed = max([newest.seal_id if newest else 0, *(seal.seal_id for seal, _ in before.seals)])  # including lost seals
     at = fetch_value("SELECT clock_timestamp()", using=using)
-    # The old key may be signing the next seal at this moment, so the rotation allows it one seal more.
+    # The old key may be signing the next seal right now, so it stays valid for one more seal.
     text = rotation(old=old, new=new, after_seal=signed + 1, at=at)
     target.add(f"keys/{old.public.mark.hex()}-{new.public.mark.hex()}.note", text)
 
 
 def published(target: Target) -> Published:
-    """Everything that the target holds.
-
-    Raises: Unpublished when it cannot be read; ValueError that quotes what is no note.
-    """
+    """Read and parse all notes in the target. Raises Unpublished if it is unreadable, or ValueError for an invalid note."""
     return read_published(target.texts())
 
 
 def name_of(seal: Seal) -> str:
-    """The name of a seal's note: its day, then its number."""
+    """Return the name under which a seal's note is published: `<day>/seal-<number>.note`."""
     return f"{seal.sealed_at.astimezone(datetime.UTC):%Y-%m-%d}/seal-{seal.seal_id:015d}.note"
 
 
 def newest_seals(target: Target) -> Iterator[Seal]:
-    """The published seals, newest first. Raises: Unpublished."""
+    """Yield the published seals, newest first. Raises Unpublished."""
     try:
         for text in target.newest_first():
             yield from (seal for seal, _ in read_published([text]).seals[:1])
@@ -272,13 +251,13 @@ def newest_seals(target: Target) -> Iterator[Seal]:
 
 
 def require_not_suspended(*, using: str) -> None:
-    """A suspended database may be a copy of production, with its key. Raises: Unpublished."""
+    """Raise Unpublished if the database is suspended: it may be a copy of production that has production's key."""
     if suspension := marks.check_in(using=using, advance=False, force=True):
         raise Unpublished(f"nothing is signed while the database is suspended. {status.explain(suspension)}")
 
 
 def _require_same(name: str, *, existing: str, text: str) -> None:
-    """Accept an existing note with the same text; another key may have signed it."""
+    """Raise Unpublished unless both notes have the same body. Their signatures may differ after a key rotation."""
     if existing.partition("\n\n")[0] != text.partition("\n\n")[0]:
         raise Unpublished(f"{name} is published already with another text: history was rewritten.")
 

@@ -1,14 +1,15 @@
--- What is published of the audit log outside the database, and what readers need to check an entry against it.
+-- Publication of audit seals outside the database, and the inclusion paths that verify an entry against a published
+-- seal.
 
--- A seal by its number; null: the newest one. For the program that signs and publishes it.
+-- Return the seal with this number (null: the newest), for signing and publishing.
 CREATE OR REPLACE FUNCTION fencewatch.seal_numbered(of_seal bigint) RETURNS SETOF fencewatch.audit_seal
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT * FROM fencewatch.audit_seal s
      WHERE s.seal_id = coalesce(of_seal, (SELECT max(n.seal_id) FROM fencewatch.audit_seal n))
 $$;
 
--- Keep a copy of what was published, for the proofs on pages and the time. The copy proves nothing by itself, since a
--- person who can change the log can change it too.
+-- Store a copy of a published note and its time, for the dashboard's proofs. The copy proves nothing by itself: anyone
+-- who can change the log can change it too.
 CREATE OR REPLACE FUNCTION fencewatch.keep_publication(of_seal bigint, of_note text) RETURNS boolean
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -16,8 +17,8 @@ BEGIN
     RETURN FOUND;
 END $$;
 
--- How far the log is sealed and published, how much waits, and since when. People who may read no entry get an empty
--- row.
+-- Return the newest sealed and published positions, and the size and age of the backlog. Users who may read no audit
+-- entries get a row of nulls.
 CREATE OR REPLACE FUNCTION fencewatch.seal_status(
     OUT newest_seal bigint, OUT sealed_at timestamptz, OUT entries_total bigint, OUT waiting bigint,
     OUT waits_since timestamptz, OUT published_seal bigint, OUT published_at timestamptz,
@@ -46,7 +47,7 @@ BEGIN
      LIMIT 1;
 END $$;
 
--- The hashes that lead from leaves of one batch to its root, from below (RFC 6962, section 2.1.1).
+-- Return the inclusion paths of leaves of one seal, from leaf to root (RFC 6962, section 2.1.1).
 CREATE OR REPLACE FUNCTION fencewatch.paths_in(of_seal bigint, places bigint[])
 RETURNS TABLE (place bigint, height int, sibling bytea)
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -62,8 +63,8 @@ BEGIN
     END LOOP;
 END $$;
 
--- The same for the entries that the person may read; others are left out. The hashes themselves may belong to entries
--- of other tenants.
+-- Return the inclusion paths of those entries that the user may read. Sibling hashes may belong to other tenants'
+-- entries.
 CREATE OR REPLACE FUNCTION fencewatch.inclusion_paths(of_entries bigint[])
 RETURNS TABLE (entry_id bigint, height int, sibling bytea)
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -97,7 +98,7 @@ CREATE POLICY keeping_read ON audit_publication FOR SELECT TO fencewatch_keeping
 CREATE POLICY keeping_append ON audit_publication FOR INSERT TO fencewatch_keeping WITH CHECK (true);
 GRANT SELECT, INSERT ON audit_publication TO fencewatch_keeping;
 
--- Pages read the leaves of entries that they may show. Seals and publications hold only hashes.
+-- The dashboard reads the leaves of the entries that the user may see. Seals and publications contain only hashes.
 CREATE POLICY web_by_entry ON audit_leaf FOR SELECT TO fencewatch_web
     USING (EXISTS (SELECT FROM fencewatch.audit_entry e WHERE e.entry_id = audit_leaf.entry_id));
 CREATE POLICY web_by_right ON audit_seal FOR SELECT TO fencewatch_web

@@ -1,7 +1,7 @@
-"""Restores as the audit log records them.
+"""Database restores, as recorded in the audit log.
 
-The entry `restored` starts an epoch and names the lost period. An entry `seals_lost` names the published seals that
-the restore lost. The seal of that entry has a higher number than all of them, so no published number is used again.
+A `restored` entry starts an epoch and gives the lost period. A `seals_lost` entry lists the published seals that the
+restore lost. Its own seal gets a higher number than all of them, so no published seal number is reused.
 """
 
 import datetime
@@ -14,7 +14,7 @@ from fencewatch.workitems.audit.checkpoints import Checkpoint
 from fencewatch.workitems.db.statements import fetch_value
 
 REDO = "rights given or withdrawn, tokens made or ended, erasures, holds and key rotations"
-# The entries as one JSON value, so that a page reads them within a statement that it runs anyway.
+# A subquery that returns the restore entries as one JSON value, so that the dashboard needs no extra round trip.
 AS_JSON = (
     "(SELECT json_agg(json_build_array(e.entry_id, e.at, e.verb, e.subject, l.seal_id) ORDER BY e.at, e.entry_id)::text"
     " FROM fencewatch.audit_entry e LEFT JOIN fencewatch.audit_leaf l USING (entry_id)"
@@ -24,21 +24,21 @@ AS_JSON = (
 
 @dataclass(frozen=True, kw_only=True)
 class LostSeals:
-    """An entry `seals_lost`: the first and the last published seal that was lost. `seal_id` is its own seal, if any."""
+    """A `seals_lost` entry: the range of published seals that a restore lost. `seal_id` is the entry's own seal, if any."""
 
     first: int
     last: int
-    since: datetime.datetime  # the time of the first
+    since: datetime.datetime  # the time of the first lost seal
     seal_id: int | None
 
     def covers(self, seal_id: int) -> bool:
-        """True for a number from the first to the last lost seal."""
+        """Return True if this seal number is in the lost range."""
         return self.first <= seal_id <= self.last
 
 
 @dataclass(frozen=True, kw_only=True)
 class Restore:
-    """An entry `restored`, with the entries `seals_lost` that followed it. The lost period is None if there is none."""
+    """A `restored` audit entry and its `seals_lost` entries. `lost_since` and `lost_until` are None if nothing was lost."""
 
     entry_id: int
     at: datetime.datetime
@@ -55,7 +55,7 @@ class Restore:
         return self.lost_since and min([self.lost_since, *(lost.since for lost in self.lost_seals)])
 
     def explains(self, missing: Checkpoint) -> bool:
-        """True if sealed entries say that this restore lost the checkpoint: by its number, or by its time."""
+        """Return True if sealed entries show that this restore lost the checkpoint, by its number or by its time."""
         if self.seal_id is None or self.lost_since is None or self.lost_until is None:
             return False
         if any(lost.covers(missing.seal_id) and (lost.seal_id or 0) > lost.last for lost in self.lost_seals):
@@ -63,7 +63,7 @@ class Restore:
         return missing.sealed_at is not None and self.lost_since <= missing.sealed_at <= self.lost_until
 
     def sentences(self, lost: Sequence[Checkpoint] = ()) -> list[str]:
-        """The report of `audit verify`. It takes the numbers and times of `lost` from the notes, not from the log."""
+        """Describe this restore for `audit verify`. `lost` comes from the published notes, not from the log."""
         head = f"entry {self.entry_id}: epoch {self.epoch} began at {_utc(self.at)}"
         if self.since is None or self.lost_until is None:
             return [f"{head}, after a move or a restore that is recorded as lossless"]
@@ -81,17 +81,17 @@ class Restore:
 
 
 def read(*, using: str) -> tuple[Restore, ...]:
-    """The restores in the log, oldest first, for the owner role."""
+    """Return the restores recorded in the audit log, oldest first. Needs the owner role."""
     return from_json(fetch_value(f"SELECT {AS_JSON}", using=using))
 
 
 def from_json(text: str | None) -> tuple[Restore, ...]:
-    """The restores in a value of `AS_JSON`. An entry whose subject cannot be read explains nothing, and is left out."""
+    """Parse the result of `AS_JSON` into restores, skipping entries with a malformed subject."""
     return tuple(_restores(json.loads(text or "[]")))
 
 
 def seal_range(first: int, last: int) -> str:
-    """`seal 4`, or `seals 4 to 9`."""
+    """Format a range of seals as `seal 4` or `seals 4 to 9`."""
     return f"seal {first}" if first == last else f"seals {first} to {last}"
 
 

@@ -1,6 +1,6 @@
--- The audit log after a restore (audit/restores.py, audit/lost_seals.py).
+-- Functions that record a restore in the audit log (see audit/restores.py and audit/lost_seals.py).
 
--- The entries that record restores. Row security decides who may read them.
+-- Return the ids of the entries that record restores. Row security decides who may read the entries themselves.
 CREATE OR REPLACE FUNCTION fencewatch.restore_entries() RETURNS bigint[]
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -16,7 +16,7 @@ BEGIN
                     AND e.outcome = 'applied');
 END $$;
 
--- The numbers of the published seals that the log has entered as lost.
+-- Return the ranges of published seals that the log has recorded as lost.
 CREATE OR REPLACE FUNCTION fencewatch.lost_seals() RETURNS TABLE (first_seal bigint, last_seal bigint)
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT (e.subject ->> 'first_seal')::bigint, (e.subject ->> 'last_seal')::bigint
@@ -24,10 +24,10 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
      WHERE e.entry_id = ANY ((SELECT fencewatch.restore_entries())::bigint[]) AND e.verb = 'seals_lost'
 $$;
 
--- Why the database may lack a seal of this time: 'restore', 'failover', or null if nothing accounts for it.
+-- Return what explains a missing seal with this time: 'restore', 'failover', or null if nothing does.
 --
--- A promoted standby and a recovered backup both have a new timeline. But only the standby ran both before and after
--- the seal was made.
+-- A promoted standby and a recovered backup both have a new timeline, but only the standby was running both before and
+-- after the seal was created.
 CREATE OR REPLACE FUNCTION fencewatch.why_seal_is_missing(sealed_at timestamptz) RETURNS text
 LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT CASE WHEN EXISTS (SELECT FROM fencewatch.epoch e WHERE e.lost_until > sealed_at) THEN 'restore'
@@ -42,7 +42,7 @@ LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS 
                                 AND sealed_at BETWEEN run.started_at AND run.seen_at) THEN 'failover' END
 $$;
 
--- Enter that the last lossy restore has lost these published seals. Numbers are only skipped after such a restore.
+-- Record that the last lossy restore lost these published seals. Seal numbers are skipped only after such a restore.
 CREATE OR REPLACE FUNCTION fencewatch.enter_lost_seals(
     first_seal bigint, last_seal bigint, first_sealed_at timestamptz, last_sealed_at timestamptz)
 RETURNS void
@@ -62,8 +62,9 @@ BEGIN
     END IF;
 END $$;
 
--- Links and proofs name entries of the lost period, and nobody knows the last number of those. So new entries skip a
--- million numbers, and a thousand for each lost second: a later restore of the same backup skips further.
+-- Advance the entry id sequence after a lossy restore. Links and proofs refer to lost entries, whose highest id is
+-- unknown. So skip a million ids, plus a thousand per lost second, which makes a later restore of the same backup skip
+-- further.
 CREATE OR REPLACE FUNCTION fencewatch.skip_entry_numbers(lost interval) RETURNS bigint
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
     SELECT setval('fencewatch.audit_entry_entry_id_seq',

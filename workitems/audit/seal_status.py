@@ -1,4 +1,4 @@
-"""How far the audit log is sealed and published, and whether that takes too long."""
+"""The progress of sealing and publishing the audit log, with the thresholds for an alarm."""
 
 import datetime
 from dataclasses import dataclass
@@ -7,16 +7,13 @@ from fencewatch.workitems.audit.restores import AS_JSON, Restore, from_json
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.statements import fetch_row
 
-LAG_SECONDS = 120  # an entry that waits longer for its seal raises an alarm: beat seals every few seconds
-UNPUBLISHED_SECONDS = 600  # a seal that waits longer to be published raises an alarm
+LAG_SECONDS = 120  # alarm threshold for an unsealed entry; the keeper seals every few seconds
+UNPUBLISHED_SECONDS = 600  # alarm threshold for an unpublished seal
 
 
 @dataclass(frozen=True, kw_only=True)
 class SealStatus:
-    """How far the log is sealed and published.
-
-    Times are by the database's clock; None means that there is no such time.
-    """
+    """The progress of sealing and publishing the audit log. Times are database time, or None if not applicable."""
 
     at: datetime.datetime
     newest_seal: int | None
@@ -31,17 +28,17 @@ class SealStatus:
 
     @property
     def lags(self) -> bool:
-        """Whether an entry has waited too long for its seal. This raises an alarm and blocks nothing."""
+        """True if an entry has been unsealed for too long. This raises an alarm but blocks nothing."""
         return self._over(self.waits_since, LAG_SECONDS)
 
     @property
     def is_unpublished(self) -> bool:
-        """Whether a seal has waited too long to be published."""
+        """True if a seal has been unpublished for too long."""
         return self._over(self.unpublished_since, UNPUBLISHED_SECONDS)
 
     @property
     def alarm(self) -> bool:
-        """Whether an operator should check the sealing or the publishing."""
+        """True if sealing or publishing is late."""
         return self.lags or self.is_unpublished
 
     def _over(self, since: datetime.datetime | None, seconds: int) -> bool:
@@ -49,7 +46,7 @@ class SealStatus:
 
 
 def seal_status() -> SealStatus:
-    """How far the log is sealed and published; only for a person who may read the log."""
+    """Return the progress of sealing and publishing. The current user needs the `read_audit` permission."""
     row = fetch_row(f"SELECT fencewatch.page_clock(), s.*, {AS_JSON} FROM fencewatch.seal_status() s", using=DASHBOARD)  # noqa: S608
     values = (*row[:-1], from_json(row[-1]))
     return SealStatus(**dict(zip(SealStatus.__dataclass_fields__, values, strict=True)))

@@ -1,8 +1,7 @@
-"""The audit log's seals: make them, compute them again from the rows, and compare them with the published checkpoints.
+"""Creation and verification of seals, the Merkle checkpoints of the audit log.
 
-An entry's leaf and the root of a batch follow RFC 6962 (Certificate Transparency), and each seal includes the hash of
-the seal before it. A superuser could rewrite the whole log consistently: only a checkpoint kept outside the database
-shows that.
+Leaves and roots follow RFC 6962 (Certificate Transparency), and each seal includes the previous seal's hash. A
+superuser could rewrite the whole log consistently; only a checkpoint published outside the database reveals that.
 """
 
 import hashlib
@@ -22,7 +21,7 @@ from fencewatch.workitems.db.statements import execute, fetch_all, fetch_row, fe
 LEAF_LABEL = b"fencewatch/entry/1"
 MAX_FAULTS = 20
 _FIRST = bytes(32)  # the `previous` hash of the first seal
-_CHUNK = 2_000  # rows fetched at a time, so that memory stays small
+_CHUNK = 2_000  # rows per fetch, to bound memory
 
 type _Losses = tuple[tuple[Restore, list[Checkpoint]], ...]
 
@@ -38,7 +37,7 @@ FIELDS = (
 
 @dataclass(frozen=True, kw_only=True)
 class Discrepancy:
-    """A difference from what was sealed: a sentence, and the entry and the seal that it concerns."""
+    """A mismatch between the audit log and its seals, with the affected entry and seal."""
 
     sentence: str
     entry_id: int | None = None
@@ -47,10 +46,10 @@ class Discrepancy:
 
 @dataclass(frozen=True, kw_only=True)
 class Verified:
-    """The result of `verify`.
+    """The result of verifying the audit log.
 
-    `unsealed` entries wait for their seal, the oldest for `lag_seconds` by the database's clock. `restores` has
-    each restore with the published checkpoints that it lost; `checkpoints` counts the others.
+    `unsealed` counts the entries that wait for a seal, and `lag_seconds` is the age of the oldest. `restores` pairs
+    each restore with the published checkpoints that it lost; `checkpoints` counts the remaining ones.
     """
 
     entries: int
@@ -63,18 +62,18 @@ class Verified:
 
     @property
     def is_whole(self) -> bool:
-        """True if the log is exactly as it was sealed and published, apart from what `restores` have lost."""
+        """True if the log matches its seals and published checkpoints, apart from recorded losses through restores."""
         return not self.faults
 
     @property
     def lost(self) -> int:
-        """The count of published checkpoints that restores have lost."""
+        """The number of published checkpoints that were lost in restores."""
         return sum(len(lost) for _, lost in self.restores)
 
 
 @dataclass
 class _Discrepancies:
-    """The first faults, in the order of the log."""
+    """A collector for the first MAX_FAULTS discrepancies."""
 
     found: list[Discrepancy] = field(default_factory=list)
 
@@ -84,7 +83,7 @@ class _Discrepancies:
 
 
 class Tree:
-    """The RFC 6962 root of leaves that are added one at a time. It keeps at most one finished subtree of each size."""
+    """An incremental RFC 6962 Merkle tree, which keeps only the root of one complete subtree per height."""
 
     def __init__(self) -> None:
         self.size = 0
@@ -101,7 +100,7 @@ class Tree:
 
     @property
     def root(self) -> bytes:
-        """The root over the leaves so far; without leaves the hash of an empty text."""
+        """The root hash of the leaves added so far, or the hash of the empty string if there are none."""
         if not self._subtrees:
             return hashlib.sha256(b"").digest()
         nodes = [node for _, node in reversed(self._subtrees)]
@@ -116,10 +115,7 @@ def _node(left: bytes, right: bytes) -> bytes:
 
 
 def leaf_of(fields: Sequence[str | None]) -> bytes:
-    """The leaf of an entry in format 1, from its columns as text.
-
-    Each value has its length before it, and null has its own mark.
-    """
+    """Return an entry's leaf hash (format 1) from its columns as text. Values are length-prefixed; null is 0x00."""
     parts = [LEAF_LABEL]
     for value in fields:
         if value is None:
@@ -131,20 +127,20 @@ def leaf_of(fields: Sequence[str | None]) -> bytes:
 
 
 def seal(*, limit: int = 5_000, using: str = "keeper") -> int:
-    """Seal at most `limit` waiting entries; returns how many. Entries of open transactions are sealed later."""
+    """Seal at most `limit` waiting entries, and return their number. Uncommitted entries go into a later seal."""
     return int(fetch_value("SELECT fencewatch.seal(%s)", [limit], using=using))
 
 
 def checkpoint(*, using: str = "owner") -> Checkpoint | None:
-    """The newest seal as a checkpoint; None when nothing is sealed."""
+    """Return the newest seal as a checkpoint, or None if nothing is sealed."""
     newest = numbered(using=using)
     return None if newest is None else newest.checkpoint
 
 
 def verify(*, checkpoints: Sequence[Checkpoint] = (), using: str = "owner") -> Verified:
-    """Compute every leaf, root and chained hash again, and compare them with the seals and with `checkpoints`.
+    """Recompute every leaf, root and chained hash, and compare them with the stored seals and with `checkpoints`.
 
-    Reads the whole log in pieces, in one snapshot. A broken log raises nothing: the result lists its faults.
+    The whole log is streamed from one snapshot. Mismatches are listed in the result, not raised.
     """
     faults = _Discrepancies()
     with transaction.atomic(using=using, durable=True):
@@ -165,7 +161,7 @@ def verify(*, checkpoints: Sequence[Checkpoint] = (), using: str = "owner") -> V
 
 
 def _chain(using: str, checkpoints: Sequence[Checkpoint], losses: _Losses, faults: _Discrepancies) -> int:
-    """Compare each seal with the seal before it and with its published checkpoint; returns the count of seals."""
+    """Verify each seal against its predecessor and its published checkpoint. Return the number of seals."""
     published: dict[int, list[Checkpoint]] = {}
     for known in checkpoints:
         published.setdefault(known.seal_id, []).append(known)
@@ -187,7 +183,7 @@ def _chain(using: str, checkpoints: Sequence[Checkpoint], losses: _Losses, fault
         for known in published.pop(seal_id, ()):
             if (known.entries_total, known.chained) == (entries_total, bytes(chained)):
                 continue
-            # A restored database may have used the number again before it was suspended, but not at the same time.
+            # A restored database may have reused the seal number before it was suspended, but then the times differ.
             if known.sealed_at == sealed_at or not _note_loss(known, losses):
                 faults.add(f"seal {seal_id} differs from the published one: history was rewritten", seal_id=seal_id)
         previous, number, total = bytes(chained), seal_id, entries_total
@@ -198,7 +194,7 @@ def _chain(using: str, checkpoints: Sequence[Checkpoint], losses: _Losses, fault
 
 
 def _note_loss(missing: Checkpoint, losses: _Losses) -> bool:
-    """Add a checkpoint to the first restore that explains it. False: none does."""
+    """Attribute a missing checkpoint to the first restore that explains it. Return False if none does."""
     for restore, lost in losses:
         if restore.explains(missing):
             lost.append(missing)
@@ -207,7 +203,7 @@ def _note_loss(missing: Checkpoint, losses: _Losses) -> bool:
 
 
 def _batches(using: str, faults: _Discrepancies) -> int:
-    """Compare each leaf with its entry and each batch with its root; returns the count of leaves."""
+    """Verify each leaf against its entry, and each batch against its Merkle root. Return the number of leaves."""
     rows = _stream(
         using,
         "SELECT coalesce(l.seal_id, s.seal_id), s.entries, s.root, l.place, l.entry_id, l.leaf,"  # noqa: S608
@@ -257,15 +253,12 @@ def _check_leaf(
 
 
 def _text_fits(text_hash: str | None, salt: bytes, reason: str, evidence: str) -> bool:
-    """Whether the entry's salted hash belongs to this text."""
+    """Return True if the reason and evidence match the entry's salted hash."""
     return hashlib.sha256(salt + f"{reason}\x01{evidence}".encode()).hexdigest() == text_hash
 
 
 def _waiting(using: str, faults: _Discrepancies) -> tuple[int, float]:
-    """The count of entries that wait for their seal, and the age of the oldest.
-
-    An entry that does not even wait is a fault.
-    """
+    """Return the number of unsealed entries and the oldest one's age in seconds. Report any not queued for sealing."""
     rows = fetch_all(
         "SELECT e.entry_id FROM fencewatch.audit_entry e LEFT JOIN fencewatch.audit_leaf l USING (entry_id)"
         " LEFT JOIN fencewatch.audit_unsealed u USING (entry_id) WHERE l.entry_id IS NULL AND u.entry_id IS NULL"
@@ -287,7 +280,7 @@ def _waiting(using: str, faults: _Discrepancies) -> tuple[int, float]:
 
 
 def _stream(using: str, statement: str) -> Iterator[tuple[Any, ...]]:
-    """The rows of a statement, fetched in pieces by a server-side cursor in the open transaction."""
+    """Stream a query's rows through a server-side cursor, in the open transaction."""
     connections[using].ensure_connection()
     with connections[using].connection.cursor(name="audit") as cursor:
         cursor.itersize = _CHUNK

@@ -1,4 +1,4 @@
-"""Signed notes: a text, an empty line, and a line for each signature. https://c2sp.org/signed-note"""
+"""The C2SP signed note format: a text, an empty line, and one line per signature. See https://c2sp.org/signed-note."""
 
 import base64
 import binascii
@@ -9,15 +9,15 @@ from dataclasses import dataclass
 from fencewatch.workitems.audit.signing_keys import PublicKey, SigningKey
 
 DASH = "\N{EM DASH} "
-PLAIN = "fencewatch-checkpoint 1"  # the start of a checkpoint line without a signature
-# A note has text lines, an empty line and signature lines. Notes may follow each other, with other lines between them.
-# Text without signatures matches too, so that the search reads no line twice.
+PLAIN = "fencewatch-checkpoint 1"  # the prefix of an unsigned checkpoint line
+# Matches one note in a text that may hold several, with other lines between them. Unsigned text matches too, so that
+# the search never scans a line twice.
 _NOTE = re.compile(rf"(?m)^(?P<body>(?:(?!{DASH}|{PLAIN} )[^\n]+\n)++)(?:\n(?P<signed>(?:{DASH}[^\n]+\n?)++))?")
 
 
 @dataclass(frozen=True, kw_only=True)
 class Signature:
-    """The name and the mark of the key that signed, and the signature."""
+    """One signature of a note, with the signing key's name and four-byte id (`mark`)."""
 
     name: str
     mark: bytes
@@ -26,30 +26,30 @@ class Signature:
 
 @dataclass(frozen=True, kw_only=True)
 class Note:
-    """A text with its signatures. `body` ends with a line break, which is signed too."""
+    """A signed note. The signatures cover `body`, including its final newline."""
 
     body: str
     signatures: tuple[Signature, ...]
 
     def signed_by(self, key: PublicKey) -> bool:
-        """Whether this key signed exactly this text."""
+        """Return True if the note has a valid signature from this key."""
         return any(
             (signature.name, signature.mark) == (key.name, key.mark) and key.fits(self.body.encode(), signature.value)
             for signature in self.signatures
         )
 
     def signer(self, keys: Iterable[PublicKey]) -> PublicKey | None:
-        """The first of these keys that signed the note, or None."""
+        """Return the first of these keys that signed the note, or None."""
         return next((key for key in keys if self.signed_by(key)), None)
 
     @property
     def lines(self) -> list[str]:
-        """The lines of the text."""
+        """The lines of the body."""
         return self.body.splitlines()
 
 
 def signed(body: str, *keys: SigningKey) -> str:
-    """The text of a note signed with these keys. `body` must end with a line break and have no empty line."""
+    """Return `body` as a note signed with these keys. It must end with a newline and contain no empty line."""
     lines = []
     for key in keys:
         encoded = base64.b64encode(key.public.mark + key.sign(body.encode())).decode()
@@ -58,7 +58,7 @@ def signed(body: str, *keys: SigningKey) -> str:
 
 
 def read_notes(text: str) -> Iterator[Note | tuple[int, str]]:
-    """The signed notes in a text, and the other lines with their numbers. One at a time, so a reader can stop early."""
+    """Lazily yield the signed notes in a text, and every other non-empty line as (line number, line)."""
     end, number = 0, 1
     for found in _NOTE.finditer(text):
         if found["signed"]:

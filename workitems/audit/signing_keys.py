@@ -1,6 +1,6 @@
-"""The Ed25519 keys that sign checkpoints, each written as one line in the format of C2SP's signed notes.
+"""The Ed25519 keys that sign checkpoints, in the one-line format of https://c2sp.org/signed-note.
 
-A private key is in a file outside the database that only its owner may read. https://c2sp.org/signed-note
+The private key is stored outside the database, in a file that only its owner may read.
 """
 
 import base64
@@ -21,7 +21,7 @@ from fencewatch.workitems.text.files import BadText, read_path
 
 ED25519 = b"\x01"
 NAME = re.compile(r"[^\s+]{1,100}")
-MAX_BYTES = 1 << 20  # of a file of keys
+MAX_BYTES = 1 << 20  # the size limit of a key file
 _PRIVATE = "PRIVATE+KEY+"
 
 
@@ -31,14 +31,14 @@ class BadKey(FencewatchError):
 
 @dataclass(frozen=True, kw_only=True)
 class PublicKey:
-    """The key that checks signatures. `name` identifies the log; a rotation keeps it."""
+    """A public key that verifies checkpoints. `name` identifies the audit log, and stays the same across rotations."""
 
     name: str
     raw: bytes
 
     @property
     def mark(self) -> bytes:
-        """The four bytes that distinguish keys of the same name."""
+        """The four-byte key id, which distinguishes keys with the same name."""
         return hashlib.sha256(self.name.encode() + b"\n" + ED25519 + self.raw).digest()[:4]
 
     @property
@@ -47,7 +47,7 @@ class PublicKey:
         return f"{self.name}+{self.mark.hex()}+{base64.b64encode(ED25519 + self.raw).decode()}"
 
     def fits(self, message: bytes, signature: bytes) -> bool:
-        """Whether this key made the signature."""
+        """Return True if `signature` is this key's valid signature of `message`."""
         try:
             Ed25519PublicKey.from_public_bytes(self.raw).verify(signature, message)
         except InvalidSignature:
@@ -57,24 +57,24 @@ class PublicKey:
 
 @dataclass(frozen=True, kw_only=True)
 class SigningKey:
-    """A private key with its name. Its `repr` never shows the key."""
+    """A named private key that signs checkpoints. Its `repr` omits the secret."""
 
     name: str
     seed: bytes = field(repr=False)
 
     @property
     def public(self) -> PublicKey:
-        """The public key that belongs to it."""
+        """The matching public key."""
         return PublicKey(name=self.name, raw=self._private.public_key().public_bytes_raw())
 
     @property
     def line(self) -> str:
-        """The text of a key file."""
+        """The private key as it is written to a key file."""
         encoded = base64.b64encode(ED25519 + self.seed).decode()
         return f"{_PRIVATE}{self.name}+{self.public.mark.hex()}+{encoded}"
 
     def sign(self, message: bytes) -> bytes:
-        """The signature, 64 bytes. The same message always gives the same signature."""
+        """Return the deterministic 64-byte Ed25519 signature of `message`."""
         return self._private.sign(message)
 
     @property
@@ -83,20 +83,14 @@ class SigningKey:
 
 
 def make_key(name: str) -> SigningKey:
-    """Make a new key.
-
-    Raises: BadKey for a name with a space or a plus sign, because those separate the fields of the line.
-    """
+    """Generate a signing key. Raise BadKey if the name contains a space or `+`, which are field separators."""
     if not NAME.fullmatch(name):
         raise BadKey("a key's name has 1 to 100 characters without spaces and plus signs, such as ops.example/audit.")
     return SigningKey(name=name, seed=secrets.token_bytes(32))
 
 
 def read_public(line: str) -> PublicKey:
-    """Read a public line.
-
-    Raises: BadKey when it is no public line, or when its mark does not fit.
-    """
+    """Parse a public key line, `name+mark+key`. Raise BadKey if it is malformed or the key id does not match."""
     parts = line.strip().split("+", 2)
     if len(parts) != 3 or not NAME.fullmatch(parts[0]):
         raise BadKey("this is no public key: `fencewatch audit key` prints one, name+mark+key.")
@@ -107,12 +101,12 @@ def read_public(line: str) -> PublicKey:
 
 
 def read_publics(lines: Iterable[str]) -> tuple[PublicKey, ...]:
-    """Read public lines, without empty lines and lines that begin with #. Raises: BadKey."""
+    """Parse public key lines, skipping empty lines and `#` comments. Raises BadKey."""
     return tuple(read_public(line) for line in lines if line.strip() and not line.lstrip().startswith("#"))
 
 
 def read_trusted(path: Path) -> tuple[PublicKey, ...]:
-    """Read a file of public lines. Raises: BadKey."""
+    """Read a file of public keys, one per line. Raises BadKey."""
     try:
         return read_publics(read_path(path, most_bytes=MAX_BYTES).splitlines())
     except BadText as error:
@@ -120,10 +114,7 @@ def read_trusted(path: Path) -> tuple[PublicKey, ...]:
 
 
 def read_key(path: Path) -> SigningKey:
-    """Read a key file.
-
-    Raises: BadKey when the file is absent, readable for others, or no key file. No message quotes the key.
-    """
+    """Read a private key file. Raise BadKey, without quoting the key, if it is missing, malformed or readable by others."""
     try:
         if path.stat().st_mode & 0o077:
             raise BadKey(f"the key file {path.name} is open to others: `chmod 600` it, and rotate the key.")
@@ -142,7 +133,7 @@ def read_key(path: Path) -> SigningKey:
 
 
 def write_key(path: Path, key: SigningKey) -> None:
-    """Write a key file that only its owner may read. An existing file is never overwritten. Raises: BadKey."""
+    """Write a new private key file with mode 0600. Raise BadKey if the file exists or cannot be written."""
     try:
         handle = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
     except FileExistsError:

@@ -1,7 +1,4 @@
-"""The keeper's celery tasks for the audit log: seal its entries, and publish the newest seal.
-
-The tasks have no arguments. If one is lost, the next beat does its work; two at the same time do no harm.
-"""
+"""The periodic tasks that seal the audit log and publish the newest seal. Skipped or concurrent runs are harmless."""
 
 import logging
 from pathlib import Path
@@ -19,7 +16,7 @@ SEAL_ROUNDS = 20
 
 
 def seal() -> None:
-    """Seal the waiting entries of the audit log, in a limited number of rounds. The next beat seals the rest."""
+    """Seal waiting audit entries, in at most SEAL_ROUNDS batches. The next run seals the rest."""
     connections["keeper"].close_if_unusable_or_obsolete()
     try:
         for _ in range(SEAL_ROUNDS):
@@ -30,10 +27,10 @@ def seal() -> None:
 
 
 def publish() -> None:
-    """Sign the newest seal and publish it outside the database. A failure is logged, and the next beat tries again."""
+    """Sign the newest seal and publish it outside the database. A failure is logged, and the next run retries."""
     if not settings.AUDIT_PUBLISH:
         return
-    # Imported only here, because only this needs boto3 and cryptography.
+    # Imported lazily, because only publishing needs boto3 and cryptography.
     from fencewatch.workitems.audit import publication
     from fencewatch.workitems.audit.signing_keys import read_key
 

@@ -1,4 +1,4 @@
-"""Portions: which of the messages that a broker delivered are stored in one commit."""
+"""Grouping of a broker's deliveries into batches, each of which is stored in one commit."""
 
 from collections.abc import Iterator, Sequence
 
@@ -11,7 +11,7 @@ AT_ONCE_BYTES = 8 * 1_048_576
 
 
 def batches(deliveries: Sequence[Delivery]) -> Iterator[list[Delivery]]:
-    """Divide deliveries into commits: each has a limited size, and a message that was delivered before has its own."""
+    """Split deliveries into batches of at most AT_ONCE_BYTES. A redelivered message gets a batch of its own."""
     batch: list[Delivery] = []
     for delivery in deliveries:
         size = len(delivery.body) + sum(len(earlier.body) for earlier in batch)
@@ -24,7 +24,7 @@ def batches(deliveries: Sequence[Delivery]) -> Iterator[list[Delivery]]:
 
 
 def received_from(source: Source, delivery: Delivery) -> Received:
-    """The message, with what its source may name."""
+    """Combine a delivery with the tenants and job types that its source allows."""
     return Received(
         body=delivery.body,
         redelivered=delivery.redelivered,

@@ -1,7 +1,6 @@
-"""The queues from which work arrives and the queue to which outcomes are sent, read from a file.
+"""The FENCEWATCH_MESSAGES file, which configures the intake's source queues and the queue for outcomes.
 
-The addresses hold secrets. They stay in the file and in the memory of this process. No error message, log line or row
-repeats them.
+Broker URLs contain secrets, so they never appear in an error message, a log line or the database.
 """
 
 import re
@@ -23,15 +22,14 @@ _QUEUE = re.compile(r"[A-Za-z0-9_.:{}-]{1,200}")
 
 
 class BadConfiguration(BadFile):
-    """The file of queues cannot be understood; the message names the entry and the fault, never an address."""
+    """The queue file is invalid. The message names the entry and the error, but never a URL."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Source:
-    """A queue from which work arrives. Its messages may name only these tenants and job types; without a list, any.
+    """A broker queue that the intake consumes. Its messages are limited to `tenants` and `job_types` (empty: any).
 
-    `redeliver_seconds` is how long an intake may hold a message from Redis before another intake gets it. The other
-    brokers have their own settings for that.
+    `redeliver_seconds` is the visibility timeout for Redis. The other brokers have their own settings for that.
     """
 
     name: str
@@ -43,7 +41,7 @@ class Source:
 
     @property
     def scheme(self) -> str:
-        """The kind of the broker."""
+        """The URL scheme, which identifies the kind of broker."""
         return urlsplit(self.url).scheme
 
     @property
@@ -54,10 +52,7 @@ class Source:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Destination:
-    """The queue to which outcomes are sent.
-
-    With `identifiers`, messages also name tenant and operation in plain text.
-    """
+    """The broker queue for outcomes. With `identifiers`, messages also carry the plain tenant and operation ids."""
 
     url: str = field(repr=False)
     queue: str
@@ -66,17 +61,14 @@ class Destination:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Configuration:
-    """The content of the file."""
+    """The parsed queue file: the intake's sources, and the destination for outcomes."""
 
     sources: tuple[Source, ...] = ()
     outcomes: Destination | None = None
 
 
 def read(path: Path) -> Configuration:
-    """Read the queues from a TOML file that only its owner may read.
-
-    Raises: BadConfiguration with one sentence that names the file, the entry and the fault.
-    """
+    """Read the queues from a TOML file that only its owner may read. Raise BadConfiguration if the file is invalid."""
     try:
         found = read_toml(path)
         if set(found) - {"source", "outcomes"}:

@@ -1,7 +1,7 @@
-"""Destinations: the brokers to which outcomes are sent, through kombu and in kombu's own format.
+"""The RabbitMQ and Redis clients that publish outcomes, through kombu and in kombu's message format.
 
-Each destination sends a batch once and returns the messages that the broker confirmed. It does not retry, and neither
-does the library: the relay tries again later, and a retry here would hide how long the broker has confirmed nothing.
+Each sends a batch once and yields the messages that the broker confirmed. Only the relay retries, because a retry here
+would hide how long the broker has been failing.
 """
 
 import time
@@ -25,7 +25,7 @@ _PERSISTENT = 2
 
 
 class NotAccepted(FencewatchError):
-    """The broker answered that it does not have a message: no queue accepted it, or the queue is full."""
+    """The broker rejected a message, because it was unroutable or the queue is full."""
 
 
 class UntrustedCertificate(FencewatchError):
@@ -34,10 +34,7 @@ class UntrustedCertificate(FencewatchError):
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Message:
-    """A message for consumers.
-
-    `message_id` identifies the outcome, so that a consumer recognises a message that came twice.
-    """
+    """An outcome message. `message_id` identifies the outcome, so that consumers can deduplicate."""
 
     outbox_id: int
     message_id: str
@@ -45,7 +42,7 @@ class Message:
 
     @property
     def properties(self) -> dict[str, Any]:
-        """The arguments with which it is published, for every broker."""
+        """The keyword arguments for kombu's `publish`, common to all brokers."""
         return {
             "body": self.body,
             "content_type": "application/json",
@@ -57,29 +54,23 @@ class Message:
 
 
 class OpenDestination(Protocol):
-    """An open connection to a destination."""
+    """An open connection to the broker that receives outcomes."""
 
     def send(self, messages: Sequence[Message]) -> Iterator[Message]:
-        """Send messages, and yield each one when the broker has confirmed it.
-
-        Raises whatever went wrong. After an error the connection must not be used again.
-        """
+        """Publish messages, and yield each once the broker confirms it. After any exception, discard the connection."""
 
     def close(self) -> None:
-        """Close the connection. Never raises, and never waits for a broker that failed."""
+        """Close the connection, without raising or waiting for a failed broker."""
 
 
 def open_destination(destination: Destination) -> OpenDestination:
-    """Connect, and make sure that the queue exists.
-
-    Raises whatever went wrong; the error's text may hold the address.
-    """
+    """Connect to the destination and make sure that its queue exists. An exception's text may contain the secret URL."""
     try:
         if destination.url.startswith("amqp"):
             return at_any_node(destination.url, lambda node: RabbitMQ(replace(destination, url=node)))
         try:
             return Redis(destination)
-        except redis.exceptions.MovedError as moved:  # another node of a cluster has the list
+        except redis.exceptions.MovedError as moved:  # another cluster node owns the key
             return Redis(replace(destination, url=at_host(destination.url, moved.host, moved.port)))
     except Exception as error:
         if refusal := refused_certificate(error):
@@ -88,15 +79,12 @@ def open_destination(destination: Destination) -> OpenDestination:
 
 
 class RabbitMQ:
-    """A queue of RabbitMQ.
-
-    The broker confirms a message when the queue has it on disk, and returns one that no queue accepts.
-    """
+    """A RabbitMQ publisher with confirms: the broker confirms a message once it is on disk, and returns unroutable ones."""
 
     def __init__(self, destination: Destination) -> None:
         self._queue = destination.queue
         self._published = 0
-        self._waiting: dict[int, Message] = {}  # by the number that the broker confirms
+        self._waiting: dict[int, Message] = {}  # by delivery tag
         self._confirmed: list[Message] = []
         self._returned: set[str] = set()
         self._refused = 0
@@ -116,7 +104,7 @@ class RabbitMQ:
         self._is_healthy = True
 
     def send(self, messages: Sequence[Message]) -> Iterator[Message]:
-        """See OpenDestination. A batch takes one round trip, because no message waits for an earlier confirmation."""
+        """Publish the whole batch before waiting for confirms, so that it takes one round trip."""
         self._is_healthy = False
         for message in messages:
             self._published += 1
@@ -135,7 +123,6 @@ class RabbitMQ:
         self._is_healthy = True
 
     def close(self) -> None:
-        """See OpenDestination."""
         with suppress(Exception):
             if self._is_healthy:
                 self._connection.release()
@@ -151,7 +138,7 @@ class RabbitMQ:
         return [self._waiting.pop(answered) for answered in tags if answered in self._waiting]
 
     def _acked(self, tag: int, multiple: bool) -> None:
-        # The broker confirms a returned message too, but only after it has returned it.
+        # The broker also confirms an unroutable message, but only after returning it.
         answered = self._answered(tag, multiple)
         accepted = [message for message in answered if message.message_id not in self._returned]
         self._refused += len(answered) - len(accepted)
@@ -165,10 +152,7 @@ class RabbitMQ:
 
 
 class Redis:
-    """A list in Redis.
-
-    The answer to the push is the confirmation; whether it survives a crash depends on Redis's settings.
-    """
+    """A publisher to a Redis list. The reply to the push is the confirmation; durability depends on Redis's settings."""
 
     def __init__(self, destination: Destination) -> None:
         self._queue = destination.queue
@@ -185,7 +169,7 @@ class Redis:
             raise
 
     def send(self, messages: Sequence[Message]) -> Iterator[Message]:
-        """See OpenDestination. Either the whole batch is confirmed, or no message of it."""
+        """Publish the batch as a unit: either all of its messages are confirmed, or none."""
         producer: Any = self._producer
         with producer.batch(max_size=len(messages)):
             for message in messages:
@@ -193,7 +177,6 @@ class Redis:
         yield from messages
 
     def close(self) -> None:
-        """See OpenDestination."""
         with suppress(Exception):
             self._connection.release()
 

@@ -1,9 +1,8 @@
-"""Intake: many messages become durable rows in one commit.
+"""The core of the intake, which stores a batch of messages in one commit.
 
-The sender or the broker gets an answer only after the commit. A message with a fault of its own is stored as a
-quarantined item or as a rejected message with its bytes; it is not delivered again. A failure that is not the message's
-fault changes nothing, and the message is tried again.
-See docs/guides/messages.md, "From a queue".
+The sender or broker is acknowledged only after the commit. An invalid message is stored as a quarantined item or a
+rejected message, and is not redelivered. Any other failure changes nothing, and the message is retried. See
+docs/guides/messages.md, "From a queue".
 """
 
 import hashlib
@@ -30,27 +29,24 @@ from fencewatch.workitems.worker import tasks
 log = logging.getLogger(__name__)
 
 MAX_DELIVERIES = 10
-"""So many processes may die with a message before it is rejected."""
+"""The number of intake processes that may crash on one message before it is rejected as a poison message."""
 
-# The first characters of the SQLSTATEs that a message can cause: by its data, by a constraint, by a limit of the
-# server, or by our own guard. Other errors, such as a lost connection or a missing right, are not the message's fault.
+# The SQLSTATE classes that a message itself can cause: invalid data, a constraint, a server limit, or our own guard.
+# Other errors, such as a lost connection or a missing privilege, are retried.
 _CAUSED_BY_MESSAGE = ("22", "23", "54", "FW")
 _UNKNOWN_TENANT = "FW001"
 
 
 class Unavailable(FencewatchError):
-    """No message can be stored now: the database or the payload store is away.
-
-    Send it again later; a repeat is harmless.
-    """
+    """The database or the payload store is unreachable. Retry the message later; a repeat is harmless."""
 
 
 class Moved(Unavailable):
-    """The tenant of a message lives in another database. Send it again; a repeat is harmless."""
+    """The message's tenant lives on another shard. Retry the message; a repeat is harmless."""
 
 
 class Outcome(StrEnum):
-    """The result for one message."""
+    """The kind of result of storing one message."""
 
     ENQUEUED = "enqueued"
     REPLAY = "replay"
@@ -60,10 +56,9 @@ class Outcome(StrEnum):
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Received:
-    """A message as it arrived. Its sender may name only these tenants and job types; without a list, any.
+    """A raw message, with the tenants and job types that its sender may use (empty: any).
 
-    `redelivered` says that the broker delivered it before. `traceparent` is the header of this name. `content`: what
-    `read_ahead` found.
+    `redelivered` is the broker's flag, `traceparent` the trace header, and `content` the cached result of `read_ahead`.
     """
 
     body: bytes = field(repr=False)
@@ -81,9 +76,9 @@ class Received:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Result:
-    """The result for one message: the item's state, stored outcome and fault, or the reason why there is no item.
+    """The result of storing one message: the item's state, outcome code and validation error, or a rejection `reason`.
 
-    A conflict without a state means that the identity belongs to an item of another job type.
+    A conflict without a state means that the operation id belongs to an item of another job type.
     """
 
     outcome: Outcome
@@ -95,11 +90,10 @@ class Result:
 
 
 def store_messages(received: Sequence[Received], *, source: str, using: str = "intake") -> list[Result]:
-    """Store each message as an item or as rejected, and commit; returns the results in the order of the messages.
+    """Store each message as an item or a rejected message, commit, wake the workers, and return the results in order.
 
-    Workers are woken after the commit. A message that was delivered before is counted first: if a process died
-    MAX_DELIVERIES times while it had this message, the message is rejected as `delivered_too_often`.
-    Raises: Unavailable. Then no sender may be told that its message was stored.
+    Redeliveries are counted first: a message that was in a crashing process MAX_DELIVERIES times is rejected as
+    `delivered_too_often`. If this raises Unavailable, none of the messages may be acknowledged.
     """
     if connections[using].in_atomic_block:
         raise RuntimeError(
@@ -127,7 +121,7 @@ def store_messages(received: Sequence[Received], *, source: str, using: str = "i
 
 
 def read_ahead(message: Received, *, source: str, using: str = "intake") -> Message | Unidentified:
-    """Read a message to learn its tenant. This, too, is counted if it was delivered before. Raises: Unavailable."""
+    """Parse a message before storing it, to learn its tenant. Redeliveries are counted here too. Raises Unavailable."""
     counted, source = [message.digest] if message.redelivered else [], f"{source}/read"
     try:
         content = _read(message, too_often=_count_deliveries(counted, source=source, using=using))
@@ -139,20 +133,14 @@ def read_ahead(message: Received, *, source: str, using: str = "intake") -> Mess
 
 
 def _forget_deliveries(digests: Sequence[bytes], *, source: str, using: str) -> None:
-    """Take back the count for these deliveries.
-
-    This process is alive and will try again, however long the outage lasts.
-    """
+    """Reset the delivery counts of messages that did not crash this process, so that an outage never rejects them."""
     if digests:
         with suppress(DatabaseError, InterfaceError):
             execute("SELECT fencewatch.forget_deliveries(%s, %s)", [source, list(digests)], using=using)
 
 
 def _count_deliveries(digests: Sequence[bytes], *, source: str, using: str) -> set[bytes]:
-    """Count deliveries, and return those with too many.
-
-    Each count is committed at once, so that it outlives this process.
-    """
+    """Count redeliveries, and return the digests over the limit. Each count commits at once, to survive a crash."""
     too_often = set()
     for digest in digests:
         if fetch_value("SELECT fencewatch.count_delivery(%s, %s)", [source, digest], using=using) > MAX_DELIVERIES:
@@ -187,7 +175,7 @@ def _store(
     except (DatabaseError, BadItem, UnknownTenant) as error:
         if isinstance(error, DatabaseError) and not (_sqlstate(error) or "").startswith(_CAUSED_BY_MESSAGE):
             raise
-        if len(received) > 1:  # One message has the fault: store each in its own commit, to find it.
+        if len(received) > 1:  # One message is invalid: store each in its own commit, to isolate it.
             return [
                 _store([one], [content], counted=[one.digest] if one.redelivered else [], source=source, using=using)[0]
                 for one, content in zip(received, contents, strict=True)
@@ -222,16 +210,13 @@ def _commit(
         if any(result.state == State.QUEUED and result.outcome == Outcome.ENQUEUED for result in results):
             tasks.wake_on_commit(using=using)
     if watch.unreplicated:
-        # The commit may exist on this server only. After a failover it would be lost, so the sender must send again.
+        # The commit may not be replicated, so a failover could lose it. The sender must retry.
         raise Unavailable
     return results
 
 
 def _store_payloads_elsewhere(messages: Sequence[Message], *, using: str) -> bool:
-    """Put payloads into a store outside the database, before the rows that name them.
-
-    False when the database is the store.
-    """
+    """Write the payloads to the external store before their items commit. Return False if the database is the store."""
     store: PayloadStore = payload_store(using)
     if isinstance(store, PostgresPayloads):
         return False
@@ -294,5 +279,5 @@ def _reject(message: Received, content: Unidentified, *, source: str, using: str
 
 
 def _sqlstate(error: Exception) -> str | None:
-    """The SQLSTATE of the database's answer; None when it did not answer."""
+    """Return the error's SQLSTATE, or None if the database did not respond."""
     return getattr(error.__cause__, "sqlstate", None)

@@ -1,8 +1,7 @@
--- The intake takes in work that comes as messages. Its role can read and write no table. It can only call the functions
--- in this file.
+-- The intake's functions. Its role has no privileges on any table, and can only call the functions granted here.
 
--- Enqueue the work of many messages (protocol/enqueue.sql), and store their payloads. If a body is null, another store
--- has it. Runs with its owner's rights, because the intake has none to the tables.
+-- Enqueue a batch of messages (protocol/enqueue.sql) and store their payloads. A null body means that an external store
+-- has the payload. SECURITY DEFINER, because the intake has no table privileges.
 CREATE OR REPLACE FUNCTION fencewatch.take_in(
     new_tenants text[], new_operations text[], new_hashes bytea[], new_refs text[], new_types text[],
     not_before timestamptz[], bodies bytea[], reasons text[], faults text[], traces text[])
@@ -22,8 +21,7 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT * FROM answered a ORDER BY a.place
 $$;
 
--- Count one more delivery of a message that was delivered before, and return their number. Counts that have not risen
--- for a week are removed.
+-- Increment and return a message's redelivery count. Also delete counts that have not changed for a week.
 CREATE OR REPLACE FUNCTION fencewatch.count_delivery(of_source text, of_hash bytea) RETURNS int
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -40,7 +38,7 @@ BEGIN
     RETURN counted;
 END $$;
 
--- Forget the deliveries of these messages: they were taken in, or their reader is alive and tries again.
+-- Delete the redelivery counts of these messages, because they were stored, or their intake is alive and will retry.
 CREATE OR REPLACE FUNCTION fencewatch.forget_deliveries(of_source text, of_hashes bytea[]) RETURNS void
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     DELETE FROM fencewatch.intake_delivery d WHERE d.source = of_source AND d.body_hash = ANY (of_hashes)

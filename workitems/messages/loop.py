@@ -1,11 +1,10 @@
-"""The loop of an intake process: receive messages, store them, commit, and only then acknowledge them.
+"""The intake's consumer loop: receive messages, store them, commit, and only then acknowledge them.
 
-When the broker or the database is away, the loop waits with pauses that grow to half a minute, and acknowledges
-nothing. Messages that were delivered before are stored one at a time: if a message kills this process, only that
-message is counted.
+While the broker or database is unreachable, the loop backs off for up to 30 seconds and acknowledges nothing.
+Redelivered messages are stored one at a time, so that a crash is counted only against the message that caused it.
 
-A queue is opened only when a database answers and is not suspended. A copy of production may have production's queues
-in its settings, and what it acknowledged would never reach production.
+A queue is opened only while a database is reachable and not suspended. Otherwise a restored copy with production's
+settings would consume production's messages.
 """
 
 import logging
@@ -36,24 +35,24 @@ _random = random.SystemRandom()
 
 
 class Backoff:
-    """The pause before the next try. It doubles up to half a minute; up to half of it is left out at random."""
+    """Exponential backoff up to 30 seconds, with random jitter that shortens each delay by up to half."""
 
     def __init__(self) -> None:
         self._tries = 0
 
     def next(self) -> float:
-        """Seconds until the next try."""
+        """Return the delay in seconds before the next retry."""
         longest = min(FIRST_PAUSE_SECONDS * 2.0 ** min(self._tries, 10), LONGEST_PAUSE_SECONDS)
         self._tries += 1
         return longest * _random.uniform(0.5, 1.0)
 
     def reset(self) -> None:
-        """A try succeeded: the next pause is short again."""
+        """Start again from the shortest delay, after a success."""
         self._tries = 0
 
 
 def take_messages(source: Source, *, stop: Event, using: str = "intake") -> None:
-    """Store the messages of a source until `stop` is set. Messages in hand are then finished, or left to the broker."""
+    """Consume a source until `stop` is set. Messages in flight are then either stored or left for redelivery."""
     pause = Backoff()
     while _wait_for_database(source, stop=stop, using=using):
         try:
@@ -67,7 +66,7 @@ def take_messages(source: Source, *, stop: Event, using: str = "intake") -> None
 
 
 def _suspension(using: str) -> str | None:
-    """Why the database is suspended; None: it is not. Raises: Unavailable."""
+    """Return the reason for the database's suspension, or None if it is not suspended. Raises Unavailable."""
     try:
         return marks.check_in(using=using)
     except (DatabaseError, InterfaceError):
@@ -76,7 +75,7 @@ def _suspension(using: str) -> str | None:
 
 
 def _wait_for_database(source: Source, *, stop: Event, using: str) -> bool:
-    """Wait until a database answers that is not suspended; False when `stop` was set before that."""
+    """Wait until some database is reachable and not suspended. Return False if `stop` is set first."""
 
     def obstacle() -> str:
         try:
@@ -110,10 +109,7 @@ def consume(
     among: Sequence[str] = (),
     suspension: Callable[[], str | None] = lambda: None,
 ) -> None:
-    """Store the messages of an open queue, and acknowledge them after their commit.
-
-    It ends when `stop` is set, or when `suspension` gives a reason in every database.
-    """
+    """Store and acknowledge an open queue's messages, until `stop` is set or `suspension` gives a reason on every shard."""
     if shards.is_sharded():
         router = ShardRouter(queue, source, using=using, among=among, suspension=suspension)
         while not stop.is_set() and not router.are_all_suspended:
@@ -138,7 +134,7 @@ def _store(
     using: str,
     suspension: Callable[[], str | None],
 ) -> bool:
-    """Store a portion, however long the database is away; False if it is suspended, or `stop` was set before that."""
+    """Store a batch, retrying while the database is unreachable. Return False if it is suspended or `stop` is set."""
     received = [received_from(source, delivery) for delivery in batch]
     pause = Backoff()
     while True:

@@ -1,9 +1,8 @@
-"""Message: one request for work as it arrived. It is read completely, or it is quarantined or rejected.
+"""The intake's message format and its parser. A message that is not fully valid is quarantined or rejected.
 
-A message is a JSON object with `tenant_id`, `operation_id`, `job_type` and `payload`. Instead of `payload` it may have
-`payload_ref` and `payload_sha256` of bytes that are in the payload store already. `available_at` delays the work, and
-`traceparent` continues the sender's trace. A sender that may name only one tenant or one job type may leave that member
-out.
+A message is a JSON object with `tenant_id`, `operation_id`, `job_type` and `payload`. Instead of `payload` it may give
+`payload_ref` and `payload_sha256` of bytes that are already in the payload store. `available_at` delays the work, and
+`traceparent` continues the sender's trace. A sender limited to one tenant or job type may omit that key.
 """
 
 import hashlib
@@ -28,7 +27,7 @@ from fencewatch.workitems.states import NAMELESS, QuarantineReason
 from fencewatch.workitems.telemetry import traces
 
 LIMIT_BYTES = payloads.LIMIT_BYTES + 16_384
-"""The length of the longest message that is read, in bytes: the largest payload, and room for the other members."""
+"""The largest message that is parsed, in bytes: the largest payload, plus room for the other keys."""
 
 KEYS = frozenset(
     {"tenant_id", "operation_id", "job_type", "payload", "payload_ref", "payload_sha256", "available_at", "traceparent"}
@@ -38,10 +37,10 @@ _IDENTITY = frozenset({"tenant_id", "operation_id", "job_type"})
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Message:
-    """Work to store.
+    """A parsed message, ready to enqueue.
 
-    `body` is the payload in canonical form (RFC 8785), or None if the store has it under `payload_ref`. With a `reason`
-    the item is quarantined, and the whole message is its payload. `fault` names the place and the broken rule.
+    `body` is the payload as canonical JSON (RFC 8785), or None if it is already stored under `payload_ref`. If `reason`
+    is set, the item is quarantined with the whole message as its payload, and `fault` gives the validation error.
     """
 
     tenant_id: str
@@ -56,14 +55,12 @@ class Message:
     fault: str = ""
 
     def __repr__(self) -> str:
-        return f"<Message of {self.job_type}>"  # logs may show it, so it has no identifiers
+        return f"<Message of {self.job_type}>"  # no identifiers, because it may be logged
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Unidentified:
-    """A message that does not say which work it asks for: the rule that it broke, and the members that could be
-    read.
-    """
+    """A message without a valid tenant, operation id or job type: the rule that it broke, and the keys that were readable."""
 
     reason: str
     tenant_id: str | None = None
@@ -78,7 +75,7 @@ class _Identity:
 
 
 class _NotUnderstood(Exception):
-    """A message with an identity, but with content that no worker can use."""
+    """A message has a valid identity but invalid content, so it is quarantined."""
 
     def __init__(self, reason: QuarantineReason, fault: str) -> None:
         super().__init__(str(reason))
@@ -87,17 +84,16 @@ class _NotUnderstood(Exception):
 
 
 class _Members(dict[str, Any]):
-    """A JSON object that remembers which keys occurred twice."""
+    """A JSON object that records its duplicate keys."""
 
     repeated: frozenset[str] = frozenset()
 
 
 def read(body: bytes, *, tenants: Sequence[str] = (), job_types: Sequence[str] = ()) -> Message | Unidentified:
-    """Read a message. Its sender may name only these tenants and job types; without a list, any.
+    """Parse a message from a sender that is limited to these tenants and job types (empty: any).
 
-    A sender that may name only one tenant or job type may leave it out. Nothing is guessed. If the identity is missing,
-    ambiguous or not allowed, the result is Unidentified. If only the payload is wrong, the message is quarantined under
-    its identity.
+    Return Unidentified if the identity is missing, ambiguous or not allowed. If only the content is invalid, return a
+    Message with a quarantine `reason`.
     """
     if len(body) > LIMIT_BYTES:
         return Unidentified(reason="too_large")
@@ -116,7 +112,7 @@ def read(body: bytes, *, tenants: Sequence[str] = (), job_types: Sequence[str] =
     name = job_type if isinstance(job_type, str) and _is_name(job_type) else NAMELESS
     fault = _identity_error(members.get("operation_id"), tenant_id, job_type, tenants=tenants, job_types=job_types)
     if fault:
-        # A sender cannot put a message into the inbox of a tenant that it may not name.
+        # A sender must not get a message into the inbox of a tenant that it may not use.
         inbox = tenant_id if not tenants or tenant_id in tenants else tenants[0] if len(tenants) == 1 else None
         return Unidentified(reason=fault, tenant_id=_valid_tenant(inbox), job_type="" if name == NAMELESS else name)
     identity = _Identity(tenant_id=str(tenant_id), operation_id=str(members["operation_id"]), job_type=name)
@@ -142,7 +138,7 @@ def _with_payload(identity: _Identity, body: bytes) -> Message:
 
 
 def _parse_leniently(body: bytes) -> Any:
-    """Parse bytes that are not strict JSON, only to find their identity; None when that fails too."""
+    """Parse non-strict JSON, only to find the message's identity. Return None if that fails too."""
     try:
         return json.loads(body.decode("utf-8", errors="strict"), object_pairs_hook=_with_repeated_keys)
     except (ValueError, RecursionError):
@@ -158,7 +154,7 @@ def _with_repeated_keys(pairs: Sequence[tuple[str, Any]]) -> _Members:
 
 
 def _member_or_default(members: Mapping[str, Any], key: str, allowed: Sequence[str]) -> object:
-    """The member of a message. If it is missing and the sender may name only one value, that value."""
+    """Return the message's value for `key`, defaulting to the allowed value if there is exactly one."""
     return members.get(key, allowed[0] if len(allowed) == 1 else None)
 
 

@@ -1,4 +1,4 @@
-"""The nodes of a cluster. For RabbitMQ, several addresses with `;` between them; Redis names its nodes itself."""
+"""Connecting to broker clusters. A RabbitMQ URL lists its nodes, separated by `;`. Redis redirects to the right node."""
 
 import re
 from collections.abc import Callable
@@ -9,12 +9,12 @@ _answered: dict[str, str] = {}
 
 
 def nodes_of(url: str) -> list[str]:
-    """The address of each node."""
+    """Split a cluster URL into one URL per node."""
     return re.split(r";(?=amqps?://)", url)
 
 
 def at_host(url: str, host: str, port: int) -> str:
-    """The same address at another node. A node that names no host is on the same one."""
+    """Return `url` with another host and port. An empty `host` keeps the current one."""
     parts = urlsplit(url)
     user, at, _ = parts.netloc.rpartition("@")
     host = host or parts.hostname or ""
@@ -22,7 +22,7 @@ def at_host(url: str, host: str, port: int) -> str:
 
 
 def at_any_node[Opened](url: str, connect: Callable[[str], Opened]) -> Opened:
-    """Connect to the node that answered last time, or to the next one that does. Raises the error of the last one."""
+    """Connect to the first node that responds, starting with the last one that did. If all fail, raise the last error."""
     nodes = nodes_of(url)
     first = nodes.index(_answered.get(url, nodes[0]))
     *others, last = nodes[first:] + nodes[:first]

@@ -1,11 +1,10 @@
--- The outbox holds outcomes of job types that publish theirs. The trigger that writes the history also writes this row,
--- in the transaction that ends the item. A relay sends it to a broker, and removes it when the broker has taken it. If
--- a relay dies in between, the outcome is sent twice, but it is never lost. No transaction is open while a message is
--- sent.
+-- The transactional outbox, for job types that publish their outcomes. The history trigger inserts a row in the
+-- transaction that ends the item. The relay sends it to a broker, with no transaction open, and deletes it once the
+-- broker confirms. If the relay crashes in between, the outcome is sent twice, but never lost.
 
--- Take up to max_rows waiting outcomes, the oldest first; other relays leave them alone for lease_seconds. Zero rows:
--- nothing waits, other relays have it, or the database is suspended. While the oldest outcome is tried again, or pauses
--- after a failure, nobody takes another one. So only one process at a time waits for a broker that does not answer.
+-- Lease up to max_rows outcomes, oldest first, for lease_seconds. Zero rows: none waits, other relays hold them, or the
+-- database is suspended. While the oldest outcome is being retried or backing off, no other is leased, so only one
+-- process at a time waits for an unreachable broker.
 CREATE OR REPLACE FUNCTION fencewatch.take_outcomes(max_rows int, lease_seconds int) RETURNS SETOF fencewatch.outbox
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     UPDATE fencewatch.outbox o
@@ -24,8 +23,7 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     RETURNING o.*
 $$;
 
--- The broker has taken these outcomes. Another relay may hold them by now, after a lease that ran out, but they are
--- sent all the same.
+-- Delete the outcomes that the broker confirmed, even if their lease has expired and another relay holds them now.
 CREATE OR REPLACE FUNCTION fencewatch.outcomes_sent(of_ids bigint[]) RETURNS bigint
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -36,8 +34,7 @@ BEGIN
     RETURN removed;
 END $$;
 
--- The broker did not take these outcomes. They may be tried again after a pause, which doubles from a second up to half
--- a minute.
+-- Schedule a retry of outcomes that the broker did not confirm, with exponential backoff from 1 to 30 seconds.
 CREATE OR REPLACE FUNCTION fencewatch.outcomes_not_sent(of_ids bigint[]) RETURNS void
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
@@ -46,8 +43,7 @@ AS $$
      WHERE o.outbox_id = ANY (of_ids)
 $$;
 
--- How many outcomes wait (10,001: more than 10,000), for how many seconds the oldest has waited, and how often it was
--- tried.
+-- Return the outbox's size (10,001: over 10,000), and its oldest outcome's age in seconds and number of tries.
 CREATE OR REPLACE FUNCTION fencewatch.outcomes_waiting(OUT waiting int, OUT oldest_seconds float8, OUT tries int)
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT (SELECT count(*) FROM (SELECT FROM fencewatch.outbox LIMIT 10001) c)::int,
@@ -58,8 +54,8 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
            (SELECT o.tries FROM fencewatch.outbox o ORDER BY o.outbox_id LIMIT 1)
 $$;
 
--- For pages: how many outcomes wait (10,001: more than 10,000) if the oldest has waited for more than 3 minutes, and
--- since when. They belong to all tenants, so only people who see all tenants get an answer.
+-- For the dashboard: if the oldest outcome is over 3 minutes old, return the outbox's size (10,001: over 10,000) and
+-- that outcome's time. The outbox spans all tenants, so only users who see all tenants get a result.
 CREATE OR REPLACE FUNCTION fencewatch.outcomes_late(OUT waiting int, OUT waits_since timestamptz)
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE

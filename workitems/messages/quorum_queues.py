@@ -1,4 +1,4 @@
-"""Quorum queues of RabbitMQ, and their delivery limit: version 4 deletes a message after 20 deliveries by default.
+"""Declaration of RabbitMQ quorum queues without a delivery limit; by default version 4 drops a message after 20.
 
 See docs/guides/messages.md, "The delivery limit of RabbitMQ".
 """
@@ -10,7 +10,7 @@ from amqp.exceptions import AccessRefused, NotFound, PreconditionFailed
 
 log = logging.getLogger(__name__)
 
-NO_LIMIT = 2**31 - 1  # not -1: with that, version 3 deletes a message the first time that it comes back
+NO_LIMIT = 2**31 - 1  # not -1, with which version 3 drops a message at its first redelivery
 ADVICE = (
     f'Give the queue a policy with {{"delivery-limit": {NO_LIMIT}}}, or a dead letter exchange.'
     " See docs/guides/messages.md."
@@ -20,12 +20,12 @@ _examined: set[tuple[str, str, str]] = set()
 
 
 def declare(connection: Any, name: str) -> None:
-    """Create a quorum queue without a delivery limit, through kombu's connection. An existing queue is used as it is.
+    """Declare a quorum queue without a delivery limit on a kombu connection, or use the existing queue as it is.
 
-    AMQP does not show policies. So each process warns once of an existing queue that may have the default limit.
+    AMQP does not expose policies, so each process warns once if an existing queue may have the default limit.
     """
     arguments: dict[str, object] = {"x-queue-type": "quorum"}
-    # Version 3 has no default limit. There the argument would only make the declarations of other programs fail.
+    # Version 3 has no default limit, so there the argument would only make other programs' declarations fail.
     if has_default_limit := not str(connection.connection.server_properties.get("version")).startswith("3."):
         arguments["x-delivery-limit"] = NO_LIMIT
     try:
@@ -47,6 +47,6 @@ def declare(connection: Any, name: str) -> None:
 
 
 def _declare(connection: Any, name: str, **options: Any) -> None:
-    channel = connection.channel()  # a refusal closes it
+    channel = connection.channel()  # a separate channel, because an error closes it
     channel.queue_declare(name, durable=True, exclusive=False, auto_delete=False, **options)
     channel.close()

@@ -1,8 +1,7 @@
-"""Relay: sends the outcomes in the outbox to a broker at least once, and removes them when the broker has confirmed
-them.
+"""The outbox relay, which sends outcomes to a broker at least once and deletes them when the broker confirms.
 
-Leasing, sending and removing are three steps, and no transaction is open between them. If a relay dies between two
-steps, its lease runs out and the outcomes are sent again.
+Leasing, sending and deleting are separate steps with no transaction open between them. If a relay crashes, its lease
+expires and the outcomes are sent again.
 """
 
 import json
@@ -22,15 +21,14 @@ from fencewatch.workitems.messages.destinations import Message, OpenDestination,
 log = logging.getLogger(__name__)
 
 AT_ONCE = 200
-LEASE_SECONDS = 60  # longer than it can take to connect, to send one batch and to get its confirmations
+LEASE_SECONDS = 60  # longer than connecting, sending one batch and awaiting its confirms can take
 
 
 def relay(destination: Destination, *, seconds: float, stop: Callable[[], bool], using: str = "keeper") -> int:
-    """Send the waiting outcomes, oldest first, and return how many were sent.
+    """Send outcomes, oldest first, until none is left, `seconds` have passed or `stop` returns true. Return the count.
 
-    It ends when no outcome is left, when the time is over, or when `stop` returns true. If the broker does not accept a
-    whole batch, the run ends with one line in the log, and the outbox pauses before the next run. Raises errors of the
-    database.
+    If the broker does not confirm a whole batch, the run logs a warning and ends, and the outbox backs off. Database
+    errors propagate.
     """
     if connections[using].in_atomic_block:
         raise RuntimeError("relay() was called inside a transaction; it needs its own commits.")
@@ -50,7 +48,7 @@ def relay(destination: Destination, *, seconds: float, stop: Callable[[], bool],
 
 @contextmanager
 def _connecting(destination: Destination) -> Iterator[Callable[[], OpenDestination]]:
-    """Connect at the first call only, because usually no outcome waits."""
+    """Yield a function that connects on its first call, because the outbox is usually empty."""
     opened: list[OpenDestination] = []
 
     def connection() -> OpenDestination:
@@ -66,9 +64,7 @@ def _connecting(destination: Destination) -> Iterator[Callable[[], OpenDestinati
 
 
 def _send(batch: Sequence[Message], connection: Callable[[], OpenDestination]) -> tuple[set[int], str | None]:
-    """Send a batch; returns the numbers of the confirmed outcomes and the kind of the failure, which never holds an
-    address.
-    """
+    """Send a batch. Return the confirmed outbox ids, and the name of the error, if any (its text may contain the URL)."""
     confirmed: set[int] = set()
     try:
         for message in connection().send(batch):
@@ -115,7 +111,7 @@ def _message(row: dict[str, Any], *, identifiers: bool) -> Message:
     }
     if identifiers:
         content |= {"tenant_id": row["tenant_id"], "operation_id": row["operation_id"]}
-    # After a failover another outbox row may get the same number. Operation and fence identify the outcome for ever.
+    # An outbox id can be reused after a failover, but operation and fence identify an outcome permanently.
     return Message(
         outbox_id=row["outbox_id"], message_id=f"{operation}.{row['fence']}", body=json.dumps(content, allow_nan=False)
     )

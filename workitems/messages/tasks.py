@@ -1,7 +1,4 @@
-"""The keeper's celery task for the outbox: send outcomes to the broker.
-
-The task has no arguments. If one is lost, the next beat does its work; two at the same time do no harm.
-"""
+"""The periodic task that relays the outbox to the broker. Skipped or concurrent runs are harmless."""
 
 import logging
 from pathlib import Path
@@ -18,17 +15,14 @@ RELAY_SECONDS = 10
 
 
 def relay() -> None:
-    """Send the waiting outcomes, if the file of queues names a destination.
-
-    After a failure a later beat tries again.
-    """
+    """Send the waiting outcomes, if the queue file configures a destination. After a failure, a later run retries."""
     if not settings.MESSAGES:
         return
     try:
         destination = configuration.read(Path(settings.MESSAGES)).outcomes
         if destination is None:
             return
-        # Imported only here, because it imports the brokers' client libraries.
+        # Imported lazily, because it loads the brokers' client libraries.
         from fencewatch.workitems.messages.relay import relay as send_outcomes
 
         connections["keeper"].close_if_unusable_or_obsolete()

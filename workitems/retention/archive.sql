@@ -1,12 +1,12 @@
--- The archive: finished items leave the work table after some days (the rule `work_table`), so that it stays small.
+-- The archive. Finished items leave the work table after some days (the rule `work_table`), to keep that table small.
 --
--- Only the row moves. Its key, history, payload and everything else stay where they are, until retention or an erasure
--- removes the item. For an enqueue, a move is a removal, so it follows the rule of protocol/tombstones.sql: one round
--- writes the tombstone, and a later one moves the item.
+-- Only the row moves: its key, history and payload stay in place until retention or an erasure removes the item. To an
+-- enqueue, archiving looks like a deletion, so it follows protocol/tombstones.sql: one round writes the tombstone, and
+-- a later round moves the item.
 
--- Every item that is still kept, wherever it is. One statement sees each item once, even during its move. The planner
--- puts this query into the calling statement, with the rights of the caller. A view would need a lock of its own at
--- each upgrade, and producers would take that lock before the one of the work table.
+-- Return all items, in the work table or the archive. A statement sees each item once, even while it is being archived.
+-- The planner inlines this function, with the caller's privileges. A view would need its own lock at each upgrade, and
+-- producers would take that lock before the work table's.
 CREATE OR REPLACE FUNCTION fencewatch.items()
 RETURNS TABLE (tenant_id text, operation_id text, payload_hash bytea, payload_ref text, state text, fence bigint,
                lease_owner text, attempts int, outcome_code text, updated_at timestamptz, job_type text,
@@ -25,8 +25,8 @@ BEGIN ATOMIC
       FROM fencewatch.archived_item a;
 END;
 
--- Go on with the round, for at most `most` items. `is_over`: there is nothing more to do for now, or another keeper or
--- a rotation of keys is at work. If the last round began in the future, the clock was wrong.
+-- Continue the archiving round, for at most `most` items. `is_over`: nothing more is due, or another keeper or a key
+-- rotation is running. A last round that began in the future is treated as a clock error.
 CREATE OR REPLACE FUNCTION fencewatch.archive(most int, OUT tombstones bigint, OUT moved bigint, OUT is_over boolean)
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
 SET enable_bitmapscan = off SET enable_hashjoin = off SET enable_mergejoin = off SET jit = off AS $$
@@ -54,11 +54,11 @@ BEGIN
            after_digest = due.last_digest;
 END $$;
 
--- Of the next `most` items that ended before `until`: the keys of those that need a tombstone, the places of those that
--- can move, and the last one. There is no last one if fewer were left.
+-- Scan the next `most` items that ended before `until`. Return the keys of those that need a tombstone, the ctids of
+-- those that can be archived, and the last item as a cursor (null if fewer than `most` were left).
 --
--- No verb changes an item in the archive. People can replace a failed item, even a closed one, so it stays until they
--- have done so. Items of drills and of closed tenants are about to go anyway.
+-- No action changes an archived item, so a failed item, even a closed one, stays until an operator has replaced it.
+-- Items of drills and of closed tenants are skipped, because they are about to be deleted.
 CREATE OR REPLACE FUNCTION fencewatch.due_for_archive(
     after_end timestamptz, after_digest bytea, until timestamptz, most int,
     OUT tenants text[], OUT operations text[], OUT ready tid[], OUT last_end timestamptz, OUT last_digest bytea)
@@ -100,8 +100,8 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
        AND n.tenant_id <> ALL (ARRAY(SELECT c.tenant_id FROM fencewatch.tenant c WHERE c.erased_since IS NOT NULL))
 $$;
 
--- Lock the finished items at these places, and leave out those that somebody else has locked: the next round finds
--- them. Runs with its owner's rights, because only a role that may change a row can lock it.
+-- Lock the finished items with these ctids, skipping locked ones, which the next round finds. SECURITY DEFINER, because
+-- locking a row needs the UPDATE privilege.
 CREATE OR REPLACE FUNCTION fencewatch.lock_finished(places tid[]) RETURNS tid[]
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT ARRAY(SELECT w.ctid FROM fencewatch.work_item w
@@ -109,8 +109,9 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
                     FOR UPDATE SKIP LOCKED)
 $$;
 
--- Move the items at these places, and return their number. The trigger require_tombstone checks each of them again.
--- The columns come from the catalog: a later migration may have added some, and an adopted table has another order.
+-- Move the items with these ctids to the archive, and return their number. The trigger require_tombstone rechecks each.
+-- The column list comes from the catalog, because a migration may add columns and an adopted table orders them
+-- differently.
 CREATE OR REPLACE FUNCTION fencewatch.move_to_archive(places tid[]) RETURNS bigint
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -127,7 +128,7 @@ BEGIN
     RETURN moved;
 END $$;
 
--- An item in the archive gets a new digest from a rotation of keys (operations/rotation.sql), and nothing else.
+-- Reject every update of an archived item, except a new digest from a key rotation (operations/rotation.sql).
 CREATE OR REPLACE FUNCTION fencewatch.guard_archived() RETURNS trigger
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN

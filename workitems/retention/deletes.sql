@@ -1,10 +1,10 @@
--- The programs of an adopted table may delete its finished rows, as they did before (docs/migrate/adopted-table.md). Each row
--- gets its tombstone in the same statement, and not an hour before as in protocol/tombstones.sql.
+-- The programs of an adopted table may keep deleting its finished rows (docs/migrate/adopted-table.md). Each row then
+-- gets its tombstone in the same statement, not an hour earlier as in protocol/tombstones.sql.
 --
--- So an INSERT of the same key can miss both: it looks for the tombstone before the DELETE commits, or with an older
--- snapshot, and the primary key lets it in afterwards. But the primary key lets it in only once the DELETE has
--- committed, and the DELETE writes the key to deleted_key. So each INSERT looks there after it has written its rows, in
--- a way that no snapshot can hide, and fails if it finds its key. A key stays there until every snapshot shows its
+-- That opens a race: an INSERT of the same key can check for the tombstone before the DELETE commits, or with an older
+-- snapshot, and pass the primary key afterwards. But it passes only once the DELETE has committed, and the DELETE
+-- records the key in deleted_key. So every INSERT checks that table after writing its rows, in a way that is
+-- independent of its snapshot, and fails if it finds its key. A key stays in deleted_key until every snapshot sees its
 -- tombstone.
 
 CREATE OR REPLACE FUNCTION fencewatch.is_adopted() RETURNS boolean
@@ -13,12 +13,13 @@ BEGIN
     RETURN EXISTS (SELECT FROM fencewatch.adoption);
 END $$;
 
--- No digest, since a rotation of keys changes that. If two keys have one hash, an INSERT has to be repeated.
+-- Hash an item's key. The digest is no use here, because a key rotation changes it. A collision only makes an INSERT
+-- retry.
 CREATE OR REPLACE FUNCTION fencewatch.key_hash(of_tenant text, of_operation text) RETURNS bigint
 LANGUAGE sql IMMUTABLE PARALLEL SAFE
 RETURN hashtextextended(of_operation COLLATE "C", hashtextextended(of_tenant COLLATE "C", 0));
 
--- Fail if one of these keys, which the caller has just inserted, was deleted a moment ago.
+-- Raise an error if one of the keys that the caller has just inserted was deleted a moment ago.
 CREATE OR REPLACE FUNCTION fencewatch.refuse_deleted(hashes bigint[]) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
 DECLARE
@@ -40,8 +41,9 @@ BEGIN
     END IF;
 END $$;
 
--- Spares a plain INSERT that error: if a DELETE has this key's finished row, wait for it, as the primary key would.
--- True: the row is gone, so its tombstone is there. Other rows are not locked, since a claim would pass them over.
+-- Wait for a concurrent DELETE of this key's finished row, as the primary key would, so that a plain INSERT avoids the
+-- error of refuse_deleted. True: the row is gone and its tombstone exists. Unfinished rows are not locked, because a
+-- claim would skip them.
 CREATE OR REPLACE FUNCTION fencewatch.was_just_deleted(of_tenant text, of_operation text) RETURNS boolean
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -61,7 +63,7 @@ BEGIN
     END;
 END $$;
 
--- After a DELETE: refuse it if a row has to stay, and note the keys.
+-- After a DELETE: reject it if a row must be kept, and record the keys in deleted_key.
 CREATE OR REPLACE FUNCTION fencewatch.check_deleted() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
 DECLARE
@@ -94,7 +96,7 @@ BEGIN
     RETURN NULL;
 END $$;
 
--- After a DELETE: write the tombstones, and remove what goes with the items, as fencewatch.bury does.
+-- After a DELETE: write the tombstones and remove the items' dependent rows, as fencewatch.bury does.
 CREATE OR REPLACE FUNCTION fencewatch.bury_deleted() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
 DECLARE
@@ -128,7 +130,8 @@ BEGIN
     RETURN NULL;
 END $$;
 
--- Forget the keys whose DELETE every snapshot in this database sees, that of this statement too.
+-- Remove the keys from deleted_key whose DELETE is visible to every snapshot in this database, including this
+-- statement's.
 CREATE OR REPLACE FUNCTION fencewatch.forget_deleted(most int) RETURNS bigint
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -144,7 +147,8 @@ BEGIN
     RETURN keys;
 END $$;
 
--- Retention and moves remove rows in their own ways. fencewatch.require_tombstone tells them apart as these do.
+-- Retention and tenant moves have their own protocols for deleting rows. fencewatch.require_tombstone uses the same
+-- test.
 CREATE TRIGGER after_delete_check AFTER DELETE ON work_item REFERENCING OLD TABLE AS gone FOR EACH STATEMENT
     WHEN (current_user <> 'fencewatch_keeping'
           AND (current_user <> 'fencewatch_owner' OR coalesce(current_setting('fencewatch.moves', true), '') = ''))
@@ -155,8 +159,8 @@ CREATE TRIGGER after_delete_leave_tombstone AFTER DELETE ON work_item REFERENCIN
     EXECUTE FUNCTION fencewatch.bury_deleted();
 ALTER TABLE work_item ENABLE ALWAYS TRIGGER after_delete_check, ENABLE ALWAYS TRIGGER after_delete_leave_tombstone;
 
--- The role fencewatch_worker has no right to delete. Its members have one if they had it before the adoption
--- (onboarding/adoption/adopted.sql). The policy lets unfinished rows through, so that they get an error.
+-- The role fencewatch_worker has no DELETE privilege; its members have one if they had it before the adoption
+-- (onboarding/adoption/adopted.sql). The policy admits unfinished rows, so that deleting one raises an error.
 CREATE POLICY worker_delete ON work_item FOR DELETE TO fencewatch_worker
     USING (coalesce(tenant_id = ANY ((SELECT fencewatch.worker_tenants())::text[]), true));
 

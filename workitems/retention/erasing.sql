@@ -1,8 +1,8 @@
--- How the keeper erases what people decided to erase (erasures.sql), in small steps. These functions belong to a role
--- that owns nothing else, and reach every table that may hold something of an item.
+-- The keeper's execution of the erasures that users requested (erasures.sql), in small steps. These functions run as a
+-- role that owns nothing else, and cover every table that may hold an item's data.
 
--- Go on with one erasure, for at most `most` rows of a kind. `more`: there is more to do now. `bucket_of`: a tenant
--- whose payloads in the bucket the caller has to delete; then it calls bucket_is_empty.
+-- Run the next step of one erasure, on at most `most` rows of each kind. `more`: another step can follow now.
+-- `bucket_of`: a tenant whose payloads the caller must delete from the bucket, and then call bucket_is_empty.
 CREATE OR REPLACE FUNCTION fencewatch.erase(
     most int, payloads_in_bucket boolean, OUT more boolean, OUT erasure uuid, OUT bucket_of text)
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
@@ -38,7 +38,7 @@ BEGIN
     PERFORM fencewatch.note_erased(e, done);
 END $$;
 
--- The payloads of this tenant in the bucket are gone.
+-- Record that the erased tenant's payloads were deleted from the bucket.
 CREATE OR REPLACE FUNCTION fencewatch.bucket_is_empty(of_erasure uuid, objects bigint) RETURNS void
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     UPDATE fencewatch.erasure e
@@ -47,8 +47,8 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
      WHERE e.erasure_id = of_erasure AND e.stage = 'running'
 $$;
 
--- Add what one step erased. Without anything, the erasure ends, or waits for a minute if something is left that cannot
--- go yet.
+-- Add one step's counts to the erasure. If the step erased nothing, end the erasure, or retry in a minute if something
+-- remains that cannot be erased yet.
 CREATE OR REPLACE FUNCTION fencewatch.note_erased(e fencewatch.erasure, done jsonb) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -83,8 +83,8 @@ BEGIN
     END IF;
 END $$;
 
--- The batches that had only these items, or others that are erased too. So their reasons and evidence are about nothing
--- else.
+-- Return the batches that contain only these items or other erased ones, so that their reasons and evidence can be
+-- erased.
 CREATE OR REPLACE FUNCTION fencewatch.batches_only_of(of_items bigint[]) RETURNS uuid[]
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT ARRAY(SELECT b.batch_id
@@ -103,7 +103,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
                                             WHERE t.op_digest = o.op_digest AND t.payload_hash <> ''))))
 $$;
 
--- Remove everything that stands beside these items, and say how much of each kind it was.
+-- Delete all data that depends on these items, and return the counts by kind.
 CREATE OR REPLACE FUNCTION fencewatch.clear_items(of_items bigint[], of_digests bytea[]) RETURNS jsonb
 LANGUAGE sql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
     WITH RECURSIVE digests AS MATERIALIZED (
@@ -172,9 +172,9 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $
                'texts', nullif((SELECT count(*) FROM texts), 0)))
 $$;
 
--- Erase some operations. One that has not ended waits for its end, or for its outcome to be sent. Of an ended one,
--- everything but its row goes at once. The row goes like any other: after its tombstone, which then keeps neither
--- payload hash nor outcome.
+-- Erase some of an erasure's operations. An operation waits until it has ended and its outcome has been sent. Then all
+-- its dependent data is deleted at once. Its row is deleted like any other, after writing a tombstone, which here keeps
+-- neither payload hash nor outcome.
 CREATE OR REPLACE FUNCTION fencewatch.erase_operations(e fencewatch.erasure, most int, payloads_in_bucket boolean)
 RETURNS jsonb
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
@@ -251,7 +251,7 @@ BEGIN
                                                                       THEN coalesce(cardinality(gone), 0) END));
 END $$;
 
--- How far the erasure of an operation can go now.
+-- Return how far an operation can be erased now, given its state, legal holds and unsent outcomes.
 CREATE OR REPLACE FUNCTION fencewatch.erasable_as(of_tenant bytea, of_item bigint, of_digest bytea) RETURNS text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT CASE WHEN fencewatch.is_on_legal_hold(of_tenant, of_item) THEN 'held'
@@ -270,11 +270,12 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
       LEFT JOIN fencewatch.items() w ON (w.tenant_id, w.operation_id) = (SELECT * FROM fencewatch.key_of(of_digest))
 $$;
 
--- Erase a part of a tenant: first its items, then archived and removed ones, then all else. Claimed items may still
--- end, and are erased when their lease is over. An empty answer: nothing can go now, or only the tenant itself is left.
+-- Run one step of a tenant's erasure: first its items, then archived and removed ones, then everything else. A claimed
+-- item may still finish, and is erased once its lease expires. An empty result: nothing can be erased now, or only the
+-- tenant's row is left.
 --
--- Nothing goes during the first hour, and what is queued does not begin. An enqueue with an older snapshot does not
--- know that the tenant is closed (require_recent), and would run again what is gone.
+-- During the first hour nothing is deleted and no queued item starts. An enqueue with an older snapshot does not see
+-- that the tenant is closed (require_recent), and would run a deleted operation again.
 CREATE OR REPLACE FUNCTION fencewatch.erase_tenant(e fencewatch.erasure, most int) RETURNS jsonb
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -321,8 +322,8 @@ BEGIN
     RETURN fencewatch.erase_beside(e, named, most);
 END $$;
 
--- Let no worker begin the queued items of a tenant within the next hour, at most `most` of them. Returns their number.
--- Runs with its owner's rights, because nobody else may change this column.
+-- Postpone at most `most` of a tenant's queued items, so that none starts within the next hour, and return their
+-- number. SECURITY DEFINER, because no other role may update available_at.
 CREATE OR REPLACE FUNCTION fencewatch.put_off(of_tenant bytea, most int) RETURNS bigint
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     WITH later AS (
@@ -340,8 +341,8 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT count(*) FROM later
 $$;
 
--- Erase what a tenant has beside its items: payloads, messages, texts of the audit log, and people's notes. What a
--- person did for several tenants together stays for the others.
+-- Erase a tenant's data other than items: payloads, messages, audit reasons and users' notes. A record that covers
+-- several tenants is kept for the others.
 CREATE OR REPLACE FUNCTION fencewatch.erase_beside(e fencewatch.erasure, named text, most int) RETURNS jsonb
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -388,8 +389,8 @@ BEGIN
     RETURN jsonb_build_object('payloads', payloads, 'messages', messages, 'texts', texts);
 END $$;
 
--- Whether nothing of a tenant is left, and nobody can add to it any more: an hour has passed since it was closed, and
--- every transaction that had begun to write before has ended. No enqueue has a snapshot of 50 minutes (require_recent).
+-- Return true if nothing of a tenant is left and nothing can be added: it was closed over an hour ago, and every
+-- transaction that was writing then has ended. require_recent rejects an enqueue whose snapshot is 50 minutes old.
 CREATE OR REPLACE FUNCTION fencewatch.is_quiet(e fencewatch.erasure, t fencewatch.tenant) RETURNS boolean
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
     SELECT t.erased_since < clock_timestamp() - interval '1 hour'
@@ -399,8 +400,8 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
        AND NOT EXISTS (SELECT FROM fencewatch.payload p WHERE p.tenant_id = t.tenant_id)
 $$;
 
--- Remove the tenant itself, and its keys: from now on no digest of it leads anywhere. This waits for an hour after the
--- tenant was closed, so that no enqueue that began before can still add an item. False: something is left.
+-- Delete the tenant's row and its keys, after which its digests cannot be resolved. This waits until an hour after the
+-- tenant was closed, so that no earlier enqueue can still add an item. False: some data is left.
 CREATE OR REPLACE FUNCTION fencewatch.remove_tenant(e fencewatch.erasure) RETURNS boolean
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -418,7 +419,7 @@ BEGIN
     RETURN true;
 END $$;
 
--- Tombstones stay, unless their whole tenant is being erased.
+-- Reject the deletion of a tombstone, unless its whole tenant is being erased.
 CREATE OR REPLACE FUNCTION fencewatch.keep_tombstone() RETURNS trigger
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -430,14 +431,14 @@ BEGIN
     RAISE EXCEPTION 'tombstone rows are never removed by DELETE' USING ERRCODE = 'FW003';
 END $$;
 
--- Of these tables, the keeper may delete only what belongs to a tenant that is being erased: work that has not ended,
--- the tenant itself, and what people set up for it.
+-- In these tables the keeper may delete only the rows of a tenant that is being erased: unfinished work, the tenant
+-- itself, and its configuration.
 CREATE POLICY keeping_erase ON work_item FOR DELETE TO fencewatch_keeping
     USING (tenant_id = ANY (ARRAY(SELECT t.tenant_id FROM tenant t WHERE t.erased_since IS NOT NULL)));
 CREATE POLICY keeping_read ON tenant FOR SELECT TO fencewatch_keeping USING (true);
 CREATE POLICY keeping_lock ON tenant FOR UPDATE TO fencewatch_keeping USING (true) WITH CHECK (false);
 CREATE POLICY keeping_erase ON tenant FOR DELETE TO fencewatch_keeping USING (erased_since IS NOT NULL);
-ALTER TABLE tenant_key ENABLE ROW LEVEL SECURITY;   -- its owner's functions read all keys
+ALTER TABLE tenant_key ENABLE ROW LEVEL SECURITY;   -- not forced: the owner's functions read all keys
 CREATE POLICY keeping_erase ON tenant_key TO fencewatch_keeping
     USING (tenant_id = ANY (ARRAY(SELECT t.tenant_id FROM tenant t WHERE t.erased_since IS NOT NULL)));
 CREATE POLICY keeping_erase ON membership TO fencewatch_keeping
@@ -449,7 +450,7 @@ CREATE POLICY keeping_erase ON producer_token TO fencewatch_keeping
 CREATE POLICY keeping_read ON taken_cause FOR SELECT TO fencewatch_keeping USING (true);
 CREATE POLICY keeping_erase ON taken_cause TO fencewatch_keeping
     USING (tenants && ARRAY(SELECT t.tenant_digest FROM tenant t WHERE t.erased_since IS NOT NULL))
-    WITH CHECK (tenants <> '{}');   -- everybody sees what belongs to no tenant
+    WITH CHECK (tenants <> '{}');   -- a row without tenants would be visible to everybody
 CREATE POLICY keeping_erase ON batch FOR UPDATE TO fencewatch_keeping
     USING (tenants && ARRAY(SELECT t.tenant_digest FROM tenant t WHERE t.erased_since IS NOT NULL))
     WITH CHECK (tenants <> '{}');
@@ -471,8 +472,8 @@ CREATE POLICY keeping_erase ON report_item TO fencewatch_keeping USING (true);
 GRANT SELECT, DELETE
     ON tenant, membership, worker_scope, producer_token, replacement, report, report_part, report_item, taken_cause
     TO fencewatch_keeping;
--- When a tenant goes, foreign keys lock the rows that might refer to it, with the rights of their owner. For that it
--- needs the right to update one column.
+-- When a tenant is deleted, foreign key checks lock the referencing rows as the table's owner, which therefore needs
+-- the UPDATE privilege on one column.
 GRANT UPDATE (created_at) ON membership TO fencewatch_owner;
 GRANT UPDATE (tenant_digest) ON worker_scope TO fencewatch_owner;
 GRANT UPDATE (created_at) ON producer_token TO fencewatch_owner;

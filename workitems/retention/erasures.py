@@ -1,4 +1,4 @@
-"""Erasures and legal holds, as people decide them. Call these functions inside a signed context."""
+"""Users' requests for erasures and legal holds. Call these functions inside a signed context."""
 
 import secrets
 import uuid
@@ -12,8 +12,8 @@ from fencewatch.workitems.db.statements import execute, fetch_row
 from fencewatch.workitems.operations.search import mask
 from fencewatch.workitems.retention.id_list import Listed
 
-_AT_ONCE = 500  # ids in one statement
-_FORMS_AT_ONCE = 4_000  # the most that the database takes
+_AT_ONCE = 500  # ids per statement
+_FORMS_AT_ONCE = 4_000  # the database function's limit
 
 _SENTENCES = {
     "not_permitted": "Your roles in this tenant do not allow this. Ask an administrator.",
@@ -33,28 +33,28 @@ _SENTENCES = {
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class ErasureResult:
-    """The outcome `applied`, `changed` or `refused`, and a code for the reason if nothing was done."""
+    """The result of an erasure or legal hold request: `applied`, or `changed` or `refused` with a reason code."""
 
     outcome: str
     because: str | None
 
     @property
     def sentence(self) -> str:
-        """The answer in words, with the next step."""
+        """The result as a message for the user, including the next step."""
         return "Done." if self.because is None else _SENTENCES.get(self.because, self.because.replace("_", " "))
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Preview(ErasureResult):
-    """The answer to a preview. Without `erasure_id`, there is none."""
+    """The result of previewing an erasure. `erasure_id` is None if the preview was refused."""
 
     erasure_id: uuid.UUID | None = None
 
 
 def preview(tenant: bytes, operations: Sequence[Listed] | None, *, key: bytes, using: str = DASHBOARD) -> Preview:
-    """Find out what an erasure would reach: some operations of a tenant, or the whole tenant. Nothing changes.
+    """Create a preview of what erasing these operations (None: the whole tenant) would delete. Nothing is erased yet.
 
-    `key` is the key that signs contexts, since the ids are masked on their way to the database.
+    `key` is the context signing key, with which the operation ids are masked on their way to the database.
     """
     at_once = min(_AT_ONCE, _FORMS_AT_ONCE // max((len(one.forms) for one in operations or ()), default=1))
     sql = "SELECT outcome, because, erasure FROM fencewatch.preview_erasure(%s, %s)"
@@ -69,17 +69,17 @@ def preview(tenant: bytes, operations: Sequence[Listed] | None, *, key: bytes, u
 
 
 def start(erasure_id: uuid.UUID, *, reason: str) -> ErasureResult:
-    """Start an erasure after its preview. That of a whole tenant then waits for a second person."""
+    """Start a previewed erasure. The erasure of a whole tenant then waits for a second approver."""
     return _decide("start_erasure", [erasure_id, reason])
 
 
 def agree(erasure_id: uuid.UUID, *, reason: str) -> ErasureResult:
-    """Agree to another person's erasure of a tenant, which begins at once and cannot be taken back."""
+    """Approve another user's erasure of a tenant, which then begins at once and cannot be undone."""
     return _decide("agree_to_erasure", [erasure_id, reason])
 
 
 def cancel(erasure_id: uuid.UUID) -> ErasureResult:
-    """Take back an erasure that has not begun."""
+    """Cancel an erasure that has not begun."""
     return _decide("cancel_erasure", [erasure_id])
 
 
@@ -89,7 +89,7 @@ def place_hold(tenant: bytes, op_digest: bytes | None = None, *, reason: str) ->
 
 
 def lift_hold(hold_id: int, *, reason: str) -> ErasureResult:
-    """End a legal hold. What it covered is due again as the rules say."""
+    """Lift a legal hold, so that the retention rules apply again."""
     return _decide("lift_legal_hold", [hold_id, reason])
 
 

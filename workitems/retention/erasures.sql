@@ -1,8 +1,7 @@
--- What people decide about erasure and legal holds. The keeper erases (erasing.sql). These functions answer applied,
--- changed or refused, with a short reason, and none of these answers is an error: an error would roll back the audit
--- entry of a refusal.
+-- Users' requests for erasures and legal holds; the keeper executes the erasures (erasing.sql). These functions return
+-- applied, changed or refused with a reason code, and raise no error, which would roll back the refusal's audit entry.
 
--- Look at what an erasure would reach, without changing anything. Operations are added by add_to_erasure.
+-- Create the preview of an erasure, which deletes nothing yet. add_to_erasure adds its operations.
 CREATE OR REPLACE FUNCTION fencewatch.preview_erasure(
     of_tenant bytea, is_whole boolean, OUT outcome text, OUT because text, OUT erasure uuid)
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -24,10 +23,10 @@ BEGIN
                              of_subject => jsonb_build_object('erasure', erasure, 'whole_tenant', is_whole));
 END $$;
 
--- Add operations to an erasure that has not started, and count what it would reach. Their ids are masked as in a
--- search, each in several forms, and `lines` says on which line of the person's list each form stands. Only the first
--- form of a line that the tenant has is added. A line without any is noted as unknown, unless its number is negative:
--- that line may be a heading.
+-- Add operations to an erasure that has not started, and count what it would delete. The ids are masked as in a search,
+-- each in several candidate forms; `lines` gives each form's line in the user's list. Per line, only the first form
+-- that exists in the tenant is added. A line with none is recorded as unknown, unless its number is negative, which
+-- marks a possible heading.
 CREATE OR REPLACE FUNCTION fencewatch.add_to_erasure(of_erasure uuid, lines int[], masked bytea[], nonce bytea)
 RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -64,7 +63,7 @@ BEGIN
      WHERE e.erasure_id = of_erasure;
 END $$;
 
--- The operations that replaced these ones, and those that replaced them.
+-- Return the operations that replaced these ones, transitively.
 CREATE OR REPLACE FUNCTION fencewatch.replacements_of(digests bytea[]) RETURNS bytea[]
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     WITH RECURSIVE later (digest) AS (
@@ -74,7 +73,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT coalesce(array_agg(l.digest), '{}') FROM later l
 $$;
 
--- The items with these digests, also those that retention has removed.
+-- Return the items with these digests, including those that retention has removed.
 CREATE OR REPLACE FUNCTION fencewatch.items_with(digests bytea[]) RETURNS TABLE (item_id bigint, op_digest bytea)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT w.item_id, w.op_digest
@@ -87,7 +86,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
      WHERE t.op_digest = ANY (digests)
 $$;
 
--- What an erasure would reach now, by kind. Numbers above 100,000 are not counted on.
+-- Count by kind what an erasure would delete now. Counting stops above 100,000.
 CREATE OR REPLACE FUNCTION fencewatch.count_for_erasure(e fencewatch.erasure) RETURNS jsonb
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     WITH items AS MATERIALIZED (
@@ -117,7 +116,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
       FROM items i
 $$;
 
--- Start an erasure that its person has looked at. A whole tenant waits until a second person agrees.
+-- Start an erasure that the current user has previewed. The erasure of a whole tenant waits for a second approver.
 CREATE OR REPLACE FUNCTION fencewatch.start_erasure(of_erasure uuid, why text, OUT outcome text, OUT because text)
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -142,7 +141,7 @@ BEGIN
     outcome := fencewatch.enter_erasure('erase', e, because, why);
 END $$;
 
--- Agree to another person's erasure of a tenant. From now on the tenant takes no new work.
+-- Approve another user's erasure of a tenant. From then on the tenant accepts no new work.
 CREATE OR REPLACE FUNCTION fencewatch.agree_to_erasure(of_erasure uuid, why text, OUT outcome text, OUT because text)
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -171,7 +170,7 @@ BEGIN
     outcome := fencewatch.enter_erasure('agree_erasure', e, because, why);
 END $$;
 
--- How many erasures wait for the agreement of the person of the signed context.
+-- Return the number of erasures that wait for the current user's approval.
 CREATE OR REPLACE FUNCTION fencewatch.erasures_to_decide() RETURNS bigint
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT count(*)
@@ -182,7 +181,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
        AND fencewatch.person_may('erase', e.tenant_digest)
 $$;
 
--- Take back an erasure that has not begun.
+-- Cancel an erasure that has not begun.
 CREATE OR REPLACE FUNCTION fencewatch.cancel_erasure(of_erasure uuid, OUT outcome text, OUT because text)
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -200,7 +199,7 @@ BEGIN
     outcome := fencewatch.enter_erasure('cancel_erasure', e, because, NULL);
 END $$;
 
--- Why this person may not go on with an erasure; null: nothing speaks against it.
+-- Return the reason why the current user may not proceed with an erasure, or null if they may.
 CREATE OR REPLACE FUNCTION fencewatch.erasure_refusal(e fencewatch.erasure, why text) RETURNS text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT CASE WHEN NOT fencewatch.person_may('erase', e.tenant_digest) THEN 'not_permitted'
@@ -228,8 +227,7 @@ BEGIN
     RETURN outcome;
 END $$;
 
--- Place a legal hold on a tenant, or on one of its operations. While it is in force, nobody erases what it covers, and
--- retention leaves it alone.
+-- Place a legal hold on a tenant or on one of its operations, which protects it from erasure and retention.
 CREATE OR REPLACE FUNCTION fencewatch.place_legal_hold(
     of_tenant bytea, of_item bytea, why text, OUT outcome text, OUT because text, OUT hold bigint)
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -270,7 +268,7 @@ BEGIN
                              of_subject => jsonb_build_object('hold', hold), why => left(why, 2000));
 END $$;
 
--- Lift a legal hold. What it covered is due again as the rules say.
+-- Lift a legal hold, so that the retention rules apply again.
 CREATE OR REPLACE FUNCTION fencewatch.lift_legal_hold(of_hold bigint, why text, OUT outcome text, OUT because text)
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -306,7 +304,8 @@ CREATE POLICY keeping_all ON retention_count TO fencewatch_keeping USING (true) 
 CREATE POLICY keeping_read ON legal_hold FOR SELECT TO fencewatch_keeping USING (true);
 CREATE POLICY keeping_all ON erasure TO fencewatch_keeping USING (true) WITH CHECK (true);
 CREATE POLICY keeping_all ON erasure_item TO fencewatch_keeping USING (true) WITH CHECK (true);
--- People who see the tenant see its erasures and holds. After the tenant is gone, its two persons still see the record.
+-- Users who see a tenant see its erasures and holds. The requester and the approver still see an erasure's record after
+-- the tenant is deleted.
 CREATE POLICY web_by_context ON erasure FOR SELECT TO fencewatch_web
     USING ((SELECT fencewatch.context_sees_all())
            OR tenant_digest = ANY ((SELECT fencewatch.context_tenants())::bytea[])

@@ -1,17 +1,15 @@
--- The keeper deletes what stands beside the items once its time is over (retention_rule). Each function here deletes at
--- most `most` rows of a kind, the oldest first. The answer is the largest number of rows that it deleted of one kind:
--- if it is below `most`, nothing is left.
+-- Retention for everything other than items (table retention_rule). Each function deletes at most `most` rows of each
+-- kind, oldest first, and returns the largest count of any kind: a result below `most` means that nothing is left.
 
--- Whether a batch can go: a day after its preview if nobody started it, and otherwise some time after its end.
+-- Return true if a batch can be deleted: a day after its preview if it never started, else after its retention period.
 CREATE OR REPLACE FUNCTION fencewatch.is_old(b fencewatch.batch) RETURNS boolean
 LANGUAGE sql VOLATILE
 RETURN CASE WHEN b.started_at IS NULL THEN b.made_at < clock_timestamp() - interval '1 day'
             ELSE coalesce(b.ended_at < fencewatch.kept_since('batch'), false)
                  AND NOT fencewatch.has_legal_hold(b.tenants) END;
 
--- Sessions, form tokens, batches, erasures that nobody started, and causes that were taken. A token stays for some
--- days, so that a form which is reloaded or sent again gets its first answer. Causes that were taken stay for a week,
--- and findings about Celery applications for 90 days.
+-- Delete old sessions, form tokens, batches, unstarted erasures, cause assignments (after a week) and shadow findings
+-- (after 90 days). Form tokens are kept for some days, so that a resubmitted form gets its original result.
 CREATE OR REPLACE FUNCTION fencewatch.forget(most int) RETURNS bigint
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -50,8 +48,8 @@ BEGIN
     RETURN greatest(sessions, tokens, items);
 END $$;
 
--- Refused messages and conflicts that a person has seen to, and outcomes that no broker took. What nobody has seen to
--- waits in the inbox, however old it is.
+-- Delete old rejected messages and conflicts that an operator has marked as seen, and old unsent outcomes. Unseen
+-- messages and conflicts stay in the inbox, however old.
 CREATE OR REPLACE FUNCTION fencewatch.forget_messages(most int) RETURNS bigint
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -93,8 +91,8 @@ BEGIN
     RETURN greatest(messages, conflicts, outcomes);
 END $$;
 
--- Payloads without an item: a producer stored them and then enqueued nothing, or an operation that was there already.
--- The keeper looks at some pages of the table at each call, and begins anew at its end.
+-- Delete orphaned payloads, whose producer then enqueued nothing or a duplicate. Each call scans some pages of the
+-- table, wrapping around at the end.
 CREATE OR REPLACE FUNCTION fencewatch.forget_payloads(most int) RETURNS bigint
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
 DECLARE
@@ -123,9 +121,8 @@ BEGIN
                                                       false), most - 1) END;
 END $$;
 
--- The history of items that were removed. The walk goes along the index from one kind of item to the next, so that
--- items whose history is kept for ever cost nothing. Events in a part that will soon be emptied are left to that
--- (history_parts.sql).
+-- Delete the history of removed items. A loose index scan over job type and state skips the items whose history is kept
+-- for ever. Events in a partition that will soon be truncated are left for that (history_parts.sql).
 CREATE OR REPLACE FUNCTION fencewatch.forget_history(most int) RETURNS bigint
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
     SELECT FROM fencewatch.history_round FOR UPDATE;   -- so that no keeper moves an event which this leaves to its part
@@ -166,8 +163,8 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_s
     SELECT count(*) FROM marked
 $$;
 
--- Reasons and evidence of old audit entries. The entries stay, with the salted hash of the text. Texts of a tenant stay
--- while anything of it is on legal hold.
+-- Delete the reasons and evidence of old audit entries. The entries keep the text's salted hash. A tenant's texts are
+-- kept while any of its data is on legal hold.
 CREATE OR REPLACE FUNCTION fencewatch.forget_reasons(most int) RETURNS bigint
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -199,7 +196,7 @@ BEGIN
     RETURN texts;
 END $$;
 
--- To lock a row, a role needs the right to update one of its columns. This policy lets no update through.
+-- Locking a row needs the UPDATE privilege on one of its columns. WITH CHECK (false) still rejects every update.
 CREATE POLICY keeping_forget ON action_token TO fencewatch_keeping
     USING (at < (SELECT fencewatch.kept_since('form')))
     WITH CHECK (false);

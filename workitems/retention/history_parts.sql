@@ -1,13 +1,13 @@
--- The history is partitioned by time. Its twelve parts are used in turn: one is open and takes all new events, for a
--- tenth of the time for which history is kept. When the time of a part is over, the keeper moves what must stay to part
--- 0, and empties the rest at once. Then the part is free again.
+-- The history is a ring of twelve partitions ("parts"). The open one receives all new events, for a tenth of the
+-- history's retention period. When a partition expires, the keeper moves the events that must be kept to partition 0,
+-- and truncates it for reuse.
 --
--- No partition is ever made or dropped, since that locks the whole table. And no clock chooses the partition of an
--- event: without a keeper, or without a free part, the open one stays open.
+-- Partitions are never created or dropped, because that locks the whole table. The clock does not choose an event's
+-- partition: without a keeper or a free partition, the open one stays open.
 --
--- This file does not decide what may go. It removes only the events of items whose tombstone says so (forget_history).
+-- This file does not decide what expires. It removes only events whose item's tombstone allows that (forget_history).
 
--- For how long most history is kept, by the general rules. It stays at least as long as its item.
+-- Return the history's retention period under the general rules. History is kept at least as long as its item.
 CREATE OR REPLACE FUNCTION fencewatch.history_lasts() RETURNS interval
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT clock_timestamp() - greatest(least(fencewatch.kept_since('history', '', 'succeeded'),
@@ -15,8 +15,8 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
                                         clock_timestamp() - interval '100 years')   -- for ever
 $$;
 
--- Open the next part if it is time, and note which parts will be emptied soon. A longer rule does not put that
--- off, because forget_history relies on it.
+-- Open the next partition if it is due, and mark those that will be truncated soon. A longer retention rule does not
+-- postpone a marked partition, because forget_history relies on the mark.
 CREATE OR REPLACE FUNCTION fencewatch.plan_parts() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -36,9 +36,9 @@ BEGIN
      WHERE p.closed_at + lasts < least(clock + lasts / 10, p.due_at - interval '1 hour');   -- it may only come nearer
 END $$;
 
--- Of about `most` events of a part, from one item on, move those that must stay to part 0. Returns the item with which
--- to go on; null: these were the last ones. An erasure that meets a row while it moves fails, and is tried again. With
--- a DELETE and an INSERT in the place of this UPDATE, it would miss the row.
+-- Scan about `most` events of a partition from `first_item` on, and move those that must be kept to partition 0. Return
+-- the item at which to continue, or null at the end. An erasure that meets a moving row fails and is retried; with
+-- DELETE and INSERT instead of this UPDATE, it would miss the row.
 CREATE OR REPLACE FUNCTION fencewatch.move_kept_events(of_part smallint, first_item bigint, most int) RETURNS bigint
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
 SET plan_cache_mode = force_custom_plan AS $$
@@ -57,13 +57,13 @@ BEGIN
     RETURN items[cardinality(items)] + 1;
 END $$;
 
--- The table of a part.
+-- Return a partition's table.
 CREATE OR REPLACE FUNCTION fencewatch.table_of_part(part smallint) RETURNS regclass
 LANGUAGE sql STABLE
 RETURN to_regclass('fencewatch.work_event_' || part::text);
 
--- Empty a part. False: somebody is using it. This never waits, so nobody queues behind it. It locks only this part,
--- which a write to the open one does not touch, and PostgreSQL deletes the files after it has released the lock.
+-- Truncate a partition. False: it is in use. This never waits for the lock, so nobody queues behind it. It locks only
+-- this partition, which writes to the open one do not touch, and PostgreSQL unlinks the files after releasing the lock.
 CREATE OR REPLACE FUNCTION fencewatch.empty_part(part smallint) RETURNS boolean
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 SET lock_timeout = '1ms' AS $$   -- for its indexes and its TOAST table, which LOCK TABLE leaves out
@@ -76,10 +76,10 @@ EXCEPTION WHEN lock_not_available THEN
     RETURN false;
 END $$;
 
--- Do the next step with the parts, and return whether another one can follow at once. Commit after each step.
+-- Run the next step of partition rotation, and return true if another can follow at once. Commit after each step.
 --
--- The keeper lets all older transactions end twice. Before it moves events: one of them may still write to the part.
--- And before it empties the part: a report or a dump with an older snapshot would find the moved events nowhere.
+-- The keeper waits twice for all older transactions to end: before moving events, since one may still write to the
+-- partition, and before truncating, since a report or dump with an older snapshot would not find the moved events.
 CREATE OR REPLACE FUNCTION fencewatch.turn_history(most int) RETURNS boolean
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -122,8 +122,8 @@ BEGIN
     RETURN FOUND;
 END $$;
 
--- A part has no policy and no rights, so its rows are reached only through work_event. It gets the trigger append_only
--- from there.
+-- A partition has no policies or grants, so its rows are accessible only through work_event, from which it inherits the
+-- trigger append_only.
 DO $parts$
 DECLARE
     part regclass;

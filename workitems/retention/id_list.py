@@ -1,7 +1,7 @@
-"""A list of operation ids, as people paste it and as shells and spreadsheets save it.
+"""A parser for the list of operation ids to erase, as users paste it or export it from shells and spreadsheets.
 
-An id may hold any character, so the text alone cannot say whether a quotation mark or a comma belongs to it. Each line
-therefore gets several forms, and the database takes the first one that exists. The line as it is written comes first.
+An id may contain any character, so a quotation mark or comma may be either syntax or part of the id. Each line
+therefore yields several candidate forms, the literal one first, and the database uses the first that exists.
 """
 
 import csv
@@ -24,8 +24,8 @@ from fencewatch.workitems.text.invisible import plain, visible, with_codes
 MAX_BYTES = 5 * 1024 * 1024
 MAX_LINES = 100_000
 MAX_IDS = 10_000
-_TOP = 20  # lines among which the headings of a table are looked for
-_MAX_LAYOUT = 100  # different lines that are no ids, since each is looked up too
+_TOP = 20  # the leading lines that are searched for a header row
+_MAX_LAYOUT = 100  # distinct layout lines, which are looked up too
 _SEPARATORS = ",;\t|"
 
 _OTHER_FILES = {
@@ -36,12 +36,12 @@ _OTHER_FILES = {
     b"\x1f\x8b": "a gzip file",
 }
 _MARKUP = re.compile(r"\s*+<(\?xml|!doctype|html)", re.IGNORECASE)
-# Of several columns only this one is read. One named `id` may hold numbers that are the ids of other operations.
+# The only column that is read from a table. A column named `id` may hold numbers that match other operations' ids.
 _COLUMN = re.compile(r"operation[ _-]?ids?", re.IGNORECASE)
 _HEADING = re.compile(r"(?i:([a-z _-]{1,30}[ _-])?(id|key|reference|operation)s?|operationids?)|[A-Za-z]{1,30}I[dD]s?")
-# Empty rows, the brackets of a JSON list, and what Excel, psql and PowerShell write around a column.
+# Layout lines: empty rows, the brackets of a JSON list, and what Excel, psql and PowerShell write around a column.
 _LAYOUT = re.compile(r'[-+|,;"\[\]\s\x1a]*+|"?sep=."?[,;\t]*+|\(\d++ rows?\)|#TYPE [\w.]++')
-_AS_TEXT = re.compile(r'="(.+)"|\'([-+=@\d].*)')  # keeps a spreadsheet from reading a number or a formula
+_AS_TEXT = re.compile(r'="(.+)"|\'([-+=@\d].*)')  # how spreadsheets escape a number or formula as text
 _OPENS_FIELD = re.compile(r'[,;\t]"[^"]*+$')
 
 _ONE_A_LINE = "Write one id a line."
@@ -56,21 +56,21 @@ _REVEAL = "It looks like a digest. Reveal shows the operation id on the item's p
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Listed:
-    """One line of a list, and the ids that it may mean."""
+    """One line of the id list, with the candidate operation ids that it may stand for."""
 
     line: int
     forms: tuple[str, ...]  # the most literal one first
     written: str
     doubt: str = ""  # why the line may have been misread
-    is_layout: bool = False  # such as a heading: it counts only if an operation has this id
+    is_layout: bool = False  # such as a heading; it counts only if an operation has this id
 
 
 @dataclass(frozen=True, slots=True)
 class Remark:
-    """A remark on one line of the list. It has a raw id, so it is only for the person who gave the list."""
+    """A warning about one line of the id list. It contains a raw id, so show it only to the user who supplied the list."""
 
     line: int
-    shown: str  # without control characters and invisible ones
+    shown: str  # with control and invisible characters escaped
     says: str
 
 
@@ -78,28 +78,28 @@ class Remark:
 class _Row:
     line: int
     whole: str
-    cell: str = ""  # the part that is the id; empty if that is not certain
+    cell: str = ""  # the part that is the id; empty if that is uncertain
     doubt: str = ""
     is_layout: bool = False
-    is_field: bool = False  # one of several
+    is_field: bool = False  # the line is a row of a table
 
 
 def read(file: IO[bytes]) -> list[Listed]:
-    """The ids in a file. Raises: BadText, BadIdentifier."""
+    """Decode a file and parse its operation ids. Raises BadText or BadIdentifier."""
     data = file.read(MAX_BYTES + 1)
     if kind := next((kind for start, kind in _OTHER_FILES.items() if data.startswith(start)), ""):
         raise BadText(f"is {kind}. Save the ids as CSV or as text.")
     try:
         return ids_in(read_text(io.BytesIO(data), most_bytes=MAX_BYTES))
     except BadText:
-        if len(data) > MAX_BYTES or encoding_of(data) in ("utf-8-sig", "utf-16", "utf-32"):  # it has a mark
+        if len(data) > MAX_BYTES or encoding_of(data) in ("utf-8-sig", "utf-16", "utf-32"):  # it has a byte order mark
             raise
-    # Excel's plain CSV. In another code page, ids with other letters than ASCII are named as not found.
+    # Assume Excel's plain CSV. If the file has another code page, its non-ASCII ids are reported as not found.
     return ids_in(data.decode("cp1252", errors="replace"))
 
 
 def ids_in(text: str) -> list[Listed]:
-    """The ids in a text, each with the first line that has it. Raises: BadIdentifier, which never repeats an id."""
+    """Parse a text into distinct ids, each with its first line number. Raises BadIdentifier, which never quotes an id."""
     lines = text.replace("\r\n", "\n").replace("\r", "\n").removesuffix("\n").split("\n", MAX_LINES)
     if len(lines) > MAX_LINES:
         raise BadIdentifier(f"The list has more than {MAX_LINES:,} lines. Erase at most {MAX_IDS:,} ids at once.")
@@ -118,7 +118,7 @@ def ids_in(text: str) -> list[Listed]:
 
 
 def remarks(listed: Sequence[Listed], unknown_lines: Collection[int]) -> list[Remark]:
-    """The lines whose id no operation has, and the headings."""
+    """Return warnings for the lines that match no operation, and for those taken as headings."""
     unknown, found = set(unknown_lines), []
     for one in listed:
         shown = with_codes(one.written.strip(" "))
@@ -131,7 +131,7 @@ def remarks(listed: Sequence[Listed], unknown_lines: Collection[int]) -> list[Re
 
 
 def _is_nested_json(text: str) -> bool:
-    """A flat JSON list with one id a line is read like any other list. Deeper in JSON, a line may hold anything."""
+    """Return True for a JSON object or nested list, whose lines may hold anything. A flat list parses like plain text."""
     try:
         value = json.loads(text)
     except ValueError:
@@ -155,7 +155,7 @@ def _rows(lines: list[str]) -> Iterator[_Row]:
 
 
 def _single(lines: list[str]) -> Iterator[_Row]:
-    """Lines with one id each. If a separator stands between fields anywhere, a lone field may be of another column."""
+    """Parse lines with one id each. If any line has several fields, a lone field may belong to another column."""
     open_quotes = [index for index, line in enumerate(lines) if line.count('"') % 2]
     if (opens := next((index for index in open_quotes[:-1] if _OPENS_FIELD.search(lines[index])), None)) is not None:
         raise BadIdentifier(f"Line {opens + 1}: a field goes on in the next line. {_NAME_THE_COLUMN}")
@@ -174,7 +174,7 @@ def _single(lines: list[str]) -> Iterator[_Row]:
 
 
 def _table(lines: list[str], top: int, separator: str, column: int) -> Iterator[_Row]:
-    """The headings and the rows below them. A field in quotation marks may have several lines."""
+    """Parse CSV from the header row `top` on, taking ids from `column`. A quoted field may span lines."""
     is_padded = f"{separator} " in lines[top]
     reader = csv.reader(
         (f"{one}\n" for one in lines[top:]), delimiter=separator, skipinitialspace=is_padded, strict=True
@@ -193,7 +193,7 @@ def _table(lines: list[str], top: int, separator: str, column: int) -> Iterator[
     for index, width, cell in rows:
         if lines[index] == lines[top] or _is_layout(lines[index]):
             yield _Row(index + 1, lines[index], is_layout=True)
-        elif width > usual:  # a separator in a field may have moved the columns
+        elif width > usual:  # a separator inside a field may have shifted the columns
             yield _Row(index + 1, lines[index], doubt="It has more fields than the others.")
         elif not cell.strip():
             yield _Row(index + 1, lines[index], doubt="Its column of ids is empty.")
@@ -227,7 +227,7 @@ def _may_be_id(text: str) -> bool:
 
 
 def _unquoted(cell: str) -> Iterator[str]:
-    """The text that CSV or JSON means by quotation marks, and that a spreadsheet shows."""
+    """Yield a cell's value without CSV or JSON quoting, and without a spreadsheet's text escape."""
     if len(cell) > 2 and cell[0] == cell[-1] == '"':
         yield (inner := cell[1:-1].replace('""', '"'))
         with suppress(ValueError):

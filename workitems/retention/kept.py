@@ -1,4 +1,4 @@
-"""What is kept for how long, by whom, and what is overdue, as the page about data shows it."""
+"""The read model of the dashboard's data page: retention periods, their owners, and what is overdue."""
 
 import datetime
 from collections.abc import Mapping, Sequence
@@ -17,10 +17,10 @@ UNREGISTERED = "?"
 
 @dataclass(frozen=True, kw_only=True)
 class OfJobType:
-    """Finished work of one job type: the days for which each part is kept (None: for ever), and what there is now.
+    """The retention of one job type's finished work: periods in days (None: for ever), and current counts.
 
-    Payloads and history of succeeded and of failed work may have different rules. A payload goes with its item at the
-    latest. The numbers are None for people who do not see all tenants.
+    Succeeded and failed work may have different rules. A payload is deleted with its item at the latest. `items` is
+    None for users who do not see all tenants.
     """
 
     name: str
@@ -38,24 +38,24 @@ class OfJobType:
 
     @property
     def title(self) -> str:
-        """Its name; in words for job types that nobody has registered."""
+        """The job type's name for display, or "not registered"."""
         return "not registered" if self.name == UNREGISTERED else self.name
 
 
 @dataclass(frozen=True, kw_only=True)
 class OtherData:
-    """Data of one kind that stands beside the work."""
+    """The retention of one kind of data other than work items, such as sessions or batches."""
 
     title: str
     counted_from: str
     keep_days: int | None
     owner: str
-    is_sent: bool  # it stays until another system has it
+    is_sent: bool  # kept until it has been sent to another system
 
 
 @dataclass(frozen=True, kw_only=True)
 class Kept:
-    """Everything that is kept. `counted_at` is None if no round has ended yet."""
+    """A summary of all retention periods and counts. `counted_at` is None until a retention round has finished."""
 
     at: datetime.datetime
     counted_at: datetime.datetime | None
@@ -65,7 +65,7 @@ class Kept:
 
 
 def kept() -> Kept:
-    """What is kept now. Call it inside a signed context."""
+    """Return the current retention summary. Call it inside a signed context."""
     at = database_clock()
     rules = {(rule.kind, rule.job_type, rule.state): rule for rule in RetentionRule.objects.all()}
     counts: dict[str, list[RetentionCount]] = {}
@@ -96,19 +96,19 @@ def kept() -> Kept:
 
 
 def may(verb: str) -> bool:
-    """Whether this person may `erase`, or place a `legal_hold`, in any tenant."""
+    """Return True if the current user has the permission `erase` or `legal_hold`, as given, in any tenant."""
     return bool(fetch_value("SELECT fencewatch.may_somewhere(%s)", [verb], using=DASHBOARD))
 
 
 def erasures_asked() -> tuple[Erasure, ...]:
-    """Erasures of tenants that wait for a second person, the oldest first."""
+    """Return the tenant erasures that wait for a second approver, oldest first."""
     return tuple(Erasure.objects.filter(stage="asked").order_by("started_at"))
 
 
 def rule_for(
     rules: Mapping[tuple[str, str, str], RetentionRule], kind: str, name: str, state: str
 ) -> RetentionRule | None:
-    """The rule that holds, in the order in which the database looks (fencewatch.kept_since)."""
+    """Return the most specific retention rule that applies, with the same precedence as fencewatch.kept_since."""
     looked_up = ((kind, name, state), (kind, name, ""), (kind, "", state), (kind, "", ""))
     return next((rules[key] for key in looked_up if key in rules), None)
 

@@ -1,4 +1,4 @@
-"""Payloads that no item needs any more."""
+"""Deletion of the payloads that no item needs any more, from the database or the S3 bucket."""
 
 from typing import TYPE_CHECKING
 
@@ -15,7 +15,7 @@ ROWS = 1_000
 
 
 def are_in_bucket() -> bool:
-    """Whether FENCEWATCH_PAYLOADS names a bucket."""
+    """Return True if FENCEWATCH_PAYLOADS names an S3 bucket."""
     return bool(options.PAYLOADS != "postgresql")
 
 
@@ -28,15 +28,12 @@ def _bucket() -> "S3Payloads":
 
 
 def delete_tenant(tenant_id: str) -> int:
-    """Delete all payloads of a tenant, and return how many there were. Raises: StoreUnreachable."""
+    """Delete all of a tenant's payloads from the bucket, and return their number. Raises StoreUnreachable."""
     return _bucket().delete_tenant(tenant_id)
 
 
 def delete_leftovers() -> int:
-    """Delete some payloads whose items are gone, and return how many.
-
-    Raises: StoreUnreachable. The next call goes on.
-    """
+    """Delete up to ROWS payloads whose items are gone, and return their number. Raises StoreUnreachable."""
     with transaction.atomic(using="keeper"):
         found = fetch_all("SELECT tenant_id, payload_ref FROM fencewatch.payload_leftovers(%s)", [ROWS], using="keeper")
         if found:

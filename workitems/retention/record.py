@@ -1,4 +1,4 @@
-"""The record of an erasure in words: for its page, and as a file to hand in."""
+"""The human-readable record of an erasure, for its dashboard page and as a text file for compliance."""
 
 import datetime
 from collections.abc import Mapping
@@ -7,7 +7,7 @@ from fencewatch.version import __version__
 from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.models import Erasure
 
-# {s} is left out if there is one.
+# {s} is the plural suffix.
 FOUND = {
     "operations": "operation{s}",
     "queued": "of them waiting to run",
@@ -53,8 +53,8 @@ CONFIRMED = (
     "The tenant lived in the database {name} before. That database has erased its part too, which is not counted here."
     " Notes on causes stay there for up to a week."
 )
-LISTED = 20  # lines that are named
-MAX_COUNTED = 100_000  # operations of a tenant: count_for_erasure stops one later
+LISTED = 20  # the most line numbers that are listed
+MAX_COUNTED = 100_000  # a tenant's operations; count_for_erasure stops at one more
 STAGES = {
     "preview": "not started",
     "asked": "waits for a second person",
@@ -66,12 +66,12 @@ STAGES = {
 
 
 def lines_of(numbers: Mapping[str, int], words: Mapping[str, str]) -> list[tuple[int, str]]:
-    """What was found or erased: a number and its words, without zeros."""
+    """Return a (count, description) pair for each kind of data with a non-zero count."""
     return [(numbers[key], text.format(s=_s(numbers[key]))) for key, text in words.items() if numbers.get(key)]
 
 
 def found_by(erasure: Erasure) -> list[tuple[int, str]]:
-    """What the preview of an erasure found."""
+    """Return what an erasure's preview found, as (count, description) pairs."""
     if erasure.found.get("operations", 0) <= MAX_COUNTED:
         return lines_of(erasure.found, FOUND)
     words = FOUND | {"operations": "operations, and more that were not counted"}
@@ -79,7 +79,7 @@ def found_by(erasure: Erasure) -> list[tuple[int, str]]:
 
 
 def unknown_ids(erasure: Erasure) -> list[tuple[int, str]]:
-    """How many of the given ids the tenant does not have, and on which lines they stand; empty if it has all."""
+    """Return a (count, description) pair for the ids that match no operation, or an empty list if there are none."""
     lines = sorted(erasure.unknown_lines)
     if not lines:
         return []
@@ -89,13 +89,13 @@ def unknown_ids(erasure: Erasure) -> list[tuple[int, str]]:
 
 
 def remains(erasure: Erasure) -> tuple[str, ...]:
-    """What an erasure does not reach, in whole sentences."""
+    """Return sentences that describe the data which an erasure does not delete."""
     moved = tuple((CONFIRMED if is_done else OWED).format(name=name) for name, is_done in erasure.elsewhere.items())
     return moved + (REMAINS if erasure.whole_tenant else REMAINS_OF_OPERATIONS + REMAINS)
 
 
 def text_of(erasure: Erasure, names: Mapping[int, str], tenant: str = "") -> str:
-    """The record as a text file. It has no real identifier."""
+    """Render an erasure's record as plain text, without any raw identifier."""
     about = (
         "the whole tenant" if erasure.whole_tenant else f"the operations with {erasure.ids:,} given id{_s(erasure.ids)}"
     )

@@ -1,7 +1,7 @@
--- Retention: the keeper removes what nobody needs any more. The table retention_rule says how long each kind of data is
--- kept. This file removes ended items and their payloads, and forgetting.sql all else.
+-- Retention of finished items and their payloads, which the keeper removes in hourly rounds. The table retention_rule
+-- gives the period for each kind of data. forgetting.sql removes all other data.
 
--- What was written before this moment may go. -infinity: it is kept for ever.
+-- Return the retention cutoff for a kind of data: older data may be deleted. -infinity: it is kept for ever.
 CREATE OR REPLACE FUNCTION fencewatch.kept_since(of_kind text, of_type text DEFAULT '', of_state text DEFAULT '')
 RETURNS timestamptz
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -13,7 +13,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
                 LIMIT 1)), '-infinity')
 $$;
 
--- Whether a court or an authority wants this item to stay.
+-- Return true if a legal hold covers this item or its whole tenant.
 CREATE OR REPLACE FUNCTION fencewatch.is_on_legal_hold(of_tenant bytea, of_item bigint) RETURNS boolean
 LANGUAGE sql STABLE
 BEGIN ATOMIC
@@ -23,20 +23,21 @@ BEGIN ATOMIC
                       AND (h.item_id IS NULL OR h.item_id = of_item));
 END;
 
--- Whether what another database said at this time still counts.
+-- Return true if a report that another shard sent at this time is still current (within 5 minutes).
 CREATE OR REPLACE FUNCTION fencewatch.is_fresh(told_at timestamptz) RETURNS boolean
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
     SELECT told_at BETWEEN clock_timestamp() - interval '5 minutes' AND clock_timestamp() + interval '5 minutes'
 $$;
 
--- For a tenant that has left, silence counts as a hold: neither a cut network nor a keeper can hide one.
+-- Return true if a tenant that moved to another shard may be on legal hold there. A stale report counts as a hold, so
+-- that neither a network partition nor a keeper can hide one.
 CREATE OR REPLACE FUNCTION fencewatch.may_be_held_elsewhere(t fencewatch.tenant) RETURNS boolean
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
     SELECT t.lives_in IS NOT NULL AND (t.held_elsewhere OR fencewatch.is_fresh(t.hold_told_at) IS FALSE)
 $$;
 GRANT EXECUTE ON FUNCTION fencewatch.is_fresh, fencewatch.may_be_held_elsewhere TO fencewatch_keeping;
 
--- Whether anything of one of these tenants is on legal hold.
+-- Return true if any data of these tenants is on legal hold.
 CREATE OR REPLACE FUNCTION fencewatch.has_legal_hold(of_tenants bytea[]) RETURNS boolean
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT EXISTS (SELECT FROM fencewatch.legal_hold h WHERE h.tenant_digest = ANY (of_tenants) AND h.lifted_at IS NULL)
@@ -44,8 +45,8 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
                     WHERE t.tenant_digest = ANY (of_tenants) AND fencewatch.may_be_held_elsewhere(t))
 $$;
 
--- Whether another item has this payload too. Then it stays until the last of them is removed. A null asks about all.
--- The items of a tenant that has left are not here, and may need any of its payloads: the bucket is the same.
+-- Return true if an item other than operation `than_of` (null: any item) uses this payload, which must then be kept.
+-- Also true for a tenant that moved away: its items are on another shard, but the bucket is shared.
 CREATE OR REPLACE FUNCTION fencewatch.payload_is_shared(of_tenant text, of_ref text, than_of text) RETURNS boolean
 LANGUAGE sql STABLE
 BEGIN ATOMIC
@@ -63,9 +64,9 @@ BEGIN ATOMIC
         OR EXISTS (SELECT FROM fencewatch.tenant t WHERE t.tenant_id = of_tenant AND t.lives_in IS NOT NULL);
 END;
 
--- Remove the payloads of these operations, unless other items have them too. A null stands for an operation that was
--- removed. If a producer stored a payload a moment ago, it may be about to enqueue an item with it. So the keeper waits
--- for a day, and then also deletes what is in a bucket.
+-- Delete the payloads of these operations (null: an already removed one), unless other items share them. A payload
+-- stored a moment ago may be about to be enqueued, so the keeper deletes it a day later, as it does payloads in a
+-- bucket.
 CREATE OR REPLACE FUNCTION fencewatch.remove_payloads(
     of_tenants text[], of_refs text[], of_operations text[], are_in_bucket boolean)
 RETURNS bigint
@@ -103,8 +104,8 @@ BEGIN
     RETURN gone;
 END $$;
 
--- Begin a new round an hour after the last one began. Null: it is too early, or another keeper is at work. If it began
--- in the future, the clock was wrong, and nobody waits until then.
+-- Return the current retention round, starting a new one an hour after the last began. Null: it is too early, or
+-- another keeper is running. A round that began in the future is treated as a clock error, and not waited for.
 CREATE OR REPLACE FUNCTION fencewatch.retention_turn() RETURNS fencewatch.retention_round
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -123,8 +124,8 @@ BEGIN
     RETURN turn;
 END $$;
 
--- Remove what is due on the next pages of the work table, and from its last pages on also on those of the archive.
--- `is_over`: there is nothing more to do for now.
+-- Remove the expired items on the next heap pages of the work table, and then on those of the archive. `is_over`:
+-- nothing more is due for now.
 CREATE OR REPLACE FUNCTION fencewatch.retire(
     pages int, payloads_in_bucket boolean, OUT tombstones bigint, OUT removed bigint, OUT payloads bigint,
     OUT is_over boolean)
@@ -176,13 +177,13 @@ BEGIN
            payloads_gone_to = CASE WHEN is_over THEN r.began_at ELSE r.payloads_gone_to END;
 END $$;
 
--- The place before the first row of a page.
+-- Return the ctid before the first row of a heap page.
 CREATE OR REPLACE FUNCTION fencewatch.start_of(page bigint) RETURNS tid
 LANGUAGE sql STABLE
 RETURN format('(%s,0)', least(page, 4294967295))::tid;
 
--- What is due on some pages of both tables: items to remove, and payloads of items that stay. It also counts all
--- ended items there for the page about retention. Payloads of items that were due before `payloads_gone_to` are gone.
+-- Return the expired items and payloads in these ctid ranges of the work table and the archive. Also count all finished
+-- items there, for the dashboard. Payloads that were due before `payloads_gone_to` are already deleted.
 CREATE OR REPLACE FUNCTION fencewatch.due_on_pages(
     first_row tid, end_row tid, first_archived tid, end_archived tid, payloads_gone_to timestamptz,
     OUT tenants text[], OUT operations text[], OUT payload_tenants text[], OUT payload_refs text[],
@@ -242,7 +243,7 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
      WHERE NOT e.is_held
 $$;
 
--- Set how long a kind of data is kept, and who answers for that. Null days: for ever. The next round begins at once.
+-- Set the retention period (null: for ever) and the owner of a kind of data. The next round begins at once.
 CREATE OR REPLACE FUNCTION fencewatch.set_retention(
     of_kind text, of_type text, of_state text, days int, named_owner text) RETURNS boolean
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -257,8 +258,8 @@ BEGIN
     RETURN fencewatch.begin_round(FOUND);
 END $$;
 
--- Remove the rule of one job type or state, so that the general one holds. False: there is no such rule, or no general
--- one, without which all would be kept for ever.
+-- Delete the rule for one job type or state, so that the general rule applies. False: that rule does not exist, or
+-- there is no general rule, without which the data would be kept for ever.
 CREATE OR REPLACE FUNCTION fencewatch.drop_retention(of_kind text, of_type text, of_state text) RETURNS boolean
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -271,7 +272,7 @@ BEGIN
     RETURN fencewatch.begin_round(FOUND);
 END $$;
 
--- Let the next round begin at once and look at all payloads again, if the rules have changed.
+-- If the rules have changed, start the next round at once and make it recheck all payloads.
 CREATE OR REPLACE FUNCTION fencewatch.begin_round(has_changed boolean) RETURNS boolean
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
     UPDATE fencewatch.retention_round
@@ -284,8 +285,8 @@ CREATE TRIGGER enter_administration AFTER INSERT OR UPDATE OR DELETE ON retentio
     FOR EACH ROW EXECUTE FUNCTION fencewatch.enter_administration();
 ALTER TABLE retention_rule ENABLE ALWAYS TRIGGER enter_administration;
 
--- For how many seconds the oldest finished item is due, as the last whole round found it; 0: nothing is. Up to three
--- hours are usual, since an item needs two rounds.
+-- Return for how many seconds the oldest expired item has been due, as of the last complete round (0: none is). Up to
+-- three hours is normal, since removing an item takes two rounds.
 CREATE OR REPLACE FUNCTION fencewatch.retention_overdue() RETURNS float8
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT coalesce(extract(epoch FROM clock_timestamp() - min(c.due_since)), 0)::float8
@@ -293,8 +294,9 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
      WHERE NOT c.under_way
 $$;
 
--- Payloads without an item that can be deleted now. Those that a new item needs by now are taken off the list. Those on
--- legal hold wait there for its end. Their rows stay locked until the caller has deleted them in the bucket.
+-- Return the orphaned payloads that can be deleted now, and lock their rows until the caller has deleted them from the
+-- bucket. Payloads that a new item uses are taken off the list; those on legal hold stay on it until the hold is
+-- lifted.
 CREATE OR REPLACE FUNCTION fencewatch.payload_leftovers(most int) RETURNS TABLE (tenant_id text, payload_ref text)
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
 SET enable_hashjoin = off SET enable_mergejoin = off AS $$
@@ -321,9 +323,9 @@ SET enable_hashjoin = off SET enable_mergejoin = off AS $$
     SELECT o.tenant_id, o.payload_ref FROM oldest o WHERE NOT o.is_needed
 $$;
 
--- A producer is about to store this payload in the bucket, so it stays there for a day, and until the producer's
--- transaction ends. If the keeper is just deleting it, this waits, and the producer then stores it anew. No producer
--- waits for another one. False: the tenant takes no work.
+-- Protect a payload that a producer is about to store in the bucket, for a day and until the producer's transaction
+-- ends. If the keeper is deleting it right now, this waits, and the producer then stores it again. Producers never wait
+-- for each other. False: the tenant accepts no work.
 CREATE OR REPLACE FUNCTION fencewatch.needs_payload(of_tenant text, of_ref text) RETURNS boolean
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -339,7 +341,7 @@ BEGIN
     RETURN fencewatch.takes_work(of_tenant);
 END $$;
 
--- Delete these payloads in the database. If they are in a bucket, the caller has deleted them there.
+-- Delete these payloads from the database. If they are in a bucket, the caller has already deleted them there.
 CREATE OR REPLACE FUNCTION fencewatch.leftovers_deleted(of_tenants text[], of_refs text[]) RETURNS void
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
     SELECT fencewatch.remove_payloads(array_agg(l.tenant_id), array_agg(l.payload_ref), array_agg(l.operation_id),

@@ -1,4 +1,4 @@
-"""The rules of retention: how long each kind of data is kept, and who answers for that. Commands change them."""
+"""Retention rules: how long each kind of data is kept, and who owns that decision. `fencewatch retention` sets them."""
 
 from dataclasses import dataclass, replace
 from datetime import timedelta
@@ -23,7 +23,7 @@ KINDS = {
     "session": "sessions of people",
     "form": "answers to sent forms",
 }
-"""Each kind of data, as pages call it."""
+"""The dashboard's label for each kind of data."""
 COUNTED_FROM = {
     "work": "its end",
     "payload": "the end of the work",
@@ -42,16 +42,16 @@ BY_STATE = ("work", "payload", "history")
 OTHER_KINDS = tuple(kind for kind in KINDS if kind not in (*BY_STATE, "work_table"))
 FOREVER = "forever"
 LATE = timedelta(hours=6)
-"""Due items go within some hours: a round begins every hour, and an item needs two."""
+"""The delay after which an expired item is overdue. A round begins every hour, and removing an item takes two."""
 
 
 class BadRule(FencewatchError):
-    """This cannot be a rule of retention. The message says why."""
+    """The retention rule is invalid. The message says why."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Rule:
-    """One rule. `job_type` and `state` are empty if it holds for all. `keep_days` None means for ever."""
+    """A retention rule. An empty `job_type` or `state` matches all, and `keep_days` is None for "keep for ever"."""
 
     kind: str
     job_type: str = ""
@@ -61,7 +61,7 @@ class Rule:
 
 
 def set_rule(rule: Rule, *, reason: str, using: str = "owner") -> bool:
-    """Set a rule. It holds at once. False: it was so already. Raises: BadRule."""
+    """Set a retention rule, with immediate effect. Return False if it was unchanged. Raises BadRule."""
     _check(rule.kind, rule.job_type, rule.state)
     least = 0 if rule.kind == "session" else 1
     if rule.keep_days is not None and not least <= rule.keep_days <= 36_500:
@@ -76,16 +76,16 @@ def set_rule(rule: Rule, *, reason: str, using: str = "owner") -> bool:
 
 
 def name_owner(name: str, *, reason: str, using: str = "owner") -> None:
-    """Name who answers for the data that belongs to no job type, where nobody is named yet."""
+    """Set the owner of every rule that has none, for the kinds of data other than work items."""
     for rule in rules(using=using):
         if not rule.owner and rule.kind in OTHER_KINDS:
             set_rule(replace(rule, owner=name), reason=reason, using=using)
 
 
 def drop_rule(*, kind: str, job_type: str, state: str, reason: str, using: str = "owner") -> bool:
-    """Remove the rule of a job type or a state, so that the general one holds. False: one of them is missing.
+    """Delete the rule for a job type or state, so that the general rule applies.
 
-    Raises: BadRule.
+    Return False if either of the two rules does not exist. Raises BadRule.
     """
     _check(kind, job_type, state)
     with audit_context(reason=reason, using=using):
@@ -103,12 +103,12 @@ def _check(kind: str, job_type: str, state: str) -> None:
 
 
 def is_registered(job_type: str, *, using: str = "owner") -> bool:
-    """Whether there is such a job type. Others may have rules too, since their items may still be there."""
+    """Return True if the job type is registered. An unregistered one may still have items, and therefore rules."""
     return bool(fetch_value("SELECT EXISTS (SELECT FROM fencewatch.job_type WHERE name = %s)", [job_type], using=using))
 
 
 def rules(*, using: str = "owner") -> list[Rule]:
-    """All rules, by kind of data; the general one of each kind first."""
+    """Return all retention rules, ordered by kind of data, each kind's general rule first."""
     rows = fetch_all(
         "SELECT kind, job_type, state, keep_days, owner FROM fencewatch.retention_rule"
         " ORDER BY array_position(%s, kind), job_type, state",

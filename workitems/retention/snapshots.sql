@@ -1,10 +1,10 @@
--- Snapshots of others: while somebody may still see a row that was changed or deleted, PostgreSQL has to keep it.
+-- Detection of long-held snapshots, which keep PostgreSQL from vacuuming the rows that they can still see.
 
--- Who holds a snapshot or an open transaction, and the oldest transaction whose changes they may not see. Every role
--- may read these columns about all sessions. When a transaction began, and its query, are hidden from our roles.
+-- Return the holders of snapshots and open transactions, each with its xmin horizon. Every role may read these columns
+-- for all sessions, but a transaction's start time and query are hidden from our roles.
 --
--- Of other databases (not `is_here`) only transactions count that have written: each new snapshot here reaches back to
--- them. A vacuum has a snapshot too, but PostgreSQL keeps nothing for it.
+-- In other databases (not `is_here`) only transactions that have written count, because they hold back each new
+-- snapshot here. Vacuums are omitted: their snapshots hold nothing back.
 CREATE OR REPLACE FUNCTION fencewatch.snapshot_holders()
 RETURNS TABLE (holder text, horizon xid, has_written boolean, is_here boolean)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
@@ -30,7 +30,8 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
      WHERE s.xmin IS NOT NULL
 $$;
 
--- Note who holds which snapshot. Only this tells our roles how old one is.
+-- Record who holds which snapshot. Our roles cannot see transaction start times, so this is how they learn a snapshot's
+-- age.
 CREATE OR REPLACE FUNCTION fencewatch.note_snapshots() RETURNS void
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     DELETE FROM fencewatch.held_snapshot s
@@ -42,8 +43,8 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     ON CONFLICT DO NOTHING
 $$;
 
--- The oldest snapshot, if it has been held for 15 minutes and still is. The names of roles and applications may tell of
--- other tenants, so only those who see all tenants learn the holder.
+-- Return the oldest snapshot if it has been held for 15 minutes. Only users who see all tenants get its holder, because
+-- role and application names may reveal other tenants.
 CREATE OR REPLACE FUNCTION fencewatch.old_snapshot() RETURNS TABLE (since timestamptz, holder text)
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp ROWS 1 AS $$
 DECLARE

@@ -1,6 +1,6 @@
-"""The keeper's tasks for retention: they remove what nobody needs any more, in small steps that no worker feels.
+"""The periodic tasks for retention, archiving and erasure, which work in short steps so as not to slow workers.
 
-A task carries no data. If it is lost, the next beat replaces it, and two may run at once.
+Skipped or concurrent runs are harmless.
 """
 
 import logging
@@ -21,11 +21,11 @@ FORGETS = (
     *("forget", "forget_messages", "forget_history", "forget_reasons", "forget_payloads", "forget_reports"),
     *("forget_drills", "forget_deleted"),
 )
-STEP_SECONDS = (0.05, 0.15)  # between these, a step has the right number of pages
-MAX_PAGES = 1_024  # all of their items may be due
-HISTORY_SECONDS = 0.1  # in each RETAIN_EVERY_SECONDS, and only while a part of the history is being emptied
+STEP_SECONDS = (0.05, 0.15)  # the target duration of a step; its page count adapts to it
+MAX_PAGES = 1_024  # a cap, because every item on those pages may be due
+HISTORY_SECONDS = 0.1  # per RETAIN_EVERY_SECONDS, and only while a history partition is being emptied
 ARCHIVE_ROWS = 500
-ARCHIVE_SECONDS = 0.8  # in each ARCHIVE_EVERY_SECONDS, while items are due
+ARCHIVE_SECONDS = 0.8  # per ARCHIVE_EVERY_SECONDS, while items are due
 ERASE_ROWS = 500
 ERASE_SECONDS = 1.0
 
@@ -33,10 +33,10 @@ _pages = 64
 
 
 def forget() -> None:
-    """Delete old sessions, form tokens, messages, history and texts, and files of providers.
+    """Delete expired sessions, form tokens, messages, history, audit reasons and provider reports.
 
-    If some are left after 20 rounds, the next beat deletes them. It also notes who holds a snapshot, since that keeps
-    deleted rows on the disk.
+    Each kind gets at most FORGET_ROUNDS batches per run. The task also records who holds a snapshot, since that keeps
+    deleted rows on disk.
     """
     connections["keeper"].close_if_unusable_or_obsolete()
     try:
@@ -50,7 +50,7 @@ def forget() -> None:
 
 
 def retain() -> None:
-    """Remove ended items whose time is over, and their payloads, for a moment. The next beat goes on."""
+    """Remove expired items, their payloads and old history, within a time budget. The next run continues."""
     connections["keeper"].close_if_unusable_or_obsolete()
     try:
         removed = retire(seconds=options.RETAIN_EVERY_SECONDS * options.RETAIN_PERCENT / 100)
@@ -63,7 +63,7 @@ def retain() -> None:
 
 
 def archive() -> None:
-    """Move finished items from the work table to the archive, for a moment. The next beat goes on."""
+    """Move finished items from the work table to the archive, for up to ARCHIVE_SECONDS. The next run continues."""
     connections["keeper"].close_if_unusable_or_obsolete()
     until = time.monotonic() + ARCHIVE_SECONDS
     try:
@@ -75,7 +75,7 @@ def archive() -> None:
 
 
 def erase() -> None:
-    """Go on with what people decided to erase, for a moment. The next beat goes on."""
+    """Execute the requested erasures, for up to ERASE_SECONDS. The next run continues."""
     connections["keeper"].close_if_unusable_or_obsolete()
     until = time.monotonic() + ERASE_SECONDS
     try:
@@ -91,7 +91,7 @@ def erase() -> None:
 
 
 def turn_history(*, seconds: float) -> None:
-    """Open the next part of the history if it is time, and go on with emptying an old one for so long."""
+    """Rotate the history partitions for up to `seconds`: open the next one if it is due, and empty an expired one."""
     until = time.monotonic() + seconds
     while fetch_value("SELECT fencewatch.turn_history(%s)", [FORGET_ROWS], using="keeper"):
         if _must_stop(until):
@@ -99,7 +99,7 @@ def turn_history(*, seconds: float) -> None:
 
 
 def retire(*, seconds: float) -> int:
-    """Go on with the round of retention for so long, and return how many items were removed."""
+    """Continue the retention round for up to `seconds`, and return the number of items removed."""
     global _pages
     until = time.monotonic() + seconds
     removed = 0

@@ -1,1 +1,1 @@
-"""Metrics: numbers about the work of all tenants together, for monitoring. They name no tenant and no operation."""
+"""Prometheus metrics, aggregated over all tenants and free of tenant and operation ids. Start with exposition.py."""

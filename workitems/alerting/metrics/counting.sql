@@ -1,19 +1,17 @@
--- Counters for monitoring and for the rates on the overview: a keeper adds up the history, a few seconds' events at a
--- time. Workers write no counter, so they never wait for one.
+-- Counters for monitoring and for the overview's rates. The keeper aggregates new history events every few seconds.
+-- Workers update no counter, so they never contend for one.
 
--- The limits between the buckets of durations, in seconds. Whoever changes them empties duration_total.
+-- The upper bounds of the duration histograms' buckets, in seconds. Empty duration_total if you change them.
 CREATE OR REPLACE FUNCTION fencewatch.duration_limits() RETURNS float8[]
 LANGUAGE sql IMMUTABLE PARALLEL SAFE
 RETURN ARRAY[0.01, 0.05, 0.1, 0.5, 1, 5, 10, 30, 60, 300, 900, 3600, 21600, 86400, 'Infinity']::float8[];
 
--- Count the events that were committed since the last count, and return how many. Each event is counted once, however
--- late its transaction commits: an event is new if its transaction had not ended at the last count. If two keepers
--- count at once, one of them leaves it to the other.
+-- Add the events committed since the last call to the counters, and return their number. An event is new if its
+-- transaction was not finished in the last call's snapshot, so each is counted once, however late it commits. If two
+-- keepers call this concurrently, one skips its run.
 --
--- The statement takes the snapshot that it notes. So it sees exactly the events of the transactions which that snapshot
--- calls ended.
---
--- Without enable_seqscan = off, PostgreSQL would read the whole history where its statistics are old.
+-- The statement stores its own snapshot, so it sees exactly the transactions that this snapshot lists as finished.
+-- enable_seqscan = off keeps stale statistics from causing a scan of the whole history.
 CREATE OR REPLACE FUNCTION fencewatch.count_events() RETURNS bigint
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
 DECLARE

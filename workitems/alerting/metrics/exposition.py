@@ -1,6 +1,6 @@
-"""The metrics: their names, their meanings, and the text that Prometheus reads.
+"""The metric definitions, and their rendering in the Prometheus text format.
 
-gauges.sql gives the numbers. docs/reference/metrics.md is made from the table below.
+The values come from gauges.sql. docs/reference/metrics.md is generated from METRICS.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -16,16 +16,15 @@ from fencewatch.workitems.db.statements import execute, fetch_all
 
 UNREGISTERED = "unregistered"
 TIMEOUT_MILLISECONDS = 2_000
-# The type and the version of the format, as Prometheus asks for it.
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 
-type Labels = tuple[str, str]  # the job type and the value of the other label, each of them possibly empty
+type Labels = tuple[str, str]  # the job type and the value of the other label; either may be empty
 type Numbers = dict[Labels, float]
 
 
 @dataclass(frozen=True, kw_only=True)
 class Metric:
-    """One metric. `label`: its label beside the job type. Of these `values` it always shows each one, if need be as 0."""
+    """The definition of a metric. `label` is its label besides `job_type`; its `values` are exported even when 0."""
 
     name: str
     about: str
@@ -36,7 +35,7 @@ class Metric:
 
     @property
     def labels(self) -> tuple[str, ...]:
-        """The names of its labels."""
+        """The metric's label names."""
         return (*(("job_type",) if self.by_job_type else ()), *((self.label,) if self.label else ()))
 
 
@@ -44,7 +43,7 @@ def _of_all(name: str, about: str, label: str = "", values: tuple[str, ...] = ()
     return Metric(name=name, about=about, by_job_type=False, label=label, values=values)
 
 
-# A rate misses the first event of a counter that was not there before. So these verbs are shown before they happen.
+# Prometheus's rate() misses the first increment of a new series, so these counters are exported from 0.
 _VERBS = (
     *("enqueue", "claim", "takeover", "begin", "complete", "fail", "release", "park", "quarantine", "sweep"),
     *("error", "late_outcome", "rejected", "reconcile", "redrive", "webhook"),
@@ -149,7 +148,7 @@ METRICS = (
 
 
 def exposition() -> str:
-    """Read every number, and write it as text. Raises: DatabaseError or InterfaceError; then there is no text at all."""
+    """Return all metrics in the Prometheus text format. Raises DatabaseError or InterfaceError; no partial output."""
     found: dict[str, Numbers] = {metric.name: {} for metric in METRICS}
     for name, job_type, label, number in _read():
         found.setdefault(name, {})[job_type, label] = number
@@ -159,7 +158,7 @@ def exposition() -> str:
 
 
 def _read() -> list[tuple[str, str, str, float]]:
-    """One statement, so that all numbers are of the same moment, and a timeout leaves none."""
+    """Read all values in one statement, so that they are consistent and a timeout yields none."""
     with transaction.atomic(using=DASHBOARD, durable=True):
         execute("SELECT set_config('statement_timeout', %s, true)", [str(TIMEOUT_MILLISECONDS)], using=DASHBOARD)
         sql = "SELECT metric, job_type, label, number FROM fencewatch.metrics() ORDER BY job_type, label"
@@ -183,7 +182,7 @@ def _lines(metric: Metric, found: Mapping[str, Numbers], job_types: Iterable[str
 
 
 def _buckets(name: str, numbers: Numbers, *, sums: Numbers) -> Iterator[str]:
-    """A histogram of each job type. Each bucket also counts what is in the smaller ones."""
+    """Yield the lines of a histogram for each job type, with cumulative buckets."""
     for job_type, _ in sums:
         items = 0.0
         buckets = [(float(up_to), more) for (of_type, up_to), more in numbers.items() if of_type == job_type]

@@ -1,11 +1,11 @@
--- What monitoring reads: how things stand now, over all tenants, and the counters. Nothing here names a tenant, an
--- operation or a worker.
+-- The gauges and counters that Prometheus scrapes, aggregated over all tenants. None identifies a tenant, operation or
+-- worker.
 --
--- With ten million items one call takes some 35 milliseconds: it goes along partial indexes and stops each count at a
--- limit. `clock` is one reading of the database's clock, so that the numbers agree.
+-- With ten million items a call takes about 35 ms, because it uses partial indexes and caps each count. `clock` is a
+-- single reading of the database clock, so that the values are consistent.
 
--- Queued work by job type: how many items are due (at most 10,000), and how long the oldest has been. Then
--- what providers hold up: pending items, and pauses. A pause lasts through gaps of a minute (protocol/providers.sql).
+-- Queue gauges by job type: the number of due items (capped at 10,000), the oldest one's wait, items pending at the
+-- provider, and rate limit pauses. A pause counts as continuous across gaps of up to a minute (protocol/providers.sql).
 CREATE OR REPLACE FUNCTION fencewatch.queue_gauges(clock timestamptz)
 RETURNS TABLE (metric text, job_type text, label text, number float8)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
@@ -33,8 +33,8 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = o
      WHERE r.until > clock - interval '1 minute'
 $$;
 
--- Claimed work by job type, and what of it is stalled: its lease ran out, or it has made no progress for longer than
--- its job type allows. Then how long the oldest item waits that the sweep should have moved on (sweep.sql).
+-- Claim gauges by job type: claimed items, and stalled ones (an expired lease, or no progress for longer than the job
+-- type allows). Also the sweep's lag: the wait of the oldest item that it should have handled (sweep.sql).
 CREATE OR REPLACE FUNCTION fencewatch.claim_gauges(clock timestamptz)
 RETURNS TABLE (metric text, job_type text, label text, number float8)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
@@ -64,8 +64,8 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = o
     SELECT 'sweep_lag_seconds', NULL, '', coalesce(extract(epoch FROM clock - min(h.to_sweep_since)), 0) FROM held h
 $$;
 
--- What waits for an answer or a person, by job type. It reads the 20,000 oldest items of a state, and beyond them the
--- 10,000 newest, so that new trouble is seen however much there is.
+-- Gauges of unknown or quarantined items by job type. Reads the 20,000 oldest items in the state plus the 10,000
+-- newest, so that a new problem is visible behind any backlog.
 CREATE OR REPLACE FUNCTION fencewatch.open_gauges(of_state text, clock timestamptz)
 RETURNS TABLE (metric text, job_type text, label text, number float8)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
@@ -95,7 +95,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = o
     SELECT of_state || '_age_seconds', f.job_type, '', f.age FROM found f
 $$;
 
--- What waits for persons, workers, and troubles (alerting/notifications/health.sql).
+-- Gauges of pending approvals, workers and health problems (alerting/notifications/health.sql).
 CREATE OR REPLACE FUNCTION fencewatch.crew_gauges(clock timestamptz)
 RETURNS TABLE (metric text, job_type text, label text, number float8)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
@@ -149,8 +149,8 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = o
                                 WHERE c.kind IN ('no_worker', 'no_broker', 'no_beat')))
 $$;
 
--- Whether the keepers keep up: seals, their publication, outcomes for other systems, notices, and the count of events.
--- Without any published seal, publication counts as switched off.
+-- Gauges of the keeper's lag in sealing, publication, the outbox, notifications and event counting. Publication counts
+-- as disabled until the first seal is published.
 CREATE OR REPLACE FUNCTION fencewatch.keeping_gauges(clock timestamptz)
 RETURNS TABLE (metric text, job_type text, label text, number float8)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
@@ -183,8 +183,8 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
      WHERE isfinite(c.up_to)
 $$;
 
--- All of it. Job types that nobody registered count together, since producers may send any text. Runs with its owner's
--- rights, because a monitor has no person whose tenants it could see.
+-- Return all metrics. Unregistered job types share one label value, because producers may send any name. SECURITY
+-- DEFINER, because a scrape has no user context that would make tenants visible.
 CREATE OR REPLACE FUNCTION fencewatch.metrics()
 RETURNS TABLE (metric text, job_type text, label text, number float8)
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$

@@ -1,7 +1,4 @@
-"""The keeper's task for the counters: it adds up what happened since the last time.
-
-The task has no arguments. If it is left out, the next one counts more; two at the same time do no harm.
-"""
+"""The periodic task that updates the event counters. Skipped or concurrent runs are harmless."""
 
 import logging
 
@@ -13,7 +10,7 @@ log = logging.getLogger(__name__)
 
 
 def count() -> None:
-    """Add new events of the history to the counters, and fold the counts of what waits for a person."""
+    """Add new history events to the counters, and compact the counts of items that wait for an operator."""
     connections["keeper"].close_if_unusable_or_obsolete()
     try:
         execute("SELECT fencewatch.count_events()", using="keeper")

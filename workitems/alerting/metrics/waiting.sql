@@ -1,7 +1,7 @@
--- How many items wait for a person, by cause (table waiting_count). Pages add up a few rows there, however many items
--- wait. Each change adds a row of its own and changes none, so no worker waits for another. The keeper folds the rows.
+-- Counts of the items that wait for an operator, by cause (table waiting_count), so that the dashboard sums a few rows
+-- however many items wait. Each change inserts a delta row, so workers never contend. The keeper compacts the rows.
 
--- Count an item that begins or ends to wait. Items that go from queued to succeeded never come here.
+-- Insert a delta when an item starts or stops waiting. Items that go from queued to succeeded never fire this trigger.
 CREATE OR REPLACE FUNCTION fencewatch.count_waiting() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -16,8 +16,8 @@ BEGIN
     RETURN NULL;
 END $$;
 
--- Count the work table itself, and add the difference. This is for rows that no trigger saw, as in an adopted table.
--- One statement reads both tables, so work may go on meanwhile. Two of them at once would add the difference twice.
+-- Recount the work table and insert the difference, for rows that no trigger saw, as in an adopted table. One statement
+-- reads both tables, so work can continue meanwhile. Concurrent calls would add the difference twice, hence the lock.
 CREATE OR REPLACE FUNCTION fencewatch.recount_waiting() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -38,8 +38,8 @@ BEGIN
     HAVING sum(c.items) <> 0;
 END $$;
 
--- Make one row of all that differ only in their number, and none if that is zero. No sum changes by this. Once in an
--- hour it counts the work table first. If two keepers come at once, one of them leaves it to the other.
+-- Merge the delta rows with the same key, and drop those that sum to zero. Once an hour, recount the work table first.
+-- If two keepers call this concurrently, one skips its run.
 CREATE OR REPLACE FUNCTION fencewatch.fold_waiting() RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -67,7 +67,7 @@ BEGIN
     HAVING sum(c.items) <> 0;
 END $$;
 
--- The guard lets an item that waits change only together with its fence, or get another job type.
+-- These columns suffice: the guard lets a waiting item change only together with its fence, or get another job type.
 CREATE TRIGGER count_new AFTER INSERT ON work_item FOR EACH ROW
     WHEN (NEW.state NOT IN ('queued', 'succeeded'))
     EXECUTE FUNCTION fencewatch.count_waiting();

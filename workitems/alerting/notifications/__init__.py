@@ -1,1 +1,1 @@
-"""Notices: the owner of the next step is told what waits and what is wrong."""
+"""Mail, chat and pager notifications about waiting work and health problems. Start with notifier.py."""

@@ -1,7 +1,7 @@
-"""Channels: who gets which notices, read from a file, and how a message is sent, through apprise.
+"""Notification channels: their configuration file, and delivery through apprise.
 
-The addresses hold secrets. They stay in the file and in the memory of this process. No error message, log line or row
-repeats them. Apprise's own log does, so it is cut off here.
+Channel URLs contain secrets, so they never appear in an error message, a log line or the database. Apprise's own log
+quotes them, and is therefore intercepted here.
 """
 
 import contextvars
@@ -23,31 +23,30 @@ from fencewatch.workitems.conf.private_file import BadFile, named_entries, read_
 from fencewatch.workitems.states import State
 from fencewatch.workitems.text.invisible import visible
 
-KEY_RECORD = "key_record"  # a key record will expire soon; after that no item of its job type is claimed
-ATTESTATION = "statement"  # what people stated about a job type ends soon
+KEY_RECORD = "key_record"  # a key record expires soon, after which no item of its job type is claimed
+ATTESTATION = "statement"  # an attestation about a job type expires soon
 STATES = (
     *(State.UNKNOWN.value, State.QUARANTINED.value, State.FAILED_TERMINAL.value),
     *("stalled", "first_run", "second_person", KEY_RECORD, ATTESTATION),
 )
 CONNECT_SECONDS, READ_SECONDS = 4.0, 8.0
-DEADLINE_SECONDS = 20.0  # for all messages of a run together, because they are sent at the same time
+DEADLINE_SECONDS = 20.0  # for all messages of a run, which are sent concurrently
 MAX_CHANNELS, MAX_URLS, MAX_WORDS = 50, 10, 100
 _NAME = re.compile(r"[a-z0-9-]{1,40}")
-BATCH = "batch"  # a batch has ended, or stopped by itself
-PROBLEM = "trouble"  # for example, no worker runs. Every channel is told, unless its entry has trouble = false.
+BATCH = "batch"  # a batch has ended, or stopped automatically
+PROBLEM = "trouble"  # a health problem, such as no running worker; sent to every channel without `trouble = false`
 _KEYS = {"name", "urls", "states", "trouble", "job_types", "tenants", "remind_hours", "quiet_minutes"}
 
 
 class BadNotices(BadFile):
-    """The file of channels cannot be understood; the message names the entry and the fault, never an address."""
+    """The channel file is invalid. The message names the entry and the error, but never a URL."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class Channel:
-    """A recipient: the states, job types and tenants that it gets notices about (no tenants: all), and how often.
+    """A recipient of notifications, with its filters by state, job type and tenant (empty: all tenants).
 
-    With `trouble` it is also told about problems of workers, broker or beat, about late work, and about key records and
-    statements that end soon.
+    With `trouble` set it also gets health problems, ended batches, and expiring key records and attestations.
     """
 
     name: str
@@ -61,24 +60,24 @@ class Channel:
 
     @property
     def subscriptions(self) -> tuple[str, ...]:
-        """What the channel is told about: states of work, and with `trouble` also key records, statements and batches."""
+        """The topics that the channel gets: its states, and with `trouble` also key records, attestations and batches."""
         return (*self.states, KEY_RECORD, ATTESTATION, BATCH) if self.trouble else self.states
 
     def covers(self, *, state: str, job_type: str) -> bool:
-        """Whether the channel is told about such work. A problem without a job type concerns every channel."""
+        """Return True if the channel subscribes to this state and job type. An empty job type matches every filter."""
         subscribed = self.trouble if state == PROBLEM else state in self.subscriptions
         return subscribed and (not job_type or any(fnmatchcase(job_type, pattern) for pattern in self.job_types))
 
     @property
     def schemes(self) -> dict[str, int]:
-        """How many addresses there are of each kind."""
+        """The number of the channel's URLs per scheme."""
         kinds = [_scheme(url) for url in self.urls]
         return {kind: kinds.count(kind) for kind in sorted(set(kinds))}
 
 
 @dataclass(frozen=True, kw_only=True)
 class Message:
-    """A message to a channel."""
+    """A notification, ready to send to one channel."""
 
     channel: Channel
     title: str
@@ -87,25 +86,19 @@ class Message:
 
 @dataclass(frozen=True, kw_only=True)
 class Sent:
-    """The result of a message: how many addresses accepted it, and the kinds of failure at the others."""
+    """The result of sending a message: how many URLs accepted it, and the kinds of failure at the others."""
 
     took: int
     failures: tuple[str, ...]
 
     @property
     def failure(self) -> str | None:
-        """The kinds of failure in one line; None when every address accepted the message."""
+        """The failures as one line, or None if every URL accepted the message."""
         return ", ".join(dict.fromkeys(self.failures))[:200] or None
 
 
-# ---------------------------------------------------------------------------------------------------------------------
-# The file
-# ---------------------------------------------------------------------------------------------------------------------
 def read(path: Path) -> tuple[Channel, ...]:
-    """Read the channels from a TOML file that only its owner may read.
-
-    Raises: BadNotices with one sentence that names the file, the entry and the fault.
-    """
+    """Read the channels from a TOML file that only its owner may read. Raise BadNotices if the file is invalid."""
     try:
         return _channels(read_toml(path))
     except BadFile as error:
@@ -169,24 +162,18 @@ def _scheme(url: str) -> str:
     return found[1] if found else "?"
 
 
-# ---------------------------------------------------------------------------------------------------------------------
-# Sending
-# ---------------------------------------------------------------------------------------------------------------------
 _ASSET = apprise.AppriseAsset(app_id="Fencewatch", app_desc="Fencewatch", storage_mode="memory")
 _failures: contextvars.ContextVar[list[str] | None] = contextvars.ContextVar("failures", default=None)
 
 
 class _FailureCollector(logging.Handler):
-    """Receives apprise's log.
-
-    Its lines quote addresses, so only the kind of each failure is kept, for the sending thread.
-    """
+    """A handler for apprise's log that records only the kind of each failure, per thread, because the lines quote URLs."""
 
     def emit(self, record: logging.LogRecord) -> None:
         kinds = _failures.get()
         if kinds is None:
             return
-        error = sys.exc_info()[1]  # apprise logs an error while it handles it
+        error = sys.exc_info()[1]  # apprise logs from inside its except blocks
         answered = re.search(r"error=(\d{3})\b", record.getMessage())
         if error is not None:
             kinds.append(type(error).__name__)
@@ -201,12 +188,12 @@ _LOGGER.propagate = False
 
 
 def send(messages: Sequence[Message], *, seconds: float = DEADLINE_SECONDS) -> list[Sent]:
-    """Send each message to each address of its channel, all at the same time, and return the results. Never raises.
+    """Send each message to all URLs of its channel concurrently, and return the results. Never raises.
 
-    An address that has not answered after `seconds` counts as failed. Its thread is not waited for; it ends by its own
-    time limits or with this process.
+    A URL that has not responded within `seconds` counts as failed. Its thread is abandoned, and ends by its own
+    timeouts or with the process.
     """
-    # This loads all services. On a busy machine that takes long, so it comes before the time counts.
+    # Load apprise's plugins before the deadline starts, because that is slow on a busy machine.
     apprise.Apprise.instantiate("json://localhost")
     results: queue.Queue[tuple[int, int, str | None]] = queue.Queue()
     waiting = {
@@ -238,7 +225,7 @@ def send(messages: Sequence[Message], *, seconds: float = DEADLINE_SECONDS) -> l
 
 
 def _deliver(url: str, message: Message) -> str | None:
-    """Send a message to one address; returns None, or the kind of failure."""
+    """Send a message to one URL. Return None on success, or else the kind of failure."""
     kinds: list[str] = []
     _failures.set(kinds)  # for this thread only
     try:
@@ -246,7 +233,7 @@ def _deliver(url: str, message: Message) -> str | None:
         service.socket_connect_timeout = min(service.socket_connect_timeout, CONNECT_SECONDS)
         service.socket_read_timeout = min(service.socket_read_timeout, READ_SECONDS)
         service.notify_format = apprise.NotifyFormat.TEXT
-        # A service that allows only short messages must get the beginning of the text.
+        # For services with a length limit, truncate the text instead of letting the service reject it.
         if service.overflow_mode == apprise.OverflowMode.UPSTREAM:
             service.overflow_mode = apprise.OverflowMode.TRUNCATE
         accepted = service.notify(

@@ -1,11 +1,11 @@
-"""The words for each kind of trouble."""
+"""The user-facing description of each kind of health problem."""
 
 from dataclasses import dataclass, replace
 
 
 @dataclass(frozen=True, kw_only=True)
 class Description:
-    """The title of a trouble, what it stops and what still works, the next step, and the name of its runbook."""
+    """The texts of a health problem: its title, its impact (`meanwhile`), the next step, and its runbook's name."""
 
     title: str
     meanwhile: str
@@ -14,7 +14,7 @@ class Description:
 
 
 SUSPENDED = "suspended"
-# These affect all work.
+# Problems that affect all work.
 EVERYWHERE = {
     SUSPENDED: Description(
         title="The database is suspended",
@@ -53,7 +53,7 @@ EVERYWHERE = {
         runbook="move-broken-off",
     ),
 }
-# These affect one job type.
+# Problems that affect one job type.
 ONE_JOB_TYPE = {
     "unregistered": Description(
         title="No worker can run {job_type}",
@@ -92,7 +92,7 @@ ONE_JOB_TYPE = {
         runbook="",
     ),
 }
-# Late work that only workers of other programs run, if they have claimed anything lately, and if not.
+# Late work of a job type that only foreign workers run: with and without recent claims by them.
 FOREIGN_BUSY = replace(
     ONE_JOB_TYPE["late"], meanwhile="Your workers claim work, but do not get to this in time. Claimed items go on."
 )
@@ -101,7 +101,7 @@ FOREIGN_GONE = Description(
     meanwhile="None of them has claimed, renewed or ended anything for 5 minutes. New work is accepted and waits.",
     next_step="Check that your own workers run, and read their logs. Fencewatch does not run this work.",
 )
-# The provider of a job type has answered 429, or has sent Retry-After.
+# Rate limits: the job type's provider responded with 429 or Retry-After.
 PAUSES = {
     "paused": Description(
         title="The provider of {job_type} has asked for a pause",
@@ -116,21 +116,21 @@ PAUSES = {
         runbook="long-pause",
     ),
 }
-# Only the overview and the doctor show this one. A nightly dump must not wake anybody.
+# Shown only by the overview and the doctor, because a nightly dump must not page anybody.
 OLD_SNAPSHOT = Description(
     title="An old snapshot of the database is held by {holder}",
     meanwhile="Work goes on. PostgreSQL cannot remove old rows, so the tables grow, and pages and takeovers get slower.",
     next_step="If this is a dump or a report that will end soon, do nothing. Otherwise ask your DBA to end it.",
     runbook="old-snapshot",
 )
-# This one too. If it matters, the notice about unknown work comes.
+# Shown only by the overview and the doctor. If it matters, the notification about unknown items follows.
 NO_FILE_KEEPER = Description(
     title="No keeper runs the file of job types",
     meanwhile="Your workers go on. Unknown items are not looked up, and payloads are not checked.",
     next_step="Start `fencewatch keeper --job-types FILE` with the current file, or read its log.",
     runbook="",
 )
-# This one too. It lasts for the period that `fencewatch restored` has stated.
+# Shown only by the overview and the doctor, during the resend period set by `fencewatch restored`.
 RESEND = Description(
     title="After a restore, new operations are in doubt",
     meanwhile="A producer may send again what ran in the lost time. So workers ask the other system first. Where"
@@ -139,14 +139,14 @@ RESEND = Description(
     " `fencewatch restored --end-resend`.",
     runbook="database-restored",
 )
-# Only the overview shows this one.
+# Shown only by the overview.
 UNDONE = Description(
     title="The adoption of the work table is undone",
     meanwhile="Its workers go on without Fencewatch, so these pages show no work. The audit log is still here.",
     next_step="Nothing to do. `fencewatch adopt` takes the table over again.",
     runbook="",
 )
-# Only notices tell this one. Its kind is this word and the name of the database.
+# Reported only in notifications. The problem's kind is this prefix followed by the shard's name.
 UNREACHABLE = "away "
 DATABASE_UNREACHABLE = Description(
     title="The database {} does not answer",

@@ -1,4 +1,4 @@
-"""The line of a notice about items that happened twice."""
+"""The notification line for items that took effect twice."""
 
 from dataclasses import dataclass, replace
 from typing import Any
@@ -11,35 +11,35 @@ from fencewatch.workitems.queries.double_effects import RUNBOOK, OpenDoubles
 
 @dataclass(frozen=True, kw_only=True)
 class DoubleLine:
-    """The open double effects of one job type. Channels that hear of troubles get it, and again with each new one."""
+    """A notification line for a job type's open double effects. It is sent like a health problem, and again per new item."""
 
     doubles: OpenDoubles
     is_reminder: bool = False
 
     @property
     def key(self) -> tuple[str, str]:
-        """The key of what the database remembers. It differs from that of another trouble of the job type."""
+        """The deduplication key, distinct from that of the job type's health problems."""
         return f"{self.job_type} twice", PROBLEM
 
     @property
     def job_type(self) -> str:
-        """The job type of the items."""
+        """The affected job type."""
         return self.doubles.job_type
 
     @property
     def facts(self) -> dict[str, Any]:
-        """The facts by which the database tells news from a reminder."""
+        """The values that the database compares with the last notification, to distinguish news from a reminder."""
         newest = self.doubles.newest.isoformat()
         return {"job_type": self.key[0], "state": PROBLEM, "waiting": self.doubles.count, "newest": newest}
 
     @property
     def title(self) -> str:
-        """The text for the subject of a message."""
+        """This line's part of the notification's subject."""
         return self._plain.title
 
     @property
     def text(self) -> str:
-        """The line of a message."""
+        """This line's text in the notification's body."""
         known = f"known since {self.doubles.since:%d %b %H:%M} UTC"
         return f"{'Reminder: ' * self.is_reminder}{self.title}, {known}. Next: {self._plain.next_step}"
 
@@ -49,10 +49,10 @@ class DoubleLine:
 
     @property
     def runbook(self) -> str:
-        """The address of the runbook."""
+        """The runbook's URL."""
         return runbook_url(RUNBOOK, job_type=self.job_type)
 
     @property
     def link(self) -> str:
-        """The address of the overview."""
+        """The URL of the dashboard's overview."""
         return shard_site()

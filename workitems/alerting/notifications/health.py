@@ -1,6 +1,6 @@
-"""Troubles: what is wrong, since when, what still works, and who must do what.
+"""Health problems, such as no running worker or late work, for the overview, notifications and the health check.
 
-health.sql finds them. The overview, the notices and the health check show the sentences of descriptions.py.
+health.sql detects them, and descriptions.py has their texts.
 """
 
 import datetime
@@ -28,25 +28,25 @@ _OVERVIEW_ONLY = {
     "resend": descriptions.RESEND,
     "undone": descriptions.UNDONE,
 }
-_NOTHING_WAKES = {"no_worker", "no_broker", "no_beat"}  # each of them explains why work is late
+_NOTHING_WAKES = {"no_worker", "no_broker", "no_beat"}  # each of these explains late work
 
 _WITH_FOREIGN = """
 SELECT t.*, CASE WHEN t.kind = 'late' AND fencewatch.is_foreign(t.job_type)
                  THEN (SELECT count(*) FROM fencewatch.foreign_workers() w
                         WHERE w.seen_at > clock_timestamp() - interval '5 minutes') END AS foreign_workers
   FROM ({}) t"""
-# A suspension explains whatever else is wrong, and the next steps for that would mislead.
+# A suspension hides all other problems: it explains them, and their next steps would mislead.
 _COMMON = """
 SELECT 'suspended' AS kind, NULL AS since, because FROM fencewatch.suspension() because WHERE because IS NOT NULL
  UNION ALL
 SELECT *, '' FROM fencewatch.common_troubles() WHERE fencewatch.suspension() IS NULL"""
 
-NAMED = 5  # job types in one title
+NAMED = 5  # the most job types listed in one title
 
 
 @dataclass(frozen=True, kw_only=True)
 class HealthProblem:
-    """One thing that is wrong. Without a job type it affects all work. `since` is None if it has never worked."""
+    """A health problem of one job type, or of all work if `job_type` is empty. `since` is None if it never worked."""
 
     kind: str
     since: datetime.datetime | None
@@ -54,58 +54,58 @@ class HealthProblem:
     waiting: int = 0
     held_until: datetime.datetime | None = None  # the end of a hold, of a pause, or of the resend period
     held_reason: str = ""
-    because: str = ""  # of a suspension
-    holder: str = ""  # of an old snapshot; empty for a person who does not see all tenants
-    foreign_workers: int | None = None  # how many are at work; None: its job type is not theirs alone
+    because: str = ""  # the cause of a suspension
+    holder: str = ""  # of an old snapshot; empty unless the user sees all tenants
+    foreign_workers: int | None = None  # the number of active foreign workers; None unless only they run the job type
 
     @property
     def is_intended(self) -> bool:
-        """Whether a person decided this, as with a hold."""
+        """True if an operator caused this on purpose, by putting the job type on hold."""
         return self.kind == "held"
 
     @property
     def is_pause(self) -> bool:
-        """True for a pause after a rate limit of the provider. `since` is then when the pause began."""
+        """True if the provider's rate limit has paused the job type. `since` is then the start of the pause."""
         return self.kind in descriptions.PAUSES
 
     @property
     def stops_work(self) -> bool:
-        """Whether work waits that nobody wants to wait."""
+        """True if this problem delays work unintentionally."""
         return self.kind not in {"held", "paused", "unserved", "old_snapshot", "undone", "resend"}
 
     @property
     def mark(self) -> str:
-        """The state whose colour and shape it gets."""
+        """The work state whose colour and shape the dashboard uses for this problem."""
         return "stalled" if self.stops_work else "queued"
 
     @property
     def title(self) -> str:
-        """What is wrong."""
+        """A one-line summary of the problem."""
         return self._description.title.format(job_type=self.job_type, holder=self.holder or "somebody")
 
     @property
     def meanwhile(self) -> str:
-        """What is stopped, and what still works."""
+        """The problem's impact: what has stopped, and what still works."""
         return f"{self.cause} {self._description.meanwhile}".lstrip()
 
     @property
     def cause(self) -> str:
-        """The reason for a suspension in words; empty for other troubles."""
+        """The explanation of a suspension, or "" for other problems."""
         return explain(self.because) if self.because else ""
 
     @property
     def next_step(self) -> str:
-        """What to do."""
+        """The recommended next step for the operator."""
         return self._description.next_step
 
     @property
     def runbook(self) -> str:
-        """The name of the runbook; empty: there is nothing to do."""
+        """The runbook's name, or "" if no action is needed."""
         return self._description.runbook
 
     @property
     def waiting_text(self) -> str:
-        """How many items are due: `1,234` or `10,000+`."""
+        """The number of due items, formatted as `1,234` or `10,000+`."""
         return f"{CAP:,}+" if self.waiting > CAP else f"{self.waiting:,}"
 
     @property
@@ -123,15 +123,15 @@ class HealthProblem:
 
 
 def title_of(kind: str) -> str:
-    """The title of a trouble without a job type."""
+    """Return the title of a kind of health problem that affects all work."""
     return HealthProblem(kind=kind, since=None).title
 
 
 def health_problems(scope: Scope, *, using: str = DASHBOARD) -> tuple[HealthProblem, ...]:
-    """What is wrong for this person: first what affects all work, then the job types in `scope`."""
+    """Return the health problems visible in `scope`: first those that affect all work, then those of job types."""
     tenants = None if scope.sees_all else list(scope.tenants)
     sql = (
-        "WITH due AS MATERIALIZED (SELECT * FROM fencewatch.due_work(%s::bytea[]))"  # read only during a pause
+        "WITH due AS MATERIALIZED (SELECT * FROM fencewatch.due_work(%s::bytea[]))"  # evaluated only during a pause
         " SELECT *, '' AS holder FROM fencewatch.work_troubles(%s::bytea[])"
         " UNION ALL SELECT p.kind, p.since, p.job_type,"
         " coalesce((SELECT d.waiting FROM due d WHERE d.kind = p.job_type), 0), p.held_until, '', ''"
@@ -146,12 +146,12 @@ def health_problems(scope: Scope, *, using: str = DASHBOARD) -> tuple[HealthProb
 
 
 def problems_outside_work_table() -> tuple[HealthProblem, ...]:
-    """Those troubles that need no look at the work table. An old snapshot may be the reason why that is too slow."""
+    """Return the health problems that need no query on the work table, which an old snapshot may have made too slow."""
     return _merged(common_problems(), _read("SELECT 'old_snapshot' AS kind, * FROM fencewatch.old_snapshot()", []))
 
 
 def problems_to_notify(tenants: Sequence[bytes], *, using: str) -> tuple[HealthProblem, ...]:
-    """The troubles that stop work, of all tenants or of these."""
+    """Return the health problems that stop work for these tenants (empty: all tenants)."""
     sql = (
         "SELECT * FROM fencewatch.troubles_to_tell(%s::bytea[])"
         " UNION ALL SELECT kind, since, job_type, 0, held_until, '' FROM fencewatch.pauses()"
@@ -163,12 +163,12 @@ def problems_to_notify(tenants: Sequence[bytes], *, using: str) -> tuple[HealthP
 
 
 def common_problems(*, using: str = DASHBOARD) -> tuple[HealthProblem, ...]:
-    """A suspension, or else troubles of workers, broker, beat and seals. It needs no context, and reveals no work."""
+    """Return a suspension, or else the problems of workers, broker, beat and sealing. Needs no user context."""
     return _read(_COMMON, [], using=using)
 
 
 def is_suspended(found: Sequence[HealthProblem]) -> bool:
-    """True if these are the troubles of a suspended database."""
+    """Return True if one of these problems is the database's suspension."""
     return any(problem.kind == SUSPENDED for problem in found)
 
 
@@ -180,7 +180,7 @@ def _read(sql: str, params: list[Any], *, using: str = DASHBOARD) -> tuple[Healt
 
 
 def _merged(common: tuple[HealthProblem, ...], work: tuple[HealthProblem, ...]) -> tuple[HealthProblem, ...]:
-    """All troubles in order. Late work is left out if nothing wakes the workers, because that explains it."""
+    """Merge and sort the problems. Omit late work if a missing worker, broker or beat already explains it."""
     if is_suspended(common):
         return common
     is_explained = any(problem.kind in _NOTHING_WAKES for problem in common)
@@ -192,7 +192,7 @@ def _merged(common: tuple[HealthProblem, ...], work: tuple[HealthProblem, ...]) 
 
 
 def _together(unserved: list[HealthProblem]) -> list[HealthProblem]:
-    """One trouble for all of them, since they often lack the same worker."""
+    """Combine the job types without a worker into one problem, since they often lack the same worker."""
     if not unserved:
         return []
     names = sorted(problem.job_type for problem in unserved)

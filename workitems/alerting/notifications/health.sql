@@ -1,9 +1,9 @@
--- What is wrong, by name: whether workers run and wake-ups reach them, whether the audit log is sealed, and which due
--- work nobody takes. Workers belong to no tenant. Due work is counted for the tenants that a person sees.
+-- Detection of health problems: missing workers or wake-ups, an unsealed audit log, and due work that no worker claims.
+-- Workers belong to no tenant; due work is counted only for the tenants that the user sees.
 
--- The main process of a worker reports every few seconds that it runs: with the job types that its code defines (name
--- and fingerprint), with the seconds since beat last woke it, with whether the broker answered (null: not asked, since
--- wake-ups arrive), with how many handlers its processes can run at once, and with how many items end in a second.
+-- Record a worker's presence; its main process calls this every few seconds. Arguments: its job types (name and
+-- fingerprint), the seconds since beat last woke it, whether the broker responded (null: not checked, because wake-ups
+-- arrive), its concurrency, and its throughput in items per second.
 CREATE OR REPLACE FUNCTION fencewatch.report_worker(
     of_worker text, with_types jsonb, silent_seconds float8, broker_answered boolean, has_slots int,
     ends_a_second float8)
@@ -22,7 +22,7 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT fencewatch.keep_presence(with_types)
 $$;
 
--- The workers that run. Zero rows: none has reported for a minute.
+-- Return the running workers. Zero rows: none has reported for a minute.
 CREATE OR REPLACE FUNCTION fencewatch.present_workers() RETURNS SETOF fencewatch.worker_presence
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT p.*
@@ -30,7 +30,8 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
      WHERE p.seen_at > (SELECT fencewatch.page_clock()) - interval '1 minute'
 $$;
 
--- When the adoption of the work table was undone (db/guards/placeholder.py). Zero rows: it was not, or another one followed.
+-- Return when the work table's adoption was undone (db/guards/placeholder.py). Zero rows: never, or it was adopted
+-- again.
 CREATE OR REPLACE FUNCTION fencewatch.undone_at() RETURNS SETOF timestamptz
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT (SELECT e.at FROM fencewatch.audit_entry e WHERE e.verb = 'adopt_undo' ORDER BY e.entry_id DESC LIMIT 1)
@@ -39,7 +40,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 $$;
 GRANT EXECUTE ON FUNCTION fencewatch.undone_at() TO fencewatch_web;
 
--- Whether workers of other programs do all the work here, so that none of ours is missed.
+-- Return true if foreign workers do all the work here, so that having no Fencewatch worker is not a problem.
 CREATE OR REPLACE FUNCTION fencewatch.has_only_foreign_workers() RETURNS boolean
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT NOT EXISTS (SELECT FROM fencewatch.worker_presence)
@@ -49,8 +50,8 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
                 OR EXISTS (SELECT FROM fencewatch.event_total t WHERE t.verb = 'claim'))
 $$;
 
--- Workers of other programs report nothing, so they are known by their claims: those that run, and those of the last
--- 15 minutes. Under load it reads only a part of each period of the history.
+-- Return the foreign workers. They do not report their presence, so they are inferred from current claims and those of
+-- the last 15 minutes. Under load, only a sample of each period of the history is read.
 CREATE OR REPLACE FUNCTION fencewatch.foreign_workers() RETURNS TABLE (worker text, seen_at timestamptz)
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
     WITH types AS MATERIALIZED (
@@ -75,7 +76,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET e
     SELECT s.worker, max(s.at) FROM seen s GROUP BY s.worker ORDER BY max(s.at) DESC LIMIT 200
 $$;
 
--- A keeper reports twice a minute for which job types of its file it does the look-ups and payload checks.
+-- Record the job types from its file for which a keeper runs lookups and payload checks. Called twice a minute.
 CREATE OR REPLACE FUNCTION fencewatch.report_job_types(names text[]) RETURNS void
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     INSERT INTO fencewatch.job_type_presence (job_type)
@@ -83,8 +84,8 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     ON CONFLICT (job_type) DO UPDATE SET seen_at = clock_timestamp()
 $$;
 
--- Since when no keeper has done so for a job type that needs it. Zero rows: each one has a keeper. This is no part of
--- common_troubles, since earlier releases have no words for it.
+-- Return since when a job type that needs a keeper has had none. Zero rows: each has one. This is separate from
+-- common_troubles, because earlier releases have no description for it.
 CREATE OR REPLACE FUNCTION fencewatch.without_keeper_since() RETURNS SETOF timestamptz
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT min(s.seen_at)
@@ -94,8 +95,8 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     HAVING min(s.seen_at) < fencewatch.page_clock() - interval '2 minutes'
 $$;
 
--- What is wrong with workers, broker, beat or seals, and since when (null: it has never worked). A wake-up reaches only
--- one worker, so wake-ups are missing only if every worker misses them. Zero rows: nothing is wrong.
+-- Return the problems of workers, broker, beat and sealing, each with its start (null: it never worked). A wake-up
+-- reaches only one worker, so wake-ups count as missing only if every worker misses them. Zero rows: no problem.
 CREATE OR REPLACE FUNCTION fencewatch.common_troubles() RETURNS TABLE (kind text, since timestamptz)
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     WITH there AS MATERIALIZED (
@@ -125,8 +126,8 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     HAVING count(*) > 0
 $$;
 
--- Why due work of a registered job type waits. `no_code`: no running worker has its code. `differs`: each one has
--- another definition than the table. `late`: workers could take it but have not, or no worker runs.
+-- Return why due work of a registered job type waits. `no_code`: no running worker has its code. `differs`: every
+-- worker's definition differs from the job_type table. `late`: workers could claim it but have not, or no worker runs.
 CREATE OR REPLACE FUNCTION fencewatch.why_late(of_type text, of_fingerprint text) RETURNS text
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT CASE WHEN count(*) = 0 OR bool_or(p.job_types -> of_type ? of_fingerprint) THEN 'late'
@@ -134,8 +135,8 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
       FROM fencewatch.present_workers() p
 $$;
 
--- The job types that no worker has had for 5 minutes, although workers run. After a week they count as retired. Workers
--- of other programs report nothing, so their job types are left out.
+-- Return the job types that no worker has served for 5 minutes, although workers run. After a week they count as
+-- retired. Job types of foreign workers are omitted, because those workers do not report.
 CREATE OR REPLACE FUNCTION fencewatch.unserved_types() RETURNS SETOF fencewatch.job_type_presence
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT s.*
@@ -147,8 +148,8 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
        AND EXISTS (SELECT FROM fencewatch.present_workers())
 $$;
 
--- Each job type that has queued items, and since when the first of them is due. This goes along the index from one job
--- type to the next and reads only the oldest item of each, so that a backlog costs nothing.
+-- Return each job type with queued items, and the due time of its oldest. This is a loose index scan that reads one
+-- item per job type, so a backlog costs nothing.
 CREATE OR REPLACE FUNCTION fencewatch.queue_heads() RETURNS TABLE (kind text, since timestamptz)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     WITH RECURSIVE walk (kind, since) AS (
@@ -166,8 +167,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT * FROM walk LIMIT 1000
 $$;
 
--- How many seconds an item that was due at `due` has waited for a worker. The last pause that its provider has asked
--- for does not count.
+-- Return how many seconds an item due at `due` has waited for a worker, excluding its provider's last rate limit pause.
 CREATE OR REPLACE FUNCTION fencewatch.seconds_waited(of_type text, due timestamptz, clock timestamptz) RETURNS float8
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT date_part('epoch', clock - due)
@@ -176,9 +176,9 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
                            WHERE r.job_type = of_type))
 $$;
 
--- The job types whose provider has asked for a pause, unless they are on hold. After half an hour a pause is long, and
--- lasts through the short gaps in which workers try again. This is no part of work_troubles, since earlier releases
--- have no words for these kinds. Like holds, pauses belong to no tenant.
+-- Return the job types that a provider's rate limit has paused, unless they are on hold. After half an hour a pause is
+-- `long_pause`, which persists through the short gaps in which workers retry. Pauses, like holds, belong to no tenant.
+-- This is separate from work_troubles, because earlier releases have no description for these kinds.
 CREATE OR REPLACE FUNCTION fencewatch.pauses()
 RETURNS TABLE (kind text, since timestamptz, job_type text, held_until timestamptz)
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -192,9 +192,9 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
        AND j.name NOT LIKE '% (drill)'
 $$;
 
--- Due work by job type, of some tenants or of all (null): how many items (`most`: as many or more) and since when the
--- oldest is due. It lists the twenty job types that have waited longest, and those on hold or paused. It runs with its
--- caller's rights, so that row security binds pages.
+-- Return the due work by job type, for some tenants or all (null): the item count, capped at `most`, and the oldest due
+-- time. Lists the twenty job types that have waited longest, plus those on hold or paused. SECURITY INVOKER, so that
+-- row security applies to the dashboard.
 CREATE OR REPLACE FUNCTION fencewatch.due_work(of_tenants bytea[], most int DEFAULT 10001)
 RETURNS TABLE (kind text, waiting int, since timestamptz)
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
@@ -239,8 +239,8 @@ BEGIN
     END IF;
 END $$;
 
--- Each job type on hold, each one whose due work has waited for more than 5 minutes, with the reason, and each one that
--- no worker has. Key records that ran out are reported apart (queries/key_records.py), and so are pauses.
+-- Return the health problems of job types: on hold, due work waiting for over 5 minutes (with the reason), or no
+-- worker. Expired key records (queries/key_records.py) and pauses are reported separately.
 CREATE OR REPLACE FUNCTION fencewatch.work_troubles(of_tenants bytea[], most int DEFAULT 10001)
 RETURNS TABLE (kind text, since timestamptz, job_type text, waiting int, held_until timestamptz, held_reason text)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
@@ -264,7 +264,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
               AND (j.key_expires_on <= ((SELECT clock_timestamp()) AT TIME ZONE 'UTC')::date) IS NOT TRUE
 $$;
 
--- The same for notices, whose role reads no table.
+-- work_troubles for the notifier, whose role may read no table.
 CREATE OR REPLACE FUNCTION fencewatch.troubles_to_tell(of_tenants bytea[])
 RETURNS TABLE (kind text, since timestamptz, job_type text, waiting int, held_until timestamptz, held_reason text)
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$

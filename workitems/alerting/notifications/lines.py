@@ -1,4 +1,4 @@
-"""The lines of notices: work that waits, troubles, and batches that have ended."""
+"""The kinds of line in a notification: waiting work, health problems and ended batches."""
 
 from dataclasses import dataclass, replace
 from datetime import datetime
@@ -28,15 +28,15 @@ WORDS = {
     "key_record": "with an old key record",
     "statement": "to confirm again",
 }
-# for what the list of work does not show
+# The dashboard page for each topic that the work list does not show.
 _PAGE = {"second_person": "requests/", "first_run": "inbox/", "key_record": "job-types/", "statement": "readiness/"}
-NAMED = 5  # job types in one line
-_ENDED = (State.FAILED_TERMINAL.value,)  # these stay in the list, so there are no reminders
+NAMED = 5  # the most job types listed in one line
+_ENDED = (State.FAILED_TERMINAL.value,)  # these items stay listed for good, so they get no reminders
 
 
 @dataclass(frozen=True, kw_only=True)
 class Line:
-    """The items of one job type that wait in one state. Times are the database's."""
+    """A notification line for the items of one job type that wait in one state. Times are database time."""
 
     state: str
     job_type: str
@@ -45,25 +45,25 @@ class Line:
     oldest_at: datetime
     newest_at: datetime
     oldest: tuple[bytes, ...]
-    causes: tuple[tuple[str, int], ...]  # the two most frequent, in words, each with its number
+    causes: tuple[tuple[str, int], ...]  # the two most frequent, as (description, count)
     owner: str
     checked_at: datetime
-    runbook: str = ""  # its address
+    runbook: str = ""  # a URL
     is_reminder: bool = False
 
     @property
     def key(self) -> tuple[str, str]:
-        """The key of what the database remembers."""
+        """The key under which the database deduplicates notifications of this line."""
         return self.job_type, self.state
 
     @property
     def count(self) -> str:
-        """`12`, or `12+` if there may be more; `10,000+` at most."""
+        """The item count for display: `12`, `12+` if there may be more, and at most `10,000+`."""
         return f"{min(self.waiting, CAP):,}{'+' if self.waiting > CAP or self.is_cut else ''}"
 
     @property
     def facts(self) -> dict[str, Any]:
-        """What the database compares with the last notice. A capped count is not exact, so it is a constant here."""
+        """The values that the database compares with the last notification. An inexact count is replaced by a constant."""
         return {
             "job_type": self.job_type,
             "state": self.state,
@@ -73,7 +73,7 @@ class Line:
 
     @property
     def text(self) -> str:
-        """The line of a message."""
+        """This line's text in the notification's body."""
         if self.state == "key_record":
             return self._of_key_record
         if self.state == ATTESTATION:
@@ -95,7 +95,7 @@ class Line:
 
     @property
     def link(self) -> str:
-        """The address of these items; empty if FENCEWATCH_URL is not set."""
+        """The dashboard URL that lists these items, or "" if FENCEWATCH_URL is not set."""
         at = shard_site()
         if not at:
             return ""
@@ -109,14 +109,14 @@ class Line:
 
 @dataclass(frozen=True, kw_only=True)
 class AttestationsLine:
-    """The lines about statements that end, as one line of a message, however many job types they are about."""
+    """A single notification line that combines the expiring attestations of all job types."""
 
     lines: tuple[Line, ...]
     runbook: str = ""
 
     @property
     def text(self) -> str:
-        """The line of a message."""
+        """This line's text in the notification's body."""
         names = [printable(line.job_type) for line in self.lines]
         more = f" and {len(names) - NAMED} more job types" if len(names) > NAMED else ""
         first = min(self.lines, key=lambda line: line.oldest_at)
@@ -130,44 +130,44 @@ class AttestationsLine:
 
     @property
     def link(self) -> str:
-        """The address of the page where people confirm them."""
+        """The URL of the dashboard page on which users renew attestations."""
         return self.lines[0].link
 
 
 @dataclass(frozen=True, kw_only=True)
 class ProblemLine:
-    """A trouble, or the end of one. ``trouble`` is None if it affected all work and is over."""
+    """A notification line for a health problem. `problem` is None if it announces the end of an installation-wide one."""
 
-    name: str  # the kind of a trouble that affects all work, or the job type
+    name: str  # the job type, or the kind of a problem that affects all work
     problem: HealthProblem | None
     is_reminder: bool = False
 
     @property
     def key(self) -> tuple[str, str]:
-        """The key of what the database remembers."""
+        """The key under which the database deduplicates notifications of this line."""
         return self.name, PROBLEM
 
     @property
     def job_type(self) -> str:
-        """The job type whose work waits; empty if all work is affected."""
+        """The affected job type, or "" if all work is affected."""
         return self.problem.job_type if self.problem else ""
 
     @property
     def facts(self) -> dict[str, Any]:
-        """Always the same, so that a trouble is reported once, however much work waits."""
+        """Constant values for deduplication, so that a problem is reported once however much work waits."""
         waiting = int(self.problem is not None)
         return {"job_type": self.name, "state": PROBLEM, "waiting": waiting, "newest": "2000-01-01T00:00:00Z"}
 
     @property
     def title(self) -> str:
-        """The text for the subject of a message."""
+        """This line's part of the notification's subject."""
         if self.problem is None:
             return f"solved: {title_of(self.name)}"
         return replace(self.problem, job_type=printable(self.job_type)).title
 
     @property
     def text(self) -> str:
-        """The line of a message."""
+        """This line's text in the notification's body."""
         if self.problem is None:
             return f"Solved: {title_of(self.name)}."
         reminder = "Reminder: " if self.is_reminder else ""
@@ -176,18 +176,18 @@ class ProblemLine:
 
     @property
     def runbook(self) -> str:
-        """The address of the runbook; empty if the trouble is over."""
+        """The runbook's URL, or "" if the problem is solved."""
         return runbook_url(self.problem.runbook) if self.problem else ""
 
     @property
     def link(self) -> str:
-        """The address of the overview."""
+        """The URL of the dashboard's overview."""
         return site() if self.name.startswith(UNREACHABLE) else shard_site()
 
 
 @dataclass(frozen=True, kw_only=True)
 class BatchLine:
-    """A batch that has ended, or that stopped by itself."""
+    """A notification line for a batch that has ended or was stopped automatically."""
 
     batch_id: UUID
     verb: str
@@ -197,33 +197,33 @@ class BatchLine:
     is_stopped: bool
     at: datetime
     is_reminder: bool = False
-    runbook: str = ""  # its page says what to do
+    runbook: str = ""  # none: the batch's page gives the next step
 
     @property
     def key(self) -> tuple[str, str]:
-        """The key of what the database remembers."""
+        """The key under which the database deduplicates notifications of this line."""
         return str(self.batch_id), BATCH
 
     @property
     def facts(self) -> dict[str, Any]:
-        """What the database compares with the last notice: a batch that went on may end or stop again."""
+        """The values that the database compares with the last notification. A resumed batch may end or stop again."""
         return {"job_type": self.key[0], "state": BATCH, "waiting": 1, "newest": self.at.isoformat()}
 
     @property
     def title(self) -> str:
-        """The text for the subject of a message."""
+        """This line's part of the notification's subject."""
         end, plural = "stopped" if self.is_stopped else "ended", "" if self.items == 1 else "s"
         return f"a batch {end}: {VERBS[self.verb].button}, {self.items:,} item{plural}"
 
     @property
     def text(self) -> str:
-        """The line of a message."""
+        """This line's text in the notification's body."""
         next_step = " Next: look at the failed items, then resume or cancel it." if self.is_stopped else ""
         return f"{self.title[:1].upper()}{self.title[1:]} ({printable(self.job_type)}). {self.done:,} done.{next_step}"
 
     @property
     def link(self) -> str:
-        """The address of its page; empty if FENCEWATCH_URL is not set."""
+        """The URL of the batch's page, or "" if FENCEWATCH_URL is not set."""
         return f"{shard_site()}batches/{self.batch_id}/" if shard_site() else ""
 
 

@@ -1,7 +1,7 @@
-"""Notices: messages to the owner of the next step about work that waits, once, and again after a day.
+"""The notifier, which reports waiting work and health problems to each channel once, with a reminder after a day.
 
-The database remembers what was sent, so that two notifiers do not send it twice (notifier.sql). A message is recorded
-after it was sent. If the notifier dies in between, the message is sent again.
+The database records what was sent, so concurrent notifiers send no duplicates (notifier.sql). Delivery is at least
+once: if the notifier crashes between sending and recording, the message is sent again.
 """
 
 import json
@@ -53,9 +53,9 @@ _NO_OWNER = "On-call: this job type is not registered"
 
 
 def notify(channels: Sequence[Channel], *, using: str = "keeper", sending: Callable[..., list[Sent]] = send) -> int:
-    """Send each channel one message with its news. Returns how many messages reached somebody.
+    """Send each channel at most one message with its news. Return the number of messages that any URL accepted.
 
-    If a channel fails, this is recorded, and a later run tries again. Raises the database's errors.
+    A failed delivery is recorded, and retried by a later run. Database errors propagate.
     """
     names = [channel.name for channel in channels]
     _, at = fetch_row("SELECT fencewatch.keep_channels(%s::text[]), clock_timestamp()", [names], using=using)
@@ -85,9 +85,9 @@ def notify(channels: Sequence[Channel], *, using: str = "keeper", sending: Calla
 
 
 def _unreachable_shards() -> tuple[list[HealthProblem], list[str]]:
-    """The databases that are away, as troubles, and the kinds of such troubles that are over.
+    """Return a health problem for each unreachable shard, and the problem kinds that are solved for reachable ones.
 
-    Such a database cannot say so itself. Of those that answer, only the first one does.
+    An unreachable shard cannot report itself, so the first reachable shard does.
     """
     if not shards.is_sharded():
         return [], []
@@ -99,12 +99,12 @@ def _unreachable_shards() -> tuple[list[HealthProblem], list[str]]:
 
 
 def unreadable(*, using: str = "keeper") -> None:
-    """Show on the overview that no notices are sent, because the file of channels is invalid."""
+    """Record that the channel file is invalid, so that the overview shows that no notifications are sent."""
     execute("SELECT fencewatch.keep_channels(NULL)", using=using)
 
 
 def waiting_work(states: Sequence[str], tenants: Sequence[bytes] = (), *, using: str = "keeper") -> list[Line]:
-    """What waits in these states, for all tenants or for some, the worst first."""
+    """Return a line per state and job type for the work waiting in these tenants (empty: all), most urgent first."""
     sql = "SELECT * FROM fencewatch.waiting_work(%s::text[], %s::bytea[])"
     rows = fetch_all(sql, [list(states), list(tenants) or None], using=using)
     lines = [
@@ -128,7 +128,7 @@ def waiting_work(states: Sequence[str], tenants: Sequence[bytes] = (), *, using:
 
 
 def ended_batches(tenants: Sequence[bytes] = (), *, using: str = "keeper") -> list[BatchLine]:
-    """The batches that ended or stopped within the last hour."""
+    """Return the batches that ended or stopped within the last hour."""
     with connections[using].cursor() as cursor:
         cursor.execute("SELECT * FROM fencewatch.ended_batches(%s::bytea[])", [list(tenants) or None])
         names = [column.name for column in cursor.description or ()]
@@ -136,7 +136,7 @@ def ended_batches(tenants: Sequence[bytes] = (), *, using: str = "keeper") -> li
 
 
 def _causes(state: str, stored: str | None, *, target: str | None) -> tuple[tuple[str, int], ...]:
-    """Causes in words, each with its number."""
+    """Convert the database's JSON list of causes into (description, count) pairs."""
     return tuple(
         (plain_cause(went_wrong(state, code, fault, target=target or "")), count)
         for code, fault, count in json.loads(stored or "[]")
@@ -144,7 +144,7 @@ def _causes(state: str, stored: str | None, *, target: str | None) -> tuple[tupl
 
 
 def message_of(channel: Channel, lines: Sequence[AnyLine]) -> Message:
-    """One message: troubles before waiting work, and news before reminders."""
+    """Compose a channel's message, with news before reminders, and health problems before waiting work."""
     first = sorted(lines, key=lambda line: (line.is_reminder, isinstance(line, Line)))
     work = [line for line in lines if isinstance(line, Line)]
     sums = {state: sum(line.waiting for line in work if line.state == state) for state in _ORDER}
@@ -164,7 +164,7 @@ def message_of(channel: Channel, lines: Sequence[AnyLine]) -> Message:
 
 
 def _together(lines: Sequence[AnyLine]) -> list[AnyLine | AttestationsLine]:
-    """The lines, with everything about statements as one line at the end."""
+    """Return the lines, with all attestation lines merged into one at the end."""
     attestations = tuple(line for line in lines if isinstance(line, Line) and line.state == ATTESTATION)
     return [
         *(line for line in lines if line not in attestations),
@@ -183,9 +183,9 @@ def _texts(line: AnyLine | AttestationsLine) -> Iterator[str]:
 def _open(
     channel: Channel, waiting: Sequence[AnyLine], *, at: datetime, solved: list[str], using: str
 ) -> tuple[int, list[AnyLine]]:
-    """Take the channel if it has news, and return its fence and the lines. Without lines, the channel is not taken."""
+    """Lease the channel if it has news, and return its fencing token and the due lines. No lines means no lease."""
     covered = {line.key: line for line in waiting if channel.covers(state=line.key[1], job_type=line.job_type)}
-    # while one trouble affects all work, it is not known whether another one is over
+    # While one problem affects all work, it is not known whether the others are solved.
     is_well = channel.trouble and not any(name in EVERYWHERE for name, _ in covered)
     facts = json.dumps([line.facts for line in covered.values()])
     ends = [*(EVERYWHERE if is_well else ()), *solved]

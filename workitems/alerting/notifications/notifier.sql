@@ -1,11 +1,10 @@
--- Notices to the owner of the next step: what waits, who sends, and what was sent. A notifier takes a channel as a
--- worker takes an item: the fence rises, a lease keeps other notifiers away, and a result counts only under that fence.
--- No transaction is open while a message is sent. If a notifier dies then, the message comes twice, but it is never
--- lost.
+-- The notifier's queries and its record of what was sent. A notifier claims a channel as a worker claims an item: the
+-- fence rises, a lease excludes other notifiers, and a result counts only under that fence. No transaction is open
+-- during sending. If the notifier crashes then, the message may be sent twice, but is never lost.
 
--- The items that have waited longest in one state, of one tenant or of all (null). Beyond the cap the newest ones
--- follow, so that new items are seen however many wait. Of failed items only those of the last day count, since nobody
--- takes them off the list. An item that a person closed does not count.
+-- Return the items that have waited longest in a state, for one tenant or all (null). Beyond the cap the newest items
+-- follow, so that new ones are seen behind any backlog. Closed items are omitted, and so are failed items older than a
+-- day, since those never leave the state.
 CREATE OR REPLACE FUNCTION fencewatch.waiting_sample(of_state text, of_tenant bytea)
 RETURNS TABLE (kind text, since timestamptz, digest bytea, because text, fault text)
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
@@ -62,9 +61,9 @@ BEGIN
     END IF;
 END $$;
 
--- Claims that have been stalled for at least a minute, the oldest of each job type. Most leases that ran out are taken
--- over sooner. `since` is the end of the lease or of the allowed time without progress, whichever is earlier, so that
--- it does not change when the other one follows.
+-- Return the oldest claims of each job type that have been stalled for at least a minute; most expired leases are taken
+-- over sooner. `since` is the earlier of the lease's expiry and the progress deadline, so it does not change when the
+-- other one passes.
 CREATE OR REPLACE FUNCTION fencewatch.stalled_sample(of_tenants bytea[])
 RETURNS TABLE (kind text, since timestamptz, digest bytea)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
@@ -100,8 +99,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
      WHERE held.since < (SELECT clock_timestamp()) - interval '1 minute'
 $$;
 
--- What waits for a person's agreement: first runs that need an approval, and verbs that need a second person, as long
--- as the item is as it was when the first person asked.
+-- Return the pending approvals: first runs, and two-person requests whose item has not changed since the request.
 CREATE OR REPLACE FUNCTION fencewatch.asked_sample(of_states text[], of_tenants bytea[])
 RETURNS TABLE (state text, kind text, since timestamptz, digest bytea)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
@@ -131,7 +129,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
         AND b.due_at > (SELECT clock_timestamp()))
 $$;
 
--- The first item of a batch in these tenants or in all (null). Zero rows: it has none there.
+-- Return a batch's first item in these tenants or in all (null). Zero rows: it has no item in them.
 CREATE OR REPLACE FUNCTION fencewatch.first_of_batch(of_batch uuid, of_tenants bytea[])
 RETURNS TABLE (job_type text, op_digest bytea)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
@@ -142,8 +140,8 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
      LIMIT 1
 $$;
 
--- Batches that stopped by themselves within the last hour, or that ended then after more than a minute, of some tenants
--- or of all (null). A shorter one still has its person before the page.
+-- Return the batches of these tenants or of all (null) that, within the last hour, stopped automatically or ended after
+-- running for over a minute. The user who started a shorter batch is still watching its page.
 CREATE OR REPLACE FUNCTION fencewatch.ended_batches(of_tenants bytea[])
 RETURNS TABLE (batch_id uuid, verb text, job_type text, items int, done bigint, is_stopped boolean, at timestamptz)
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -157,8 +155,8 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
        AND coalesce(b.ended_at, b.stopped_at) > (SELECT clock_timestamp()) - interval '1 hour'
 $$;
 
--- Statements of people about a job type that end within four weeks, or ended in the last four: how many, and the first
--- day.
+-- Return the number of a job type's attestations that expire within four weeks or expired in the last four, and the
+-- earliest expiry date.
 CREATE OR REPLACE FUNCTION fencewatch.ending_statements(of_type text, today date)
 RETURNS TABLE (statements int, first_on date)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
@@ -170,9 +168,9 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
      WHERE n.expires_on > today - 28 AND n.expires_on <= today + 28
 $$;
 
--- What waits in these states, of some tenants or of all (null), by state and job type: how many items (10,001: more
--- than 10,000; `is_cut`: at least so many), since when, the oldest three, the two most frequent causes (outcome code,
--- fault, number), and who owns the next step. Zero rows: nothing waits.
+-- Summarise the waiting work of some tenants or all (null), by state and job type: the count (10,001: over 10,000;
+-- `is_cut`: a lower bound), its age, the three oldest items, the two most frequent causes (outcome code, validation
+-- error, count), and the owner of the next step. Zero rows: nothing waits.
 CREATE OR REPLACE FUNCTION fencewatch.waiting_work(of_states text[], of_tenants bytea[])
 RETURNS TABLE (state text, job_type text, waiting int, is_cut boolean, oldest_at timestamptz, newest_at timestamptz,
                oldest bytea[], causes jsonb, target text, runbook text, owner text, producer_team text,
@@ -226,16 +224,15 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
      WHERE 'statement' = ANY (of_states) AND e.statements > 0
 $$;
 
--- Take a channel if there is something to report. That is: items that are newer than all reported ones, or more items
--- than were reported, after quiet_minutes; and items that still wait, after remind_hours.
+-- Lease a channel if it has something to report: newer or more items than last reported (after quiet_minutes), or items
+-- that still wait (after remind_hours). The end of each health problem in `ends` is reported too.
 --
--- Zero rows: there is nothing to report; or another notifier has the channel or has looked later; or the channel pauses
--- after a failure, twice as long each time, up to an hour.
+-- Zero rows: there is nothing to report, another notifier holds the channel or has newer data, or the channel is
+-- backing off after a failure (exponentially, up to an hour).
 --
--- What no longer waits is forgotten after quiet_minutes, so that the next item is reported at once, but not every
--- minute where items come and go. For the troubles in `ends`, their end is reported too.
---
--- A suspended database reports only that it is suspended. All else in it may be untrue by now.
+-- A line that no longer waits is forgotten after quiet_minutes. So the next item is reported at once, but items that
+-- come and go are not reported every minute. A suspended database reports only its suspension, since its other data may
+-- be stale.
 CREATE OR REPLACE FUNCTION fencewatch.open_notice(
     of_channel text, lines jsonb, at timestamptz, remind_hours int, quiet_minutes int, ends text[])
 RETURNS TABLE (taken_fence bigint, of_type text, of_state text, is_reminder boolean)
@@ -304,9 +301,8 @@ BEGIN
     END IF;
 END $$;
 
--- The result of a message, under the fence that was taken. False: another notifier has the channel by now.
--- `got_through`: somebody has the message, so it is not sent again. `kind`: what failed, in words without an address;
--- null: nothing.
+-- Record the result of sending, under the channel's fence. False: another notifier holds the channel now.
+-- `got_through`: some URL accepted the message, so it is not sent again. `kind`: the failure, without any URL, or null.
 CREATE OR REPLACE FUNCTION fencewatch.close_notice(
     of_channel text, of_fence bigint, got_through boolean, kind text, lines jsonb)
 RETURNS boolean
@@ -337,9 +333,9 @@ BEGIN
     RETURN FOUND;
 END $$;
 
--- Keep the channels that the file names; null: the file cannot be understood, so no channel works. A channel that it
--- does not name no longer counts as broken, and is forgotten after an hour. While a changed file is on its way to every
--- worker, notifiers with different files would otherwise make each other report everything again.
+-- Record the channels that the configuration file lists (null: the file is invalid, so no channel works). An unlisted
+-- channel stops counting as failed, but is deleted only after an hour. Otherwise notifiers with different files, during
+-- a rollout, would make each other report everything again.
 CREATE OR REPLACE FUNCTION fencewatch.keep_channels(names text[]) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -362,7 +358,7 @@ BEGIN
     DELETE FROM fencewatch.notice_channel c WHERE c.named_at < clock - interval '1 hour';
 END $$;
 
--- Every channel, for the command line.
+-- Return all channels, for the command line.
 CREATE OR REPLACE FUNCTION fencewatch.notice_channels() RETURNS SETOF fencewatch.notice_channel
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT * FROM fencewatch.notice_channel c ORDER BY c.channel
@@ -374,7 +370,7 @@ CREATE POLICY owner_read ON notice_channel FOR SELECT TO fencewatch_owner USING 
 CREATE POLICY keeping_all ON notice_channel TO fencewatch_keeping USING (true) WITH CHECK (true);
 CREATE POLICY keeping_all ON notice TO fencewatch_keeping USING (true) WITH CHECK (true);
 CREATE POLICY web_read ON notice_channel FOR SELECT TO fencewatch_web
-    USING (true);   -- names of channels belong to no tenant
+    USING (true);   -- channel names belong to no tenant
 GRANT SELECT, INSERT, UPDATE, DELETE ON notice_channel, notice TO fencewatch_keeping;
 
 GRANT EXECUTE ON FUNCTION fencewatch.waiting_sample(text, bytea), fencewatch.stalled_sample(bytea[]),

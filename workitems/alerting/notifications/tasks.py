@@ -1,7 +1,4 @@
-"""The keeper's celery task for notices: tell the people who have to do the next step.
-
-The task has no arguments. If one is lost, the next beat does its work; two at the same time do no harm.
-"""
+"""The periodic task that sends notifications. Skipped or concurrent runs are harmless."""
 
 import logging
 from pathlib import Path
@@ -13,10 +10,10 @@ log = logging.getLogger(__name__)
 
 
 def notify() -> None:
-    """Tell the channels what waits for them. A failure is recorded or logged, and a later beat tries again."""
+    """Send the due notifications to all channels. A failure is recorded or logged, and a later run retries."""
     if not settings.NOTICES:
         return
-    # Imported only here, because importing apprise takes a second.
+    # Imported lazily, because importing apprise takes a second.
     from fencewatch.workitems.alerting.notifications import channels, notifier
 
     connections["keeper"].close_if_unusable_or_obsolete()

@@ -1,21 +1,21 @@
-"""The copy of a tenant's rows in another database. It grows inside one open transaction there, so nobody sees it.
+"""The copy of a tenant's rows on the target shard, built inside one open transaction and invisible until its commit.
 
-Each round reads one snapshot of the source, and makes the copy equal to it. The first round sends every row, and later
-ones those that were written since the round before.
+Each round brings the copy up to one snapshot of the source. The first round sends every row, and later ones only the
+rows written since the previous round.
 """
 
 from fencewatch.workitems.cluster.moving.session import NotMoved, Session
 from fencewatch.workitems.cluster.moving.tables import ARCHIVE, HISTORY, MOVED, TOKENS, WORK, Table
 
-# It exists only within that transaction. The owner may make no temporary tables, and COPY writes to no table with row
-# security.
+# A staging schema that exists only within the copy's transaction. It is needed because the owner role may not create
+# temporary tables, and COPY cannot write to a table with row security.
 _SCHEMA = "fencewatch_arriving"
 _NUMBERS = {"item_id": WORK.name} | {table.number: table.name for table in MOVED if table.number and table.key}
 _TIMELINES = "SELECT ARRAY(SELECT unnest(safe_timelines()) ORDER BY 1)"
 
 
 class Copy:
-    """`rows`: how many the copy has, by table."""
+    """An incremental copy of one tenant from `reader` to `target`. `rows` has the number of copied rows per table."""
 
     def __init__(self, *, reader: Session, target: Session) -> None:
         self.rows = {table.name: 0 for table in MOVED}
@@ -24,7 +24,7 @@ class Copy:
         self._safe: list[int] = reader.value(_TIMELINES)
         self._timeline_there: int = target.value("SELECT timeline()")
         self._snapshot = ""
-        # The statistics there know nothing of this tenant.
+        # The target's planner statistics do not include this tenant yet.
         target.run(f"BEGIN; SET LOCAL enable_seqscan = off; SET LOCAL enable_nestloop = off; CREATE SCHEMA {_SCHEMA}")
         for name, columns in self._columns.items():
             target.run(f"CREATE UNLOGGED TABLE {_SCHEMA}.{name} AS SELECT {', '.join(columns)} FROM {name} LIMIT 0")
@@ -32,7 +32,7 @@ class Copy:
             target.run(f"CREATE UNLOGGED TABLE {_SCHEMA}.{number} (was bigint PRIMARY KEY, becomes bigint)")
 
     def catch_up(self, *, is_last: bool = False) -> int:
-        """Make one round, and return how many rows it sent. Raises: NotMoved."""
+        """Copy the changes since the last round, and return the number of rows sent. Raises NotMoved."""
         self._reader.run("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY")
         snapshot = self._reader.value("SELECT pg_current_snapshot()::text")
         if self._reader.value(_TIMELINES) != self._safe:
@@ -45,7 +45,7 @@ class Copy:
         return sent
 
     def _sync_table(self, table: Table) -> int:
-        """A row that changed is removed and added again, since the guard lets only verbs change it."""
+        """Copy one table's changes. A changed row is deleted and reinserted, because the guard rejects a plain UPDATE."""
         name, key = table.name, ", ".join(table.key)
         arrived = f"{_SCHEMA}.{name}"
         query = self._query(table)
@@ -70,7 +70,7 @@ class Copy:
     def _is_new(self, table: Table) -> str:
         if not self._snapshot or table is TOKENS:
             return "true"
-        # This also finds some rows that the last round saw. They are sent again.
+        # This also matches some rows that the last round already saw. They are sent again.
         oldest = int(self._snapshot.partition(":")[0])
         since = f"age(s.xmin) BETWEEN 0 AND (SELECT age('{oldest}'::xid8::xid))"
         if table is not HISTORY:
@@ -81,7 +81,7 @@ class Copy:
         columns, tables = {column: f"s.{column}" for column in self._columns[table.name]}, f"{table.name} s"
         if table in (WORK, ARCHIVE):
             columns |= {"timeline_shift": "o.timeline_shift", "enqueue_timeline": "o.enqueue_timeline"}
-            # The other database does not know that an operation from a resend period may be older than its row.
+            # The target does not know that an operation enqueued in a resend period may be older than its row.
             columns["enqueued_at"] = (
                 "CASE WHEN o.enqueue_timeline < 1 THEN first_enqueued(s.enqueued_at) ELSE s.enqueued_at END"
             )
@@ -92,7 +92,7 @@ class Copy:
         return f"SELECT {', '.join(columns.values())} FROM {tables} WHERE {table.rows} AND {self._is_new(table)}"
 
     def _renumber(self, table: Table) -> None:
-        """Take new numbers from the target's own sequences, in the order of the old ones."""
+        """Allocate new ids from the target's sequences, in the order of the old ids."""
         for number in _NUMBERS.keys() & self._columns[table.name]:
             self._target.run(
                 f"INSERT INTO {_SCHEMA}.{number} SELECT s.{number}, nextval((SELECT pg_get_serial_sequence(%s, %s)::regclass))"
@@ -117,7 +117,7 @@ class Copy:
         self.rows[table.name] -= self._target.run(removal).rowcount
 
     def _remove_vanished(self, table: Table) -> None:
-        """Some rows were deleted at the source. Only the keys of all that are left tell which."""
+        """Delete the rows from the copy that were deleted at the source, by comparing all remaining keys."""
         key, kept = ", ".join(table.key), f"{_SCHEMA}.kept"
         self._target.run(f"CREATE UNLOGGED TABLE {kept} AS SELECT {key} FROM {table.name} LIMIT 0")
         self._reader.send(f"SELECT {key} FROM {table.name} WHERE {table.rows}", to=self._target, into=kept)

@@ -1,17 +1,17 @@
--- The gate: a database takes nothing for a tenant that lives in another one, or that is just being handed over.
+-- The gate, which rejects writes for a tenant that lives on another shard or is being handed over.
 --
--- While a tenant does not move, the gate costs nothing: an enqueue reads the tenant's row anyway. A move first sets
+-- It costs nothing outside a move, because an enqueue reads the tenant's row anyway. A move first sets
 -- tenant.leaves_for, and waits for all transactions that may not see this. From then on, each transaction that writes
--- for the tenant shares one lock, and the hand-over takes that lock for itself.
+-- for the tenant takes a shared advisory lock, and the hand-over takes that lock exclusively.
 
--- The number of that lock.
+-- Return the key of a tenant's advisory lock.
 CREATE OR REPLACE FUNCTION fencewatch.gate_of(of_tenant bytea) RETURNS bigint
 LANGUAGE sql IMMUTABLE PARALLEL SAFE
 RETURN hashtextextended('fencewatch.gate/' || encode(of_tenant, 'hex'), 0);
 
--- True, if the tenant lives here until the caller's transaction ends. Otherwise an error, whose DETAIL is the name of
--- the other database. `seen` is the tenant as the caller's statement sees it. Nobody waits for a hand-over: the caller
--- may have work of other tenants too.
+-- Return true if the tenant lives here until the caller's transaction ends. Otherwise raise an error whose DETAIL is
+-- the other shard's name. `seen` is the tenant's row in the caller's snapshot. This never waits for a hand-over,
+-- because the caller may also have other tenants' work.
 CREATE OR REPLACE FUNCTION fencewatch.require_home(seen fencewatch.tenant) RETURNS boolean
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -33,13 +33,13 @@ BEGIN
     RETURN true;
 END $$;
 
--- Whether this is the session of `fencewatch tenant move`. Everybody can make the first setting. The second one takes a
--- member of the owner's role, also within a function that runs with the owner's rights.
+-- Return true in the session of `fencewatch tenant move`. Anybody can set fencewatch.moves, but only a member of the
+-- owner role can set `role` to it, even inside a SECURITY DEFINER function.
 CREATE OR REPLACE FUNCTION fencewatch.is_mover() RETURNS boolean
 LANGUAGE sql STABLE
 RETURN coalesce(current_setting('fencewatch.moves', true), '') <> '' AND current_setting('role') = 'fencewatch_owner';
 
--- The gate for rows that are no items. They would stay behind, and nobody would know.
+-- The gate for rows other than items, which a move would otherwise leave behind unnoticed.
 CREATE OR REPLACE FUNCTION fencewatch.guard_home() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN

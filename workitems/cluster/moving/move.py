@@ -1,7 +1,7 @@
-"""Move a tenant to another database while its producers and workers go on. See docs/scale/moving-a-tenant.md.
+"""Online move of a tenant to another shard, while its producers and workers run. See docs/scale/moving-a-tenant.md.
 
-Two commits decide. By the first one the source gives the tenant up, and by the second one the target takes it. So it
-never lives in both. If the second one does not come, the source takes the tenant back.
+The hand-over has two commits: first the source gives the tenant up, then the target takes it, so the tenant never lives
+on both. If the second commit fails, the source takes the tenant back.
 """
 
 import time
@@ -20,9 +20,9 @@ from fencewatch.workitems.db import shards
 from fencewatch.workitems.identifiers import check_tenant_id
 
 PATIENCE_SECONDS = 30
-SILENT_SECONDS = 30  # after so long without a word from the mover, the source ends the hand-over and goes on
-LOCK_SECONDS = 0.5  # below deadlock_timeout, so that the mover gives way, and not a worker
-FEW_ROWS = 2_000  # after a round with fewer, the copy is near enough
+SILENT_SECONDS = 30  # if the mover is idle for this long, the source aborts the hand-over
+LOCK_SECONDS = 0.5  # below deadlock_timeout, so that the mover loses a deadlock, not a worker
+FEW_ROWS = 2_000  # after a round with fewer rows, the copy is close enough for the hand-over
 MAX_ROUNDS = 5
 LIVES_HERE = "lives_in = NULL, held_elsewhere = false, hold_told_at = NULL"
 _IS_LOST = f"SELECT FROM tenant, this_database d WHERE {BY_ID} AND lives_in = d.name"
@@ -34,9 +34,10 @@ _CLAIMS = (
 
 @dataclass(frozen=True, kw_only=True)
 class Move:
-    """`tables`: business tables as `schema.table:column`; None if the person has said nothing about them.
+    """A request to move a tenant to the shard `to`.
 
-    `patience`: for how many seconds it waits for claims, for open transactions, and for standbys.
+    `tables` lists the application tables that move along, as `schema.table:column`; None means that the user did not
+    specify any. `patience` is the timeout in seconds for claims, open transactions and standbys.
     """
 
     tenant_id: str
@@ -47,7 +48,7 @@ class Move:
     say: Callable[[str], object] = str
 
     def run(self) -> None:
-        """Finish or undo an earlier move of the tenant, and move it unless it is there. Raises: NotMoved."""
+        """Finish or undo any interrupted move of the tenant, then move it unless it is already there. Raises NotMoved."""
         check_tenant_id(self.tenant_id)
         if self.to not in shards.names():
             raise NotMoved(f"there is no such database. Choose one of: {', '.join(shards.names())}.")
@@ -67,7 +68,7 @@ class Move:
         return session(name, tenant_id=self.tenant_id, reason=self.reason)
 
     def _where(self, query: str) -> list[str]:
-        """The databases that answer, and in which this finds a row."""
+        """Return the reachable shards on which this query finds a row."""
         found = []
         for name in shards.names():
             with suppress(psycopg.OperationalError), self._session(name) as one:
@@ -129,7 +130,7 @@ class Move:
                 f"INSERT INTO tenant_move (tenant_digest, to_database, moves) VALUES ({DIGEST}, %s, %s)", self.to, moves
             )
             source.enter("move_begin", to=self.to)
-        source.await_older_transactions(seconds=self.patience)  # they do not know of the gate
+        source.await_older_transactions(seconds=self.patience)  # they do not check the gate
 
     def _copy_and_hand_over(self, source: Session, reader: Session, target: Session, business: Sequence[Table]) -> None:
         self.say(f"copying from {source.name} to {self.to}, while work goes on")
@@ -141,7 +142,7 @@ class Move:
         claims_paused_since = time.monotonic()
         wait_until(lambda: not _pause_claims(source), seconds=self.patience)
         paused_since = self._close_gate(source, copy, business)
-        claims = reader.value(_CLAIMS)  # the reader still sees the rows that are set aside, as they were at last
+        claims = reader.value(_CLAIMS)  # the reader still sees the set-aside rows, in their final state
         self._check(reader, target)
         copy.catch_up(is_last=True)
         rows = staged_rows.send_business_rows(source, target)
@@ -156,7 +157,7 @@ class Move:
             self.say(f"claims that did not end in time: {claims:,}. They are treated as if their worker had died")
 
     def _close_gate(self, source: Session, copy: Copy, business: Sequence[Table]) -> float:
-        """Open the transaction in which nothing of the tenant changes any more. Returns since when producers wait."""
+        """Open the source transaction that blocks all writes for the tenant. Return the time since when producers wait."""
         until, waits = time.monotonic() + self.patience, LOCK_SECONDS
         silence = max(SILENT_SECONDS, self.patience)
         while True:
@@ -198,7 +199,7 @@ class Move:
         target.run("COMMIT")
 
     def _settle(self, name: str) -> bool:
-        """Finish or undo the move that this database has begun. Returns whether the tenant has arrived."""
+        """Finish or undo the move that this shard began. Return True if the tenant arrived at the target."""
         with self._session(name) as source:
             source.lock_out_other_movers()
             preconditions.require_not_suspended(source)
@@ -213,7 +214,7 @@ class Move:
                 self._undo(source)
                 return False
             with self._session(to) as target:
-                target.lock_out_other_movers()  # from here on, its answer is final
+                target.lock_out_other_movers()  # so that no earlier mover can still commit there
                 preconditions.require_not_suspended(target)
                 there = target.value(f"SELECT moves FROM tenant WHERE {BY_ID}")
                 if there == known == before:
@@ -247,7 +248,7 @@ class Move:
             staged_rows.end(source)
 
     def _update_other_shards(self) -> None:
-        """One that is away learns it later. Until then it names the old database, which names the new one."""
+        """Record the tenant's new home on the other shards. An unreachable one redirects via the old home until it syncs."""
         with self._session(self.to) as home:
             moves = home.value(f"SELECT moves FROM tenant WHERE {BY_ID} AND lives_in IS NULL")
         for name in set(shards.names()) - {self.to}:
@@ -261,7 +262,7 @@ def _lock_both(*sides: Session) -> None:
 
 
 def point(other: Session, *, at: str, moves: int) -> bool:
-    """Tell a database where the tenant lives. False: it knows better, or has a move of its own to end."""
+    """Record a tenant's home on another shard. Return False if that shard has newer data, or an unfinished move."""
     told = other.run(
         "UPDATE tenant SET lives_in = %s, moves = %s"
         f" WHERE {BY_ID} AND lives_in IS NOT NULL AND leaves_for IS NULL AND moves <= %s",
@@ -271,7 +272,7 @@ def point(other: Session, *, at: str, moves: int) -> bool:
 
 
 def _pause_claims(source: Session) -> int:
-    """Keep workers from claiming for some more time. Returns how many claims are under way."""
+    """Extend the pause of new claims for the tenant, and return the number of claims still running."""
     source.run(
         f"UPDATE tenant_move SET rests_until = clock_timestamp() + interval '{SILENT_SECONDS}s' WHERE {BY_DIGEST}"
     )
@@ -279,7 +280,7 @@ def _pause_claims(source: Session) -> int:
 
 
 def sentence(error: psycopg.Error) -> str:
-    """The error for people, without the server's own words, which may quote ids."""
+    """Describe a database error for the user, without the server's message, which may quote ids."""
     if isinstance(error, psycopg.IntegrityError):
         rule = error.diag.constraint_name or error.diag.column_name
         return f"rows of {error.diag.table_name} break the rule {rule}. Correct them, and run the same command again."

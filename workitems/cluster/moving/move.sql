@@ -1,7 +1,7 @@
--- What the move of a tenant needs beside the gate (gate.sql). move.py has its steps.
+-- SQL support for moving a tenant, besides the gate (gate.sql). The steps are in move.py.
 
--- The tenants of which workers claim nothing now, so that the claims under way can end before the hand-over. No safety
--- depends on this. It ends by itself, also if the mover dies.
+-- Return the tenants whose claims are paused, so that running claims can finish before the hand-over. Safety does not
+-- depend on this. The pause expires by itself, even if the mover crashes.
 CREATE OR REPLACE FUNCTION fencewatch.resting_tenants() RETURNS bytea[]
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -11,7 +11,7 @@ BEGIN
                           WHERE t.tenant_digest = m.tenant_digest));
 END $$;
 
--- The gate for what people decide: it answers, and raises no error.
+-- The gate for operator actions: return true if the tenant lives on another shard, instead of raising an error.
 CREATE OR REPLACE FUNCTION fencewatch.lives_elsewhere(of_tenant bytea) RETURNS boolean
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -21,11 +21,11 @@ EXCEPTION WHEN SQLSTATE 'FW006' THEN
     RETURN true;
 END $$;
 
--- The two columns of an item that depend on the server, as another server needs them. `here` and `there` are the
--- timelines of the two, and `safe` those since which nothing was lost here. The fence itself never changes.
+-- Translate an item's two server-specific columns for the target server. `here` and `there` are the two servers'
+-- timelines, and `safe` lists the timelines since which nothing was lost here. The fence itself never changes.
 --
--- What is safe here gets the present timeline there. What a failover may have lost gets a number below 1, which nobody
--- can declare safe, and its next fence lies above all that this server can have given out.
+-- An item that is safe here gets the target's current timeline. One that a failover may have affected gets a number
+-- below 1, which nobody can declare safe, and its next fence exceeds any that this server can have issued.
 CREATE OR REPLACE FUNCTION fencewatch.on_other_server(
     fence bigint, shift int, enqueued bigint, safe bigint[], here bigint, there bigint)
 RETURNS TABLE (timeline_shift int, enqueue_timeline bigint)
@@ -33,7 +33,7 @@ LANGUAGE sql STABLE
 BEGIN ATOMIC
     SELECT s.new_shift::int,
            CASE WHEN enqueued = ANY (safe) THEN there
-                -- pages tell from this whether a failover came before the last claim, or only after it
+                -- from this, the dashboard infers whether a failover came before or after the last claim
                 WHEN fence > 0 AND (enqueued = f.fenced OR fencewatch.nothing_lost(enqueued, f.fenced))
                 THEN (fence >> 32) - s.new_shift
                 ELSE least((fence >> 32) - s.new_shift, 0) - 1 END
@@ -43,8 +43,8 @@ BEGIN ATOMIC
                                      ELSE (fence >> 32) - there END AS new_shift) s;
 END;
 
--- The tenant whose rows this session may add and remove as they are: the one that it moves, while it does not live
--- here. Null: none.
+-- Return the tenant whose rows this session may insert and delete unchecked: the one that it is moving, while that
+-- tenant does not live here. Null: none.
 CREATE OR REPLACE FUNCTION fencewatch.moved_tenant() RETURNS bytea
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 BEGIN

@@ -1,4 +1,4 @@
-"""What speaks against the move of a tenant. Each obstacle raises NotMoved with the next step."""
+"""The preconditions for moving a tenant. Each failed check raises NotMoved with the next step."""
 
 from collections.abc import Sequence
 
@@ -47,7 +47,7 @@ SELECT true FROM work_item, tstzrange(%s, %s) gap
    AND (gap @> enqueued_at OR gap @> updated_at)
  LIMIT 1
 """
-# Foreign keys among these tables that delete or change rows by themselves, each with the condition of its join.
+# The cascading foreign keys among these tables, each with its join condition.
 _CASCADES = """
 SELECT k.conrelid::regclass::text, k.confrelid::regclass::text,
        (SELECT string_agg('c.' || quote_ident(c.attname) || ' = p.' || quote_ident(p.attname), ' AND ')
@@ -68,14 +68,14 @@ SELECT c.oid::regclass::text, row_security_active(c.oid),
 
 
 def require_not_suspended(side: Session) -> None:
-    """The database is no copy, and has not gone back."""
+    """Raise NotMoved if the shard is suspended as a restored or copied database."""
     with shards.on_shard(side.name):
         if metadata_sync.state(with_news=False).is_suspended:
             raise NotMoved(f"{side.name} is suspended, and takes part in no move. `fencewatch doctor` says why.")
 
 
 def require_same_tables(source: Session, target: Session, business: Sequence[Table]) -> None:
-    """Both databases have this version, the same columns, and the same time."""
+    """Raise NotMoved unless both shards have this version, matching columns and clocks, and compatible fences."""
     for side in (source, target):
         if side.value("SELECT fingerprint FROM installed") != fingerprint():
             raise NotMoved(f"{side.name} has another version than this command. Run `fencewatch migrate`.")
@@ -92,7 +92,7 @@ def require_same_tables(source: Session, target: Session, business: Sequence[Tab
 
 
 def require_no_obstacle(source: Session, target: Session) -> None:
-    """Nothing is under way that cannot move, and the work will be treated there as it is here."""
+    """Raise NotMoved if something in progress cannot move, or the shards differ in how they would treat the work."""
     for side in (source, target):
         require_not_suspended(side)
     for sentence, found in _OBSTACLES.items():
@@ -101,7 +101,7 @@ def require_no_obstacle(source: Session, target: Session) -> None:
     for what, rows in _MUST_MATCH.items():
         if set(source.run(rows)) - set(target.run(rows)):
             raise NotMoved(f"{source.name} and {target.name} differ in {what}. {_SYNC}")
-    # Doubt about an item depends on whether its job type moved to another system since the enqueue.
+    # Whether an item is in doubt depends on whether its job type changed its target system after the enqueue.
     moved_there = dict(target.run("SELECT name, moved_at FROM job_type").fetchall())
     for name, moved_at in source.run("SELECT name, moved_at FROM job_type WHERE moved_at IS NOT NULL"):
         if (not moved_there[name] or moved_there[name] < moved_at) and source.value(
@@ -114,7 +114,7 @@ def require_no_obstacle(source: Session, target: Session) -> None:
 
 
 def require_no_type_a(source: Session) -> None:
-    """The tenant has no work whose effects are rows of its database."""
+    """Raise NotMoved if the tenant has type A items, whose effects are rows in its own database."""
     job_type = source.value(
         "SELECT min(job_type) FROM items()"
         f" WHERE {BY_ID} AND job_type IN (SELECT name FROM job_type WHERE target = 'A')"
@@ -127,7 +127,7 @@ def require_no_type_a(source: Session) -> None:
 
 
 def business_tables(source: Session, target: Session, named: Sequence[str]) -> list[Table]:
-    """The tables that a person named as `schema.table:column`."""
+    """Validate the application tables that the user named as `schema.table:column`, and return them. Raises NotMoved."""
     tables = [_table(source, one) for one in dict.fromkeys(named)]
     for one in named:
         _table(target, one)
@@ -146,7 +146,7 @@ def business_tables(source: Session, target: Session, named: Sequence[str]) -> l
 
 
 def require_no_row_behind(source: Session, business: Sequence[Table]) -> None:
-    """No row that stays is deleted or changed along with one that leaves. The caller has locked those that leave."""
+    """Raise NotMoved if deleting the moving rows would cascade to rows that stay. Lock the moving rows first."""
     rows = {table.name: table.rows for table in business}
     for child, parent, refers in source.run(_CASCADES, list(rows)):
         if source.value(

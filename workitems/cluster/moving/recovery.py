@@ -1,7 +1,7 @@
-"""Give a tenant a database again after a restore has lost it (restore.py). See docs/scale/moving-a-tenant.md.
+"""Recovery of a tenant that a restore left without a shard (see restore.py and docs/scale/moving-a-tenant.md).
 
-Any of its operations may have run in the lost time. So it comes to life only in a database whose resend period runs:
-there, all earlier items and all new ones are in doubt.
+Any of its operations may have run in the lost period. So it is recovered only on a shard with a running resend period,
+where all earlier and all new items are in doubt.
 """
 
 import secrets
@@ -16,7 +16,7 @@ from fencewatch.workitems.cluster.moving.tables import BY_DIGEST, BY_ID, ID, WOR
 from fencewatch.workitems.db import shards
 from fencewatch.workitems.identifiers import check_tenant_id, pads
 
-# The removal of what a move has left begins with the keys of the items.
+# Check item_key, because the cleanup after a move deletes those rows first.
 _HAS_ROWS = f"""
 SELECT EXISTS (SELECT FROM tenant_move WHERE {BY_DIGEST})
        AND (EXISTS (SELECT FROM item_key WHERE {BY_DIGEST})
@@ -25,9 +25,9 @@ SELECT EXISTS (SELECT FROM tenant_move WHERE {BY_DIGEST})
 
 
 def recover(*, tenant_id: str, to: str, reason: str, is_empty: bool) -> str:
-    """Let the tenant live in this database, with the rows that are left there. Returns what was done. Raises: NotMoved.
+    """Make shard `to` the tenant's home, with the rows that remain there, and return a summary. Raises NotMoved.
 
-    `is_empty`: the person accepts that none are left.
+    `is_empty` says that the user accepts a shard without any of the tenant's rows.
     """
     check_tenant_id(tenant_id)
     if to not in shards.names():
@@ -55,7 +55,7 @@ def recover(*, tenant_id: str, to: str, reason: str, is_empty: bool) -> str:
 
 
 def _require_lost(sides: list[Session]) -> int:
-    """Returns the number of its moves."""
+    """Raise NotMoved unless a restore has lost the tenant. Return the number of times that it has moved."""
     known = {side.name: side.run(f"SELECT lives_in, moves FROM tenant WHERE {BY_ID}").fetchone() for side in sides}
     found = {name: row for name, row in known.items() if row}
     if homes := [name for name, (lives_in, _) in found.items() if lives_in is None]:

@@ -1,7 +1,7 @@
-"""The step of `fencewatch restored` for one of several databases. It learns from the others what its backup lacks.
+"""The step of `fencewatch restored` that updates a restored shard from the other shards.
 
-A tenant that has left since the backup is set aside, as by the hand-over of a move. One that has come since then is
-lost: its row names this database itself, so everybody refuses its work until `fencewatch tenant recover`.
+A tenant that left after the backup has its rows set aside, as in a hand-over. A tenant that arrived after the backup is
+marked as lost: its `lives_in` names this shard itself, so all shards reject its work until `fencewatch tenant recover`.
 """
 
 from contextlib import ExitStack
@@ -18,14 +18,14 @@ from fencewatch.workitems.db.restore.epochs import Epoch
 from fencewatch.workitems.db.shards import MAIN
 from fencewatch.workitems.identifiers import show
 
-# A hand-over to the restored database that is not finished may have arrived there. For any other, its source answers.
+# An unfinished hand-over to the restored shard counts as arrived there. Any other unfinished one counts for its source.
 _PLACES = """
 SELECT t.tenant_digest, t.tenant_id, t.label,
        CASE WHEN m.moves IS NULL OR t.lives_in = %(here)s THEN t.lives_in ELSE d.name END,
        t.moves + (m.moves IS NOT NULL AND t.lives_in = %(here)s)::int
   FROM this_database d, known_tenants() t LEFT JOIN tenant_move m USING (tenant_digest, moves)
 """
-# A suspended main confirms nothing, and a running one does so once a minute. Null: the database was not suspended.
+# A suspended main sends no confirmations, and a running one sends one a minute. Null: the database was not suspended.
 _SILENT_SINCE = """
 SELECT greatest(clock_timestamp() - interval '2 minutes', suspended_at + interval '10 seconds')
   FROM epoch WHERE number = %s AND (suspended_at IS NOT NULL OR identity <> database_identity())
@@ -35,7 +35,7 @@ _WAY_OUT = "If it is gone for good, or this is a copy for staging, add `--withou
 
 @dataclass(frozen=True)
 class Place:
-    """Where a tenant lives, as one database knows it."""
+    """A tenant's home shard, as known to one shard."""
 
     tenant_id: str
     label: str
@@ -44,7 +44,7 @@ class Place:
 
 
 def learn(*, using: str, epoch: Epoch) -> list[str]:
-    """Take over the places of tenants, and the newest people and rights. Raises: CommandError."""
+    """Copy tenant locations, users and permissions from the other shards. Return lines to print. Raises CommandError."""
     try:
         with session_of(using) as here, ExitStack() as stack:
             if not shards.is_sharded() and not here.value("SELECT EXISTS (TABLE parcel_key)"):
@@ -56,7 +56,7 @@ def learn(*, using: str, epoch: Epoch) -> list[str]:
             lines = _place_tenants(here, others)
             for other in others:
                 here.run("SELECT take_content(%s::jsonb, true)", other.value("SELECT parcel_content()::text"))
-            here.run("SELECT raise_version()")  # for what main decided while it was suspended
+            here.run("SELECT raise_version()")  # to publish what changed on main while it was suspended
     except NotMoved as error:
         raise CommandError(f"nothing was changed: {error}") from None
     except psycopg.Error as error:  # its message may quote ids
@@ -75,7 +75,7 @@ def learn(*, using: str, epoch: Epoch) -> list[str]:
 
 
 def _names(here: Session, without: set[str]) -> list[str]:
-    """The databases to ask. A host whose settings lack one would miss the tenants that went there."""
+    """Return the shards to query. Raise NotMoved if the settings omit one, since tenants may have moved there."""
     named = here.run("SELECT DISTINCT unnest(has_left || lives_in || leaves_for) FROM tenant")
     if unknown := {name for (name,) in named if name} - {*shards.names(), *without, here.name}:
         raise NotMoved(f"FENCEWATCH_OTHER_DATABASES lacks {min(unknown)}. Add it. {_WAY_OUT.format(min(unknown))}")
@@ -100,14 +100,14 @@ def _open(stack: ExitStack, here: Session, name: str) -> Session:
     key, namespace = "SELECT inner_pad, outer_pad FROM parcel_key", "SELECT namespace FROM key_namespace"
     theirs = other.run(key).fetchone()
     if theirs and not here.value(key) and here.value(namespace) == other.value(namespace):
-        here.run("SELECT begin_sharing(%s, %s)", *theirs)  # the backup is from before `fencewatch database add`
+        here.run("SELECT begin_sharing(%s, %s)", *theirs)  # the backup predates `fencewatch database add`
         here.run("UPDATE decided SET version = 0")
     if not theirs or theirs != here.run(key).fetchone():
         raise NotMoved(
             f"the database {name} is not of this installation. Correct its address, or restore it first."
             f" {_WAY_OUT.format(name)}"
         )
-    other.lock_out_other_movers()  # from here on, its answer is final
+    other.lock_out_other_movers()  # so that no earlier mover can still commit there
     return other
 
 
@@ -149,13 +149,13 @@ def _place_tenants(here: Session, others: list[Session]) -> list[str]:
         elif place.lives_in == here.name:
             newest[digest] = place
     lost = {digest: place for digest, place in newest.items() if place.lives_in == here.name and digest not in erased}
-    if lost:  # a parcel that came before has left out the roles in a tenant that was not known here
+    if lost:  # an earlier sync bundle skipped the roles in a tenant that was unknown here, so force a resync
         here.run("UPDATE decided SET version = version - 1")
     return lines + [_mark_lost(here, digest, place) for digest, place in lost.items()]
 
 
 def _give_up(here: Session, *, to: str, moves: int) -> None:
-    """Until the tenant's database is heard, a legal hold is assumed."""
+    """Mark the tenant as moved and set its rows aside. Assume a legal hold until its new shard reports otherwise."""
     here.run(
         "INSERT INTO tenant_move (tenant_digest, to_database, moves)"
         f" SELECT tenant_digest, %s, moves FROM tenant WHERE {BY_ID}"
@@ -172,7 +172,7 @@ def _give_up(here: Session, *, to: str, moves: int) -> None:
 
 
 def _erase(here: Session, *, with_pointer: str) -> None:
-    """Only the rows of a tenant that lives elsewhere can be removed like this."""
+    """Erase the tenant again, after marking it as moved, because only such a tenant's rows can be deleted directly."""
     _give_up(here, to=with_pointer, moves=0)
     staged_rows.remove_leftovers(here)
     while not here.value(f"SELECT erase_traces(NULL, {DIGEST}, '{{}}', true)"):

@@ -1,6 +1,6 @@
-"""A session of the owner in one database, for the move of one tenant.
+"""A dedicated owner-role connection to one shard, for moving one tenant.
 
-It never connects again by itself. So whoever gets the lock of moves knows that no earlier mover can still commit.
+It never reconnects, so holding the move lock proves that no earlier mover can still commit.
 """
 
 import time
@@ -30,16 +30,16 @@ _SETTINGS = {
     "idle_in_transaction_session_timeout": "0",
     "jit": "off",
     "work_mem": "64MB",
-    # Values travel as text.
+    # Values are copied as text, so the formats must match.
     "DateStyle": "ISO",
     "IntervalStyle": "postgres",
     "extra_float_digits": "3",
-    # The server frees the locks of a mover whose machine has died, within half a minute.
+    # If the mover's host dies, the server frees its locks within half a minute.
     "tcp_keepalives_idle": "10",
     "tcp_keepalives_interval": "5",
     "tcp_keepalives_count": "3",
 }
-# A transaction without a snapshot and without a write has read nothing yet. Autovacuum has no user.
+# Open transactions, except those with neither a snapshot nor a write (they have read nothing) and autovacuum (no user).
 _OPEN = """
 SELECT l.virtualxid, 'process ' || a.pid
   FROM pg_stat_activity a JOIN pg_locks l ON l.pid = a.pid AND l.locktype = 'virtualxid' AND l.granted
@@ -54,32 +54,32 @@ SELECT EXISTS (SELECT FROM pg_replication_slots WHERE slot_type = 'physical' AND
 
 
 class NotMoved(FencewatchError):
-    """The move cannot go on. The message says why, and what to do."""
+    """The tenant move cannot continue. The message gives the reason and the next step."""
 
 
 @dataclass(frozen=True)
 class Session:
-    """`name` is that of the database."""
+    """A mover's connection to the shard called `name`."""
 
     name: str
     connection: psycopg.Connection[Any]
 
     def run(self, statement: str, *values: Any) -> psycopg.Cursor[Any]:
-        """Run a statement."""
+        """Execute a statement, and return its cursor."""
         return self.connection.execute(statement.encode(), values or None)
 
     def value(self, statement: str, *values: Any) -> Any:
-        """The first value of the answer; None without a row."""
+        """Execute a query and return its first value, or None if it has no rows."""
         return (self.run(statement, *values).fetchone() or [None])[0]
 
     def about(self, tenant_id: str) -> "Session":
-        """Let the statements be about this tenant, until the transaction ends."""
+        """Scope the session to this tenant until the transaction ends, and return the session."""
         self.run("SELECT set_config('fencewatch.moves', %s, true)", tenant_id)
         self.run(f"SELECT set_config('fencewatch.moves_digest', {_OWN_DIGEST}, true)")
         return self
 
     def columns(self, table: str) -> dict[str, str]:
-        """The columns that can be written, as SQL writes them, with their types."""
+        """Return a table's writable columns, as quoted names with their types."""
         found = self.run(
             "SELECT quote_ident(attname), format_type(atttypid, -1) FROM pg_attribute"
             " WHERE attrelid = to_regclass(%s) AND attnum > 0 AND NOT attisdropped AND attgenerated = '' ORDER BY attnum",
@@ -88,7 +88,7 @@ class Session:
         return dict(found.fetchall())
 
     def send(self, query: str, *, to: "Session", into: str) -> int:
-        """Copy the rows of a query into a table of another database, and return their number."""
+        """Stream a query's rows with COPY into a table on another shard, and return their number."""
         reads, writes = self.connection.cursor(), to.connection.cursor()
         with (
             reads.copy(f"COPY ({query}) TO STDOUT".encode()) as rows,
@@ -112,14 +112,14 @@ class Session:
         )
 
     def lock_out_other_movers(self) -> None:
-        """Until the end of this session. Raises: NotMoved."""
+        """Take this shard's move lock until the session ends. Raise NotMoved if another move holds it."""
         try:
             self.run(f"SELECT pg_advisory_lock({LOCK})")
         except LockNotAvailable:
             raise NotMoved(f"another move from or to {self.name} is under way. Try again when it has ended.") from None
 
     def await_older_transactions(self, *, seconds: float) -> None:
-        """Wait for the transactions that are open now. Nobody waits for this. Raises: NotMoved."""
+        """Wait, without blocking anybody, until the transactions open now have ended. Raise NotMoved on timeout."""
         self._await_end(_OPEN, seconds)
         self._await_end(_PREPARED, seconds)
 
@@ -137,14 +137,14 @@ class Session:
             )
 
     def await_standbys(self, *, seconds: float) -> None:
-        """Wait until each connected standby with a slot has all commits so far. Raises: NotMoved."""
+        """Wait until each connected standby with a slot has received all commits so far. Raise NotMoved on timeout."""
         position = self.value("SELECT pg_current_wal_flush_lsn()::text")
         if not wait_until(lambda: not self.value(_BEHIND, position), seconds=seconds):
             raise NotMoved(f"a standby of {self.name} is behind, so a failover could lose the move. Let it catch up.")
 
 
 def wait_until(condition: Callable[[], bool], *, seconds: float) -> bool:
-    """Ask again and again, for at most so long."""
+    """Poll `condition` for at most `seconds`, and return whether it became true."""
     until = time.monotonic() + seconds
     while not condition():
         if time.monotonic() > until:
@@ -155,7 +155,7 @@ def wait_until(condition: Callable[[], bool], *, seconds: float) -> bool:
 
 @contextmanager
 def session(name: str, *, tenant_id: str = "", reason: str = "") -> Iterator[Session]:
-    """A new session in autocommit. Its end rolls back what is open. Raises: NotMoved; psycopg.Error."""
+    """Open an autocommit session on a shard; leaving rolls back any open transaction. Raises NotMoved or psycopg.Error."""
     with shards.on_shard(name):
         given = connections["owner"].get_connection_params()
     given |= {"context": None, "cursor_factory": None, "prepare_threshold": None, "autocommit": True}
@@ -180,7 +180,7 @@ def session(name: str, *, tenant_id: str = "", reason: str = "") -> Iterator[Ses
 
 @contextmanager
 def session_of(using: str) -> Iterator[Session]:
-    """The open transaction of an alias of the owner, as such a session. Raises: psycopg.Error."""
+    """Wrap the open transaction of an owner-role Django connection as a Session. Raises psycopg.Error."""
     connection = connections[using].connection
     made = Session(connection.execute("SELECT name FROM fencewatch.this_database").fetchone()[0], connection)
     reason = made.value("SELECT current_setting('fencewatch.reason', true)")

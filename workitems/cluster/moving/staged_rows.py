@@ -1,8 +1,7 @@
-"""Rows at the source of a move: how they are set aside, put back, and removed for good.
+"""Staging of a tenant's rows on the source shard of a move: setting them aside, restoring them and deleting them.
 
-Whoever acts on an item writes or locks its row. So the DELETE that sets it aside comes after each such transaction, and
-every later one finds no row. This binds workers of any kind, reconcilers, keepers and people alike, and costs them
-nothing while no tenant moves.
+Every action on an item writes or locks its row. So the DELETE that sets a row aside waits for each such transaction,
+and later ones find no row. This fences all workers, reconcilers, keepers and users, at no cost outside a move.
 """
 
 import json
@@ -14,15 +13,15 @@ from fencewatch.workitems.cluster.moving.preconditions import require_no_row_beh
 from fencewatch.workitems.cluster.moving.session import Session
 from fencewatch.workitems.cluster.moving.tables import ARCHIVE, BY_DIGEST, BY_ID, BY_ITEM, DIGEST, MOVED, WORK, Table
 
-type Columns = Mapping[str, Sequence[str]]  # by table
+type Columns = Mapping[str, Sequence[str]]  # column names by table
 
 
 def set_aside(source: Session, business: Sequence[Table]) -> None:
-    """Take out all rows on which somebody could act, within the caller's transaction."""
+    """Move all rows that could still be acted on into the table set_aside, within the caller's transaction."""
     for table in MOVED:
         if table.acts:
             _take_out(source, [table])
-    for table in business:  # so that nobody adds a row that refers to one of these
+    for table in business:  # lock them, so that nobody inserts a row that references one
         source.run(f"SELECT count(*) FROM (SELECT FROM {table.name} WHERE {table.rows} FOR UPDATE) locked")
     if business:
         require_no_row_behind(source, business)
@@ -30,7 +29,7 @@ def set_aside(source: Session, business: Sequence[Table]) -> None:
 
 
 def _take_out(source: Session, tables: Sequence[Table]) -> None:
-    """One statement does it, so that foreign keys among the tables need no order."""
+    """Set these tables' rows aside in one statement, so that foreign keys among them impose no order."""
     columns = {table.name: list(source.columns(table.name)) for table in tables}
     removals = ", ".join(
         f"t{place} AS (DELETE FROM {table.name} WHERE {table.rows} AND {table.acts}"
@@ -43,13 +42,13 @@ def _take_out(source: Session, tables: Sequence[Table]) -> None:
 
 
 def columns_aside(source: Session) -> Columns:
-    """What the values mean that were set aside. The tables may have got more columns since."""
+    """Return the column names of the set-aside rows, by table. The tables may have gained columns since."""
     found: Columns = json.loads(source.value(f"SELECT columns::text FROM tenant_move WHERE {BY_DIGEST}") or "{}")
     return found
 
 
 def put_back(here: Session, columns: Columns, *, kept_in: str = "set_aside") -> None:
-    """Put rows into their tables, in one statement too."""
+    """Insert the staged rows back into their tables, in one statement."""
     additions = []
     for place, (table, names) in enumerate(columns.items()):
         types = here.columns(table)
@@ -62,8 +61,10 @@ def put_back(here: Session, columns: Columns, *, kept_in: str = "set_aside") -> 
 
 
 def send_business_rows(source: Session, target: Session) -> int:
-    """Add those of the rows set aside that are not ours to the target's tables, and return their number."""
-    columns = {table: names for table, names in columns_aside(source).items() if "." in table}  # with their schema
+    """Insert the set-aside rows of application tables into the target's tables, and return their number."""
+    columns = {
+        table: names for table, names in columns_aside(source).items() if "." in table
+    }  # only these are schema-qualified
     if not columns:
         return 0
     target.run("CREATE UNLOGGED TABLE arriving (LIKE set_aside)")
@@ -74,11 +75,11 @@ def send_business_rows(source: Session, target: Session) -> int:
 
 
 def remove_leftovers(source: Session) -> None:
-    """Remove all that has arrived in the other database: first what pages list. It can be repeated."""
+    """Delete the tenant's rows from the source after the hand-over, those that the dashboard lists first. Idempotent."""
     names = columns_aside(source)[WORK.name]
     aside = f"FROM set_aside WHERE {BY_DIGEST} AND of_table = '{WORK.name}'"
     with source.connection.transaction():
-        source.run("SELECT FROM retention_round, archive_round FOR SHARE")  # so that no item changes its table
+        source.run("SELECT FROM retention_round, archive_round FOR SHARE")  # so that no item is archived meanwhile
         for table in MOVED:
             if table.rows == BY_ITEM:
                 source.run(f"DELETE FROM {table.name} WHERE {BY_ITEM}")
@@ -88,10 +89,11 @@ def remove_leftovers(source: Session) -> None:
         source.run(f"DELETE FROM item_key WHERE {BY_DIGEST}")
         for table in (WORK, ARCHIVE):
             source.run(f"DELETE FROM {table.name} WHERE {table.rows}")
-    source.run("SELECT FROM counted FOR UPDATE; SELECT count_events()")  # while the last events are still here
+    source.run("SELECT FROM counted FOR UPDATE; SELECT count_events()")  # count the last events before they are deleted
     for table in MOVED:
         source.run(f"DELETE FROM {table.name} WHERE {table.rows}")
-    # If the items come back, they have new numbers. An erasure with the old ones would not see their legal holds.
+    # Cancel previewed erasures. Items that move back get new ids, so an erasure with the old ids would miss their legal
+    # holds.
     source.run(
         "WITH ended AS (UPDATE erasure SET stage = 'cancelled', ended_at = clock_timestamp()"
         f" WHERE {BY_DIGEST} AND stage = 'preview' RETURNING erasure_id)"
@@ -101,6 +103,6 @@ def remove_leftovers(source: Session) -> None:
 
 
 def end(source: Session) -> None:
-    """Forget the move, and the rows that it has set aside."""
+    """Delete the move's record and its set-aside rows."""
     source.run(f"DELETE FROM set_aside WHERE {BY_DIGEST}; DELETE FROM tenant_move WHERE {BY_DIGEST}")
     source.run(f"UPDATE tenant SET leaves_for = NULL WHERE {BY_ID}")

@@ -1,9 +1,9 @@
-"""What becomes of each table when a tenant moves. A test fails for a table that is not named here."""
+"""How a tenant move treats each table. A test fails for any table that is not listed here."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-# The sessions of a move have these settings, so that no statement holds the tenant's id.
+# A move's sessions have these settings, so that no statement text contains the tenant's id.
 ID = "current_setting('fencewatch.moves')"
 DIGEST = "(SELECT decode(current_setting('fencewatch.moves_digest'), 'hex'))"
 BY_ID = f"tenant_id = {ID}"
@@ -14,11 +14,11 @@ BY_ITEM = f"item_id IN (SELECT item_id FROM work_item WHERE {BY_ID} UNION ALL SE
 
 @dataclass(frozen=True)
 class Table:
-    """A table with rows that move.
+    """A table whose rows move with their tenant.
 
-    `key`: the columns that identify a row; none, if rows are only ever added. `rows`: which ones are the tenant's.
-    `acts`: those on which somebody could still act; the hand-over sets them aside. `number`: a column that each
-    database counts by itself, as it does item_id. `anew`: what columns get that mean nothing on another server.
+    `key` lists the columns that identify a row (none for an append-only table). `rows` is the SQL condition for the
+    tenant's rows, and `acts` for those that could still be acted on, which the hand-over sets aside. `number` is a
+    serial column that the target renumbers. `anew` has SQL replacements for server-specific columns.
     """
 
     name: str
@@ -31,9 +31,9 @@ class Table:
 
 WORK = Table("work_item", ("tenant_id", "operation_id"), BY_ID, acts="state <> 'succeeded'")
 ARCHIVE = Table("archived_item", ("tenant_id", "operation_id"), BY_ID)
-# The counters leave out events with this xid: the other database has counted them.
+# The counters skip events with xid -1, because the source has already counted them.
 HISTORY = Table("work_event", (), number="event_id", anew={"xid": "-1", "part": "(SELECT open_part())"})
-# Each row that is written here gets an audit entry, so they are copied only once, at the hand-over.
+# Each write to this table is audited, so it is copied only once, at the hand-over.
 TOKENS = Table("producer_token", ("token_id",), BY_ID, number="token_id")
 MOVED = (
     WORK,
@@ -44,7 +44,7 @@ MOVED = (
     Table("provider_reference", ("item_id", "reference"), BY_ITEM),
     Table("reconcile_run", ("run_id",), number="run_id"),
     Table("payload_check", ("check_id",), number="check_id"),
-    # An agreement counts within the transaction of this number.
+    # An approval is valid only in the transaction `ended_xid`, which would be a different one on another server.
     Table(
         "second_person_request",
         ("request_id",),
@@ -65,10 +65,10 @@ MOVED = (
     Table("tenant_key", ("tenant_id", "version"), BY_ID),
     TOKENS,
 )
-# Each database makes these from the items.
+# Each shard derives these from its items.
 DERIVED = ("item_key", "waiting_count")
 IN_EVERY_DATABASE = ("tenant", "erased_tenant", "membership", "worker_scope")
-# Records of what happened in one database, often to several tenants at once. unfinished.sql erases in them.
+# Records of what happened on one shard, often to several tenants at once. unfinished.sql applies erasures to them.
 STAYING = (
     *("audit_entry", "audit_text", "batch", "batch_item", "erasure", "erasure_item", "action_token", "taken_cause"),
     *("report", "report_part", "report_item", "minute_total", "tenant_move", "set_aside", "owed_erasure"),

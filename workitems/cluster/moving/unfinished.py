@@ -1,4 +1,4 @@
-"""What moves have left undone, for `fencewatch doctor`."""
+"""Detection of unfinished tenant moves, for `fencewatch doctor`."""
 
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
@@ -11,7 +11,7 @@ from fencewatch.workitems.identifiers import show
 
 
 def problems() -> Iterator[tuple[str, str]]:
-    """What moves have left undone in the databases that answer: a sentence, and the command that mends it."""
+    """Yield (description, fixing command) for each unfinished move or stale legal hold report on a reachable shard."""
     with _reachable_shards() as sessions:
         for one in sessions:
             if one.value("SELECT EXISTS (SELECT FROM tenant WHERE NOT is_fresh(hold_told_at))"):
@@ -23,7 +23,7 @@ def problems() -> Iterator[tuple[str, str]]:
                     "",
                 )
             if not one.value(f"SELECT pg_try_advisory_xact_lock_shared({LOCK})"):
-                continue  # a mover is at work
+                continue  # a move is running
             for digest, lives_in, to in one.run("SELECT tenant_digest, lives_in, leaves_for FROM tenant"):
                 if to:
                     yield (

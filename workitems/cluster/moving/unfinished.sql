@@ -1,8 +1,9 @@
--- A tenant that moves leaves reasons, batches and files behind. Its legal holds and erasures must reach them. So the
--- keeper carries a parcel (metadata_sync.sql) to each database that a tenant has left, and brings a receipt back.
+-- A tenant that moves leaves audit reasons, batches and reports behind, and its legal holds and erasures must cover
+-- them. So the keeper sends a sync bundle (metadata_sync.sql) to each of the tenant's former shards, and brings back a
+-- receipt.
 
--- Note that these operations must also be erased wherever their tenant has lived. A null: the whole tenant. This
--- database is among them if the tenant came back, since its old batches know the items by other numbers.
+-- Record that these operations (null: the whole tenant) must also be erased on the tenant's former shards. That
+-- includes this one if the tenant came back, because its old batches know the items by other ids.
 CREATE OR REPLACE FUNCTION fencewatch.owe_erasure(of_erasure uuid, digests bytea[]) RETURNS void
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
     WITH owed AS (
@@ -32,7 +33,7 @@ BEGIN
     RETURN NULL;
 END $$;
 
--- From these moments on, nobody can take an erasure back.
+-- Both triggers fire at the point after which an erasure cannot be cancelled.
 CREATE TRIGGER note_owed_erasure AFTER UPDATE OF stage ON erasure FOR EACH ROW
     WHEN (NEW.whole_tenant AND NEW.stage = 'running' AND OLD.stage <> 'running')
     EXECUTE FUNCTION fencewatch.note_owed_erasure();
@@ -42,9 +43,9 @@ CREATE TRIGGER note_owed_erasure AFTER UPDATE OF result ON erasure_item FOR EACH
 ALTER TABLE erasure ENABLE ALWAYS TRIGGER note_owed_erasure;
 ALTER TABLE erasure_item ENABLE ALWAYS TRIGGER note_owed_erasure;
 
--- What this database has to tell that one: a line for each tenant that has left it, and at most 1,000 things to erase.
--- Null: nothing. What was owed before a hold came waits for the end of the hold. Main also renews the other's lease of
--- the rights (permission_expiry.sql), since this parcel is small, and keepers of earlier releases carry it too.
+-- Build the sync bundle for a former shard: one line per tenant that left it, and at most 1,000 things to erase. Null:
+-- nothing to send. A pending erasure waits while a later legal hold lasts. Main also renews the shard's permission
+-- lease here (permission_expiry.sql), because this bundle is small and keepers of earlier releases deliver it too.
 CREATE OR REPLACE FUNCTION fencewatch.pack_traces(for_database text) RETURNS bytea
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET debug_print_plan = off AS $$
 DECLARE
@@ -82,7 +83,7 @@ BEGIN
         'to', for_database, 'at', told_at, 'holds', holds, 'owed', owed, 'confirmation', confirmation)));
 END $$;
 
--- Do what such a parcel says. Returns the receipt for what is erased; null: nothing.
+-- Apply a bundle from pack_traces, and return a receipt for what was erased. Null: nothing was.
 CREATE OR REPLACE FUNCTION fencewatch.take_traces(parcel bytea) RETURNS bytea
 LANGUAGE plpgsql SECURITY DEFINER
 SET search_path = pg_catalog, pg_temp SET debug_print_plan = off SET lock_timeout = '2s' AS $$
@@ -123,7 +124,7 @@ BEGIN
                 THEN fencewatch.seal_parcel('receipt', to_jsonb(done)) END;
 END $$;
 
--- What retention/erasing.sql does in the tables that do not move. False: more may be left.
+-- Apply an erasure to the tables that do not move, as retention/erasing.sql does. False: more may be left.
 CREATE OR REPLACE FUNCTION fencewatch.erase_traces(of_erasure uuid, of_tenant bytea, digests bytea[], is_whole boolean)
 RETURNS boolean
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
@@ -148,7 +149,7 @@ BEGIN
     RETURN texts < most;
 END $$;
 
--- The part of it that takes the role that erases. Returns the number of texts.
+-- The part of erase_traces that needs the role fencewatch_keeping. Returns the number of audit texts deleted.
 CREATE OR REPLACE FUNCTION fencewatch.delete_traces(
     of_tenant bytea, digests bytea[], is_whole boolean, batches uuid[], most int) RETURNS bigint
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -170,7 +171,7 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT count(*) FROM texts;
 $$;
 
--- Only a receipt lets the record of an erasure say that another database has done its part.
+-- Apply a receipt. Nothing else may mark an erasure as done on another shard.
 CREATE OR REPLACE FUNCTION fencewatch.take_receipt(receipt bytea) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER
 SET search_path = pg_catalog, pg_temp SET debug_print_plan = off SET lock_timeout = '2s' AS $$

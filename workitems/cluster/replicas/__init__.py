@@ -1,1 +1,1 @@
-"""Read replicas: how far one has got, and whether pages may be read from it."""
+"""Read replicas for the dashboard: their lag, and whether one may serve a request. Start with positions.py."""

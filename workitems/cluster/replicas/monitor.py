@@ -1,7 +1,7 @@
-"""A thread that watches a replica while people use the pages, so that no page waits for one that is away.
+"""A background thread that monitors a replica while the dashboard is in use, so no request waits for a dead replica.
 
-It also notes where the primary stood at which time. Only that tells the lag: a replica alone cannot know whether its
-primary is idle or out of reach.
+It also records the primary's WAL position over time, which is needed to measure lag: a replica alone cannot tell an
+idle primary from an unreachable one.
 """
 
 import contextlib
@@ -27,16 +27,16 @@ from fencewatch.workitems.db import shards
 log = logging.getLogger(__name__)
 
 EVERY_SECONDS = 0.5
-FIRST_SECONDS = 0.5  # how long pages wait for the first look
-IDLE_SECONDS = 900  # without a page, after which the thread ends
-KEPT = 700  # positions: more than the longest lag that can be allowed
+FIRST_SECONDS = 0.5  # how long requests wait for the first check
+IDLE_SECONDS = 900  # the thread exits after this long without a request
+KEPT = 700  # positions, which cover more than the largest allowed lag
 
 _lock = threading.Lock()
 _monitors: dict[str, "Monitor"] = {}
 
 
 class Monitor(threading.Thread):
-    """What this process knows about the replica of one database. `fault`: what the last look found."""
+    """The monitoring thread for one shard's replica. `fault` is the problem found by the last check, if any."""
 
     def __init__(self, database: str) -> None:
         super().__init__(name=f"watches the replica of {database}", daemon=True)
@@ -44,16 +44,16 @@ class Monitor(threading.Thread):
         self.fault: Unfit | None = Unfit.UNREACHABLE
         self.has_checked = threading.Event()
         self.ends_at = time.monotonic() + IDLE_SECONDS
-        self._positions: tuple[Position, ...] = ()  # of the primary, the newest first
+        self._positions: tuple[Position, ...] = ()  # the primary's, newest first
 
     def reached(self, lsn: int, *, now: Position) -> Position | None:
-        """The primary's newest position that a replica at `lsn` has passed. None: not one that is known."""
+        """Return the newest known position of the primary that a replica at `lsn` has reached, or None."""
         known = (self._earliest(now), *self._positions)
         passed = (one for one in known if one.timeline == now.timeline and one.lsn <= lsn)
         return next((replace(one, lsn=lsn) for one in passed), None)
 
     def _earliest(self, now: Position) -> Position:
-        """While no transaction ends, the log can grow, but by nothing that a page would show."""
+        """Return `now` with the last known LSN if no transaction has ended since: the WAL in between is invisible."""
         for last in self._positions[:1]:
             if (last.timeline, last.snapshot) == (now.timeline, now.snapshot):
                 return replace(now, lsn=last.lsn)
@@ -80,10 +80,10 @@ class Monitor(threading.Thread):
                 original = query_primary(primary, self.database)
         except Error:
             primary.close()
-            return None  # each page asks the primary itself
+            return None  # each request queries the primary itself
         self._positions = (self._earliest(original.position), *self._positions[:KEPT])
         if fault := copy.fault(original):
-            replica.close()  # the address may lead to another server next time
+            replica.close()  # the DSN may resolve to another server next time
         return fault
 
     def _note(self, fault: Unfit | None) -> None:
@@ -91,21 +91,21 @@ class Monitor(threading.Thread):
         if fault != before:
             log.warning("the replica of %s %s", self.database, fault or "follows its primary again")
         if before and not fault:
-            # Its connections are dead, and it waits longer and longer before it makes new ones.
+            # The pool's connections are dead, and its backoff would delay new ones.
             connections[REPLICA + self.database].close_pool()  # type: ignore[attr-defined]
         self.fault = fault
         self.has_checked.set()
 
 
 def _unpooled(alias: str) -> contextlib.closing[Connection]:
-    """A connection beside the pool: a pool that is in use says nothing about its server."""
+    """Return a connection outside the pool, so that a busy pool is not mistaken for an unreachable server."""
     connection = connections[alias].copy()
     connection.settings_dict["OPTIONS"].pop("pool", None)
     return contextlib.closing(connection)
 
 
 def monitor_of(database: str) -> Monitor:
-    """The watch over this database's replica. The first call starts it."""
+    """Return the monitor of this shard's replica, starting it if needed."""
     with _lock:
         monitor = _monitors.get(database)
         if monitor is None or not monitor.is_alive():
@@ -117,7 +117,7 @@ def monitor_of(database: str) -> Monitor:
 
 
 def stop_monitors() -> None:
-    """End the threads, with their connections."""
+    """Stop all monitor threads and close their connections."""
     with _lock:
         while _monitors:
             _, monitor = _monitors.popitem()

@@ -1,4 +1,4 @@
-"""How far a primary and its replica have got, and why pages may not be read from a replica."""
+"""The WAL positions of a primary and its replica, and the reasons why the dashboard may not read from a replica."""
 
 import contextlib
 import datetime
@@ -17,15 +17,16 @@ from django.db.backends.base.base import BaseDatabaseWrapper as Connection
 
 from fencewatch.workitems.conf.databases import REPLICA
 
-SILENT_SECONDS = 2.0  # for a question that takes a millisecond
+SILENT_SECONDS = 2.0  # the timeout for a query that normally takes a millisecond
 
-# The time is taken first, then the snapshot, then the position. A replica at this position has all of the snapshot.
+# The time is taken first, then the snapshot, then the LSN. So a replica at this LSN has everything in the snapshot.
 _OF_PRIMARY = """
 SELECT fencewatch.origin(), fencewatch.rights_hash(%s), fencewatch.timeline(),
        (pg_current_wal_flush_lsn() - '0/0')::bigint, pg_current_snapshot()::text, transaction_timestamp(),
        fencewatch.suspension() IS NOT NULL
 """
-# Only privileged roles learn which timeline a replica receives. Its control file knows it at the next restart point.
+# Only privileged roles can see which timeline a replica receives. Its control file shows it after the next restart
+# point.
 _OF_REPLICA = """
 SELECT fencewatch.origin(), fencewatch.rights_hash(%s),
        greatest(c.timeline_id, r.min_recovery_end_timeline) + (fencewatch.epoch_base() >> 32),
@@ -35,7 +36,7 @@ SELECT fencewatch.origin(), fencewatch.rights_hash(%s),
 
 
 class Unfit(enum.StrEnum):
-    """Why a page is not read from the replica. Each goes on after "The replica"."""
+    """A reason for not serving a request from the replica. Each value completes the sentence "The replica …"."""
 
     UNREACHABLE = "does not answer"
     FOREIGN = "is a copy of another database"
@@ -52,18 +53,18 @@ class Unfit(enum.StrEnum):
 
 @dataclass(frozen=True, kw_only=True)
 class Position:
-    """A place in the log of a database. Up to it lie all commits of `snapshot`, which the primary took at `at`."""
+    """A WAL position of a primary. It covers all commits in `snapshot`, which was taken at time `at`."""
 
     database: str
     timeline: int
     lsn: int
-    snapshot: str  # a replica cannot tell its own: it leaves out the transactions that are still open
+    snapshot: str  # from the primary, because a replica's snapshot omits the open transactions
     at: datetime.datetime
 
 
 @dataclass(frozen=True, kw_only=True)
 class Primary:
-    """What a primary says about itself, and about the rights of one person."""
+    """A primary's identity and WAL position, with the hash of one user's permissions."""
 
     origin: str
     rights: bytes
@@ -73,7 +74,7 @@ class Primary:
 
 @dataclass(frozen=True)
 class Replica:
-    """What a replica says about itself, and about the rights of one person."""
+    """A replica's identity and replication state, with the hash of one user's permissions."""
 
     origin: str
     rights: bytes
@@ -83,7 +84,7 @@ class Replica:
     receives: bool
 
     def fault(self, primary: Primary) -> Unfit | None:
-        """Why it does not follow this primary. None: it does, so that their positions can be compared."""
+        """Return why this replica does not follow `primary`, or None if it does and their positions are comparable."""
         if self.origin != primary.origin:
             return Unfit.FOREIGN
         if not self.is_standby:
@@ -94,19 +95,19 @@ class Replica:
 
 
 def with_replica() -> list[str]:
-    """The names of the databases that have a replica."""
+    """Return the names of the shards that have a replica."""
     return [alias.removeprefix(REPLICA) for alias in connections.settings if alias.startswith(REPLICA)]
 
 
 def query_primary(connection: Connection, database: str, *, user_id: int = 0) -> Primary:
-    """Where the primary stands now. Call it outside a transaction."""
+    """Return the primary's current state. Call it outside a transaction."""
     origin, rights, timeline, lsn, snapshot, at, is_suspended = _row(connection, _OF_PRIMARY, user_id)
     position = Position(database=database, timeline=timeline, lsn=lsn, snapshot=snapshot, at=at)
     return Primary(origin=origin, rights=rights, position=position, is_suspended=is_suspended)
 
 
 def query_replica(connection: Connection, *, user_id: int = 0) -> Replica:
-    """Where the replica stands now. Each later snapshot there has at least as much."""
+    """Return the replica's current state. Every later snapshot on it contains at least as much."""
     with limited(connection, SILENT_SECONDS):
         return Replica(*_row(connection, _OF_REPLICA, user_id))
 
@@ -119,7 +120,7 @@ def _row(connection: Connection, sql: str, user_id: int) -> Any:
 
 @contextlib.contextmanager
 def limited(connection: Connection, seconds: float, *, or_until: Callable[[], bool] = bool) -> Iterator[None]:
-    """Break the connection after some seconds. A server that hangs or is cut off keeps no statement timeout."""
+    """Enforce a client-side timeout by shutting the socket down, since a hung server does not apply statement_timeout."""
     done, until = threading.Event(), time.monotonic() + seconds
 
     def guard() -> None:
@@ -134,4 +135,4 @@ def limited(connection: Connection, seconds: float, *, or_until: Callable[[], bo
         yield
     finally:
         done.set()
-        thread.join()  # before a pool gives the connection to somebody else
+        thread.join()  # before a pool hands the connection to another thread

@@ -1,22 +1,23 @@
--- Pages from a read replica, and the forms of such pages (docs/scale/replicas.md).
+-- Support for serving the dashboard from a read replica, and for checking forms rendered from one
+-- (docs/scale/replicas.md).
 
--- The clock of a page. On a replica it is the primary's time up to which the replica has everything. By any later time,
--- a lease would look as if it had run out, only because its heartbeat has not arrived yet.
+-- Return the dashboard's current time. On a replica this is the primary's time up to which the replica is complete.
+-- With any later time, a lease would look expired merely because its heartbeat has not been replicated yet.
 CREATE OR REPLACE FUNCTION fencewatch.page_clock() RETURNS timestamptz
 LANGUAGE sql VOLATILE PARALLEL SAFE
 RETURN coalesce(CASE WHEN pg_is_in_recovery()
                      THEN nullif(current_setting('fencewatch.read_at', true), '')::timestamptz END,
                 clock_timestamp());
 
--- What a database has in common with its replicas, and with no other database.
+-- Return an identifier that a database shares with its replicas and with no other database.
 CREATE OR REPLACE FUNCTION fencewatch.origin() RETURNS text
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT concat_ws('/', s.system_identifier, current_database(), d.name)
       FROM pg_control_system() s, fencewatch.this_database d
 $$;
 
--- A hash of all that decides what a person may see. A replica with another hash than its primary lacks a change of
--- rights. The secret keys are part of it, so that nobody can find out the rights by trying.
+-- Hash everything that determines what a user may see. If a replica's hash differs from its primary's, it lacks a
+-- permission change. The hash includes the secret keys, so that the permissions cannot be found by brute force.
 CREATE OR REPLACE FUNCTION fencewatch.rights_hash(person bigint) RETURNS bytea
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -31,9 +32,8 @@ BEGIN
         (SELECT i.fingerprint FROM fencewatch.installed i)), 'UTF8'));
 END $$;
 
--- Why no form with this position may act; null: it may. After a failover or a restore, this server may lack what the
--- page showed, and may have given the same numbers to something else. A page that was read from other databases has
--- only a time.
+-- Return why a form rendered at this WAL position must be refused, or null. After a failover or restore, this server
+-- may lack what the page showed, and may have reused its ids. A page read from other shards has only a time.
 CREATE OR REPLACE FUNCTION fencewatch.position_fault(seen jsonb) RETURNS text
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
     SELECT CASE WHEN seen ->> 'at' IS NULL THEN 'position_missing'
@@ -41,8 +41,8 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
                      OR (seen ->> 'lsn')::numeric > pg_current_wal_lsn() - '0/0' THEN 'position_lost' END
 $$;
 
--- Whether others have added to an item's history what a page with this position may not have shown. A `begin`, a late
--- outcome and an answer change neither state nor fence.
+-- Return true if others added events to an item's history that a page at this position may not have shown. State and
+-- fence do not reveal that: a `begin`, a late outcome and a lookup result change neither.
 CREATE OR REPLACE FUNCTION fencewatch.has_unseen_events(of_item bytea, seen jsonb) RETURNS boolean
 LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT EXISTS (
@@ -57,8 +57,8 @@ LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS 
                    AND txid_visible_in_snapshot(e.xid, txid_current_snapshot())))
 $$;
 
--- Carry out a verb, unless the page of its form lacked something. Where there are replicas, the pages put the form's
--- position into the setting fencewatch.position. It can only make a verb stricter.
+-- Perform an action, unless its form was rendered from stale data. With replicas, the dashboard passes the form's
+-- position in the setting fencewatch.position, which can only make an action stricter.
 CREATE OR REPLACE FUNCTION fencewatch.carry_out_as_seen(INOUT press fencewatch.press)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE

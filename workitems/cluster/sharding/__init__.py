@@ -1,1 +1,1 @@
-"""Several databases: which ones there are, where each tenant lives, and how it moves."""
+"""Consistency across shards: adding a shard, and syncing users, permissions and tenants. Start with metadata_sync.py."""

@@ -1,12 +1,12 @@
--- People, rights and job types are decided in the database main. Each change there raises a version, and the other
--- databases refuse changes of their own. Holds and tenants are different: each database may have news of them.
+-- Users, permissions and job types are written only on the shard main. Each change there raises a version, and the
+-- other shards reject local changes. Holds and tenants differ: any shard may change them.
 
--- The version of main's decisions that this database has; 0 if it is the only database.
+-- Return the version of main's metadata that this shard has, or 0 without sharding.
 CREATE OR REPLACE FUNCTION fencewatch.common_version() RETURNS bigint
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$ SELECT coalesce((SELECT d.version FROM fencewatch.decided d), 0) $$;
 
--- Give main's decisions a new version. In other databases, and in a restored main, this does nothing.
+-- Raise the version of main's metadata. Does nothing on other shards, or on a restored main.
 CREATE OR REPLACE FUNCTION fencewatch.raise_version() RETURNS void
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
     UPDATE fencewatch.decided d
@@ -14,7 +14,8 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
      WHERE (SELECT t.name FROM fencewatch.this_database t) = 'main' AND NOT fencewatch.awaits_epoch()
 $$;
 
--- Whether a change of a row is main's business. The last sign-in and holds are not, nor what a drill makes for itself.
+-- Return true if a row change is one that only main may make. The last sign-in, holds and a drill's own rows are
+-- exempt.
 CREATE OR REPLACE FUNCTION fencewatch.is_decision(was jsonb, now_is jsonb) RETURNS boolean
 LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT was - c.own IS DISTINCT FROM now_is - c.own
@@ -22,7 +23,8 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
       FROM (VALUES ('{last_login,held_until,held_reason,held_by}'::text[], coalesce(now_is, was))) c (own, changed)
 $$;
 
--- This also runs when a courier commits, and its plans would show the rows to the courier.
+-- Raise the version after such a change. debug_print_plan is off because this also runs when a sync commits, and the
+-- plans would reveal the rows to the syncing role.
 CREATE OR REPLACE FUNCTION fencewatch.note_decision() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET debug_print_plan = off AS $$
 BEGIN
@@ -32,7 +34,8 @@ BEGIN
     RETURN NULL;
 END $$;
 
--- The roles in a tenant go with the tenant, in whichever database it is erased.
+-- Reject a metadata change on a shard other than main. A tenant's roles may be deleted on whichever shard erases the
+-- tenant.
 CREATE OR REPLACE FUNCTION fencewatch.only_in_main() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -49,8 +52,8 @@ BEGIN
     RETURN coalesce(NEW, OLD);
 END $$;
 
--- The tables that main decides, in the order in which another database takes them. Tokens come after roles, since a
--- role that is taken away ends tokens. `by_actions`: the owner itself may not write the table.
+-- Return the tables that main owns, in the order in which other shards apply them. Tokens come after roles, because
+-- removing a role revokes tokens. `by_actions`: the owner role itself may not write the table.
 CREATE OR REPLACE FUNCTION fencewatch.decided_tables() RETURNS TABLE (name text, by_actions boolean)
 LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     VALUES ('auth_user', false), ('membership', true), ('verb_right', true), ('team_member', true),
@@ -59,7 +62,8 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
            ('retention_rule', false), ('key_namespace', false)
 $$;
 
--- The version rises at the commit. So its row is the last one that a transaction locks, and causes no deadlock.
+-- The triggers are deferred to the commit, so the version row is the last that a transaction locks, and causes no
+-- deadlock.
 DO $triggers$
 DECLARE
     of_table text;
@@ -92,7 +96,8 @@ CREATE TRIGGER note_erased_tenant AFTER DELETE ON tenant FOR EACH ROW
 ALTER TABLE tenant
     ENABLE ALWAYS TRIGGER only_in_main, ENABLE ALWAYS TRIGGER note_decision, ENABLE ALWAYS TRIGGER note_erased_tenant;
 
--- Whether a person holds this job type now. A hold by a failed check stays in its database: each has its own checks.
+-- Return true if a user has this job type on hold. A hold by a failed check is not synced: each shard runs its own
+-- checks.
 CREATE OR REPLACE FUNCTION fencewatch.is_held_by_people(t fencewatch.job_type) RETURNS boolean
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
     SELECT coalesce(t.held_until > clock_timestamp(), false)
@@ -100,7 +105,8 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
            AND t.name NOT LIKE '% (drill)'
 $$;
 
--- Whoever changes a hold ends those that this database knows. One that was set elsewhere, and has not arrived, stays.
+-- Record a changed hold for syncing, and end the holds that this shard knows. One set elsewhere and not yet synced
+-- stays.
 CREATE OR REPLACE FUNCTION fencewatch.share_hold() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -114,7 +120,7 @@ END $$;
 CREATE TRIGGER share_hold AFTER UPDATE OF held_until ON job_type FOR EACH ROW EXECUTE FUNCTION fencewatch.share_hold();
 ALTER TABLE job_type ENABLE ALWAYS TRIGGER share_hold;
 
--- Let this database be one of several, with the key of their parcels. If it has a key, nothing changes.
+-- Make this database a shard, by storing the key for sync bundles. Does nothing if it already has a key.
 CREATE OR REPLACE FUNCTION fencewatch.begin_sharing(new_inner bytea, new_outer bytea) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN

@@ -1,4 +1,4 @@
-"""How a database joins an installation, and how a new tenant gets its place. All of it runs as the owner."""
+"""Adding shards and tenants to an installation, and finding a tenant's shard. Everything runs as the owner role."""
 
 import secrets
 from collections import defaultdict
@@ -17,9 +17,9 @@ _IS_USED = "EXISTS (SELECT FROM fencewatch.tenant) OR EXISTS (SELECT FROM fencew
 
 
 def require_free(name: str) -> None:
-    """Check that the database at this name's address may join, or has joined under this name. Raises: FencewatchError."""
+    """Raise FencewatchError unless the database configured as `name` is unused, or has already joined under that name."""
     with shards.on_shard(MAIN):
-        execute(_SET_KEY, pads(secrets.token_bytes(32)), using="owner")  # from now on main is known
+        execute(_SET_KEY, pads(secrets.token_bytes(32)), using="owner")  # gives main its installation key
         ours = metadata_sync.state()
     if ours.is_suspended:
         raise FencewatchError(metadata_sync.about({MAIN: "suspended"}))
@@ -45,9 +45,9 @@ def _has_tenants(name: str) -> bool:
 
 
 def join(name: str) -> None:
-    """Give a migrated database its name, the key of the parcels, and all that main has decided.
+    """Add a migrated database as a shard: set its name and sync key, and copy main's metadata to it.
 
-    To repeat it does no harm. Raises: FencewatchError.
+    This is idempotent. Raises FencewatchError.
     """
     require_free(name)
     with shards.on_shard(MAIN):
@@ -62,7 +62,7 @@ def join(name: str) -> None:
 
 
 def renew() -> dict[str, str]:
-    """As `courier.sync`, but each database compares all its rows with main's, whatever its version says."""
+    """Force a full metadata sync, in which each shard compares all its rows with main's regardless of its version."""
     shards.query_each(
         lambda: execute("SELECT fencewatch.raise_version()", using="owner"), seconds=metadata_sync.SECONDS, among=[MAIN]
     )
@@ -70,20 +70,20 @@ def renew() -> dict[str, str]:
 
 
 def add_tenant(*, tenant_id: str, label: str = "", to: str = MAIN) -> bytes:
-    """Add a tenant that lives in this database, and return its digest. `courier.sync` then tells the others.
+    """Create a tenant on the shard `to`, and return its digest. The next metadata sync informs the other shards.
 
-    Raises: FencewatchError; django.db.IntegrityError if the tenant exists.
+    Raises FencewatchError, or django.db.IntegrityError if the tenant exists.
     """
     if to not in shards.names():
         raise FencewatchError(f"there is no such database. There are: {', '.join(shards.names())}.")
     check_tenant_id(tenant_id)
-    # First main learns of tenants that it has missed.
+    # Sync first, so that main knows all existing tenants.
     if faults := {name: fault for name, fault in metadata_sync.sync().items() if name in (MAIN, to)}:
         raise FencewatchError(f"nothing was changed. {metadata_sync.about(faults)}")
     with shards.on_shard(MAIN), transaction.atomic(using="owner"):
         if to == MAIN:
             return tenancy.add_tenant(tenant_id=tenant_id, label=label)
-        # Main's row keeps others from adding the same id elsewhere. It commits last: if it is lost, a courier brings it.
+        # Main's row reserves the id across shards. It commits last; if it is lost, the metadata sync restores it.
         execute(
             "INSERT INTO fencewatch.tenant (tenant_id, tenant_digest, label, lives_in) VALUES (%s, %s, %s, %s)",
             [tenant_id, secrets.token_bytes(32), label, to],
@@ -98,7 +98,7 @@ def add_tenant(*, tenant_id: str, label: str = "", to: str = MAIN) -> bytes:
 
 
 def home_of(tenant_id: str) -> str:
-    """The database that says that this tenant lives in it. With one database, that one. Raises: FencewatchError."""
+    """Return the name of the tenant's shard, as confirmed by that shard. Raises FencewatchError."""
     if not shards.is_sharded():
         return MAIN
     check_tenant_id(tenant_id)
@@ -117,7 +117,7 @@ def home_of(tenant_id: str) -> str:
 
 
 def misplaced(among: list[str]) -> dict[str, list[str]]:
-    """The tenants that do not live in exactly one database, by their short digests, with the databases that claim them."""
+    """Return the tenants that do not live on exactly one shard, as {short digest: the shards that claim the tenant}."""
     sql = "SELECT tenant_id, tenant_digest, t.lives_in FROM fencewatch.known_tenants() JOIN fencewatch.tenant t"
     sql += " USING (tenant_id, tenant_digest)"
     results = shards.query_each(lambda: fetch_all(sql, using="owner"), seconds=metadata_sync.SECONDS, among=among)

@@ -1,5 +1,5 @@
--- The name of the database in which a tenant lives, as far as this database knows. Null: there is no such tenant, or
--- the caller is a worker that does not see it. Only the answer "here" is certain. Another database may name a third.
+-- Return the name of a tenant's shard, as far as this shard knows. Null: there is no such tenant, or the caller is a
+-- worker that may not see it. Only a shard's own name is authoritative; the shard that it names may point to a third.
 CREATE OR REPLACE FUNCTION fencewatch.database_of(of_tenant text) RETURNS text
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT coalesce(t.lives_in,

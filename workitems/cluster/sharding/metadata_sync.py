@@ -1,6 +1,7 @@
-"""The courier keeps people, rights, job types and the list of tenants the same in all databases.
+"""Metadata sync, which keeps users, permissions, job types and the list of tenants the same on all shards.
 
-It carries parcels that it can neither read nor change (metadata_sync.sql). The roles owner, accounts and keeper can do so.
+The caller relays encrypted, signed sync bundles that it can neither read nor alter (metadata_sync.sql). The roles
+owner, accounts and keeper may do so.
 """
 
 import logging
@@ -17,8 +18,8 @@ from fencewatch.workitems.db.statements import execute, fetch_row, fetch_value
 
 log = logging.getLogger(__name__)
 
-SECONDS = 10.0  # for each step
-# Why a database cannot be used: what is said about it, and the next step.
+SECONDS = 10.0  # the timeout of each step
+# The reasons why a shard cannot be used, each with its description and the next step.
 FAULTS = {
     "away": ("does not answer", "Check its server and its address."),
     "slow": ("does not answer in time", "Check its server and the network."),
@@ -39,7 +40,7 @@ FAULTS = {
 
 @dataclass(frozen=True, slots=True)
 class State:
-    """What a database says about itself: see fencewatch.common_state. Without our tables it says nothing."""
+    """A shard's sync state, from fencewatch.common_state. It is empty for a database without Fencewatch's tables."""
 
     name: str = ""
     installation: str | None = None
@@ -48,18 +49,18 @@ class State:
 
     @property
     def is_suspended(self) -> bool:
-        """True if it was restored or copied, and sends no parcels."""
+        """True if the shard is suspended as a restored or copied database, and sends no sync bundles."""
         return self.news == "suspended"
 
     def agrees_with(self, other: "State") -> bool:
-        """Whether the two databases have nothing to tell each other."""
+        """Return True if the two shards are in sync."""
         return (self.version, self.news) == (other.version, other.news)
 
 
 def state(role: str = "owner", *, with_news: bool = True) -> State:
-    """The state of the database to which this role's alias leads."""
+    """Return the current shard's sync state, queried as `role`."""
     if role != "accounts":
-        with suppress(ProgrammingError):  # so that a restore is noticed before the database tells anything
+        with suppress(ProgrammingError):  # detect a restore before the shard sends anything
             marks.check_in(using=role, advance=False)
     try:
         return State(*fetch_row("SELECT * FROM fencewatch.common_state(%s)", [with_news], using=role))
@@ -75,7 +76,7 @@ def survey(
     grace: float | None = None,
     with_news: bool = True,
 ) -> tuple[dict[str, State], dict[str, str]]:
-    """The states of the databases that can be used, and one of the FAULTS for each of the others."""
+    """Query the shards. Return the states of the usable ones, and a FAULTS key for each of the others."""
     results = shards.query_each(lambda: state(role, with_news=with_news), seconds=seconds, among=among, grace=grace)
     first = next(iter(results.found.values()), State())
     ours = results.found.get(MAIN) or results.found.get(shards.current_shard()) or first
@@ -89,14 +90,14 @@ def survey(
 
 
 def differing(states: Mapping[str, State]) -> dict[str, str]:
-    """The fault of each of these databases that is suspended, or does not agree with the first one that is not."""
+    """Return a FAULTS key for each shard that is suspended, or out of sync with the first unsuspended one."""
     first = next((found for found in states.values() if not found.is_suspended), State())
     faults = {name: "behind" for name, found in states.items() if not found.agrees_with(first)}
     return faults | {name: "suspended" for name, found in states.items() if found.is_suspended}
 
 
 def sync_pair(source: str, target: str, *, role: str = "accounts") -> None:
-    """Tell one database what another one knows, in this thread. Raises: django.db.DatabaseError."""
+    """Send one shard's metadata to another, in this thread. Raises django.db.DatabaseError."""
     with shards.watched(source):
         bundle = _pack(role)
     with shards.watched(target):
@@ -105,25 +106,25 @@ def sync_pair(source: str, target: str, *, role: str = "accounts") -> None:
 
 
 def sync(*, role: str = "owner", seconds: float = SECONDS) -> dict[str, str]:
-    """Tell every database what any of them has committed. Returns one of the FAULTS for each that was left out."""
+    """Sync the committed metadata between all shards. Return a FAULTS key for each shard that was left out."""
     if not shards.is_sharded():
         return {}
     states, faults = survey(role=role, seconds=seconds)
     suspended = {name: states.pop(name) for name, found in list(states.items()) if found.is_suspended}
     faults |= dict.fromkeys(suspended, "suspended")
-    hub, *others = states or [MAIN]  # main, unless it is away or suspended
+    hub, *others = states or [MAIN]  # main, unless it is unreachable or suspended
     if stale := [name for name, found in suspended.items() if found.version < states.get(hub, State()).version]:
-        _deliver([hub], stale, role=role, seconds=seconds)  # people read these too, so a withdrawn right must end
+        _deliver([hub], stale, role=role, seconds=seconds)  # users still read these, so revocations must reach them
     if with_news := list(differing(states)):
         faults |= _deliver(with_news, [hub], role=role, seconds=seconds)
         faults |= _deliver([hub], [name for name in others if name not in faults], role=role, seconds=seconds)
-        if hub in faults:  # all news goes through it
+        if hub in faults:  # all changes pass through the hub
             return dict.fromkeys(others, "behind") | faults
     return faults
 
 
 def sync_erasures() -> None:
-    """Let the legal holds and erasures of this database count where their tenants were before (unfinished.sql)."""
+    """Send this shard's legal holds and erasures to its tenants' former shards (moving/unfinished.sql)."""
     packed = fetch_value(
         "SELECT array_agg(fencewatch.pack_traces(name) ORDER BY n) FROM unnest(%s::text[]) WITH ORDINALITY d (name, n)",
         [list(shards.names())],
@@ -168,18 +169,18 @@ def _take(bundles: Iterable[bytes | None], role: str) -> bool:
 
 def _log_refusal(error: DatabaseError) -> None:
     code = getattr(error.__cause__, "sqlstate", None) or ""
-    if not code.startswith(("FW", "25", "42")):  # ours; it is a standby; its functions are of another version
+    if not code.startswith(("FW", "25", "42")):  # our own errors, a read-only standby, or another version's functions
         raise error
     log.error("the database %s refused a parcel (%s)", shards.current_shard(), code)
 
 
 def about(faults: Mapping[str, str]) -> str:
-    """Sentences that name each of these databases, what is wrong with it, and the next step."""
+    """Describe each unusable shard's problem and the next step, for the user."""
     return " ".join(f"The database {name} {FAULTS[fault][0]}. {FAULTS[fault][1]}" for name, fault in faults.items())
 
 
 def not_yet(faults: Mapping[str, str]) -> str:
-    """What to tell somebody whose change has not reached these databases; empty if there are none."""
+    """Return a warning that a change has not reached these shards yet, or "" if there are none."""
     if not faults:
         return ""
     if faults.get(MAIN) == "suspended":

@@ -1,10 +1,11 @@
--- A parcel has all that one database tells another. Databases do not connect to each other, so a courier carries it:
--- the pages, a keeper or a command. A courier can neither read nor change a parcel, and an old parcel changes nothing.
+-- A sync bundle (`parcel`) holds all the metadata that one shard sends to another. Shards do not connect to each other,
+-- so the dashboard, a keeper or a command relays it. The relay can neither read nor alter a bundle, and replaying an
+-- old one changes nothing.
 --
--- Its form: 32 bytes of signature, 32 random bytes, and the encrypted JSON. The signature is the HMAC of all that
--- follows it. The cipher is HMAC in counter mode, so that the database needs no extension.
+-- Format: a 32-byte signature, a 32-byte nonce, and the encrypted JSON. The signature is the HMAC of everything after
+-- it. The cipher is HMAC in counter mode, so that the database needs no extension.
 
--- Encrypt or decrypt.
+-- Encrypt or decrypt `body`, by XOR with the key stream for this nonce.
 CREATE OR REPLACE FUNCTION fencewatch.with_key_stream(k fencewatch.parcel_key, nonce bytea, body bytea) RETURNS bytea
 LANGUAGE sql STABLE STRICT SET search_path = pg_catalog, pg_temp AS $$
     -- Only strings of bits have XOR. Their binary form begins with four bytes of length.
@@ -15,7 +16,7 @@ LANGUAGE sql STABLE STRICT SET search_path = pg_catalog, pg_temp AS $$
               FROM generate_series(0, length(body) / 32) n) s (stream)
 $$;
 
--- `kind` is signed too, so that no parcel passes for one of another kind.
+-- Encrypt and sign a bundle. The signature covers `kind`, so that one kind of bundle cannot pass for another.
 CREATE OR REPLACE FUNCTION fencewatch.seal_parcel(kind bytea, content jsonb) RETURNS bytea
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -41,7 +42,7 @@ BEGIN
     RETURN convert_from(fencewatch.with_key_stream(k, substr(parcel, 33, 32), substr(parcel, 65)), 'UTF8');
 END $$;
 
--- Every tenant, and where it lives as far as this database knows. A drill keeps its tenants to itself.
+-- Return every tenant with its shard, as far as this shard knows. A drill's tenants are omitted.
 CREATE OR REPLACE FUNCTION fencewatch.known_tenants()
 RETURNS TABLE (tenant_id text, tenant_digest bytea, label text, created_at timestamptz, lives_in text, moves bigint)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
@@ -50,9 +51,8 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
      WHERE t.tenant_id NOT LIKE 'fencewatch-drill-%'
 $$;
 
--- How this database stands. Two databases with the same version and the same `news` have nothing to tell each other.
--- `installation` is the same where the key is the same; null: this database has no key. `news` reads every tenant.
--- A suspended database has no news, and says so.
+-- Return this shard's sync state. Two shards with the same `version` and `news` are in sync. `installation` is derived
+-- from the sync key (null: no key). Computing `news` reads every tenant; a suspended shard returns 'suspended' instead.
 CREATE OR REPLACE FUNCTION fencewatch.common_state(
     with_news boolean DEFAULT true, OUT name text, OUT installation text, OUT version bigint, OUT news text)
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -77,7 +77,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
       LEFT JOIN fencewatch.parcel_key k ON true
 $$;
 
--- What this database tells the others. STABLE, so that all of it comes from one snapshot.
+-- Return the metadata that this shard sends to the others. STABLE, so that all of it comes from one snapshot.
 CREATE OR REPLACE FUNCTION fencewatch.parcel_content() RETURNS jsonb
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -100,8 +100,8 @@ BEGIN
         'holds', ARRAY(SELECT h FROM fencewatch.shared_hold h));
 END $$;
 
--- The parcel of this database; null if it has no key, or is suspended. Every role may ask for the plans of its
--- statements, and these would show the values of variables.
+-- Return this shard's sync bundle, or null if it has no key or is suspended. debug_print_plan is off because any role
+-- may turn it on, and the plans would reveal the values of variables.
 CREATE OR REPLACE FUNCTION fencewatch.pack_parcel() RETURNS bytea
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET debug_print_plan = off AS $$
 BEGIN
@@ -118,7 +118,7 @@ BEGIN
     PERFORM fencewatch.take_content(fencewatch.open_parcel('parcel', parcel), fencewatch.awaits_epoch());
 END $$;
 
--- Take what is new here. `is_restored`: main takes newer decisions too (set_back.sql).
+-- Apply whatever is new in a bundle's content. With `is_restored`, main also accepts newer metadata (set_back.sql).
 CREATE OR REPLACE FUNCTION fencewatch.take_content(content jsonb, is_restored boolean) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -147,7 +147,7 @@ EXCEPTION WHEN data_exception OR integrity_constraint_violation THEN   -- their 
         USING ERRCODE = 'FW022';
 END $$;
 
--- No parcel makes a tenant live here, or ends its life here. Only a move and an erasure do so.
+-- Apply a bundle's tenants. A bundle never changes whether a tenant lives here; only a move or an erasure does.
 CREATE OR REPLACE FUNCTION fencewatch.take_tenants(content jsonb, here text) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -176,7 +176,7 @@ BEGIN
      WHERE n.tenant_digest = t.tenant_digest AND n.moves > t.moves AND t.lives_in IS NOT NULL AND n.lives_in <> here;
 END $$;
 
--- Remove the row of a tenant that was erased in another database. The role that erases does it, so no token ends.
+-- Delete a tenant that was erased on another shard. This runs as the erasing role, so it revokes no user's token.
 CREATE OR REPLACE FUNCTION fencewatch.forget_tenant(of_tenant text) RETURNS void
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     DELETE FROM fencewatch.producer_token x WHERE x.tenant_id = of_tenant;
@@ -215,8 +215,8 @@ BEGIN
     END LOOP;
 END $$;
 
--- Let a table have exactly these rows. Equal rows stay untouched, so that the audit log gets only real changes. During
--- an upgrade, the columns count that both databases have. True: something changed.
+-- Make a table contain exactly these rows, and return true if anything changed. Equal rows are untouched, so the audit
+-- log records only real changes. During an upgrade, only the columns that both shards have are compared.
 CREATE OR REPLACE FUNCTION fencewatch.take_rows(of_table text, wanted jsonb) RETURNS boolean
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -239,14 +239,14 @@ BEGIN
     END IF;
     RETURN removed + added > 0;
 END $$;
-ALTER FUNCTION fencewatch.take_rows SET enable_nestloop = off SET jit = off;   -- no statistics tell of a parcel's rows
+ALTER FUNCTION fencewatch.take_rows SET enable_nestloop = off SET jit = off;   -- a bundle's rows have no statistics
 
 CREATE OR REPLACE FUNCTION fencewatch.take_guarded_rows(of_table text, wanted jsonb) RETURNS boolean
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$ SELECT fencewatch.take_rows(of_table, wanted) $$;
 
--- Definitions are written as in main, since a job type that moves to another system has to stamp the claims of this
--- database. Here it has moved when the parcel came, which is later than in main. No job type is removed.
+-- Apply a bundle's job types through write_job_type, as on main, because a change of target system must stamp this
+-- shard's claims. Here that change is dated to the bundle's arrival, later than on main. No job type is deleted.
 CREATE OR REPLACE FUNCTION fencewatch.take_job_types(wanted jsonb) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -263,14 +263,15 @@ BEGIN
      WHERE n.name = t.name AND n.moved_at > coalesce(t.moved_at, '-infinity');
 END $$;
 
--- Keep people from changing a hold until this transaction ends. A sync of job types locks them in the same order.
+-- Lock the job types, so that no user changes a hold until this transaction ends. sync_job_types locks in the same
+-- order.
 CREATE OR REPLACE FUNCTION fencewatch.lock_job_types() RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     PERFORM FROM fencewatch.job_type t ORDER BY t.name COLLATE "C" FOR NO KEY UPDATE;
 END $$;
 
--- A hold that was ended anywhere is ended everywhere, and never comes back.
+-- Merge another shard's holds. A hold that has ended on any shard ends everywhere, permanently.
 CREATE OR REPLACE FUNCTION fencewatch.take_holds(theirs jsonb) RETURNS void
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     INSERT INTO fencewatch.shared_hold AS h

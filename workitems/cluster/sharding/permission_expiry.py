@@ -1,4 +1,7 @@
-"""The time for which a database honours people's rights without hearing from main (permission_expiry.sql). As the owner."""
+"""The lease under which a shard honours users' permissions without contact to main (permission_expiry.sql).
+
+These functions run as the owner role.
+"""
 
 import datetime
 from dataclasses import dataclass
@@ -16,14 +19,14 @@ LATE = datetime.timedelta(minutes=3)  # a running keeper renews the lease once a
 
 @dataclass(frozen=True)
 class Lease:
-    """`age`: the time since main confirmed this database's rights; None in main."""
+    """A shard's permission lease. `age` is the time since main last renewed it, or None on main itself."""
 
     limit: datetime.timedelta
     age: datetime.timedelta | None
 
     @property
     def is_expired(self) -> bool:
-        """True if the database refuses all people."""
+        """True if the lease has expired, so that the shard refuses all users."""
         return self.age is not None and self.age > self.limit
 
     @property
@@ -39,13 +42,13 @@ class Lease:
 
 
 def leases(among: list[str]) -> dict[str, Lease]:
-    """The lease of each of these databases that answers, and whose tables have one."""
+    """Return the permission lease of each of these shards that is reachable and has one."""
     found = shards.query_each(_lease, seconds=metadata_sync.SECONDS, among=among).found
     return {name: lease for name, lease in found.items() if lease}
 
 
 def _lease() -> Lease | None:
-    # By name, since the doctor also asks databases that are not migrated yet.
+    # Read the columns through JSON, because the doctor also queries shards that are not migrated yet.
     found = fetch_row(
         "SELECT (r ->> 'rights_limit')::interval, clock_timestamp() - (r ->> 'confirmed_at')::timestamptz"
         " FROM fencewatch.decided d, to_jsonb(d) r WHERE r ? 'rights_limit'",
@@ -55,9 +58,9 @@ def _lease() -> Lease | None:
 
 
 def set_limit(minutes: int, *, reason: str, among: list[str]) -> None:
-    """Set it in main, or without main in each of these databases. `courier.sync` then tells the others.
+    """Set the lease's length on main, from which it syncs, or on each shard in `among` if main is not one of them.
 
-    Raises: FencewatchError.
+    Raises FencewatchError.
     """
     if not LEAST_MINUTES <= minutes <= MAX_MINUTES:
         raise FencewatchError(f"--minutes must be from {LEAST_MINUTES} to {MAX_MINUTES:,}, which is 30 days.")

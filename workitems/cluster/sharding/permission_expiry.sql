@@ -1,16 +1,17 @@
--- Rights are withdrawn in main, and a database that does not hear from main cannot know of it. So its copy of the
--- rights is a lease: main renews it in its parcels, and without that it expires. fencewatch.context_parts and
--- fencewatch.is_entitled ask for it. Workers and producers do not depend on it.
+-- Permissions are revoked on main, which a shard that is cut off from main cannot learn. So a shard's copy of the
+-- permissions is a lease: main renews it in its sync bundles, and otherwise it expires. fencewatch.context_parts and
+-- fencewatch.is_entitled check it. Workers and producers do not depend on it.
 
--- Always false in main, and with one database.
+-- Return true if this shard's permission lease has expired. Always false on main and without sharding.
 CREATE OR REPLACE FUNCTION fencewatch.rights_expired() RETURNS boolean
 LANGUAGE plpgsql STABLE PARALLEL SAFE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     RETURN EXISTS (SELECT FROM fencewatch.decided d WHERE d.confirmed_at + d.rights_limit < clock_timestamp());
 END $$;
 
--- The part of a parcel that renews the lease. Other databases than main pass on what they have heard. An old version
--- must not get a new time: so the function is VOLATILE, and a standby and an old snapshot confirm nothing.
+-- Return the part of a sync bundle that renews the lease. Shards other than main forward the renewal that they
+-- received. An old version must not get a new timestamp, so the function is VOLATILE, and a standby or an old snapshot
+-- renews nothing.
 CREATE OR REPLACE FUNCTION fencewatch.confirmation() RETURNS jsonb
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
     SELECT CASE WHEN t.name = 'main' AND NOT pg_is_in_recovery()
@@ -21,7 +22,7 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
       FROM fencewatch.decided d, fencewatch.this_database t
 $$;
 
--- Renew the lease, if this database has the version that main had. A time that is less than `pause` newer is left out.
+-- Renew the lease if this shard has the version that main confirmed. A renewal less than `pause` newer is skipped.
 CREATE OR REPLACE FUNCTION fencewatch.take_confirmation(confirmation jsonb, pause interval) RETURNS void
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
     UPDATE fencewatch.decided d
@@ -33,7 +34,7 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
        AND c.confirmed_at > coalesce(d.confirmed_at + pause, '-infinity')
 $$;
 
--- Set the limit. In main it is a decision for all databases. In another one it counts until main is heard again.
+-- Set the lease's length. On main it applies to all shards; on another shard it lasts until the next sync from main.
 CREATE OR REPLACE FUNCTION fencewatch.limit_rights(minutes int) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -46,7 +47,7 @@ BEGIN
                                                               'is', jsonb_build_object('minutes', minutes)));
 END $$;
 
--- In a database that an earlier release has joined, the first lease begins with the upgrade.
+-- On a shard that was added by an earlier release, the first lease begins with the upgrade.
 UPDATE decided SET confirmed_at = clock_timestamp()
  WHERE confirmed_at IS NULL AND (SELECT t.name FROM this_database t) <> 'main';
 

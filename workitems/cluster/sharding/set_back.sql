@@ -1,12 +1,12 @@
--- What happens when another database has newer decisions than main, because a failover or a restore has set main back.
+-- Handling of a shard that has newer metadata than main, because a failover or restore has rolled main back.
 
--- True from the moment at which a restore is noticed until `fencewatch restored`. Main decides nothing for the others
--- meanwhile: its version stays as the backup has it, and it takes newer decisions as any other database does.
+-- Return true between the detection of a restore and `fencewatch restored`. Meanwhile main is not authoritative: it
+-- keeps the backup's version, and accepts newer metadata like any other shard.
 CREATE OR REPLACE FUNCTION fencewatch.awaits_epoch() RETURNS boolean
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp
 AS $$ SELECT coalesce(fencewatch.suspension() <> 'awaits_confirmation', false) $$;
 
--- Main gives out no number again that another database knows. Audit logs name people by theirs.
+-- Advance main's sequences past all ids that another shard knows, because audit logs refer to users by id.
 CREATE OR REPLACE FUNCTION fencewatch.skip_lost_numbers(content jsonb) RETURNS void
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
     SELECT setval(n.numbers, n.highest)
@@ -18,8 +18,8 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
      WHERE n.highest > coalesce(pg_sequence_last_value(n.numbers), 0)
 $$;
 
--- After a failover main still decides, so the others follow it. First it withdraws again what they know as withdrawn.
--- It gives no right by a parcel.
+-- After a failover main stays authoritative, but first repeats the revocations that the other shards know of. A sync
+-- bundle never grants a permission on main.
 CREATE OR REPLACE FUNCTION fencewatch.note_lost_decisions(content jsonb) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN

@@ -1,1 +1,1 @@
-"""The intake over HTTP: producers post messages, each with a token and a signature. It does not import the pages."""
+"""The HTTP intake, to which producers post messages with a token and a signature. Start with views.py."""

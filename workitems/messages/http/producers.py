@@ -1,7 +1,7 @@
-"""Producers of the HTTP intake: each may post work for one tenant and one job type, with a token and a signing key.
+"""Credentials for the HTTP intake. A producer has a token and a signing key, for one tenant and one job type.
 
-The token identifies the producer, and only its SHA-256 is stored. The signing key proves each request. It is stored as
-it is, because otherwise no signature could be checked.
+The token identifies the producer, and only its SHA-256 is stored. The signing key authenticates each request, and is
+stored in the clear because verifying an HMAC needs it.
 """
 
 import base64
@@ -29,7 +29,7 @@ class UnknownJobType(FencewatchError):
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class NewProducer:
-    """A new producer: its number, and its token and signing key, which cannot be shown again."""
+    """A new producer's id and credentials. The token and signing key cannot be shown again."""
 
     producer_id: int
     token: str = field(repr=False)
@@ -51,7 +51,7 @@ class Listed:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Producer:
-    """The owner of a valid token, the tenant and job type that it may post for, and its signing key."""
+    """An authenticated producer: the tenant and job type that it may post for, and its signing key."""
 
     producer_id: int
     tenant_id: str = field(repr=False)
@@ -62,9 +62,9 @@ class Producer:
 def add_producer(
     *, tenant_id: str, job_type: str, label: str, days: int, reason: str = "", using: str = "owner"
 ) -> NewProducer:
-    """Add a producer for one tenant and one job type, valid for some days, with an audit entry.
+    """Create a producer for one tenant and job type, valid for `days`, and write an audit entry.
 
-    Raises: BadIdentifier, UnknownTenant, UnknownJobType; ValueError for a label over 100 characters or over 366 days.
+    Raises BadIdentifier, UnknownTenant, UnknownJobType, or ValueError for a label over 100 characters or over 366 days.
     """
     check_tenant_id(tenant_id)
     if not 1 <= days <= LONGEST_DAYS:
@@ -88,10 +88,7 @@ def add_producer(
 
 
 def revoke_producer(*, producer_id: int, reason: str = "", using: str = "owner") -> bool | None:
-    """End a producer's token at once, with an audit entry.
-
-    False when it was revoked before, None when there is no such producer.
-    """
+    """Revoke a producer's token, with an audit entry. Return False if it was already revoked, None if it does not exist."""
     if not 1 <= producer_id <= _LARGEST_NUMBER:
         return None
     with audit_context(reason=reason, using=using):
@@ -100,13 +97,13 @@ def revoke_producer(*, producer_id: int, reason: str = "", using: str = "owner")
 
 
 def producers(*, using: str = "owner") -> list[Listed]:
-    """Every producer, in the order in which they were added."""
+    """Return all producers, oldest first."""
     sql = "SELECT token_id, tenant_digest, job_type, label, created_at, expires_at, status FROM fencewatch.producers()"
     return [Listed(number, bytes(digest), *rest) for number, digest, *rest in fetch_all(sql, using=using)]
 
 
 def producer_of(token: str, *, using: str = "intake") -> Producer | None:
-    """The producer with this token, if the token is valid. Raises: django.db.DatabaseError or InterfaceError."""
+    """Return the producer that owns this token, or None if the token is not valid. Raises DatabaseError or InterfaceError."""
     found = fetch_row(
         "SELECT token_id, tenant_id, job_type, signing_key FROM fencewatch.producer_of(%s)",
         [token_hash(token)],

@@ -1,8 +1,8 @@
--- Producers that send work over HTTP. Each has a token for one tenant and one job type, and a key that signs its
--- requests. Both are shown once. Only these functions write producers, each with its audit entry
+-- Producers of the HTTP intake. Each has a token for one tenant and one job type, and a key that signs its requests;
+-- both are shown only once. Only these functions write producers, and each change is audited
 -- (operations/administration.sql).
 
--- Add a producer for some days, and return its number. Null: there is no such tenant or no such job type.
+-- Create a producer that is valid for `days`, and return its id. Null: the tenant or the job type does not exist.
 CREATE OR REPLACE FUNCTION fencewatch.add_producer(
     of_tenant text, of_type text, of_label text, hash_of_token bytea, key bytea, days int)
 RETURNS bigint
@@ -22,7 +22,7 @@ EXCEPTION WHEN foreign_key_violation OR not_null_violation THEN
     RETURN NULL;
 END $$;
 
--- End a producer's token at once. False: it had ended before. Null: there is no producer with this number.
+-- Revoke a producer's token. False: it was already revoked. Null: there is no such producer.
 CREATE OR REPLACE FUNCTION fencewatch.revoke_producer(of_id bigint) RETURNS boolean
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -35,7 +35,7 @@ BEGIN
     RETURN CASE WHEN EXISTS (SELECT FROM fencewatch.producer_token p WHERE p.token_id = of_id) THEN false END;
 END $$;
 
--- Every producer, without its token and key.
+-- Return all producers, without their tokens and keys.
 CREATE OR REPLACE FUNCTION fencewatch.producers()
 RETURNS TABLE (token_id bigint, tenant_digest bytea, job_type text, label text, created_at timestamptz,
                expires_at timestamptz, status text)
@@ -48,7 +48,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
      ORDER BY p.token_id
 $$;
 
--- The producer with this token, while the token is valid, and the key that its requests have to be signed with.
+-- Return the producer with this token hash, and its signing key. Zero rows: the token is unknown, revoked or expired.
 CREATE OR REPLACE FUNCTION fencewatch.producer_of(hash_of_token bytea)
 RETURNS TABLE (token_id bigint, tenant_id text, job_type text, signing_key bytea)
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$

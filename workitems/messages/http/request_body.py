@@ -1,19 +1,19 @@
-"""Read the whole body of a request or refuse it. The sender's statement about its length is not trusted."""
+"""Size-limited reading of a WSGI request body, without trusting its Content-Length."""
 
 from collections.abc import Mapping
 from typing import Any
 
 
 class TooLarge(Exception):
-    """The body is longer than allowed."""
+    """The request body exceeds the size limit."""
 
 
 class CutShort(Exception):
-    """The body ended too early, or its framing is not valid HTTP."""
+    """The request body is truncated, or its HTTP framing is invalid."""
 
 
 def read_body(environ: Mapping[str, Any], *, most: int) -> bytes:
-    """The body of a WSGI request, at most `most` bytes. Raises: TooLarge, CutShort."""
+    """Return the body of a WSGI request, of at most `most` bytes. Raises TooLarge or CutShort."""
     length = _length(environ)
     if length is not None and length > most:
         raise TooLarge
@@ -29,7 +29,7 @@ def read_body(environ: Mapping[str, Any], *, most: int) -> bytes:
 
 
 def _length(environ: Mapping[str, Any]) -> int | None:
-    """The length that the sender states. None when it states none and the server knows where the body ends."""
+    """Return the Content-Length. Without one, return None if the server terminates the input stream, and else 0."""
     length = environ.get("CONTENT_LENGTH", "")
     if length:
         if not (length.isascii() and length.isdigit()) or len(length) > 18:

@@ -1,6 +1,6 @@
-"""With several databases: the one that has a producer's token, and takes its messages.
+"""Shard routing for the HTTP intake: finds the shard that holds a producer's token and stores its messages.
 
-Only the name of that database is remembered. It checks the token for each request, so a revoked one ends at once.
+Only the shard's name is cached. The shard checks the token on every request, so revocation is immediate.
 """
 
 import time
@@ -19,19 +19,19 @@ from fencewatch.workitems.messages.intake import Moved, Unavailable
 LOOKUP_SECONDS, STORE_SECONDS, HAND_OVER_SECONDS = 2.0, 20.0, 5.0
 AGAIN_SECONDS = 0.2
 
-_last_seen: dict[bytes, str] = {}  # by the hash of a token that was valid
-_may_wait = BoundedSemaphore(max(1, settings.WEB_THREADS // 2))  # the other threads are for the other tenants
+_last_seen: dict[bytes, str] = {}  # the shard's name, by the hash of a token that was valid
+_may_wait = BoundedSemaphore(max(1, settings.WEB_THREADS // 2))  # leaves half of the threads to other tenants
 
 
 def find(token: str) -> tuple[Producer | None, str]:
-    """The producer with this token, and the database of its tenant.
+    """Return the producer that owns this token (None if it is invalid), and the shard of its tenant.
 
-    Raises: Moved during a hand-over. Unavailable if the token may be in a database that does not answer.
+    Raises Moved during the tenant's hand-over, or Unavailable if the token may be on an unreachable shard.
     """
     key = token_hash(token)
     known = [[_last_seen[key]]] if _last_seen.get(key) in shards.names() else []
     missing: set[str] = set()
-    # All are asked twice, since the token may have moved between the answers of two databases.
+    # Query all shards twice, because the token may move between two shards' responses.
     for among in (*known, shards.names(), shards.names()):
         results = _query(partial(_token_and_home, token), among=set(among) - missing, seconds=LOOKUP_SECONDS)
         missing |= set(among) - results.keys()
@@ -39,7 +39,7 @@ def find(token: str) -> tuple[Producer | None, str]:
             if home == name:
                 _last_seen[key] = name
                 return producer, name
-    # A copy of the token in another database proves nothing: it may have been revoked where the tenant lives.
+    # A copy of the token on another shard proves nothing: it may have been revoked on the tenant's own shard.
     if {home for _, home in results.values() if home} & results.keys():
         raise Moved
     if missing or any(home for _, home in results.values()):
@@ -48,7 +48,7 @@ def find(token: str) -> tuple[Producer | None, str]:
 
 
 def at[Found](name: str, call: Callable[[], Found]) -> Found:
-    """Call a function inside this database. Raises: Unavailable."""
+    """Call a function on this shard, and return its result. Raise Unavailable if the shard is unreachable or times out."""
     results = _query(call, among=[name], seconds=STORE_SECONDS)
     if name not in results:
         raise Unavailable
@@ -56,7 +56,7 @@ def at[Found](name: str, call: Callable[[], Found]) -> Found:
 
 
 def after_hand_over[Found](call: Callable[[], Found]) -> Found:
-    """Call a function, and again for some seconds while it raises Moved."""
+    """Call a function, and retry for up to HAND_OVER_SECONDS while it raises Moved."""
     try:
         return call()
     except Moved:

@@ -1,7 +1,6 @@
-"""Signatures of requests by Standard Webhooks 1.0.0: HMAC-SHA256 over `id.timestamp.body`.
+"""Request signatures according to Standard Webhooks 1.0.0: HMAC-SHA256 over `id.timestamp.body`.
 
-Producers sign with a library for their language or with a few lines of code. Source: www.standardwebhooks.com,
-"Signature scheme".
+See www.standardwebhooks.com, "Signature scheme".
 """
 
 import base64
@@ -14,33 +13,31 @@ TOLERANCE_SECONDS = 300
 
 MAX_SIGNATURES = 16
 _SCHEME = "v1,"
-# Full stops separate the signed parts. With a full stop inside a part, two different requests could have the same
-# signature.
+# A full stop separates the signed parts, so allowing one in the id would let two requests share a signature.
 _ID = re.compile(r"[!-\-/-~]{1,200}")
 _TIMESTAMP = re.compile(r"[0-9]{1,12}")
 
 
 def is_message_id(value: str) -> bool:
-    """Whether this is a valid message id: 1 to 200 visible ASCII characters without a full stop."""
+    """Return True for a valid message id: 1 to 200 visible ASCII characters, without a full stop."""
     return _ID.fullmatch(value) is not None
 
 
 def seconds_of(timestamp: str) -> int | None:
-    """The Unix seconds of a timestamp; None when it is no whole number."""
+    """Parse a timestamp header into Unix seconds. Return None if it is not a whole number."""
     return int(timestamp) if _TIMESTAMP.fullmatch(timestamp) else None
 
 
 def sign(*, key: bytes, message_id: str, timestamp: str, body: bytes) -> str:
-    """The signature of a request, as its header carries it."""
+    """Return a request's signature, in the format of the `webhook-signature` header."""
     made = hmac.digest(key, f"{message_id}.{timestamp}.".encode() + body, "sha256")
     return _SCHEME + base64.b64encode(made).decode()
 
 
 def is_signed(*, key: bytes, message_id: str, timestamp: str, body: bytes, signatures: str) -> bool:
-    """Whether this key made one of the signatures, which are separated by spaces.
+    """Return True if any of the space-separated `signatures` is valid for this key, comparing in constant time.
 
-    A producer sends two signatures while it changes keys. The time of a comparison does not tell where two signatures
-    differ.
+    A producer sends two signatures while it rotates its key.
     """
     expected = sign(key=key, message_id=message_id, timestamp=timestamp, body=body).encode()
     given = [signature.encode(errors="replace") for signature in signatures.split(" ")[:MAX_SIGNATURES]]

@@ -1,8 +1,8 @@
-"""The intake over HTTP: `POST /intake/` stores one message and answers after the commit.
+"""The views of the HTTP intake. `POST /intake/` stores one message, and responds after the commit.
 
-It runs in its own process (dashboard/intake_wsgi.py), without sessions, cookies, templates or pages. A request needs a
-producer's token and a signature (signatures.py). An answer with 2xx, 403, 409 or 422 is final: sending the message
-again changes nothing. After 503 the producer sends it again.
+The intake is a separate process (dashboard/intake_wsgi.py) without sessions, cookies or templates. A request needs a
+producer's token and a signature (signatures.py). A 2xx, 403, 409 or 422 response is final, so resending changes
+nothing. After a 503 the producer retries.
 """
 
 import secrets
@@ -31,10 +31,10 @@ from fencewatch.workitems.states import State
 
 RETRY_SECONDS = 5
 
-_UNUSED_KEY = secrets.token_bytes(32)  # checks the signature of a request with an unknown token
+_UNUSED_KEY = secrets.token_bytes(32)  # verifies requests with an unknown token, to equalise timing
 _KEPT = "It is kept for its producer team; sending it again changes nothing."
 _NO_JSON = "The body has to be strict JSON in UTF-8 (RFC 8259)"
-# The advice for a message without an identity, by the rule that it broke.
+# Advice for a rejected message, by the rule that it broke.
 _ADVICE = {
     "other_tenant": "This token is for one tenant, and the message names another: send it with that tenant's token.",
     "other_job_type": "This token is for one job type, and the message names another:"
@@ -51,7 +51,7 @@ View = Callable[[HttpRequest], HttpResponseBase]
 
 
 class Refused(Exception):
-    """A request that is not read as a message: the HTTP status, the broken rule, and what to do about it."""
+    """A request that is refused before its body is parsed, with the HTTP status, a reason code and advice."""
 
     def __init__(self, status: int, reason: str, detail: str, **headers: str) -> None:
         super().__init__(reason)
@@ -59,7 +59,7 @@ class Refused(Exception):
 
 
 class NeverStored:
-    """Middleware that forbids caches to keep an answer."""
+    """Middleware that sets `Cache-Control: no-store` on every response."""
 
     def __init__(self, get_response: View) -> None:
         self.get_response = get_response
@@ -71,12 +71,12 @@ class NeverStored:
 
 
 def take(request: HttpRequest) -> JsonResponse:
-    """Store one message. The answer, sent after the commit, says what became of it."""
+    """Store one message, and respond with its outcome after the commit."""
     return _serve(request, _take)
 
 
 def where(request: HttpRequest) -> JsonResponse:
-    """Say in which database the tenant of this producer lives."""
+    """Respond with the name of the shard that holds the producer's tenant."""
     return _serve(request, lambda request, body: _response(200, database=_producer(request, body)[1]))
 
 
@@ -148,9 +148,9 @@ def _require_json(request: HttpRequest) -> None:
 
 
 def _producer(request: HttpRequest, body: bytes) -> tuple[Producer, str]:
-    """The producer that sent this request, and the database of its tenant.
+    """Authenticate the request, and return its producer and the shard of the producer's tenant.
 
-    An unknown token takes as long as a wrong signature, and gets the same answer.
+    An unknown token and a wrong signature take the same time and get the same response.
     """
     scheme, _, token = request.headers.get("Authorization", "").partition(" ")
     message_id = request.headers.get(signatures.ID_HEADER, "")
@@ -238,17 +238,17 @@ def _response(status: int, headers: Mapping[str, str] | None = None, **members: 
 
 
 def not_understood(request: HttpRequest, exception: Exception) -> JsonResponse:
-    """The answer when Django itself refuses a request, for example for an unknown host."""
+    """Respond with 400 to a request that Django itself rejects, for example for an unknown host."""
     return _response(400, outcome="refused", reason="bad_request", detail="This is no request for this server.")
 
 
 def not_here(request: HttpRequest, exception: Exception) -> JsonResponse:
-    """The answer at every other address."""
+    """Respond with 404 at any other URL."""
     return _response(404, outcome="refused", reason="not_found", detail="Send messages to POST /intake/.")
 
 
 def failed(request: HttpRequest) -> JsonResponse:
-    """The answer after an error in this server. The log says where; the producer learns that it may try again."""
+    """Respond with 500 after an unhandled exception, telling the producer to retry."""
     return _response(
         500,
         outcome="unavailable",

@@ -1,4 +1,4 @@
-"""Sources: queues from which work arrives. A broker keeps each message until the intake acknowledges it."""
+"""Broker clients for the intake. A broker keeps each message until it is acknowledged. base.py has the interface."""
 
 from dataclasses import replace
 
@@ -10,11 +10,8 @@ __all__ = ["Delivery", "Queue", "SourceUnreachable", "open_queue"]
 
 
 def open_queue(source: Source) -> Queue:
-    """Connect to a source.
-
-    Raises: SourceUnreachable.
-    """
-    # Each brings its client library along, which processes of the other kinds do without.
+    """Connect to a source queue with the client for its URL scheme. Raises SourceUnreachable."""
+    # Imported lazily, so that a process loads only the client library that it needs.
     match source.scheme:
         case "amqp" | "amqps":
             from fencewatch.workitems.messages.sources.rabbitmq import RabbitMQQueue

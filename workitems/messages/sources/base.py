@@ -8,15 +8,12 @@ from fencewatch.workitems.errors import FencewatchError
 
 
 class SourceUnreachable(FencewatchError):
-    """The broker is away, or closed the connection. It delivers again what was not acknowledged."""
+    """The broker is unreachable or closed the connection. It will redeliver all unacknowledged messages."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Delivery:
-    """A message that the broker delivered and still keeps. `redelivered`: it was delivered before.
-
-    `traceparent`: its header of this name, as it came. Only the source uses `handle`.
-    """
+    """An unacknowledged message from a broker, with its raw `traceparent` header. `handle` is private to the client."""
 
     body: bytes = field(repr=False)
     redelivered: bool
@@ -25,25 +22,19 @@ class Delivery:
 
 
 class Queue(Protocol):
-    """An open connection to a source.
-
-    Every method raises SourceUnreachable when the broker is gone; then open a new one.
-    """
+    """An open connection to a source queue. After a method raises SourceUnreachable, open a new connection."""
 
     def receive(self, *, limit: int, seconds: float) -> list[Delivery]:
-        """The available messages, at most `limit`. Waits about `seconds` for the first."""
+        """Return up to `limit` available messages, waiting about `seconds` for the first."""
 
     def acknowledge(self, deliveries: Sequence[Delivery]) -> None:
-        """Tell the broker that these messages are committed, in the order in which they arrived.
-
-        The broker then forgets them.
-        """
+        """Acknowledge committed messages, given in their order of arrival, so that the broker deletes them."""
 
     def make_room(self, *, held: int) -> None:
-        """Let more messages come, although so many are not acknowledged."""
+        """Let the broker deliver more messages although `held` are still unacknowledged."""
 
     def keep_alive(self) -> None:
-        """Tell the broker that this process is alive. Call it every few seconds while the database is away."""
+        """Keep the broker connection alive. Call it every few seconds while the database is unreachable."""
 
     def close(self) -> None:
-        """Close the connection; never raises. What was not acknowledged is delivered again."""
+        """Close the connection without raising. The broker redelivers unacknowledged messages."""

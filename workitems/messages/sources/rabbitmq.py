@@ -1,7 +1,7 @@
-"""A source in RabbitMQ, through kombu. A new queue is created as a quorum queue.
+"""The intake's RabbitMQ client, through kombu. It creates a missing queue as a quorum queue.
 
-Each connection that ends counts as a delivery of all messages that it held, and a quorum queue may delete a message at
-its delivery limit. So a message that was delivered often is published again, and the copy starts at zero.
+Each lost connection counts as a delivery of every message that it held, and a quorum queue may drop a message at its
+delivery limit. So a message with many deliveries is republished, which resets its count.
 """
 
 import logging
@@ -21,7 +21,7 @@ from fencewatch.workitems.messages.sources.base import Delivery, SourceUnreachab
 log = logging.getLogger(__name__)
 
 CONNECT_SECONDS, READ_SECONDS, HEARTBEAT_SECONDS = 5.0, 20.0, 30
-CLUSTER_HEARTBEAT_SECONDS = 10  # after two that are missed, the next node is tried
+CLUSTER_HEARTBEAT_SECONDS = 10  # after two missed heartbeats, the next node is tried
 PREFETCH = 100
 REPUBLISH_AFTER = 10  # deliveries: half of the default limit
 _REPUBLISHED = "fencewatch-republished"
@@ -29,10 +29,7 @@ _NO_MORE_SECONDS = 0.01  # how long to wait for more messages after the first
 
 
 class RabbitMQQueue:
-    """A consumer that acknowledges by hand.
-
-    The broker sends at most PREFETCH messages that are not acknowledged yet.
-    """
+    """A RabbitMQ consumer with manual acknowledgement, and a prefetch limit of PREFETCH messages."""
 
     def __init__(self, source: Source, *, has_other_nodes: bool = False) -> None:
         self._connection = Connection(
@@ -45,13 +42,13 @@ class RabbitMQQueue:
         self._near_limit: list[Delivery] = []
         self._has_failed = False
         self._source = source
-        self._unacknowledged: dict[int, None] = {}  # in the order of their arrival
+        self._unacknowledged: dict[int, None] = {}  # delivery tags, in order of arrival
         try:
             with self._translate_errors():
                 self._connection.connect()
                 quorum_queues.declare(self._connection, source.queue)
                 self._channel = cast(Any, self._connection.channel())
-                # Get the exact bytes, whatever encoding the sender states.
+                # Get the raw bytes, whatever encoding the sender declares.
                 self._channel.auto_decode = False
                 self._consumers = [self._consume()]
         except SourceUnreachable:
@@ -59,7 +56,6 @@ class RabbitMQQueue:
             raise
 
     def receive(self, *, limit: int, seconds: float) -> list[Delivery]:
-        """See Queue."""
         with self._translate_errors():
             self._connection.heartbeat_check()
             self._drain(lambda: not self._waiting and not self._near_limit, seconds=seconds)
@@ -69,7 +65,7 @@ class RabbitMQQueue:
         return given
 
     def acknowledge(self, deliveries: Sequence[Delivery]) -> None:
-        """See Queue. If no earlier message waits, one acknowledgement covers them all."""
+        """Acknowledge the messages, with one cumulative ack if no earlier message is outstanding."""
         tags = [delivery.handle for delivery in deliveries]
         are_first = tags == list(islice(self._unacknowledged, len(tags)))
         with self._translate_errors():
@@ -79,7 +75,7 @@ class RabbitMQQueue:
             del self._unacknowledged[tag]
 
     def make_room(self, *, held: int) -> None:
-        """See Queue. The limit of a consumer cannot be changed, so more consumers come and go."""
+        """Add or cancel a consumer, because the prefetch limit of an existing consumer cannot be changed."""
         with self._translate_errors():
             if len(self._consumers) * PREFETCH - held < PREFETCH // 2:
                 self._consumers.append(self._consume())
@@ -87,17 +83,16 @@ class RabbitMQQueue:
                 self._consumers.pop().cancel()
 
     def keep_alive(self) -> None:
-        """See Queue. Answers the broker's heartbeats."""
+        """Respond to the broker's heartbeats."""
         with self._translate_errors():
             self._drain(lambda: True, seconds=_NO_MORE_SECONDS)
             self._connection.heartbeat_check()
         self._republish()
 
     def close(self) -> None:
-        """See Queue."""
         with suppress(Exception):
             if self._has_failed:
-                self._connection.collect()  # a goodbye would wait for a node that is silent
+                self._connection.collect()  # a graceful close would wait for an unresponsive node
             else:
                 self._connection.release()
 
@@ -126,12 +121,12 @@ class RabbitMQQueue:
         (self._near_limit if isinstance(count, int) and count >= REPUBLISH_AFTER else self._waiting).append(delivery)
 
     def _republish(self) -> None:
-        """Replace messages near the limit by confirmed copies. One that cannot be copied is taken in as it is."""
+        """Republish the messages that are near the delivery limit. If that fails, pass them on to the intake as they are."""
         due, self._near_limit = self._near_limit, []
         if not due:
             return
         copied = 0
-        # A connection of its own: a broker that is short of memory reads nothing more from one that publishes.
+        # Use a separate connection, because a broker that is low on memory blocks every connection that publishes.
         publisher: Any = Connection(
             self._source.url,
             connect_timeout=CONNECT_SECONDS,
@@ -173,11 +168,11 @@ class RabbitMQQueue:
             yield
         except gone as error:
             self._has_failed = True
-            # The text of the error may hold the address, so only its kind is kept.
+            # Keep only the error's type, because its text may contain the URL.
             raise SourceUnreachable(f"RabbitMQ: {kind_of(error)}") from None
 
 
 def _copy_of(delivery: Delivery) -> amqp.Message:
-    """A persistent message with all that the intake reads of this one."""
+    """Return a persistent copy of a delivery, with its body and trace header, marked as republished."""
     trace = {"traceparent": delivery.traceparent} if isinstance(delivery.traceparent, str) else {}
     return amqp.Message(delivery.body, delivery_mode=2, application_headers={_REPUBLISHED: True, **trace})

@@ -1,7 +1,7 @@
-"""A source in Redis or Valkey: a list that producers push on the left, as kombu and most other libraries do.
+"""The intake's Redis and Valkey client. Producers LPUSH onto a list, as kombu and most other libraries do.
 
-Kombu is not used for reading. It removes a message from the list first and records it afterwards, so a process that
-dies in between loses the message (tests/faults/test_kombu_on_redis.py). Here one script on the server does both.
+Kombu is not used for reading, because it pops a message before recording it, so a crash in between loses the message
+(tests/faults/test_kombu_on_redis.py). Here one Lua script does both atomically.
 """
 
 import base64
@@ -27,11 +27,11 @@ log = logging.getLogger(__name__)
 
 CONNECT_SECONDS, READ_SECONDS = 5.0, 10.0
 POLL_SECONDS = 0.25
-# kombu puts a message with a priority into a list with one of these endings. By default it uses only 3, 6 and 9.
+# kombu puts a message with a priority into a list with one of these suffixes. By default it uses only 3, 6 and 9.
 _PRIORITIES = [f"\x06\x16{priority}" for priority in range(1, 10)]
 
-# Takes up to `most` messages: first those that an intake has held for too long, then new ones from the right end of
-# each list in turn. The same step that removes a message from a list records it under a number, with the server's time.
+# Take up to `most` messages: first those whose visibility timeout has passed, then new ones from the right end of each
+# list. Each popped message is atomically recorded under a new id, with the server's time.
 _TAKE = """
 local lent, since, number = KEYS[1], KEYS[2], KEYS[3]
 local most, seconds = tonumber(ARGV[1]), tonumber(ARGV[2])
@@ -62,7 +62,7 @@ return given
 
 
 class RedisList:
-    """A list that one script reads. Delivered messages are kept under names that begin with the list's name."""
+    """A consumer of a Redis list. Unacknowledged messages are kept under keys prefixed with the list's name."""
 
     def __init__(self, source: Source) -> None:
         self._source = source
@@ -71,11 +71,10 @@ class RedisList:
         with self._translate_errors():
             try:
                 self._connect(source.url)
-            except MovedError as moved:  # another node of a cluster has the list
+            except MovedError as moved:  # another cluster node owns the key
                 self._connect(at_host(source.url, moved.host, moved.port))
 
     def receive(self, *, limit: int, seconds: float) -> list[Delivery]:
-        """See Queue."""
         until = time.monotonic() + seconds
         while True:
             with self._translate_errors():
@@ -90,7 +89,6 @@ class RedisList:
         ]
 
     def acknowledge(self, deliveries: Sequence[Delivery]) -> None:
-        """See Queue."""
         numbers = [delivery.handle for delivery in deliveries]
         if numbers:
             with self._translate_errors(), self._client.pipeline(transaction=True) as steps:
@@ -99,18 +97,17 @@ class RedisList:
                 steps.execute()
 
     def make_room(self, *, held: int) -> None:
-        """Nothing to do: each `receive` asks for more."""
+        """Do nothing: Redis has no prefetch limit."""
 
     def keep_alive(self) -> None:
-        """Nothing to do: after `redeliver_seconds` another intake gets the message, and finds a replay."""
+        """Do nothing: after `redeliver_seconds` another intake gets the message, and its enqueue is deduplicated."""
 
     def close(self) -> None:
-        """See Queue."""
         with suppress(Exception):
             self._client.close()
 
     def _connect(self, url: str) -> None:
-        """Connect, and try the script without taking a message."""
+        """Connect, and test the Lua script without taking a message."""
         self._client = _client_of(url)
         self._script = self._client.register_script(_TAKE)
         try:
@@ -146,7 +143,7 @@ class RedisList:
 
 
 def _client_of(url: str) -> redis.Redis:
-    """A client that sends each command once. By default redis-py checks the certificate and its host name."""
+    """Return a Redis client that never retries. redis-py verifies the TLS certificate and host name by default."""
     return redis.Redis.from_url(
         re.sub(r"(?<=[?&]ssl_cert_reqs=)CERT_(\w+)", lambda found: found[1].lower(), url),  # kombu's spelling
         socket_connect_timeout=CONNECT_SECONDS,
@@ -156,7 +153,7 @@ def _client_of(url: str) -> redis.Redis:
 
 
 def _unwrapped(raw: bytes) -> tuple[bytes, object]:
-    """The body and the header `traceparent` of a message that kombu wrote; for any other one its bytes as they are."""
+    """Return the body and `traceparent` header from a kombu envelope. Return any other message unchanged."""
     try:
         envelope = json.loads(raw)
         body, properties, headers = envelope["body"], envelope["properties"], envelope.get("headers")

@@ -1,7 +1,6 @@
-"""A source in Amazon SQS, through boto3.
+"""The intake's Amazon SQS client, through boto3 and with boto3's credentials.
 
-SQS delivers a message again if it is not deleted within the visibility timeout. The address is `sqs://region`, or
-`sqs://host:port/region` for another server with the same protocol. boto3 finds the credentials.
+SQS redelivers a message that is not deleted within its visibility timeout.
 """
 
 import logging
@@ -22,15 +21,15 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-MAX_AT_ONCE = 10  # the limit of SQS for one request
+MAX_AT_ONCE = 10  # SQS's limit per request
 LONGEST_WAIT_SECONDS = 20
 CONNECT_SECONDS, READ_SECONDS = 5.0, 30.0
 
 
 def client_of(url: str) -> "SQSClient":
-    """A client that sends each request only once, so that no call waits without an end.
+    """Return an SQS client that never retries, so that every call has a bounded duration.
 
-    `sqs://region`, or `sqs://host:port/region` for another server, which `?tls=1` calls over https.
+    `url` is `sqs://region`, or `sqs://host:port/region` for a compatible server; add `?tls=1` to use HTTPS with that.
     """
     parts = urlsplit(url)
     elsewhere = bool(parts.path.strip("/"))
@@ -48,7 +47,7 @@ def client_of(url: str) -> "SQSClient":
 
 
 class SQSQueue:
-    """A queue of SQS, found by name. A standard queue may deliver a message twice; the second delivery is a replay."""
+    """A consumer of an SQS queue. A standard queue may deliver a message twice; the enqueue deduplicates it."""
 
     def __init__(self, source: Source) -> None:
         self._name = source.name
@@ -57,7 +56,6 @@ class SQSQueue:
             self._url = self._client.get_queue_url(QueueName=source.queue)["QueueUrl"]
 
     def receive(self, *, limit: int, seconds: float) -> list[Delivery]:
-        """See Queue."""
         with self._translate_errors():
             answer = self._client.receive_message(
                 QueueUrl=self._url,
@@ -77,10 +75,7 @@ class SQSQueue:
         ]
 
     def acknowledge(self, deliveries: Sequence[Delivery]) -> None:
-        """See Queue. A delete that fails by a fault of SQS is tried once more.
-
-        A message that is not deleted is delivered again, and that is a replay.
-        """
+        """Delete the messages, retrying once after a server-side error. Any that remain are redelivered and deduplicated."""
         for start in range(0, len(deliveries), MAX_AT_ONCE):
             entries: list[Any] = [
                 {"Id": str(place), "ReceiptHandle": delivery.handle}
@@ -97,18 +92,17 @@ class SQSQueue:
                 )
 
     def make_room(self, *, held: int) -> None:
-        """Nothing to do: each `receive` asks for more."""
+        """Do nothing: SQS has no prefetch limit."""
 
     def keep_alive(self) -> None:
-        """Nothing to do: SQS delivers a message again when it is held for too long."""
+        """Do nothing: SQS redelivers a message after its visibility timeout."""
 
     def close(self) -> None:
-        """See Queue."""
         with suppress(Exception):
             self._client.close()
 
     def _delete(self, entries: list[Any]) -> list[Any]:
-        """Delete messages, and return the failures. SQS answers 200 even if all fail."""
+        """Delete messages, and return the failed entries. SQS responds with 200 even if all fail."""
         with self._translate_errors():
             return self._client.delete_message_batch(QueueUrl=self._url, Entries=entries).get("Failed", [])
 
