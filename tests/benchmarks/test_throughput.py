@@ -13,10 +13,10 @@ from typing import Any
 import pytest
 from django.db import connections
 
-from fencewatch.workitems.db.statements import PROTOCOL, statements
+from fencewatch.workitems.protocol.lease import PROTOCOL
 from tests.factories.items import JOB_TYPE, add_job_type
 
-STATEMENTS = statements(PROTOCOL)
+STATEMENTS = PROTOCOL
 
 ORDINARY = {"alone": False, "overdue": False, "fingerprint": None, "with_payload": False, "since": None}
 BATCH = 200

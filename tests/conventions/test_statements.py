@@ -4,7 +4,8 @@ import re
 from pathlib import Path
 
 from fencewatch.workitems import protocol
-from fencewatch.workitems.db.statements import PROTOCOL, statements
+from fencewatch.workitems.db.statements import statements
+from fencewatch.workitems.protocol.lease import PROTOCOL
 
 ROOT = Path(__file__).parents[2]
 FILES = sorted((ROOT / "workitems").rglob("*.sql"))
@@ -84,4 +85,4 @@ def test_every_security_definer_function_sets_its_search_path() -> None:
 
 
 def test_every_statement_of_the_protocol_has_a_verb_of_the_same_name() -> None:
-    assert {name for name in statements(PROTOCOL) if not hasattr(protocol, name)} == {"finish", "defer", "withdraw"}
+    assert {name for name in PROTOCOL if not hasattr(protocol, name)} == {"finish", "defer", "withdraw"}

@@ -19,7 +19,7 @@ from tests.fixtures.brokers import Broker
 @pytest.fixture
 def refund(database: Any, bank: Provider, monkeypatch: pytest.MonkeyPatch) -> Iterator[Job]:
     """The job on its old path, as after the first deployment. Only `sent` gives the shop a broker."""
-    monkeypatch.setattr(celery_task, "_lines", {})
+    monkeypatch.setattr(celery_task, "_pools", {})
     job_type_table.forget()
     with isolated():
         from tests.cutover import jobs

@@ -28,7 +28,7 @@ def test_the_steps_lead_from_the_task_to_the_job(
 ) -> None:
     page = (Path(__file__).parents[2] / "docs/migrate/cutover.md").read_text()
     monkeypatch.setattr(shop.app.conf, "broker_url", broker.url)
-    monkeypatch.setattr(celery_task, "_lines", {})
+    monkeypatch.setattr(celery_task, "_pools", {})
     before = current_app._get_current_object()
     shop.app.set_current()
     billing = ModuleType("billing")

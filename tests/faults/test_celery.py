@@ -95,7 +95,7 @@ def test_a_broker_that_is_killed_loses_and_repeats_no_work(
     # Forget connections to the broker of an earlier test.
     monkeypatch.setattr(app, "_pool", None)
     monkeypatch.setattr(app.amqp, "_producer_pool", None)
-    monkeypatch.setattr(tasks.publish, "_rests_until", 0.0)
+    monkeypatch.setattr(tasks.publish, "_paused_until", 0.0)
     unsent = tasks.publish.unsent
     enqueue(tenants[0], "before", job=jobs["fault.pay"])
     wait_until(lambda: states(superuser) == {"succeeded": 1}, what=f"the first item completed (see {celery})")

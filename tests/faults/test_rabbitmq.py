@@ -28,7 +28,7 @@ django.setup()
 from django.db import transaction
 from fencewatch.workitems.jobs import tasks
 for _ in sys.stdin:
-    tasks.publish._rests_until = 0.0
+    tasks.publish._paused_until = 0.0
     started = time.monotonic()
     with transaction.atomic(using="worker"):
         tasks.wake_on_commit()

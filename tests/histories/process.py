@@ -16,8 +16,8 @@ from typing import Any
 from django.db import OperationalError, connections
 from psycopg.pq import TransactionStatus
 
-from fencewatch.workitems.db.statements import PROTOCOL, statements
 from fencewatch.workitems.errors import JobTypesDiffer
+from fencewatch.workitems.protocol.lease import PROTOCOL
 from tests.histories.crew import Hand, Killed
 
 SECONDS_TO_ANSWER = 30  # for one step; a process that takes longer waits for the lock of a sleeping one
@@ -33,7 +33,7 @@ MOMENTS = {
 }
 # By the comment before each statement, since a statement that waits for locks differs from one that does not.
 _OF_STATEMENT = {
-    statements(PROTOCOL)[name].partition("\nWITH")[0].partition("\nUPDATE")[0]: moment
+    PROTOCOL[name].partition("\nWITH")[0].partition("\nUPDATE")[0]: moment
     for moment, names in MOMENTS.items()
     for name in names
 }

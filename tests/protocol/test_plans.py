@@ -10,7 +10,7 @@ import pytest
 from django.db import connections, transaction
 
 from fencewatch.workitems import protocol
-from fencewatch.workitems.db.statements import PROTOCOL, statements
+from fencewatch.workitems.protocol.lease import PROTOCOL
 from fencewatch.workitems.protocol.writes import keys_of
 from tests.factories.items import add_job_type, enqueue, guard_off
 from tests.fixtures.cluster import TENANTS, Cluster, Database, point_aliases_at
@@ -32,7 +32,7 @@ def explain(name: str, parameters: dict[str, Any], options: str = "COSTS OFF") -
             order.append(match[1])
         return f"${order.index(match[1]) + 1}"
 
-    text = re.sub(r"%\((\w+)\)[sb]", numbered, statements(PROTOCOL)[name])
+    text = re.sub(r"%\((\w+)\)[sb]", numbered, PROTOCOL[name])
     connections["worker"].ensure_connection()
     connection = connections["worker"].connection
     with transaction.atomic(using="worker"), psycopg.ClientCursor(connection) as cursor:

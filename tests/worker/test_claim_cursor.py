@@ -9,7 +9,7 @@ from django.db import connections
 from fencewatch.workitems import protocol
 from fencewatch.workitems.jobs import JobType, Target
 from fencewatch.workitems.worker import claim_cursor, tasks
-from fencewatch.workitems.worker.claim_cursor import ClaimCursor, Pace
+from fencewatch.workitems.worker.claim_cursor import ClaimCursor, Throttle
 from fencewatch.workitems.worker.runner import work_until_idle
 from tests.factories.history import old_snapshot
 from tests.factories.items import claim_one, guard_off, let_leases_run_out
@@ -54,7 +54,7 @@ def entries_read(superuser: Any) -> int:
 def test_wake_ups_and_claims_do_not_read_what_has_finished(
     job: JobType, tenants: tuple[str, str], superuser: Any, monkeypatch: pytest.MonkeyPatch, concurrency: int
 ) -> None:
-    monkeypatch.setattr(tasks, "_lookout", ClaimCursor())
+    monkeypatch.setattr(tasks, "_cursor", ClaimCursor())
     monkeypatch.setattr("django.conf.settings.WORKER_CONCURRENCY", concurrency)
     at_first = entries_read(superuser)
     tasks.wake()
@@ -90,7 +90,7 @@ def test_the_keeper_rests_after_two_slow_sweeps_that_found_nothing(
 ) -> None:
     monkeypatch.setattr(claim_cursor, "SHARE", 1e-12)
     monkeypatch.setattr(tasks, "SLOW_SWEEP_SECONDS", 0)
-    monkeypatch.setattr(tasks, "_sweeps", Pace())
+    monkeypatch.setattr(tasks, "_sweeps", Throttle())
     moved = [0, 1, 0, 0, 7]
     monkeypatch.setattr(
         protocol, "sweep", lambda **_: protocol.Swept(queued=moved.pop(0), failed_terminal=0, unknown=0)

@@ -282,7 +282,7 @@ def test_async_handlers_share_one_event_loop_for_as_long_as_the_process_lives(te
 @pytest.fixture
 def sleeping(monkeypatch: pytest.MonkeyPatch, superuser: Any) -> Iterator[Callable[[JobType], None]]:
     """``sleeping(job)``: start a worker that has nothing to do, and looks for work only once a minute."""
-    monkeypatch.setattr("fencewatch.workitems.worker.engine.LOOK_SECONDS", (0.04, 60.0))
+    monkeypatch.setattr("fencewatch.workitems.worker.engine.POLL_SECONDS", (0.04, 60.0))
     stopped = threading.Event()
     workers: list[tuple[Engine, threading.Thread]] = []
 
@@ -324,15 +324,15 @@ def test_the_clerk_answers_each_of_many_writes(tenants: tuple[str, str], superus
         "UPDATE work_item SET lease_expires_at = clock_timestamp() - interval '1 second' WHERE operation_id = 'op-3'"
     )
     protocol.claim(job_type=job.name, worker="other")
-    clerk, answers = BatchWriter(using="worker"), {}
+    writer, answers = BatchWriter(using="worker"), {}
     with superuser.transaction():
         locked = {f"op-{number}" for number in range(4, MANY)}
         superuser.execute("SELECT FROM work_item WHERE operation_id = ANY (%s) FOR UPDATE", [list(locked)])
         for claim in claims:
-            clerk.ask(Write(Verb.BEGIN, claim), partial(answers.__setitem__, claim.operation_id))
+            writer.ask(Write(Verb.BEGIN, claim), partial(answers.__setitem__, claim.operation_id))
         wait_until(lambda: len(answers) == MANY - len(locked), what="all but the locked ones have answers")
         assert not locked & answers.keys()
-    clerk.close()
+    writer.close()
     assert isinstance(answers.pop("op-3"), OwnershipLost)
     assert set(answers.values()) == {"claimed"}
 
@@ -344,11 +344,11 @@ def test_an_outcome_is_written_although_the_row_changed_while_it_waited(
     job = define_and_sync(Target.C)
     enqueue(tenants[0], job=job)
     (claim,) = protocol.claim(job_type=job.name, worker="w")
-    clerk, answers = BatchWriter(using="worker"), []
+    writer, answers = BatchWriter(using="worker"), []
     with superuser.transaction():
         superuser.execute("UPDATE work_item SET progress = 5")
-        clerk.ask(Write(Verb.COMPLETE, claim, "done"), answers.append)
+        writer.ask(Write(Verb.COMPLETE, claim, "done"), answers.append)
         waits = "SELECT FROM pg_locks l WHERE NOT l.granted AND pg_backend_pid() = ANY (pg_blocking_pids(l.pid))"
         wait_until(lambda: superuser.execute(waits).fetchone() is not None, what="the outcome waits for the row")
-    clerk.close()
+    writer.close()
     assert answers == ["succeeded"]

@@ -28,7 +28,7 @@ def sent(monkeypatch: pytest.MonkeyPatch, settings_broker: None) -> list[str]:
 
 @pytest.fixture
 def settings_broker(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(tasks.publish, "_rests_until", 0.0)
+    monkeypatch.setattr(tasks.publish, "_paused_until", 0.0)
     monkeypatch.setattr(tasks.publish, "unsent", 0)
 
 

@@ -9,7 +9,6 @@ from typing import Any
 
 import psycopg
 from django.db import InterfaceError, OperationalError, connections
-from django.db.backends.utils import CursorWrapper
 from psycopg.errors import Diagnostic
 
 _NAME = re.compile(r"^-- name: (\w+)$", re.MULTILINE)
@@ -52,17 +51,6 @@ def statements(path: Path) -> Mapping[str, str]:
     """The statements of one file, by name. Each begins at its `-- name:` line."""
     parts = _NAME.split(path.read_text(encoding="utf-8"))
     return {name: body.strip().rstrip(";") for name, body in zip(parts[1::2], parts[2::2], strict=True)}
-
-
-PROTOCOL = Path(__file__).parents[1] / "protocol/protocol.sql"
-
-
-@contextmanager
-def run(name: str, parameters: Mapping[str, Any], *, using: str) -> Iterator[CursorWrapper]:
-    """Run a statement of protocol.sql. The cursor gives its rows."""
-    with connections[using].cursor() as cursor:
-        cursor.execute(statements(PROTOCOL)[name], parameters)
-        yield cursor
 
 
 class ReplicationWatch:

@@ -22,7 +22,7 @@ class ApiCall:
     retry_after: float | None = None  # the provider has asked for a pause of so many seconds
     found: Any = None  # what the API says of an effect that happened; `post` returns it instead of acting
     is_unanswered: bool = False  # the look-up got no answer, so the API is asked again later
-    is_look_up_limited: bool = False  # the look-up got a 429
+    is_lookup_limited: bool = False  # the look-up got a 429
     found_nothing: bool = False  # the look-up said nothing about this operation
     only_asks: bool = False  # a reconcile run, which cannot repeat the call
 

@@ -12,11 +12,12 @@ from django.db import connections
 
 from fencewatch.workitems.errors import OwnershipLost
 from fencewatch.workitems.jobs.api_call import Calls
-from fencewatch.workitems.jobs.definition import AsyncHandler
 from fencewatch.workitems.jobs.work import Work, meaning_of
 from fencewatch.workitems.protocol import Claim, Write
 from fencewatch.workitems.states import State
 from fencewatch.workitems.telemetry import traces
+
+type AsyncHandler = Callable[[AsyncWork], Awaitable[str]]
 
 _loops: dict[int, asyncio.AbstractEventLoop] = {}  # by process
 _starting = Lock()

@@ -21,7 +21,7 @@ from fencewatch.workitems.protocol.enqueue import Answer, NewItem, enqueue_many,
 STEP_ITEMS = 1_000
 STEP_BYTES = 8 * 2**20  # of payloads
 MAX_NAMED = 1_000
-SIDE_BY_SIDE = 3  # steps at once, each with a connection of its own
+CONCURRENCY = 3  # steps at once, each with a connection of its own
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -98,12 +98,12 @@ def _answered(steps: Iterator[list[NewWork]], *, using: str) -> Iterator[tuple[l
             answers.set_exception(error)
 
     asked: deque[tuple[list[NewWork], Future[list[Answer]]]] = deque()
-    threads = Threads(slots=SIDE_BY_SIDE, run=run)
+    threads = Threads(slots=CONCURRENCY, run=run)
     try:
         for step in chain(first, steps):
             asked.append((step, Future()))
             threads.add([(*asked[-1], copy_context())])  # the trace of the caller goes on there
-            if len(asked) > SIDE_BY_SIDE:
+            if len(asked) > CONCURRENCY:
                 done, answers = asked.popleft()
                 yield done, answers.result()
         for done, answers in asked:

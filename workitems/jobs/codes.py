@@ -6,7 +6,7 @@ from typing import Any
 
 from fencewatch.workitems.errors import InDoubt, InputRefused
 from fencewatch.workitems.jobs import payloads
-from fencewatch.workitems.jobs.definition import JsonSchema
+from fencewatch.workitems.jobs.payloads import JsonSchema
 from fencewatch.workitems.states import QuarantineReason
 
 _KIND = re.compile(r"[^A-Za-z0-9_.:-]")

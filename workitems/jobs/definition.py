@@ -2,26 +2,16 @@
 
 import hashlib
 import json
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from datetime import date, timedelta
 from functools import cached_property
 from inspect import iscoroutinefunction
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from fencewatch.workitems.jobs.analysis.call_graph import Reach, reach_of
+from fencewatch.workitems.jobs.payloads import JsonSchema
 from fencewatch.workitems.states import SideEffect, Target
-
-if TYPE_CHECKING:
-    from fencewatch.workitems.jobs.async_work import AsyncWork
-    from fencewatch.workitems.jobs.reconcile import Answer
-    from fencewatch.workitems.jobs.work import Work
-
-type Handler = Callable[[Work], str]
-type TogetherHandler = Callable[[Sequence[Work]], str]
-type AsyncHandler = Callable[[AsyncWork], Awaitable[str]]
-type Reconciler = Callable[[Work], Answer]
-type JsonSchema = Mapping[str, Any]
 
 PENDING_FOR = timedelta(days=3)
 
@@ -92,8 +82,8 @@ class JobType:
     key: KeyRecord | None
     api: Any = field(default=None, repr=False)  # api.Api: `work.post` calls it
     only_through_work: bool = False
-    handler: Handler | AsyncHandler | TogetherHandler = field(repr=False)
-    reconcile: Reconciler | None = field(repr=False)
+    handler: Callable[[Any], Any] = field(repr=False)  # takes a Work, an AsyncWork, or with `together` a list of Work
+    reconcile: Callable[[Any], Any] | None = field(repr=False)  # a reconcile.Reconciler
     former: "JobType | None" = field(default=None, repr=False)
 
     def __call__(self, work: Any) -> Any:

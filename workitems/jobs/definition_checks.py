@@ -13,7 +13,7 @@ from fencewatch.workitems.verbs import TAKES_TWO
 
 _NAME = re.compile(r"[a-z][a-z0-9_]*(\.[a-z][a-z0-9_]*)*")
 # No spaces, quotes, angle brackets or control characters, and no user name, which could pose as the host.
-_ADDRESS = re.compile(r"""https?://[\w.:\[\]-]+(/[^\s"'<>\\`]*)?([?#][^\s"'<>\\`]*)?""", re.ASCII)
+_URL = re.compile(r"""https?://[\w.:\[\]-]+(/[^\s"'<>\\`]*)?([?#][^\s"'<>\\`]*)?""", re.ASCII)
 _RESERVED = frozenset({LEGACY, NAMELESS})
 _DAY = 86_400
 _TEXT_CHARS = 200
@@ -78,10 +78,10 @@ def _faults_of_second_person(job: JobType) -> Iterator[tuple[str, str]]:
             "cannot be kept by workers with plain statements; leave foreign_claims out.",
         )
     if job.hold_twins is not None:
-        yield from _faults_of_twins(job)
+        yield from _faults_of_hold_twins(job)
 
 
-def _faults_of_twins(job: JobType) -> Iterator[tuple[str, str]]:
+def _faults_of_hold_twins(job: JobType) -> Iterator[tuple[str, str]]:
     held: object = job.hold_twins
     if not isinstance(held, timedelta) or not timedelta(seconds=1) <= held <= timedelta(days=1):
         yield "hold_twins", "must be a timedelta from one second to one day, such as timedelta(hours=1)."
@@ -109,7 +109,7 @@ def _is_line(text: object) -> bool:
 
 def is_address(text: object) -> bool:
     """Return whether a page may link to this text."""
-    return isinstance(text, str) and len(text) <= _TEXT_CHARS and _ADDRESS.fullmatch(text) is not None
+    return isinstance(text, str) and len(text) <= _TEXT_CHARS and _URL.fullmatch(text) is not None
 
 
 def _faults_of_limits(job: JobType) -> Iterator[tuple[str, str]]:

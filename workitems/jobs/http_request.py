@@ -12,7 +12,6 @@ import httpx
 
 from fencewatch.workitems.errors import BadHandler, InDoubt, Terminal
 from fencewatch.workitems.jobs.classification.outcome import Classifier, Outcome
-from fencewatch.workitems.jobs.targets.sent_once import Once
 from fencewatch.workitems.jobs.work import Work
 
 log = logging.getLogger(__name__)
@@ -30,6 +29,34 @@ def request_of(client: httpx.Client | httpx.AsyncClient, method: str, url: str, 
         if value != value.strip() or "\n" in value or "\r" in value:  # httpx's error would quote a secret
             raise BadHandler(f"the header {name} has a line end or a space at its end; strip its value.")
     return request
+
+
+class Once:
+    """The trace of one request; see `sent_once.once`. With `again_after_401`, it may be sent a second time after a 401."""
+
+    def __init__(self, *, again_after_401: bool = False) -> None:
+        self._again_after_401 = again_after_401
+        self._is_sent = self._failed_to_connect = False
+
+    def __call__(self, event: str, info: Mapping[str, Any]) -> None:
+        if event.endswith(".send_request_headers.started") and info["request"].method != b"CONNECT":
+            if self._is_sent:  # CONNECT only opens the way through a proxy
+                raise InDoubt("sent_again")
+            self._is_sent = True
+        elif event.endswith(".receive_response_headers.complete"):
+            if self._again_after_401 and httpx.codes.UNAUTHORIZED in info["return_value"][:2]:  # HTTP/2, HTTP/1.1
+                self._again_after_401 = self._is_sent = False
+        elif event.endswith((".connect_tcp.failed", ".start_tls.failed")):
+            self._failed_to_connect = True
+
+    async def of_async(self, event: str, info: Mapping[str, Any]) -> None:
+        """The same trace, for httpx.AsyncClient."""
+        self(event, info)
+
+    @property
+    def never_connected(self) -> bool:
+        """Whether the connection failed, so that the provider has not got the request."""
+        return self._failed_to_connect and not self._is_sent
 
 
 class Exchange:

@@ -9,9 +9,10 @@ from datetime import datetime
 from threading import Lock
 
 from fencewatch.workitems.db.audit_context import audit_context
+from fencewatch.workitems.db.statements import fetch_all, fetch_value
 from fencewatch.workitems.errors import JobTypesDiffer
 from fencewatch.workitems.jobs.definition import JobType
-from fencewatch.workitems.jobs.stores import run
+from fencewatch.workitems.jobs.sql import SQL
 
 log = logging.getLogger(__name__)
 
@@ -40,8 +41,7 @@ class Difference:
 
 def difference(job_types: Mapping[str, JobType], *, using: str = "owner") -> Difference:
     """Compare the registered job types with the table, by fingerprint."""
-    with run("definitions", {}, using=using) as cursor:
-        known = dict(cursor.fetchall())
+    known = dict(fetch_all(SQL["definitions"], using=using))
     ours = {name: [definition.fingerprint for definition in job.definitions] for name, job in job_types.items()}
     return Difference(
         added=[name for name in ours if name not in known],
@@ -65,9 +65,11 @@ def sync(job_types: Mapping[str, JobType], *, reason: str = "", using: str = "ow
         for name in sorted((*found.added, *found.changed, *with_api)):  # workers write in this order too
             job = job_types[name]
             former = job.former and _definition(job.former)
-            with run("put_job_type", {"definition": _definition(job), "former": former}, using=using) as cursor:
-                if cursor.fetchone()[0] is None:
-                    refused.append(name)
+            if (
+                fetch_value(SQL["put_job_type"], {"definition": _definition(job), "former": former}, using=using)
+                is None
+            ):
+                refused.append(name)
     forget()
     return replace(found, changed=[name for name in found.changed if name not in refused], refused=refused)
 
@@ -79,19 +81,15 @@ def _definition(job: JobType) -> str:
 
 def hold(name: str, *, until: datetime, reason: str, using: str = "owner") -> bool:
     """Put a job type on hold until then. Running claims go on. False: there is no such job type."""
-    with (
-        audit_context(reason=reason, using=using),
-        run("hold_job_type", {"name": name, "until": until, "reason": reason}, using=using) as cursor,
-    ):
-        row = cursor.fetchone()
-        return row is not None and bool(row[0])
+    with audit_context(reason=reason, using=using):
+        return bool(fetch_value(SQL["hold_job_type"], {"name": name, "until": until, "reason": reason}, using=using))
 
 
 def release_hold(name: str, *, reason: str = "", using: str = "owner") -> bool | None:
     """Let workers claim a job type again. False: it was not on hold. None: there is no such job type."""
-    with audit_context(reason=reason, using=using), run("release_hold", {"name": name}, using=using) as cursor:
-        row = cursor.fetchone()
-        return row[0] if row else None
+    with audit_context(reason=reason, using=using):
+        was_held: bool | None = fetch_value(SQL["release_hold"], {"name": name}, using=using)
+        return was_held
 
 
 def require(job: JobType, *, using: str = "worker") -> JobType:
@@ -113,13 +111,13 @@ def require(job: JobType, *, using: str = "worker") -> JobType:
 
 def matching(job_types: Mapping[str, JobType], *, using: str) -> dict[str, JobType]:
     """The definitions in force of the job types that are the same here as in the table. The log names the others."""
-    able = {}
+    current = {}
     for name, job in job_types.items():
         try:
-            able[name] = require(job, using=using)
+            current[name] = require(job, using=using)
         except JobTypesDiffer as error:
             log.error("%s", error)
-    return able
+    return current
 
 
 def forget() -> None:
@@ -133,12 +131,7 @@ def _cached_fingerprints(using: str) -> Mapping[str, str]:
         read_at, known = _cache.get(using, (-CACHE_SECONDS, {}))
     if time.monotonic() - read_at < CACHE_SECONDS:
         return known
-    known = _fingerprints(using)
+    known = dict(fetch_all(SQL["fingerprints"], using=using))
     with _cache_lock:
         _cache[using] = (time.monotonic(), known)
     return known
-
-
-def _fingerprints(using: str) -> Mapping[str, str]:
-    with run("fingerprints", {}, using=using) as cursor:
-        return dict(cursor.fetchall())

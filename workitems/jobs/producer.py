@@ -121,16 +121,16 @@ def _submit(calls: Sequence[Call], tenant: str | None, alias: str) -> list[Enque
 
 def tenant_is(tenant_id: str) -> AbstractContextManager[None]:
     """What the block enqueues belongs to this tenant, unless the call names another one."""
-    return _meanwhile(_of_running_job, tenant_id)
+    return _temporarily(_of_running_job, tenant_id)
 
 
 def request_is(request: Any) -> AbstractContextManager[None]:
     """What the block enqueues comes from this request. See `fencewatch.middleware`."""
-    return _meanwhile(_request, request)
+    return _temporarily(_request, request)
 
 
 @contextmanager
-def _meanwhile(variable: ContextVar[Any], value: Any) -> Iterator[None]:
+def _temporarily(variable: ContextVar[Any], value: Any) -> Iterator[None]:
     before = variable.set(value)
     try:
         yield

@@ -2,17 +2,17 @@
 
 import json
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from datetime import time as clock_time
 from typing import Any
 
 from fencewatch.workitems import protocol
+from fencewatch.workitems.db.statements import fetch_value
 from fencewatch.workitems.errors import OwnershipLost
 from fencewatch.workitems.jobs import handler_errors
-from fencewatch.workitems.jobs.definition import Reconciler
-from fencewatch.workitems.jobs.stores import run
+from fencewatch.workitems.jobs.sql import SQL
 from fencewatch.workitems.jobs.work import Work, is_code, kind_of
 from fencewatch.workitems.states import Target, Verdict
 from fencewatch.workitems.telemetry import traces
@@ -20,6 +20,7 @@ from fencewatch.workitems.telemetry import traces
 _EVIDENCE_CHARS = 4_000
 
 type Evidence = Mapping[str, str | int | float | bool | None]
+type Reconciler = Callable[[Work], Answer]
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -72,7 +73,7 @@ def ask(reconciler: Reconciler, work: Work) -> Answer:
     return answer
 
 
-def door_may_be_open(work: Work) -> bool:
+def earlier_effect_possible(work: Work) -> bool:
     """Whether the effect of an earlier claim may exist or may still arrive, so that the item must not fail for good.
 
     At type B without a reconciler, a person's verdict cleared this claim, but closed nothing at the store. At type C an
@@ -170,8 +171,7 @@ def _within_key_window(answer: Answer, work: Work) -> Answer:
 
 
 def _seconds_since(moment: datetime, work: Work) -> float:
-    with run("seconds_since", {"moment": moment}, using=work.using) as cursor:
-        return float(cursor.fetchone()[0])
+    return float(fetch_value(SQL["seconds_since"], {"moment": moment}, using=work.using))
 
 
 def _fit_for_record(evidence: Evidence, work: Work) -> Mapping[str, Any]:

@@ -12,9 +12,12 @@ from typing import Any
 
 from fencewatch.compat import warn
 from fencewatch.workitems.errors import BadJobType
-from fencewatch.workitems.jobs.definition import Handler, JobType, JsonSchema, KeyRecord, Reconciler
+from fencewatch.workitems.jobs.definition import JobType, KeyRecord
 from fencewatch.workitems.jobs.definition_checks import check
+from fencewatch.workitems.jobs.payloads import JsonSchema
+from fencewatch.workitems.jobs.reconcile import Reconciler
 from fencewatch.workitems.jobs.targets.celery_task import in_place_of
+from fencewatch.workitems.jobs.work import Handler
 from fencewatch.workitems.states import SideEffect, Target
 
 _DAY = 86_400

@@ -14,10 +14,18 @@ import boto3
 from botocore.config import Config
 from botocore.exceptions import BotoCoreError, ClientError
 
-from fencewatch.workitems.errors import BadItem, UnknownTenant
+from fencewatch.workitems.db.statements import fetch_value
+from fencewatch.workitems.errors import BadItem, LivesElsewhere, UnknownTenant
 from fencewatch.workitems.identifiers import check_reference, check_tenant_id
 from fencewatch.workitems.jobs.payloads import LIMIT_BYTES
-from fencewatch.workitems.jobs.stores import OTHER_BYTES, REPLACEMENT, PostgresPayloads, StoreUnreachable, checked, run
+from fencewatch.workitems.jobs.payloads.storage import (
+    OTHER_BYTES,
+    REPLACEMENT,
+    PostgresPayloads,
+    StoreUnreachable,
+    checked,
+)
+from fencewatch.workitems.jobs.sql import SQL
 
 log = logging.getLogger(__name__)
 
@@ -56,8 +64,9 @@ class S3Payloads:
         if payload_ref.startswith(REPLACEMENT):
             return self._beside.put(tenant_id=tenant_id, payload_ref=payload_ref, body=body)
         digest = checked(tenant_id, payload_ref, body)
-        with run("needs_payload", {"tenant_id": tenant_id, "payload_ref": payload_ref}, using=self.using) as cursor:
-            if cursor.fetchone() != (True,):
+        parameters = {"tenant_id": tenant_id, "payload_ref": payload_ref}
+        with LivesElsewhere.if_told():
+            if not fetch_value(SQL["needs_payload"], parameters, using=self.using):
                 raise UnknownTenant
         with _answered():
             try:

@@ -34,7 +34,7 @@ class Threads[T]:
             self._threads.append(thread)
             thread.start()
 
-    def take_back(self) -> list[T]:
+    def drain(self) -> list[T]:
         """The things that have not started. They never will."""
         things: list[T] = []
         while True:

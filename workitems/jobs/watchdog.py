@@ -32,7 +32,7 @@ class Watchdog:
 
     def start(self) -> None:
         """Watch this process from now on. Call this in the main thread, which gets the signals."""
-        signal.signal(signal.SIGALRM, self._look)
+        signal.signal(signal.SIGALRM, self._on_alarm)
         self._is_on = True
 
     def over[T](self, work: Callable[[], T], *, seconds_left: Callable[[], float], lease: float) -> T:
@@ -45,7 +45,7 @@ class Watchdog:
         try:
             try:
                 self._seconds_left, self._lease = seconds_left, lease
-                self._wait()
+                self._arm()
                 return work()
             finally:
                 self._seconds_left = None  # from here on nothing is raised
@@ -80,18 +80,18 @@ class Watchdog:
         if self._is_on:
             os._exit(1)
 
-    def _wait(self) -> None:
+    def _arm(self) -> None:
         assert self._seconds_left is not None
         left = max(self._seconds_left(), 0) + _SPARE_SECONDS
         signal.setitimer(signal.ITIMER_REAL, left)
         # Code in C may stop Python from handling the alarm. It may have extended the lease once more just before.
         self._end_process_in(left + self._lease + GRACE_SECONDS)
 
-    def _look(self, *_: object) -> None:
+    def _on_alarm(self, *_: object) -> None:
         if self._seconds_left is None:
             return
         if self._seconds_left() > 0:
-            self._wait()
+            self._arm()
             return
         self._seconds_left = None
         self._end_process_in(GRACE_SECONDS)

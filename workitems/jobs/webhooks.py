@@ -2,8 +2,7 @@
 
 import logging
 from dataclasses import dataclass
-from functools import partial
-from typing import Any, Literal
+from typing import Literal
 
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.errors import BadItem
@@ -59,11 +58,8 @@ def settle(
     tenant = present_tenant(tenant)
     state, usual_code = _ENDS[result]
     arguments = [tenant, job_type, key, reference, str(state), code or usual_code]
-    ((outcome, because, state_now),) = routes.send(tenant, partial(_ask, arguments), using=options.DATABASE)
+    rows = routes.send(tenant, lambda alias: ask(_SETTLE, arguments, using=alias), using=options.DATABASE)
+    ((outcome, because, state_now),) = rows
     if because:
         log.warning("a webhook for %s was refused: %s", job_type, because)
     return Settled(outcome=outcome, because=because, state=state_now and State(state_now))
-
-
-def _ask(arguments: list[str | None], alias: str) -> list[tuple[Any, ...]]:
-    return ask(_SETTLE, arguments, using=alias)

@@ -27,6 +27,8 @@ from fencewatch.workitems.protocol import Claim, Verb, Write
 from fencewatch.workitems.states import State, Target
 from fencewatch.workitems.telemetry import traces
 
+type Handler = Callable[[Work], str]
+
 
 class PayloadRefused(FencewatchError):
     """The payload was not understood. The worker quarantines the item."""
@@ -151,7 +153,7 @@ class Work(Calls):
             self._beat(Write(Verb.HEARTBEAT, self.claim, progress=1))
             self._first_mark = 1
         elif self.job.target == Target.C and self.call.found is None:
-            pauses.check(self)
+            pauses.check(self.claim, self.call)
             if not self.job.reach.is_only_work:
                 self.has_begun = self.call.is_unseen = True
                 self._own(Write(Verb.BEGIN, self.claim, is_unseen=True))

@@ -99,16 +99,16 @@ def enqueue_many(items: Sequence[NewItem], *, using: str = "worker") -> list[Enq
     """
     return [
         Enqueued(outcome=Answer(outcome), state=State(state), outcome_code=code, op_digest=bytes(digest))
-        for outcome, state, code, digest in _ask(_MANY, items, using=using)
+        for outcome, state, code, digest in _enqueue(_MANY, items, using=using)
     ]
 
 
 def enqueue_with_bodies(items: Sequence[NewItem], bodies: Sequence[bytes], *, using: str) -> list[Answer]:
     """Enqueue many operations, and store the payloads of the new ones in PostgreSQL, in one statement."""
-    return [Answer(outcome) for (outcome,) in _ask(_WITH_BODIES, items, bodies, using=using)]
+    return [Answer(outcome) for (outcome,) in _enqueue(_WITH_BODIES, items, bodies, using=using)]
 
 
-def _ask(statement: str, items: Sequence[NewItem], *more: Sequence[object], using: str) -> list[tuple[Any, ...]]:
+def _enqueue(statement: str, items: Sequence[NewItem], *more: Sequence[object], using: str) -> list[tuple[Any, ...]]:
     for place, item in enumerate(items, start=1):
         _check(item, place=place, total=len(items))
     if not items:

@@ -10,9 +10,9 @@ from typing import Any
 
 from django.db import connections, transaction
 
-from fencewatch.workitems.db.statements import run
+from fencewatch.workitems.db.statements import fetch_all, fetch_value
 from fencewatch.workitems.errors import OwnershipLost
-from fencewatch.workitems.protocol.lease import Claim
+from fencewatch.workitems.protocol.lease import PROTOCOL, Claim
 from fencewatch.workitems.protocol.writes import Verb, Write, keys_of, send
 from fencewatch.workitems.states import QuarantineReason, State, Verdict
 
@@ -72,8 +72,7 @@ def lock(*claims: Claim, silence: float = 60, using: str = "worker") -> list[boo
         raise RuntimeError("lock() was called outside a transaction, where a row lock ends with the statement.")
     order = sorted(claims, key=lambda claim: (claim.tenant_id, claim.operation_id))
     limits = {"statement": f"{claims[0].lease_seconds}s", "silence": f"{round(silence)}s"}
-    with run("lock", {**keys_of(order), **limits}, using=using) as cursor:
-        held = {order[place - 1] for place, *_ in cursor.fetchall()}
+    held = {order[place - 1] for place, *_ in fetch_all(PROTOCOL["lock"], {**keys_of(order), **limits}, using=using)}
     if not held:
         raise OwnershipLost
     return [claim in held for claim in claims]
@@ -129,9 +128,8 @@ def refer(claim: Claim, *, reference: str, using: str = "worker") -> None:
 
 def references(claim: Claim, *, using: str = "worker") -> tuple[str, ...]:
     """What the provider has called the effects of the claimed item, under any of its claims. The newest is first."""
-    with connections[using].cursor() as cursor:
-        cursor.execute("SELECT fencewatch.references_of(%s, %s)", [claim.tenant_id, claim.operation_id])
-        return tuple(reference for (reference,) in cursor.fetchall())
+    rows = fetch_all("SELECT fencewatch.references_of(%s, %s)", [claim.tenant_id, claim.operation_id], using=using)
+    return tuple(reference for (reference,) in rows)
 
 
 def note_reconcile(claim: Claim, *, verdict: Verdict, evidence: Mapping[str, Any], using: str = "worker") -> None:
@@ -161,23 +159,14 @@ def note_rejected(claim: Claim, *, tried: str, outcome_code: str | None = None, 
     return _report("note_rejected", claim, tried, outcome_code, using=using)
 
 
-def _report(function: str, claim: Claim, *details: str | None, using: str) -> bool:
-    """Call a function that keeps two details about a claim. Returns whether it kept them."""
-    with connections[using].cursor() as cursor:
-        cursor.execute(
-            f"SELECT fencewatch.{function}(%s, %s, %s::bigint, %s, %s, %s)",
-            [claim.tenant_id, claim.operation_id, claim.fence, claim.worker, *details],
-        )
-        row = cursor.fetchone()
-    return bool(row and row[0])
-
-
 def _note(claim: Claim, *, verb: str, code: str, detail: Mapping[str, Any], using: str) -> None:
-    with connections[using].cursor() as cursor:
-        cursor.execute(
-            "SELECT fencewatch.note(%s, %s, %s::bigint, %s, %s, %s, %s::jsonb)",
-            [claim.tenant_id, claim.operation_id, claim.fence, claim.worker, verb, str(code), json.dumps(detail)],
-        )
-        row = cursor.fetchone()
-    if row is None or not row[0]:
+    if not _report("note", claim, verb, str(code), json.dumps(detail), using=using):
         raise OwnershipLost
+
+
+def _report(function: str, claim: Claim, *details: str | None, using: str) -> bool:
+    """Call a function of notes.sql for a claim, and return whether it recorded the details."""
+    sql = f"SELECT fencewatch.{function}(%s, %s, %s::bigint, %s{', %s' * len(details)})"
+    return bool(
+        fetch_value(sql, [claim.tenant_id, claim.operation_id, claim.fence, claim.worker, *details], using=using)
+    )

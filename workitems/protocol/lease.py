@@ -5,15 +5,17 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
 from datetime import datetime
+from pathlib import Path
 from typing import Any, NamedTuple
 
 from django.db import connections
 
 from fencewatch.workitems.db.restore import marks
-from fencewatch.workitems.db.statements import PROTOCOL, run, statements, watch_replication
+from fencewatch.workitems.db.statements import fetch_all, statements, watch_replication
 from fencewatch.workitems.errors import BadJobType
 from fencewatch.workitems.states import LEGACY, Target
 
+PROTOCOL = statements(Path(__file__).with_name("protocol.sql"))
 FOREIGN = "?"  # work_item.effect_system, after a worker or a job that may have acted under a key of its own
 
 
@@ -143,7 +145,7 @@ def take(parameters: Mapping[str, Any], *, using: str) -> list[Claim]:
         if parameters["limit"] > 1:
             connections[using].cursor().execute("SELECT fencewatch.await_turn(%s)", [parameters["job_type"]])
         cursor = connections[using].cursor()
-        cursor.execute(statements(PROTOCOL)["claim"], parameters)
+        cursor.execute(PROTOCOL["claim"], parameters)
     rows = cursor.fetchall()
     if watch.unreplicated or not rows:
         return []
@@ -171,11 +173,10 @@ def due(job_types: Mapping[str, datetime | None], *, seconds_ago: float = 0, usi
     """
     marks.check_in(using=using)
     wanted = {"job_types": list(job_types), "since": list(job_types.values()), "seconds_ago": seconds_ago}
-    with run("due", wanted, using=using) as cursor:
-        return {
-            name: Due(due_in=due_in, overdue=overdue, since=since, seconds=seconds)
-            for name, due_in, overdue, since, seconds in cursor.fetchall()
-        }
+    return {
+        name: Due(due_in=due_in, overdue=overdue, since=since, seconds=seconds)
+        for name, due_in, overdue, since, seconds in fetch_all(PROTOCOL["due"], wanted, using=using)
+    }
 
 
 def sweep(*, limit: int = 1_000, using: str = "keeper") -> Swept:
@@ -184,8 +185,7 @@ def sweep(*, limit: int = 1_000, using: str = "keeper") -> Swept:
     See docs/reference/states-and-actions.md, "States".
     """
     marks.check_in(using=using)
-    with run("sweep", {"limit": limit}, using=using) as cursor:
-        moved = dict(cursor.fetchall())
+    moved = dict(fetch_all(PROTOCOL["sweep"], {"limit": limit}, using=using))
     return Swept(
         queued=moved.get("queued", 0), failed_terminal=moved.get("failed_terminal", 0), unknown=moved.get("unknown", 0)
     )

@@ -2,8 +2,7 @@
 
 import hashlib
 
-from django.db import connections
-
+from fencewatch.workitems.db.statements import fetch_value
 from fencewatch.workitems.errors import BadItem, LivesElsewhere
 
 KEPT_BYTES = 1_048_576
@@ -20,9 +19,7 @@ def reject_intake(
     """
     if not 1 <= len(source) <= 200 or not 1 <= len(reason) <= 100 or "\x00" in source + reason + job_type:
         raise BadItem("source is a name of 1 to 200 characters, reason one of 1 to 100, and neither holds NUL.")
-    with LivesElsewhere.if_told(), connections[using].cursor() as cursor:
-        cursor.execute(
-            "SELECT fencewatch.reject_intake(%s, %s, %s, %s, %s::bytea, %s::bytea, %s::bigint)",
-            [tenant_id, source, job_type, reason, body[:KEPT_BYTES], hashlib.sha256(body).digest(), len(body)],
-        )
-        return int(cursor.fetchone()[0])
+    sql = "SELECT fencewatch.reject_intake(%s, %s, %s, %s, %s::bytea, %s::bytea, %s::bigint)"
+    parameters = [tenant_id, source, job_type, reason, body[:KEPT_BYTES], hashlib.sha256(body).digest(), len(body)]
+    with LivesElsewhere.if_told():
+        return int(fetch_value(sql, parameters, using=using))

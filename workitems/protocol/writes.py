@@ -13,8 +13,8 @@ from typing import Any
 from django.db import connections, transaction
 
 from fencewatch.workitems.db.restore import marks
-from fencewatch.workitems.db.statements import PROTOCOL, statements, watch_replication
-from fencewatch.workitems.protocol.lease import FOREIGN, Claim
+from fencewatch.workitems.db.statements import fetch_all, watch_replication
+from fencewatch.workitems.protocol.lease import FOREIGN, PROTOCOL, Claim
 from fencewatch.workitems.states import State
 
 
@@ -87,9 +87,8 @@ def _run(
 ) -> int:
     """Run one statement. Returns its position in the WAL if an effect may follow it, or else 0."""
     group = [writes[place] for place in places]
-    with connections[using].cursor() as cursor:
-        cursor.execute(_text(name, waits=waits), {**keys_of([write.claim for write in group]), **_MORE[name](group)})
-        rows = cursor.fetchall()
+    parameters = {**keys_of([write.claim for write in group]), **_MORE[name](group)}
+    rows = fetch_all(_text(name, waits=waits), parameters, using=using)
     for row in rows:
         states[places[row[0] - 1]] = _STATES[row[1]]
     return int(rows[-1][2]) if rows and name in (Verb.BEGIN, Verb.HEARTBEAT) else 0
@@ -97,7 +96,7 @@ def _run(
 
 @cache
 def _text(name: str, *, waits: bool) -> str:
-    text = statements(PROTOCOL)[name]
+    text = PROTOCOL[name]
     if not waits:
         return text
     by_key = "w.tenant_id = mine.tenant_id AND w.operation_id = mine.operation_id"

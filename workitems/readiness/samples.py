@@ -3,8 +3,7 @@
 from collections.abc import Mapping
 from typing import Any
 
-from fencewatch.workitems.jobs.definition import JsonSchema
-from fencewatch.workitems.jobs.payloads import canonical
+from fencewatch.workitems.jobs.payloads import JsonSchema, canonical
 
 _EMPTY: dict[str, Any] = {"null": None, "boolean": False, "array": [], "object": {}}
 

@@ -15,7 +15,7 @@ from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.jobs import async_work, handler_errors, pauses
 from fencewatch.workitems.jobs.api_call import ApiCall
 from fencewatch.workitems.jobs.payloads import NotUnderstood
-from fencewatch.workitems.jobs.reconcile import ask, clearance_holds, door_may_be_open, may_send_again
+from fencewatch.workitems.jobs.reconcile import ask, clearance_holds, earlier_effect_possible, may_send_again
 from fencewatch.workitems.jobs.stores import StoreUnreachable
 from fencewatch.workitems.jobs.targets.celery_task import BrokerAway
 from fencewatch.workitems.jobs.targets.same_database import cursors_of_project, fenced_transaction
@@ -47,7 +47,7 @@ def carry_out(work: Work) -> ClaimOutcome:
 
 def _run(work: Work) -> ClaimOutcome:
     try:
-        if (ended := asked_first(work)) is not None:
+        if (ended := reconcile_first(work)) is not None:
             return ended
         _ = work.payload
         if work.job.target == Target.A:
@@ -59,7 +59,7 @@ def _run(work: Work) -> ClaimOutcome:
         return settle(error, work)
 
 
-def asked_first(work: Work) -> ClaimOutcome | None:
+def reconcile_first(work: Work) -> ClaimOutcome | None:
     """Ask the system what became of earlier claims, if they may have acted. None: the handler may act now."""
     if not work.claim.must_reconcile and clearance_holds(work):
         return None
@@ -88,16 +88,16 @@ def carry_out_together(works: Sequence[Work]) -> list[ClaimOutcome]:
 
     If it fails, nothing of it is left, and each item runs by itself.
     """
-    able = [work for work in works if not work.claim.must_reconcile and _is_readable(work)]
+    eligible = [work for work in works if not work.claim.must_reconcile and _is_readable(work)]
     ended: dict[Work, ClaimOutcome] = {}
-    if len(able) > 1:
-        for work in able:
+    if len(eligible) > 1:
+        for work in eligible:
             traces.start(work)
         try:
-            ended = dict.fromkeys(_in_transaction(able), ClaimOutcome.COMPLETED)
+            ended = dict.fromkeys(_in_transaction(eligible), ClaimOutcome.COMPLETED)
         except Exception as error:  # noqa: BLE001 - each item then finds out by itself what it means
-            _mend_connection(able[0].using)
-            log.info("%d items of %s run one by one (%s)", len(able), able[0].job.name, type(error).__name__)
+            _reset_connection(eligible[0].using)
+            log.info("%d items of %s run one by one (%s)", len(eligible), eligible[0].job.name, type(error).__name__)
     return [ended[work] if work in ended else carry_out(work) for work in works]
 
 
@@ -174,7 +174,7 @@ def settle(error: Exception, work: Work) -> ClaimOutcome:
 
 
 def _after(error: Exception, work: Work) -> ClaimOutcome:
-    _mend_connection(work.using)
+    _reset_connection(work.using)
     if work.is_lost:
         raise OwnershipLost
     is_final = isinstance(error, Terminal) and is_code(error.outcome_code)
@@ -187,13 +187,13 @@ def _after(error: Exception, work: Work) -> ClaimOutcome:
     if work.job.target == Target.C and (step := provider_steps.after_error(error, work)):
         return write(work, step)
     if isinstance(error, Terminal) and is_final:
-        if door_may_be_open(work):
+        if earlier_effect_possible(work):
             return write(work, Write(Verb.PARK, work.claim, f"ambiguous:{error.outcome_code}"[:100]))
         return write(work, Write(Verb.FAIL, work.claim, error.outcome_code))
     if isinstance(error, StoodStill) and not work.has_started and work.claim.must_reconcile:
         return write(work, Write(Verb.PARK, work.claim, "cannot_tell"))
     if not work.has_begun and not (work.has_started and work.job.target == Target.D):
-        return write(work, Write(Verb.RELEASE, work.claim, away=_away(error, work)))
+        return write(work, Write(Verb.RELEASE, work.claim, away=_outage(error, work)))
     return _in_doubt(error, work)
 
 
@@ -251,7 +251,7 @@ def _run_to_the_end(work: Work) -> ClaimOutcome:
     return write(work, last)
 
 
-def _mend_connection(using: str) -> None:
+def _reset_connection(using: str) -> None:
     """Make sure that a statement can be sent. Django opens a new connection after one that is closed here.
 
     This closes a broken connection, and one whose statement still runs because the watchdog interrupted this process.
@@ -265,7 +265,7 @@ def _mend_connection(using: str) -> None:
         connections[using].close()
 
 
-def _away(error: Exception, work: Work) -> str | None:
+def _outage(error: Exception, work: Work) -> str | None:
     """Which part on our side was missing, so that the item never reached its target. None: it was something else."""
     if isinstance(error, ImportError):  # a module is missing in this release
         return "code"
@@ -280,6 +280,6 @@ def _away(error: Exception, work: Work) -> str | None:
 
 
 def _quarantine(work: Work, fault: NotUnderstood) -> ClaimOutcome:
-    if work.has_begun or door_may_be_open(work):
+    if work.has_begun or earlier_effect_possible(work):
         return write(work, Write(Verb.PARK, work.claim, f"ambiguous:{fault.reason}"))
     return write(work, Write(Verb.QUARANTINE, work.claim, fault.reason, detail=fault.detail))

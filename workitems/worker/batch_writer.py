@@ -22,7 +22,7 @@ from fencewatch.workitems.states import State
 type Reply = Callable[[State | Exception], None]
 type Inbox = SimpleQueue[tuple[Write, Reply] | None]
 
-MOST = 1_000  # writes in one commit
+MAX_BATCH = 1_000  # writes in one commit
 _HANDLERS_WAIT = frozenset({Verb.BEGIN, Verb.HEARTBEAT, Verb.REFER})
 
 
@@ -84,7 +84,7 @@ class BatchWriter:
         is_open = True
         while is_open:
             asked = [inbox.get()]
-            asked += [inbox.get() for _ in range(min(inbox.qsize(), MOST - 1))]  # nobody else takes from it
+            asked += [inbox.get() for _ in range(min(inbox.qsize(), MAX_BATCH - 1))]  # nobody else takes from it
             is_open = None not in asked
             if batch := [one for one in asked if one is not None]:
                 self._write_batch(batch, using)

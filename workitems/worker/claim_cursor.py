@@ -20,7 +20,7 @@ RECENT = timedelta(seconds=2)  # most producers commit within this time
 
 
 @dataclass(slots=True)
-class Pace:
+class Throttle:
     """Keeps a search to its share of the time."""
 
     seconds: float = 0.0  # the shorter of the last two searches: a single slow one may be chance
@@ -31,7 +31,7 @@ class Pace:
         """Note a search that has just ended."""
         self.seconds, self._last, self._ended_at = min(seconds, self._last), seconds, time.monotonic()
 
-    def rests(self) -> bool:
+    def is_throttled(self) -> bool:
         """Whether it is too early for the next search."""
         return time.monotonic() < self._ended_at + min(self.seconds / SHARE, LONGEST_REST_SECONDS)
 
@@ -41,16 +41,16 @@ class ClaimCursor:
     """`since`: by job type, where the next claim begins."""
 
     since: dict[str, datetime | None] = field(default_factory=dict)
-    whole: Pace = field(default_factory=Pace)
-    recent: Pace = field(default_factory=Pace)
+    whole: Throttle = field(default_factory=Throttle)
+    recent: Throttle = field(default_factory=Throttle)
 
-    def look(self, names: Iterable[str], *, is_idle: bool, seconds_ago: float, using: str) -> dict[str, protocol.Due]:
+    def poll(self, names: Iterable[str], *, is_idle: bool, seconds_ago: float, using: str) -> dict[str, protocol.Due]:
         """As `protocol.due`. `is_idle`: if it finds nothing, the worker ends or sleeps, so it looks back sooner."""
         since = {name: self.since.get(name) for name in names}
         pace = None
-        if not self.whole.rests() or (is_idle and self.whole.seconds < QUICK_SECONDS):
+        if not self.whole.is_throttled() or (is_idle and self.whole.seconds < QUICK_SECONDS):
             pace, since = self.whole, dict.fromkeys(since)
-        elif not self.recent.rests() or is_idle:
+        elif not self.recent.is_throttled() or is_idle:
             pace, since = self.recent, {name: at and at - RECENT for name, at in since.items()}
         found = protocol.due(since, seconds_ago=seconds_ago, using=using)
         if pace is not None:

@@ -37,11 +37,11 @@ _LEVELS = {ClaimOutcome.LOST: logging.WARNING, ClaimOutcome.LEFT: logging.WARNIN
 class Claims:
     """The main thread adds claims, and the threads of handlers end them."""
 
-    def __init__(self, *, clerk: BatchWriter, bell: Wakeup) -> None:
+    def __init__(self, *, writer: BatchWriter, wakeup: Wakeup) -> None:
         self.held: set[Work] = set()
-        self.rings_at = -1  # the bell rings when no more claims than this are held
-        self._clerk = clerk
-        self._bell = bell
+        self.notify_at = -1  # the bell rings when no more claims than this are held
+        self._writer = writer
+        self._wakeup = wakeup
         self._lane_of: dict[str, Lane] = {}
         self._counting = Lock()
         self._late: set[Work] = set()  # whose lease had run out at the last look
@@ -71,9 +71,9 @@ class Claims:
             if work in self.held:
                 self.held.remove(work)
                 self._lane_of[work.job.name].count(ended)
-        if len(self.held) <= self.rings_at:
-            self.rings_at = -1
-            self._bell.ring()
+        if len(self.held) <= self.notify_at:
+            self.notify_at = -1
+            self._wakeup.notify()
 
     @property
     def stuck_slots(self) -> int:
@@ -116,7 +116,7 @@ class Claims:
     def give_back(self, work: Work) -> None:
         """Release an item whose handler has not started."""
         work.is_lost, work.slot = True, RETURNED
-        self._clerk.ask(Write(Verb.RELEASE, work.claim, waiting=True), partial(self._released, work))
+        self._writer.ask(Write(Verb.RELEASE, work.claim, waiting=True), partial(self._released, work))
 
     def _released(self, work: Work, answer: State | Exception) -> None:
         is_lost = isinstance(answer, OwnershipLost)
@@ -131,18 +131,18 @@ class Claims:
 
     def _give_up(self, work: Work) -> None:
         """Settle a claim whose handler does not return. The handler keeps its slot, and can write nothing any more."""
-        heir = copy.copy(work)
+        duplicate = copy.copy(work)
         work.is_lost = True
         with self._counting:
             if work not in self.held:
                 return  # it has just ended
             self.held.remove(work)
-            self.held.add(heir)
-            self._settling[heir] = time.monotonic()
+            self.held.add(duplicate)
+            self._settling[duplicate] = time.monotonic()
             self._stuck.add(work)
         log.error("the handler of %s does not return; it keeps its slot", show(work.claim.op_digest))
         faulthandler.dump_traceback(file=2)  # where each thread is in the code
-        Thread(target=self._settle, args=(heir,), daemon=True).start()
+        Thread(target=self._settle, args=(duplicate,), daemon=True).start()
 
     def _settle(self, work: Work) -> None:
         ended = ClaimOutcome.LEFT

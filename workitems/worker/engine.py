@@ -35,15 +35,15 @@ from fencewatch.workitems.worker.wakeup import Wakeup
 
 log = logging.getLogger(__name__)
 
-LOOK_SECONDS = (0.005, 2.0)  # the pause between two looks for due items: at first, and at most
-LOOK_AT_ALL_SECONDS = 1.0  # a worker that has enough to do still looks so often
-SLEEPY_SECONDS = 0.04  # after so long without work, a worker wants to be woken by the database
+POLL_SECONDS = (0.005, 2.0)  # the pause between two looks for due items: at first, and at most
+BUSY_POLL_SECONDS = 1.0  # a worker that has enough to do still looks so often
+IDLE_SECONDS = 0.04  # after so long without work, a worker wants to be woken by the database
 WATCH_SECONDS = 0.5
 OVERDUE_SECONDS = 2.0
 TOGETHER = 200  # items in one transaction
 CONNECTIONS = 10  # each handler of type A that runs has one
 
-_turns = count(1)
+_claim_numbers = count(1)
 
 
 class Engine:
@@ -62,7 +62,7 @@ class Engine:
         overdue: Callable[[], None],
         presence: Presence | None = None,
         store: PayloadStore | None = None,
-        lookout: ClaimCursor | None = None,
+        cursor: ClaimCursor | None = None,
         using: str = "worker",
     ) -> None:
         self.worker, self.slots = worker, concurrency
@@ -72,14 +72,14 @@ class Engine:
         self._overdue = overdue
         self._presence = presence
         self._store = store or payload_store(using)  # made first: if this fails, no claim is lost
-        self._lookout = lookout or ClaimCursor()
-        self._bell = Wakeup()
-        self._clerk = BatchWriter(using=using, connects=presence is not None)
-        self._claims = Claims(clerk=self._clerk, bell=self._bell)
-        self._watched_at = self._look_at_all_at = 0.0
-        self._pause, self._idle = LOOK_SECONDS[0], 0.0  # seconds: the next pause, and the sum of the last ones
+        self._cursor = cursor or ClaimCursor()
+        self._wakeup = Wakeup()
+        self._writer = BatchWriter(using=using, connects=presence is not None)
+        self._claims = Claims(writer=self._writer, wakeup=self._wakeup)
+        self._watched_at = self._poll_due_at = 0.0
+        self._pause, self._idle = POLL_SECONDS[0], 0.0  # seconds: the next pause, and the sum of the last ones
         self._threads = Threads(slots=concurrency, run=self._run)
-        self._writers = Threads(slots=min(concurrency, CONNECTIONS), run=self._run)  # type A
+        self._transactions = Threads(slots=min(concurrency, CONNECTIONS), run=self._run)  # type A
         self._loop: Loop | None = None
 
     def run(self, *, seconds: float, stop: Callable[[], bool], until_idle: bool) -> Counter[ClaimOutcome]:
@@ -101,39 +101,39 @@ class Engine:
             while not stop() and time.monotonic() < ends_at and self._claims.stuck_slots < self.slots:
                 try:
                     self._watch()
-                    if time.monotonic() >= self._look_at_all_at:
-                        self._look(until_idle=until_idle)  # a job type with a long backlog must not hide the others
-                    if self._claim() or (self._look(until_idle=until_idle) and self._claim()):
-                        self._pause, self._idle = LOOK_SECONDS[0], 0.0
+                    if time.monotonic() >= self._poll_due_at:
+                        self._poll(until_idle=until_idle)  # a job type with a long backlog must not hide the others
+                    if self._claim() or (self._poll(until_idle=until_idle) and self._claim()):
+                        self._pause, self._idle = POLL_SECONDS[0], 0.0
                     elif until_idle and not self._claims.held and not self._waiting():
                         break
-                    elif self._idle >= SLEEPY_SECONDS and not self._waiting() and self._falls_asleep():
+                    elif self._idle >= IDLE_SECONDS and not self._waiting() and self._start_listening():
                         continue  # something may have come just before: look once more
                     else:
                         self._wait(min(self._pause, ends_at - time.monotonic()))
                         self._idle += self._pause
-                        if self._idle >= SLEEPY_SECONDS:
-                            self._pause = min(2 * self._pause, LOOK_SECONDS[1])
+                        if self._idle >= IDLE_SECONDS:
+                            self._pause = min(2 * self._pause, POLL_SECONDS[1])
                 except (DatabaseError, InterfaceError, psycopg.Error) as error:
                     connections[self._using].close()
                     if until_idle:
                         raise
                     log.warning("the worker cannot claim now (%s)", type(error).__name__)
-                    self._bell.wait(1.0)
+                    self._wakeup.wait(1.0)
         finally:
             self._finish()
 
     def wake(self) -> None:
         """Let `run` look at `stop` at once. For another thread, or for the handler of a signal."""
-        self._bell.ring()
+        self._wakeup.notify()
 
     def _claim(self) -> bool:
         """Claim items of the job type whose turn it is. Returns whether there were any."""
-        for lane in sorted(self._waiting(), key=lambda lane: lane.turn):
+        for lane in sorted(self._waiting(), key=lambda lane: lane.last_claim):
             limit = lane.limit(self._free(lane))
             if limit < 1:
                 continue
-            lane.turn = next(_turns)
+            lane.last_claim = next(_claim_numbers)
             claims = protocol.claim(
                 job_type=lane.job.name,
                 worker=self.worker,
@@ -141,14 +141,14 @@ class Engine:
                 alone=self.slots == 1,
                 fingerprint=lane.job.fingerprint,
                 with_payload=type(self._store) is PostgresPayloads,
-                since=self._lookout.since[lane.job.name],
+                since=self._cursor.since[lane.job.name],
                 takes_over=lane.is_overdue,
                 using=self._using,
             )
             lane.is_due = len(claims) == limit
             lane.is_overdue &= any(claim.attempts > 1 for claim in claims)  # takeovers come first
             if claims:
-                self._lookout.since[lane.job.name] = claims[-1].available_at
+                self._cursor.since[lane.job.name] = claims[-1].available_at
                 self._start(lane, claims)
                 return True
             job_type_table.forget()  # another definition may be in force now
@@ -165,16 +165,18 @@ class Engine:
         return min(free, self.slots - 1 - lane.held) if len(self.lanes) > 1 and self.slots > 1 else free
 
     def _start(self, lane: Lane, claims: list[Claim]) -> None:
-        works = [Work(claim, lane.job, store=self._store, using=self._using, send=self._clerk.send) for claim in claims]
+        works = [
+            Work(claim, lane.job, store=self._store, using=self._using, send=self._writer.send) for claim in claims
+        ]
         self._claims.add(lane, works)
         if lane.job.target == Target.A:
-            self._writers.add(batched(works, TOGETHER) if lane.job.together else [(work,) for work in works])
+            self._transactions.add(batched(works, TOGETHER) if lane.job.together else [(work,) for work in works])
             return
         if not lane.job.is_async:
             self._threads.add((work,) for work in works)
             return
         if self._loop is None:
-            self._loop = Loop(slots=self.slots, clerk=self._clerk, ended=self._claims.end)
+            self._loop = Loop(slots=self.slots, writer=self._writer, ended=self._claims.end)
         self._loop.add(works)
 
     def _run(self, works: tuple[Work, ...]) -> None:
@@ -194,18 +196,18 @@ class Engine:
     def _waiting(self) -> list[Lane]:
         """The job types that have due items, but too few free slots."""
         now = time.monotonic()
-        return [lane for lane in self.lanes.values() if lane.is_due and lane.rests_until <= now]
+        return [lane for lane in self.lanes.values() if lane.is_due and lane.paused_until <= now]
 
-    def _look(self, *, until_idle: bool) -> bool:
+    def _poll(self, *, until_idle: bool) -> bool:
         """Find out which job types have due items. Returns whether any has."""
         now = time.monotonic()
-        if self._waiting() and now < self._look_at_all_at:
+        if self._waiting() and now < self._poll_due_at:
             return False
-        self._look_at_all_at = now + LOOK_AT_ALL_SECONDS
+        self._poll_due_at = now + BUSY_POLL_SECONDS
         # The handlers of this process may still settle items whose lease has just run out.
-        found = self._lookout.look(
+        found = self._cursor.poll(
             self.lanes,
-            is_idle=(until_idle and not self._claims.held) or self._idle >= SLEEPY_SECONDS,
+            is_idle=(until_idle and not self._claims.held) or self._idle >= IDLE_SECONDS,
             seconds_ago=0 if self.slots == 1 else OVERDUE_SECONDS,
             using=self._using,
         )
@@ -221,12 +223,12 @@ class Engine:
             self._overdue()
         return bool(self._waiting())
 
-    def _falls_asleep(self) -> bool:
+    def _start_listening(self) -> bool:
         """Let the next enqueue wake this worker. Returns whether that is new."""
         if self._presence is None:
             return False
         slept = self._presence.sleeps
-        self._presence.ear()
+        self._presence.listen()
         self._report(sleeps=True)
         return not slept
 
@@ -240,13 +242,13 @@ class Engine:
         missing = [lane.missing(self._free(lane)) for lane in self._waiting()]
         if missing and min(missing) <= 0:
             return  # items have ended meanwhile
-        self._claims.rings_at = held - max(1, min(missing)) if missing else 0
-        if len(self._claims.held) > self._claims.rings_at or not self._claims.held:
-            self._bell.wait(
+        self._claims.notify_at = held - max(1, min(missing)) if missing else 0
+        if len(self._claims.held) > self._claims.notify_at or not self._claims.held:
+            self._wakeup.wait(
                 min(seconds, WATCH_SECONDS) if self._claims.held else seconds,
-                connection=self._presence.ear() if self._presence is not None and self._presence.sleeps else None,
+                connection=self._presence.listen() if self._presence is not None and self._presence.sleeps else None,
             )
-        self._claims.rings_at = -1
+        self._claims.notify_at = -1
 
     def _watch(self) -> None:
         """Report that this worker runs, and give up handlers whose lease ran out without progress."""
@@ -256,25 +258,25 @@ class Engine:
         self._watched_at = now
         self._claims.watch(self._loop)
         self._claims.write_late()
-        self._report(sleeps=self._idle >= SLEEPY_SECONDS and self._presence is not None and self._presence.sleeps)
+        self._report(sleeps=self._idle >= IDLE_SECONDS and self._presence is not None and self._presence.sleeps)
 
     def _finish(self) -> None:
         for work in [
-            *chain(*self._threads.take_back(), *self._writers.take_back()),
-            *(self._loop.take_back() if self._loop else []),
+            *chain(*self._threads.drain(), *self._transactions.drain()),
+            *(self._loop.drain() if self._loop else []),
         ]:
             self._claims.give_back(work)
         while self._claims.held:
             with suppress(DatabaseError, InterfaceError):
                 self._watch()
-            self._claims.rings_at = 0
-            self._bell.wait(WATCH_SECONDS if self._claims.held else 0)
-        for part in (self._threads, self._writers, self._loop):
+            self._claims.notify_at = 0
+            self._wakeup.wait(WATCH_SECONDS if self._claims.held else 0)
+        for part in (self._threads, self._transactions, self._loop):
             if part is not None:
                 part.close(waits=not self._claims.stuck_slots)
         if self._presence is not None:
             with suppress(DatabaseError, InterfaceError):
                 self._presence.leave()
                 marks.check_in(using=self._using, force=True)
-        self._clerk.close()
-        self._bell.close()
+        self._writer.close()
+        self._wakeup.close()

@@ -16,7 +16,7 @@ from fencewatch.workitems.jobs.work import Work
 from fencewatch.workitems.protocol import Write
 from fencewatch.workitems.states import State, Target
 from fencewatch.workitems.telemetry import traces
-from fencewatch.workitems.worker.attempt import asked_first, outcome, settle
+from fencewatch.workitems.worker.attempt import outcome, reconcile_first, settle
 from fencewatch.workitems.worker.batch_writer import BatchWriter
 from fencewatch.workitems.worker.final_write import ClaimOutcome, ends_as, write
 
@@ -26,12 +26,12 @@ log = logging.getLogger(__name__)
 class Loop:
     """Runs at most `slots` handlers at once. `ended` is called in any thread with each work and how it ended."""
 
-    def __init__(self, *, slots: int, clerk: BatchWriter, ended: Callable[[Work, ClaimOutcome], None]) -> None:
+    def __init__(self, *, slots: int, writer: BatchWriter, ended: Callable[[Work, ClaimOutcome], None]) -> None:
         self._loop = event_loop()
         self._free = slots
-        self._clerk = clerk
+        self._writer = writer
         # for what may wait: look-ups, errors, large payloads
-        self._aside: Threads[Callable[[], None]] = Threads(slots=8, run=lambda task: task())
+        self._blocking: Threads[Callable[[], None]] = Threads(slots=8, run=lambda task: task())
         self._ended = ended
         self._waiting: deque[Work] = deque()
         self._tasks: dict[Work, asyncio.Task[None]] = {}
@@ -46,16 +46,16 @@ class Loop:
         self._waiting.extend(works)
         self._fill()
 
-    def take_back(self) -> list[Work]:
+    def drain(self) -> list[Work]:
         """The works that have not started. They never will."""
-        works = asyncio.run_coroutine_threadsafe(self._take_back(), self._loop)
+        works = asyncio.run_coroutine_threadsafe(self._drain(), self._loop)
         try:
             return works.result(timeout=5)
         except TimeoutError:  # a handler blocks the loop
             works.cancel()
             return []
 
-    async def _take_back(self) -> list[Work]:
+    async def _drain(self) -> list[Work]:
         works = list(self._waiting)
         self._waiting.clear()
         return works
@@ -71,7 +71,7 @@ class Loop:
 
     def close(self, *, waits: bool) -> None:
         """End the threads that it has started, and wait for that."""
-        self._aside.close(waits=waits)
+        self._blocking.close(waits=waits)
 
     def _fill(self) -> None:
         while self._free > 0 and self._waiting:
@@ -102,7 +102,7 @@ class Loop:
         claim = work.claim
         try:
             if claim.must_reconcile or claim.cleared:
-                ended = await self._in_thread(asked_first, work)
+                ended = await self._in_thread(reconcile_first, work)
                 if ended is not None:
                     return ended
             if claim.payload is None:
@@ -122,7 +122,7 @@ class Loop:
             return await self._in_thread(write, work, last)
         traces.outcome(work, last.outcome_code)
         work.slot = RETURNED  # the slot is free for another handler
-        self._clerk.ask(last, partial(self._written, work, last))
+        self._writer.ask(last, partial(self._written, work, last))
         return None
 
     def _written(self, work: Work, last: Write, answer: State | Exception) -> None:
@@ -141,7 +141,7 @@ class Loop:
             finally:
                 self._ended(work, ended)
 
-        self._aside.add([write_again])
+        self._blocking.add([write_again])
 
     async def _in_thread[**P, T](self, function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
         future = self._loop.create_future()
@@ -152,13 +152,13 @@ class Loop:
             except BaseException as error:  # noqa: BLE001 - it is raised again where it is awaited
                 self._reply(future, error if isinstance(error, Exception) else RuntimeError(type(error).__name__))
 
-        self._aside.add([call])
+        self._blocking.add([call])
         result: T = await future
         return result
 
     def _ask(self, asked: Write) -> asyncio.Future[State]:
         answer = self._loop.create_future()
-        self._clerk.ask(asked, lambda found: self._reply(answer, found))
+        self._writer.ask(asked, lambda found: self._reply(answer, found))
         return answer
 
     def _reply(self, future: asyncio.Future[Any], answer: Any) -> None:

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.states import Target
 from fencewatch.workitems.worker.attempt import ClaimOutcome
-from fencewatch.workitems.worker.batch_writer import MOST
+from fencewatch.workitems.worker.batch_writer import MAX_BATCH
 
 AHEAD_SECONDS = 0.2  # items of quick job types are claimed so long before a slot is free for them
 MISSES = 10  # so many items in a row could not run, because something on our side was missing
@@ -22,10 +22,10 @@ class Lane:
     claims_ahead: bool  # for quick job types, and not if only one handler runs at once
     is_due: bool = False
     is_overdue: bool = False  # leases have run out
-    turn: int = 0  # number of its last claim; the lane with the lowest is next
+    last_claim: int = 0  # number of its last claim; the lane with the lowest is next
     held: int = 0  # claims that have not ended
     ended: Counter[ClaimOutcome] = field(default_factory=Counter)
-    rests_until: float = 0.0
+    paused_until: float = 0.0
     _misses: int = 0
     _rate: float = 0.0
     _rated: tuple[float, int] = (0.0, 0)  # when, and how many had ended
@@ -34,7 +34,7 @@ class Lane:
         """How many items to claim while so many slots are free, which may be below zero. Zero: none now."""
         if self.missing(free) > 0:
             return 0
-        return 1 if self._misses or self.job.target == Target.D else min(free + self._ahead(), MOST)
+        return 1 if self._misses or self.job.target == Target.D else min(free + self._ahead(), MAX_BATCH)
 
     def missing(self, free: int) -> int:
         """How many items have to end before the next claim. One large claim costs less than many small ones."""
@@ -60,4 +60,4 @@ class Lane:
         self.ended[ended] += 1
         self._misses = self._misses + 1 if ended == ClaimOutcome.AWAY else 0
         if self._misses >= MISSES:
-            self.rests_until = time.monotonic() + REST_SECONDS
+            self.paused_until = time.monotonic() + REST_SECONDS

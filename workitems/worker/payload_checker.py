@@ -14,8 +14,7 @@ from dataclasses import asdict, dataclass
 from functools import partial
 from typing import Any, Self
 
-from django.db import connections
-
+from fencewatch.workitems.db.statements import fetch_row, fetch_value
 from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.jobs import job_type_table
 from fencewatch.workitems.jobs.definition import JobType
@@ -29,6 +28,8 @@ from fencewatch.workitems.worker.runner import never, worker_name
 log = logging.getLogger(__name__)
 
 _SECONDS = 120.0  # the time that fencewatch.take_check allows
+_COLUMNS = ("check_id", "tenant_id", "operation_id", "job_type", "payload_ref", "payload_hash", "op_digest")
+_TAKE = f"SELECT {', '.join(_COLUMNS)} FROM fencewatch.take_check(%s, %s)"  # noqa: S608
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -66,33 +67,13 @@ class Checked:
 def schedule(job_types: Mapping[str, JobType] | None = None, *, limit: int = 20, using: str = "reconciler") -> int:
     """Start at most `limit` checks that are due without a person, of these job types or of all. Returns how many."""
     names = None if job_types is None else list(job_type_table.matching(job_types, using=using))
-    with connections[using].cursor() as cursor:
-        cursor.execute("SELECT fencewatch.schedule_checks(%s, %s)", [limit, names])
-        return int(cursor.fetchone()[0])
+    return int(fetch_value("SELECT fencewatch.schedule_checks(%s, %s)", [limit, names], using=using))
 
 
 def take(job_types: Collection[str], *, owner: str, using: str = "reconciler") -> TakenCheck | None:
     """Take the next check of these job types. None: no check waits."""
-    with connections[using].cursor() as cursor:
-        cursor.execute(
-            "SELECT check_id, tenant_id, operation_id, job_type, payload_ref, payload_hash, op_digest"
-            " FROM fencewatch.take_check(%s, %s)",
-            [list(job_types), owner],
-        )
-        row = cursor.fetchone()
-    if row is None:
-        return None
-    check_id, tenant_id, operation_id, job_type, payload_ref, payload_hash, op_digest = row
-    return TakenCheck(
-        check_id=check_id,
-        owner=owner,
-        tenant_id=tenant_id,
-        operation_id=operation_id,
-        job_type=job_type,
-        payload_ref=payload_ref,
-        payload_hash=bytes(payload_hash),
-        op_digest=bytes(op_digest),
-    )
+    row = fetch_row(_TAKE, [list(job_types), owner], using=using)
+    return None if row is None else TakenCheck(owner=owner, **dict(zip(_COLUMNS, row, strict=True)))
 
 
 def carry_out(taken: TakenCheck, job: JobType, *, store: PayloadStore | None = None, using: str = "reconciler") -> bool:
@@ -123,12 +104,8 @@ def _carry_out(taken: TakenCheck, job: JobType, *, store: PayloadStore, using: s
 def land(taken: TakenCheck, checked: Checked, *, using: str = "reconciler") -> bool:
     """Write down the result of a check. False: the item has changed meanwhile."""
     reason = checked.reason and str(checked.reason)
-    with connections[using].cursor() as cursor:
-        cursor.execute(
-            "SELECT fencewatch.land_check(%s, %s, %s, %s, %s, %s::jsonb)",
-            [taken.check_id, taken.owner, reason, checked.hash_found, checked.size, json.dumps(checked.findings)],
-        )
-        landed = bool(cursor.fetchone()[0])
+    parameters = [taken.check_id, taken.owner, reason, checked.hash_found, checked.size, json.dumps(checked.findings)]
+    landed = bool(fetch_value("SELECT fencewatch.land_check(%s, %s, %s, %s, %s, %s::jsonb)", parameters, using=using))
     log.info("%s checked: %s%s", show(taken.op_digest), reason or "understood", "" if landed else ", too late")
     return landed
 
@@ -163,11 +140,11 @@ def check_waiting(
     A job type whose definition here differs from the table's is left alone, since its schema may be an old one.
     """
     ends_at, count = time.monotonic() + seconds, 0
-    able = job_type_table.matching(job_types, using=using)
-    while able and not stop() and time.monotonic() < ends_at:
-        taken = take(able, owner=worker_name(), using=using)
+    eligible = job_type_table.matching(job_types, using=using)
+    while eligible and not stop() and time.monotonic() < ends_at:
+        taken = take(eligible, owner=worker_name(), using=using)
         if taken is None:
             break
-        carry_out(taken, able[taken.job_type], using=using)
+        carry_out(taken, eligible[taken.job_type], using=using)
         count += 1
     return count

@@ -1,4 +1,4 @@
-"""Presence: a worker tells the database that it runs, and when it has nothing to do, so that an enqueue wakes it."""
+"""A worker's liveness reports, which also tell the database when an enqueue should wake it."""
 
 import json
 import time
@@ -7,7 +7,7 @@ from typing import Any
 
 from django.db import connections
 
-from fencewatch.workitems.db.statements import execute
+from fencewatch.workitems.db.statements import execute, fetch_value
 from fencewatch.workitems.jobs.definition import JobType
 
 REPORT_SECONDS = 5.0
@@ -24,7 +24,7 @@ def report_end(worker: str, *, using: str) -> None:
 
 
 class Presence:
-    """For the thread that claims."""
+    """One worker's registration in the database. Use it only from the thread that claims."""
 
     def __init__(self, worker: str, job_types: Iterable[JobType], *, slots: int, using: str = "worker") -> None:
         self.sleeps = False
@@ -36,28 +36,24 @@ class Presence:
         self._listens: Any = None
 
     def report(self, *, held: int, rate: float, sleeps: bool) -> None:
-        """Report what has changed, or that this worker still runs."""
+        """Report the worker's state if `sleeps` has changed, or if REPORT_SECONDS have passed."""
         now = time.monotonic()
         if sleeps == self.sleeps and now - self._reported_at < REPORT_SECONDS:
             return
-        with connections[self._using].cursor() as cursor:
-            cursor.execute(
-                "SELECT fencewatch.report_work(%s, %s::jsonb, %s, %s, %s, %s)",
-                [self._worker, self._job_types, self._slots, held, rate, sleeps],
-            )
+        parameters = [self._worker, self._job_types, self._slots, held, rate, sleeps]
+        execute("SELECT fencewatch.report_work(%s, %s::jsonb, %s, %s, %s, %s)", parameters, using=self._using)
         self.sleeps, self._reported_at = sleeps, now
 
-    def ear(self) -> Any:
-        """The connection on which notifications for this worker arrive."""
+    def listen(self) -> Any:
+        """Run LISTEN on this worker's channel if needed, and return the psycopg connection."""
         connections[self._using].ensure_connection()
         connection = connections[self._using].connection
         if self._listens is not connection:
-            with connections[self._using].cursor() as cursor:
-                cursor.execute("SELECT fencewatch.channel_of(%s)", [self._worker])
-                cursor.execute(f"LISTEN {cursor.fetchone()[0]}")
+            channel = fetch_value("SELECT fencewatch.channel_of(%s)", [self._worker], using=self._using)
+            execute(f"LISTEN {channel}", using=self._using)
             self._listens = connection
         return connection
 
     def leave(self) -> None:
-        """Report that this worker ends."""
+        """Report that this worker is exiting."""
         report_end(self._worker, using=self._using)

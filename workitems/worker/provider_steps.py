@@ -8,7 +8,7 @@ from fencewatch.workitems.errors import OwnershipLost, Terminal
 from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.jobs import pauses
 from fencewatch.workitems.jobs.definition import PENDING_FOR
-from fencewatch.workitems.jobs.reconcile import Answer, door_may_be_open, may_send_again
+from fencewatch.workitems.jobs.reconcile import Answer, earlier_effect_possible, may_send_again
 from fencewatch.workitems.jobs.work import Work, is_code
 from fencewatch.workitems.protocol import Verb, Write, providers
 from fencewatch.workitems.states import PENDING, RATE_LIMITED, Target
@@ -24,12 +24,12 @@ def after_answer(answer: Answer, work: Work) -> Write | None:
     """The last write after a look-up that has not found a success. None: nothing of this kind applies."""
     if work.job.target != Target.C:
         return None
-    pauses.begin(work)
+    pauses.begin(work.claim, work.call, using=work.using)
     if answer.is_refusal:
         return Write(Verb.FAIL, work.claim, answer.outcome_code)
     if answer.is_pending or was_pending(work):
         return pending(work)
-    return rate_limited(work) if work.call.is_look_up_limited else None
+    return rate_limited(work) if work.call.is_lookup_limited else None
 
 
 def after_error(error: Exception, work: Work) -> Write | None:
@@ -41,7 +41,7 @@ def after_error(error: Exception, work: Work) -> Write | None:
     kind = call.outcome.kind if call.outcome else None
     if isinstance(error, pauses.Paused):
         return pending(work) if was_pending(work) else rate_limited(work)
-    pauses.begin(work)
+    pauses.begin(work.claim, work.call, using=work.using)
     if kind == "try_later" and call.stamps == 1 and not call.is_unseen:
         _withdraw_stamp(work)
     if isinstance(error, Terminal) and is_code(error.outcome_code) and (last := _after_terminal(error, work)):
@@ -82,7 +82,9 @@ def _after_terminal(error: Terminal, work: Work) -> Write | None:
     if has_answer and is_one and kind != "pending" and call.found is None:
         return Write(Verb.FAIL, work.claim, error.outcome_code)
     is_open = work.has_begun and call.error is not None and kind != "refused" and not call.is_returned
-    if error is not call.error and (kind == "pending" or (api is not None and (is_open or door_may_be_open(work)))):
+    if error is not call.error and (
+        kind == "pending" or (api is not None and (is_open or earlier_effect_possible(work)))
+    ):
         return contested(error, work)
     return None
 

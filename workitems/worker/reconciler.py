@@ -17,6 +17,7 @@ from typing import Any
 from django.db import connections
 
 from fencewatch.workitems.db.restore import marks
+from fencewatch.workitems.db.statements import fetch_value
 from fencewatch.workitems.errors import JobTypesDiffer, OwnershipLost
 from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.jobs import job_type_table, pauses
@@ -62,10 +63,8 @@ class Run:
 
 def schedule(job_types: Mapping[str, JobType] | None = None, *, limit: int = 10, using: str = "reconciler") -> int:
     """Start at most `limit` runs that are due without a person, of these job types or of all. Returns how many."""
-    names = None if job_types is None else list(_able(job_types, using=using))
-    with connections[using].cursor() as cursor:
-        cursor.execute("SELECT fencewatch.schedule_reconciles(%s, %s)", [limit, names])
-        return int(cursor.fetchone()[0])
+    names = None if job_types is None else list(_reconcilable(job_types, using=using))
+    return int(fetch_value("SELECT fencewatch.schedule_reconciles(%s, %s)", [limit, names], using=using))
 
 
 def take(job_types: Collection[str], *, owner: str, using: str = "reconciler") -> Run | None:
@@ -114,7 +113,7 @@ def carry_out(run: Run, job: JobType, *, store: PayloadStore | None = None, usin
     work.call.only_asks = True
     with traces.reconcile(work) as span:
         answer = _ask(work)
-        pauses.begin(work)
+        pauses.begin(work.claim, work.call, using=work.using)
         landed = land(run, answer, using=using)
         traces.note(span, verdict=answer.verdict, landed=landed)
     return landed
@@ -141,12 +140,9 @@ def _ask(work: Work) -> Answer:
 def land(run: Run, answer: Answer, *, using: str = "reconciler") -> Landed:
     """Write a verdict under its run's fence. Returns what it changed."""
     code = answer.outcome_code if answer.verdict == Verdict.HAPPENED or answer.is_refusal else None
-    with connections[using].cursor() as cursor:
-        cursor.execute(
-            "SELECT fencewatch.land_verdict(%s, %s, %s, %s, %s::jsonb)",
-            [run.run_id, run.owner, str(answer.verdict), code, json.dumps(dict(answer.evidence))],
-        )
-        landed = _LANDED.get(cursor.fetchone()[0], Landed.UNKNOWN)
+    parameters = [run.run_id, run.owner, str(answer.verdict), code, json.dumps(dict(answer.evidence))]
+    state = fetch_value("SELECT fencewatch.land_verdict(%s, %s, %s, %s, %s::jsonb)", parameters, using=using)
+    landed = _LANDED.get(state, Landed.UNKNOWN)
     log.info("%s asked: the answer is %s, and the item is %s", show(run.claim.op_digest), answer.verdict, landed)
     return landed
 
@@ -159,18 +155,18 @@ def reconcile_waiting(
     Job types take turns, so that a system which answers slowly or not at all does not hold up the others.
     """
     ends_at, asked = time.monotonic() + seconds, 0
-    able = _able(job_types, using=using)
-    while able and not stop() and time.monotonic() < ends_at:
-        run = take(able, owner=worker_name(), using=using)
+    eligible = _reconcilable(job_types, using=using)
+    while eligible and not stop() and time.monotonic() < ends_at:
+        run = take(eligible, owner=worker_name(), using=using)
         if run is None:
             break
-        job = able.pop(run.claim.job_type)
-        able[job.name] = job  # it goes to the end of the order
+        job = eligible.pop(run.claim.job_type)
+        eligible[job.name] = job  # it goes to the end of the order
         carry_out(run, job, using=using)
         asked += 1
     return asked
 
 
-def _able(job_types: Mapping[str, JobType], *, using: str) -> dict[str, JobType]:
+def _reconcilable(job_types: Mapping[str, JobType], *, using: str) -> dict[str, JobType]:
     asks = {name: job for name, job in job_types.items() if job.reconcile is not None}
     return {name: job for name, job in job_type_table.matching(asks, using=using).items() if job is asks[name]}

@@ -101,7 +101,7 @@ def work_until_idle(
         worker=worker or worker_name(),
         overdue=start_rescuer,
         store=store,
-        lookout=lookout,
+        cursor=lookout,
         using=using,
     )
     return engine.run(seconds=seconds, stop=stop, until_idle=True)

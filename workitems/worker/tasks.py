@@ -18,7 +18,7 @@ from fencewatch.workitems.conf import options, wake_ups
 from fencewatch.workitems.jobs import registry
 from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.worker import payload_checker, reconciler
-from fencewatch.workitems.worker.claim_cursor import ClaimCursor, Pace
+from fencewatch.workitems.worker.claim_cursor import ClaimCursor, Throttle
 from fencewatch.workitems.worker.runner import never, work_until_idle
 
 log = logging.getLogger(__name__)
@@ -28,8 +28,8 @@ SWEEP_ROWS = 1_000
 SWEEP_ROUNDS = 20
 SLOW_SWEEP_SECONDS = 0.15  # a sweep that finds nothing takes so long only under an old snapshot (claim_cursor.py)
 
-_lookout = ClaimCursor()
-_sweeps = Pace()
+_cursor = ClaimCursor()
+_sweeps = Throttle()
 
 # The process that runs the worker sets this: whether it was asked to end.
 shutting_down: Callable[[], bool] = never
@@ -43,12 +43,12 @@ class Publisher:
     def __init__(self, task: str) -> None:
         self.unsent = 0
         self._task = task
-        self._rests_until = 0.0
+        self._paused_until = 0.0
         self._lock = Lock()
 
     def __call__(self) -> None:
         with self._lock:
-            resting = wake_ups.send is None or time.monotonic() < self._rests_until
+            resting = wake_ups.send is None or time.monotonic() < self._paused_until
             self.unsent += resting
         if wake_ups.send is None or resting:
             return
@@ -57,7 +57,7 @@ class Publisher:
         except Exception as error:  # noqa: BLE001 - whatever a broker's driver raises, the commit is done
             with self._lock:
                 self.unsent += 1
-                self._rests_until = time.monotonic() + BROKER_REST_SECONDS
+                self._paused_until = time.monotonic() + BROKER_REST_SECONDS
             log.warning("wake-up not sent; the next beat finds the work (%s)", type(error).__name__)
 
 
@@ -84,7 +84,7 @@ def check_on_commit(*, using: str = "default") -> None:
     transaction.on_commit(publish_check, using=using, robust=True)
 
 
-def _in_any_order() -> dict[str, JobType]:
+def _shuffled() -> dict[str, JobType]:
     """All job types in random order, so that processes which start together begin with different ones."""
     job_types = list(registry.job_types().values())
     random.shuffle(job_types)
@@ -99,10 +99,10 @@ def wake() -> None:
     connections["worker"].close_if_unusable_or_obsolete()
     try:
         counted = work_until_idle(
-            _in_any_order().values(),
+            _shuffled().values(),
             seconds=options.WAKE_BUDGET_SECONDS,
             concurrency=options.WORKER_CONCURRENCY,
-            lookout=_lookout,
+            lookout=_cursor,
             stop=lambda: shutting_down(),
         )
     except Exception as error:
@@ -119,7 +119,7 @@ def wake() -> None:
 
 def sweep() -> None:
     """Move on items whose lease and attempts are used up. Two sweeps may run at once."""
-    if _sweeps.seconds > SLOW_SWEEP_SECONDS and _sweeps.rests():
+    if _sweeps.seconds > SLOW_SWEEP_SECONDS and _sweeps.is_throttled():
         return
     connections["keeper"].close_if_unusable_or_obsolete()
     try:
@@ -143,7 +143,7 @@ def reconcile() -> None:
     try:
         reconciler.schedule(registry.job_types())
         asked = reconciler.reconcile_waiting(
-            _in_any_order(), seconds=options.WAKE_BUDGET_SECONDS, stop=lambda: shutting_down()
+            _shuffled(), seconds=options.WAKE_BUDGET_SECONDS, stop=lambda: shutting_down()
         )
     except Exception as error:
         log.error("reconciling ended early", exc_info=error)
@@ -157,14 +157,14 @@ def check() -> None:
     connections["reconciler"].close_if_unusable_or_obsolete()
     try:
         payload_checker.schedule(registry.job_types())
-        looked = payload_checker.check_waiting(
+        checked = payload_checker.check_waiting(
             registry.job_types(), seconds=options.WAKE_BUDGET_SECONDS, stop=lambda: shutting_down()
         )
     except Exception as error:
         log.error("checking ended early", exc_info=error)
         return
-    if looked:
-        log.info("looked at %d payloads", looked)
+    if checked:
+        log.info("looked at %d payloads", checked)
 
 
 class SideWork:

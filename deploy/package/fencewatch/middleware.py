@@ -14,16 +14,16 @@ def request_of_jobs(get_response: Callable[[HttpRequest], Any]) -> Callable[[Htt
     from fencewatch.workitems.jobs.producer import request_is
 
     if iscoroutinefunction(get_response):
-        answer_later: Callable[[HttpRequest], Awaitable[Any]] = get_response
+        get_response_async: Callable[[HttpRequest], Awaitable[Any]] = get_response
 
-        async def in_its_time(request: HttpRequest) -> Any:
+        async def async_middleware(request: HttpRequest) -> Any:
             with request_is(request):
-                return await answer_later(request)
+                return await get_response_async(request)
 
-        return in_its_time
+        return async_middleware
 
-    def at_once(request: HttpRequest) -> Any:
+    def middleware(request: HttpRequest) -> Any:
         with request_is(request):
             return get_response(request)
 
-    return at_once
+    return middleware

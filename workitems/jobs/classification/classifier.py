@@ -59,7 +59,7 @@ def classify(
     if response.status_code in (206, 207):
         return Outcome.doubt(f"http_{response.status_code}")  # they speak of parts
     content = _content_of(response).strip()
-    if content.lower() == b"ok" and response.status_code != 202 and not _is_look_up(response):
+    if content.lower() == b"ok" and response.status_code != 202 and not _is_lookup(response):
         return Outcome.succeeded()
     is_empty = content in (b"", b"null") and response.status_code in (201, 202, 204)
     body = {} if is_empty else json_of(response)
@@ -110,12 +110,12 @@ def _of_body(response: httpx.Response, body: _Object, words: Mapping[str, str]) 
         return Outcome.doubt("cancelled", reference=reference, repeat=False)
     if kinds == {"refused"}:
         # Without an id, the status may be about this request alone.
-        if reference is None and (_is_look_up(response) or _KEY_WAS_USED.search(response.content[:_SEARCHED_BYTES])):
+        if reference is None and (_is_lookup(response) or _KEY_WAS_USED.search(response.content[:_SEARCHED_BYTES])):
             return Outcome.doubt("error_in_reply")
         return Outcome.refused(said[-1], reference=reference, conclusive=reference is not None)
-    if set(said) <= OF_ENVELOPES and _has_trouble(body):
+    if set(said) <= OF_ENVELOPES and _has_nested_failure(body):
         return Outcome.doubt("mixed_statuses", reference=reference)
-    if said and set(said) <= OF_ENVELOPES and reference is None and _is_look_up(response):
+    if said and set(said) <= OF_ENVELOPES and reference is None and _is_lookup(response):
         return Outcome.doubt("no_status")  # the look-up has succeeded, and has named no operation
     if any(map(names_an_error, layers)):
         return Outcome.doubt("error_in_reply", reference=reference)
@@ -128,12 +128,12 @@ def _of_body(response: httpx.Response, body: _Object, words: Mapping[str, str]) 
     return Outcome.pending(reference=reference) if "pending" in kinds else Outcome.succeeded(reference=reference)
 
 
-def _has_trouble(value: Any, depth: int = 4) -> bool:
+def _has_nested_failure(value: Any, depth: int = 4) -> bool:
     """Return whether a nested object reports no success, in a reply whose own status decides nothing."""
     parts = value.values() if isinstance(value, Mapping) else _list(value)
     inner = [part for part in parts if isinstance(part, Mapping | list)] if depth else []
     is_said = any(status in _NOT_DONE for part in inner if isinstance(part, Mapping) for status in _statuses_in(part))
-    return is_said or any(_has_trouble(part, depth - 1) for part in inner)
+    return is_said or any(_has_nested_failure(part, depth - 1) for part in inner)
 
 
 def _resource_in(body: _Object) -> _Object:
@@ -227,7 +227,7 @@ def _without_status(response: httpx.Response, layers: list[_Object], reference: 
     flags = [layer.get(name) for layer in layers for name in ("ok", "success", "paid")]
     if any(flag is False for flag in flags):
         return Outcome.doubt("error_in_reply", reference=reference)
-    if _is_look_up(response):
+    if _is_lookup(response):
         # It also finds operations that failed, and its `ok` is about the look-up.
         has_happened = layers[-1].get("paid") is True
     else:
@@ -268,5 +268,5 @@ def _request_of(response: httpx.Response) -> httpx.Request:
         return UNKNOWN_REQUEST
 
 
-def _is_look_up(response: httpx.Response) -> bool:
+def _is_lookup(response: httpx.Response) -> bool:
     return _request_of(response).method == "GET"

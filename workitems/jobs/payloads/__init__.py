@@ -15,9 +15,10 @@ import rfc8785
 from jsonschema.exceptions import ValidationError, best_match
 
 from fencewatch.workitems.errors import BadItem
-from fencewatch.workitems.jobs.definition import JsonSchema
 from fencewatch.workitems.jobs.payloads.validator import broken_rules
 from fencewatch.workitems.states import QuarantineReason
+
+type JsonSchema = Mapping[str, Any]
 
 LIMIT_BYTES = 1_048_576
 LIMIT_DEPTH = 64

@@ -4,8 +4,16 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from fencewatch.workitems.jobs.definition import JsonSchema
-from fencewatch.workitems.jobs.payloads import LIMIT_BYTES, Fault, Unparseable, declared, faults, parse, version_of
+from fencewatch.workitems.jobs.payloads import (
+    LIMIT_BYTES,
+    Fault,
+    JsonSchema,
+    Unparseable,
+    declared,
+    faults,
+    parse,
+    version_of,
+)
 from fencewatch.workitems.jobs.payloads.json_errors import Place, place_of
 from fencewatch.workitems.states import QuarantineReason
 

@@ -3,23 +3,20 @@
 import json
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import Any, Protocol
 from urllib.parse import quote
 
 import httpx
 
 from fencewatch.workitems.errors import InDoubt
 from fencewatch.workitems.jobs.classification.classifier import json_of, reference_in
-from fencewatch.workitems.jobs.classification.outcome import Outcome
+from fencewatch.workitems.jobs.classification.outcome import Classifier, Outcome
 from fencewatch.workitems.jobs.classification.statuses import CANCELLED
 from fencewatch.workitems.jobs.http_request import judge, refusal_code
 from fencewatch.workitems.jobs.reconcile import Answer, cannot_tell, did_not_happen, happened
 from fencewatch.workitems.jobs.work import Work
 from fencewatch.workitems.protocol.providers import known_effects, was_redriven
 from fencewatch.workitems.states import Verdict
-
-if TYPE_CHECKING:
-    from fencewatch.workitems.jobs.providers.api import Api
 
 FOUND = "found_by_look_up"
 """The outcome of a job that was unknown until its effect was found. What follows its call has not run."""
@@ -28,11 +25,21 @@ type Path = str | Callable[[Work], str | None]
 type Reader = Callable[[httpx.Response], Answer]
 
 
+class Provider(Protocol):
+    """The part of `Api` that a lookup uses."""
+
+    classify: Classifier
+    drops_repeats: bool
+
+    def get(self, url: str) -> httpx.Response:
+        """Send one GET request."""
+
+
 @dataclass(frozen=True)
 class LookUp:
     """The reconciler of the jobs of an API."""
 
-    api: "Api"
+    api: Provider
     path: Path
     read: Reader | None
 
@@ -46,7 +53,7 @@ class LookUp:
             return self._found(reply, work)
         if reply.status_code == httpx.codes.NOT_FOUND:
             return self._not_found(work)
-        work.call.is_look_up_limited = judge(reply, self.api.classify, work).pauses
+        work.call.is_lookup_limited = judge(reply, self.api.classify, work).pauses
         if reply.is_server_error or work.call.retry_after is not None:
             raise InDoubt(f"http_{reply.status_code}")
         work.call.found_nothing = True

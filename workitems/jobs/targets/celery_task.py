@@ -13,7 +13,8 @@ from typing import Any
 from uuid import UUID
 
 from fencewatch.workitems.errors import BadJobType, FencewatchError
-from fencewatch.workitems.jobs.definition import JobType, JsonSchema
+from fencewatch.workitems.jobs.definition import JobType
+from fencewatch.workitems.jobs.payloads import JsonSchema
 from fencewatch.workitems.jobs.work import Work
 from fencewatch.workitems.states import Target
 
@@ -95,7 +96,7 @@ def _hand_over(task: Any, work: Work) -> str:
     # The same for each attempt, so that people can find the task in Celery's logs.
     task_id = str(UUID(work.identity_key.replace("-", "")[:32]))
     arguments = {name: value for name, value in work.payload.items() if name != "version"}
-    with _lines_of(signature.app).one() as producer:
+    with _pool_of(signature.app).producer() as producer:
         try:
             with work.effect():
                 # With `ignore_result` Celery does not wait for a result here. Its worker follows the header.
@@ -124,7 +125,7 @@ def _signature(task: Any) -> Any:
     return signature
 
 
-class _Lines:
+class _ProducerPool:
     """Connections to the broker of one Celery application. A connection that has failed is closed."""
 
     def __init__(self, app: Any) -> None:
@@ -132,10 +133,10 @@ class _Lines:
         self._free: LifoQueue[Any] = LifoQueue()
 
     @contextmanager
-    def one(self) -> Iterator[Any]:
+    def producer(self) -> Iterator[Any]:
         """A producer whose broker takes messages. Raises: BrokerAway."""
         try:
-            producer = self._answering()
+            producer = self._checkout()
         except Exception as error:
             raise BrokerAway from error
         try:
@@ -145,12 +146,12 @@ class _Lines:
             raise
         self._free.put(producer)
 
-    def _answering(self) -> Any:
+    def _checkout(self) -> Any:
         with suppress(Empty):
             while True:
                 producer = self._free.get_nowait()
                 try:
-                    _ask(producer.channel)
+                    _probe(producer.channel)
                 except Exception:  # noqa: BLE001 - it broke while nobody used it
                     _close(producer)
                 else:
@@ -159,14 +160,14 @@ class _Lines:
         try:
             connection.connect()
             producer = self._app.amqp.Producer(connection.default_channel, auto_declare=False)
-            _ask(producer.channel)
+            _probe(producer.channel)
         except BaseException:
             connection.release()
             raise
         return producer
 
 
-def _ask(channel: Any) -> None:
+def _probe(channel: Any) -> None:
     """Wait for an answer of the broker that a full one does not give, since it would not take the message either."""
     client: Any = getattr(channel, "client", None)
     if hasattr(client, "lpushx"):  # Redis
@@ -185,8 +186,8 @@ def _close(producer: Any) -> None:
         producer.connection.release()
 
 
-_lines: dict[Any, _Lines] = {}  # by application
+_pools: dict[Any, _ProducerPool] = {}  # by application
 
 
-def _lines_of(app: Any) -> _Lines:
-    return _lines.get(app) or _lines.setdefault(app, _Lines(app))
+def _pool_of(app: Any) -> _ProducerPool:
+    return _pools.get(app) or _pools.setdefault(app, _ProducerPool(app))

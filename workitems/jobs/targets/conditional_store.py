@@ -13,8 +13,7 @@ from botocore.config import Config
 from botocore.exceptions import ClientError
 
 from fencewatch.workitems.errors import OwnershipLost, Terminal
-from fencewatch.workitems.jobs.definition import Reconciler
-from fencewatch.workitems.jobs.reconcile import Answer, did_not_happen, happened
+from fencewatch.workitems.jobs.reconcile import Answer, Reconciler, did_not_happen, happened
 from fencewatch.workitems.jobs.work import BadHandler, InDoubt, Work
 
 if TYPE_CHECKING:

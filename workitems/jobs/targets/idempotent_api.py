@@ -13,7 +13,6 @@ from fencewatch.workitems.errors import BadHandler, InDoubt
 from fencewatch.workitems.jobs.async_work import AsyncWork
 from fencewatch.workitems.jobs.classification import classifier
 from fencewatch.workitems.jobs.classification.outcome import Classifier
-from fencewatch.workitems.jobs.definition import Reconciler
 from fencewatch.workitems.jobs.http_request import (
     Exchange,
     error_of,
@@ -22,7 +21,7 @@ from fencewatch.workitems.jobs.http_request import (
     request_of,
     with_key,
 )
-from fencewatch.workitems.jobs.reconcile import Answer, did_not_happen
+from fencewatch.workitems.jobs.reconcile import Answer, Reconciler, did_not_happen
 from fencewatch.workitems.jobs.targets.sent_once import async_http, http, refuse_repeats
 from fencewatch.workitems.jobs.work import Work
 

@@ -6,7 +6,8 @@ from typing import Any
 
 import httpx
 
-from fencewatch.workitems.errors import BadHandler, InDoubt
+from fencewatch.workitems.errors import BadHandler
+from fencewatch.workitems.jobs.http_request import Once
 
 __all__ = ["async_http", "async_once", "http", "once", "refuse_repeats"]
 
@@ -74,34 +75,6 @@ def once() -> Trace:
 def async_once() -> AsyncTrace:
     """As `once`, for a request of httpx.AsyncClient."""
     return Once().of_async
-
-
-class Once:
-    """The trace of one request; see `once`. With `again_after_401`, it may be sent a second time after a 401."""
-
-    def __init__(self, *, again_after_401: bool = False) -> None:
-        self._again_after_401 = again_after_401
-        self._is_sent = self._failed_to_connect = False
-
-    def __call__(self, event: str, info: Mapping[str, Any]) -> None:
-        if event.endswith(".send_request_headers.started") and info["request"].method != b"CONNECT":
-            if self._is_sent:  # CONNECT only opens the way through a proxy
-                raise InDoubt("sent_again")
-            self._is_sent = True
-        elif event.endswith(".receive_response_headers.complete"):
-            if self._again_after_401 and httpx.codes.UNAUTHORIZED in info["return_value"][:2]:  # HTTP/2, HTTP/1.1
-                self._again_after_401 = self._is_sent = False
-        elif event.endswith((".connect_tcp.failed", ".start_tls.failed")):
-            self._failed_to_connect = True
-
-    async def of_async(self, event: str, info: Mapping[str, Any]) -> None:
-        """The same trace, for httpx.AsyncClient."""
-        self(event, info)
-
-    @property
-    def never_connected(self) -> bool:
-        """Whether the connection failed, so that the provider has not got the request."""
-        return self._failed_to_connect and not self._is_sent
 
 
 def refuse_repeats(client: httpx.Client | httpx.AsyncClient) -> None:

@@ -12,8 +12,7 @@ from referencing import Registry
 from referencing.exceptions import Unresolvable
 from referencing.jsonschema import DRAFT202012
 
-from fencewatch.workitems.jobs.definition import JsonSchema
-from fencewatch.workitems.jobs.payloads import LIMIT_BYTES, Unparseable, faults, parse
+from fencewatch.workitems.jobs.payloads import LIMIT_BYTES, JsonSchema, Unparseable, faults, parse
 from fencewatch.workitems.jobs.payloads.json_errors import place_of
 from fencewatch.workitems.jobs.payloads.schemas import faults_of_schema, keywords
 from fencewatch.workitems.jobs.payloads.structure import encoding_of, region_of, structure

@@ -16,8 +16,8 @@ from fencewatch.workitems.db.tenancy import add_tenant
 from fencewatch.workitems.errors import BadItem
 from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.jobs.job_type_table import sync
+from fencewatch.workitems.jobs.payloads.storage import OTHER_BYTES
 from fencewatch.workitems.jobs.producer import Call, submit
-from fencewatch.workitems.jobs.stores import OTHER_BYTES
 from fencewatch.workitems.protocol import Answer
 from fencewatch.workitems.readiness.drill.processes import CannotDrill
 from fencewatch.workitems.readiness.drill.samples import Operation

@@ -34,7 +34,15 @@ NAMES: dict[str, dict[str, str | tuple[str, str]]] = {
         "see_to": "workitems.worker.attempt:carry_out",
     },
     "workitems.jobs.tasks": {"look_on_commit": "workitems.worker.tasks:check_on_commit"},
-    "workitems.jobs.stores": {name: f"workitems.jobs.s3_payloads:{name}" for name in ("S3Payloads", "key_of", "s3")},
+    "workitems.jobs.stores": {
+        **{name: f"workitems.jobs.s3_payloads:{name}" for name in ("S3Payloads", "key_of", "s3")},
+        "REPLACEMENT": "workitems.jobs.payloads.storage:REPLACEMENT",
+        "run": ("compat.protocol:run", "the methods of stores.payload_store()"),
+    },
+    "workitems.jobs.definition": {
+        "Handler": "workitems.jobs.work:Handler",
+        "Reconciler": "workitems.jobs.reconcile:Reconciler",
+    },
     "workitems.jobs.payloads": {name: f"workitems.jobs.payloads.validator:{name}" for name in ("VALIDATOR", "FORMATS")},
     "workitems.jobs.checker": {
         "Look": "workitems.worker.payload_checker:TakenCheck",

@@ -1,10 +1,15 @@
 """The functions of format 1's protocol. Each write has the same condition on its claim as today's."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from typing import Any
 
 from django.db import connections
+from django.db.backends.utils import CursorWrapper
 
 from fencewatch.workitems import protocol
+from fencewatch.workitems.errors import LivesElsewhere
+from fencewatch.workitems.jobs.sql import SQL
 from fencewatch.workitems.protocol import Claim, Verb, Write
 from fencewatch.workitems.protocol.writes import keys_of
 from fencewatch.workitems.states import QuarantineReason, State
@@ -100,3 +105,11 @@ def release_many(claims: Sequence[Claim], *, waiting: bool = False, using: str =
 
 def _written(writes: Iterable[Write], *, using: str) -> list[bool]:
     return [state is not None for state in protocol.send(list(writes), using=using)]
+
+
+@contextmanager
+def run(name: str, parameters: Mapping[str, Any], *, using: str) -> Iterator[CursorWrapper]:
+    """Execute a statement of jobs.sql, and yield its cursor."""
+    with LivesElsewhere.if_told(), connections[using].cursor() as cursor:
+        cursor.execute(SQL[name], parameters)
+        yield cursor
