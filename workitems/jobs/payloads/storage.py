@@ -1,0 +1,83 @@
+"""The interface of a payload store, and the PostgreSQL store. The public path of these names is `jobs.stores`."""
+
+import hashlib
+from dataclasses import dataclass
+from typing import Protocol
+
+from fencewatch.workitems.db.statements import fetch_value
+from fencewatch.workitems.errors import BadItem, FencewatchError, LivesElsewhere, UnknownTenant
+from fencewatch.workitems.identifiers import check_reference, check_tenant_id
+from fencewatch.workitems.jobs.payloads import LIMIT_BYTES
+from fencewatch.workitems.jobs.sql import SQL
+
+REPLACEMENT = "replacement/"
+"""The reference prefix of payloads that operators replace. PostgreSQL stores them, in one commit with the new item."""
+
+OTHER_BYTES = "payload_ref holds other bytes already, and a payload is never edited; use a new reference."
+
+
+class StoreUnreachable(FencewatchError):
+    """The payload store failed or gave an ambiguous response, so the payload's state is unknown. The item is released."""
+
+
+class PayloadStore(Protocol):
+    """The interface of a store for payload bytes. Every call names the tenant."""
+
+    def put(self, *, tenant_id: str, payload_ref: str, body: bytes) -> bytes:
+        """Store a body and return its SHA-256, which `enqueue` takes. Storing the same bytes again changes nothing.
+
+        Raises: BadIdentifier; StoreUnreachable; BadItem if the body is too large or the reference already holds other
+        bytes.
+        """
+
+    def get(self, *, tenant_id: str, payload_ref: str) -> bytes | None:
+        """Return the stored bytes, or None. A body over LIMIT_BYTES is cut one byte after it. May raise StoreUnreachable."""
+
+    def exists(self, *, tenant_id: str, payload_ref: str) -> bool:
+        """Return whether the tenant has a payload under this reference. May raise StoreUnreachable."""
+
+
+@dataclass(frozen=True, slots=True)
+class PostgresPayloads:
+    """A payload store that uses the table `payload`, in the same database as the work items."""
+
+    using: str = "worker"
+
+    def put(self, *, tenant_id: str, payload_ref: str, body: bytes) -> bytes:
+        """Insert the payload inside the caller's transaction. See PayloadStore."""
+        digest = checked(tenant_id, payload_ref, body)
+        parameters = {"tenant_id": tenant_id, "payload_ref": payload_ref, "body": body}
+        for _ in range(2):  # retention may delete the row between the two statements; the second round stores it
+            with LivesElsewhere.if_told():
+                is_stored = fetch_value(SQL["put_payload"], parameters, using=self.using)
+                is_same = is_stored or fetch_value(SQL["payload_is"], parameters, using=self.using)
+            if is_same:
+                return digest
+            if is_same is not None:
+                raise BadItem(OTHER_BYTES)
+        raise UnknownTenant
+
+    def get(self, *, tenant_id: str, payload_ref: str) -> bytes | None:
+        """Read from the table; see PayloadStore. Raises: django.db.Error if the database cannot be reached."""
+        parameters = {"tenant_id": tenant_id, "payload_ref": payload_ref, "limit": LIMIT_BYTES + 1}
+        body = fetch_value(SQL["get_payload"], parameters, using=self.using)
+        return None if body is None else bytes(body)
+
+    def exists(self, *, tenant_id: str, payload_ref: str) -> bool:
+        """Return whether the table has the payload. See PayloadStore."""
+        parameters = {"tenant_id": tenant_id, "payload_ref": payload_ref}
+        return bool(fetch_value(SQL["payload_exists"], parameters, using=self.using))
+
+
+def checked(tenant_id: str, payload_ref: str, body: bytes) -> bytes:
+    """Validate a payload's identifiers and size, and return its SHA-256. Raise BadIdentifier or BadItem."""
+    check_tenant_id(tenant_id)
+    check_reference(payload_ref)
+    return digest_of(body)
+
+
+def digest_of(body: bytes) -> bytes:
+    """Return the SHA-256 of a payload. Raise BadItem if it is larger than 1 MiB."""
+    if len(body) > LIMIT_BYTES:
+        raise BadItem(f"the payload has {len(body):,} bytes; the limit is {LIMIT_BYTES:,}.")
+    return hashlib.sha256(body).digest()
