@@ -1,12 +1,14 @@
 """The person who calls a command, and the databases in which the command looks for that person."""
 
+import os
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
+from typing import Any
 
 from django.core.management.base import CommandError
 
-from fencewatch.dashboard.management.token_owner import person_of
+from fencewatch.dashboard.people import tokens
 from fencewatch.dashboard.people.access import Person, TooSlow, operator_context
 from fencewatch.workitems.cluster.sharding import metadata_sync
 from fencewatch.workitems.db import shards
@@ -15,6 +17,14 @@ from fencewatch.workitems.maintenance.per_shard import selected
 from fencewatch.workitems.models import ItemKey, Tenant
 from fencewatch.workitems.queries import find, lists
 from fencewatch.workitems.queries.overview import Filters
+from fencewatch.workitems.text.files import BadText, read_text
+from fencewatch.workitems.text.invisible import plain
+
+MAX_TOKEN_BYTES = 16 * 1024
+FILE_HELP = "a file with your token, instead of FENCEWATCH_TOKEN"
+AUTH_HELP = (
+    "Authenticate with a token from `fencewatch token add`, in FENCEWATCH_TOKEN or a file. Run it on a dashboard host."
+)
 
 
 class Caller:
@@ -27,7 +37,7 @@ class Caller:
         if not self._databases:
             raise CommandError(metadata_sync.about(self._faults))
         with shards.on_shard(self._databases[0]):
-            self._user = person_of(token_file)
+            self._user = _token_owner(token_file)
 
     @contextmanager
     def context(self, *, writes: bool = False) -> Iterator[Person]:
@@ -87,6 +97,16 @@ class Caller:
         return [name for name, found in self.query_each(has).items() if found]
 
 
+def tenant_digest(person: Person, name: str) -> bytes:
+    """Return the digest of the tenant with this label or digest. Raise CommandError unless the user sees exactly one."""
+    found = person.find_tenant(name)
+    if found is None:
+        raise CommandError(
+            "no tenant that you see has this name, or several have it. `fencewatch tenant list` shows all."
+        )
+    return found.digest
+
+
 def has_tenant(digest: bytes) -> bool:
     """Whether the tenant lives in this database."""
     return Tenant.objects.for_tenants([digest]).filter(lives_in=None).exists()
@@ -96,3 +116,31 @@ def has_item(person: Person, digest: bytes) -> bool:
     """Whether the item is in this database, and is no copy that a move has made or left."""
     keys = ItemKey.objects.for_all().filter(op_digest=find.current(person.scope, digest) or digest)
     return any(has_tenant(bytes(key.tenant_digest)) for key in keys)
+
+
+def _token_owner(file: Path | None) -> Any:
+    """The user whose token this is. Raises: CommandError, which says what to do."""
+    try:
+        token = plain(os.environ.get("FENCEWATCH_TOKEN", "") if file is None else _text_of(file))
+    except OSError as error:
+        raise CommandError(f"the token file cannot be read: {error.strerror}.") from None
+    except BadText as error:
+        raise CommandError(f"the token file {error}") from None
+    if len(token.split()) > 1:
+        raise CommandError("the token has a space or a second line. Give the token alone.")
+    if not token:
+        raise CommandError(
+            "there is no token. Set FENCEWATCH_TOKEN or use --token-file. `fencewatch token add` makes a token."
+        )
+    user = tokens.user_of(token)
+    if user is None:
+        raise CommandError(
+            "this token is no longer valid. It expired or was revoked, or the password or a role changed. Make a new one"
+            " with `fencewatch token add`."
+        )
+    return user
+
+
+def _text_of(path: Path) -> str:
+    with path.open("rb") as file:  # it may be a pipe from a password manager
+        return read_text(file, most_bytes=MAX_TOKEN_BYTES)

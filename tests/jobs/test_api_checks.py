@@ -203,7 +203,7 @@ def test_check_and_worker_repeat_what_was_found_and_nothing_is_held(
     def stop(*_: Any, **__: Any) -> None:
         raise KeyboardInterrupt
 
-    monkeypatch.setattr(worker, "worker_name", stop)
+    monkeypatch.setattr(worker, "run_worker", stop)
     monkeypatch.setattr(worker.watchdog, "start", lambda: None)
     monkeypatch.setattr(worker.Command, "_sync", lambda *_: None)
     with override_settings(SILENCED_SYSTEM_CHECKS=["fencewatch.W003"]), pytest.raises(KeyboardInterrupt):

@@ -7,7 +7,6 @@ import sys
 import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from types import FrameType
 
 PR_SET_PDEATHSIG = 1
 RESTART_SECONDS = 2.0
@@ -23,6 +22,17 @@ class Program:
     environment: Mapping[str, str]
 
 
+def catch_stop_signals() -> list[int]:
+    """Return a list to which each SIGTERM and SIGINT is appended from now on.
+
+    Poll it. An Event could deadlock if the signal arrived while its lock is held.
+    """
+    received: list[int] = []
+    for number in (signal.SIGTERM, signal.SIGINT):
+        signal.signal(number, lambda number, _: received.append(number))
+    return received
+
+
 def run(programs: Mapping[str, Program], *, tell: Callable[[str], None], is_patient: bool = False) -> None:
     """Run the programs until SIGTERM or SIGINT, and restart those that exit.
 
@@ -30,17 +40,11 @@ def run(programs: Mapping[str, Program], *, tell: Callable[[str], None], is_pati
     `is_patient`, restart it after a pause instead (its database may come back); at shutdown, wait without a timeout and
     forward each further signal.
     """
-    stopped: list[int] = []
-
-    def stop(number: int, _: FrameType | None) -> None:
-        stopped.append(number)
-
-    for number in (signal.SIGTERM, signal.SIGINT):
-        signal.signal(number, stop)
+    stopped = catch_stop_signals()
     started = {name: (time.monotonic(), _start(program)) for name, program in programs.items()}
     try:
         while not stopped:
-            time.sleep(0.2)  # an Event could deadlock if the signal arrives while its lock is held
+            time.sleep(0.2)
             for name, (since, process) in started.items():
                 if process.poll() is None or stopped or (is_patient and time.monotonic() - since < PAUSE_SECONDS):
                     continue

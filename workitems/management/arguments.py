@@ -2,7 +2,10 @@
 
 from argparse import ArgumentTypeError
 from collections.abc import Iterator, Sequence
+from typing import Any
 from uuid import UUID
+
+from django.core.management.base import CommandError
 
 from fencewatch.workitems.text.invisible import hidden_in, plain
 
@@ -22,6 +25,13 @@ def new_name(text: str) -> str:
     if text != text.strip():
         raise ArgumentTypeError("it begins or ends with a space. Type it again")
     return text
+
+
+def required_reason(options: dict[str, Any]) -> str:
+    """Return the value of --reason. Raise CommandError if it is blank."""
+    if not options["reason"].strip():
+        raise CommandError("enter a reason.")
+    return str(options["reason"])
 
 
 def hidden_characters(arguments: Sequence[str]) -> Iterator[str]:

@@ -5,9 +5,10 @@ import traceback
 from collections.abc import Callable
 from typing import Any
 
-from django.core.management.base import BaseCommand, OutputWrapper
+from django.core.management.base import BaseCommand, CommandError, CommandParser, OutputWrapper
 from django.core.management.color import Style, no_style
 
+from fencewatch.workitems.management.aliases import add_aliases
 from fencewatch.workitems.text.control_characters import escaped
 
 
@@ -24,6 +25,7 @@ class PlainCommand(BaseCommand):
 
     style = no_style()
     colours: Style
+    expected_errors: tuple[type[Exception], ...] = ()  # printed as one line, like CommandError
 
     def __init__(self, *args: Any, **options: Any) -> None:
         super().__init__(*args, **options)
@@ -34,6 +36,19 @@ class PlainCommand(BaseCommand):
         if type(value) is OutputWrapper:
             value = _Escaping(vars(value)["_out"])
         super().__setattr__("colours" if name == "style" else name, value)
+
+    def create_parser(self, prog_name: str, subcommand: str, **options: Any) -> CommandParser:
+        """Return the command's parser, with its aliases."""
+        parser = super().create_parser(prog_name, subcommand, **options)
+        add_aliases(type(self).__module__.rpartition(".")[2], parser)
+        return parser
+
+    def execute(self, *args: Any, **options: Any) -> Any:
+        """Run the command, and turn `expected_errors` into CommandError."""
+        try:
+            return super().execute(*args, **options)
+        except self.expected_errors as error:
+            raise CommandError(str(error)) from None
 
     def run_from_argv(self, argv: list[str]) -> None:
         """Run as the command of this process."""

@@ -13,7 +13,7 @@ from uuid import UUID, uuid4
 
 from django.core.management.base import CommandError
 
-from fencewatch.dashboard.management.caller import Caller
+from fencewatch.dashboard.management.caller import AUTH_HELP, FILE_HELP, Caller
 from fencewatch.dashboard.management.commands.work import EXIT, NO_SUCH_ITEM
 from fencewatch.dashboard.people.access import Person, TooSlow
 from fencewatch.dashboard.templatetags.batches import became, kind_word, stage_of, will_be
@@ -33,10 +33,8 @@ DECISIONS = {verb.code.partition("_")[0]: verb for verb in ON_BATCHES}
 
 
 class Command(PlainCommand):
-    help = (
-        "Decide about many items at once: `new` freezes them and says what will happen, `start` does it. FENCEWATCH_TOKEN or"
-        " a file contains your token (`fencewatch token add`). Run it on a host that serves the pages."
-    )
+    help = f"Act on many items at once: `new` selects them and previews the result, `start` runs it. {AUTH_HELP}"
+    expected_errors = (BadFilter, TooSlow)
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         actions = parser.add_subparsers(dest="action", required=True)
@@ -59,7 +57,7 @@ class Command(PlainCommand):
         actions.add_parser("show", help="show what became of the items").add_argument("batch", type=pasted_uuid)
         for subparser in actions.choices.values():
             subparser.add_argument("--json", action="store_true", help="print JSON")
-            subparser.add_argument("--token-file", type=Path, help="file with the token, instead of FENCEWATCH_TOKEN")
+            subparser.add_argument("--token-file", type=Path, help=FILE_HELP)
 
     def handle(self, *args: Any, **options: Any) -> None:
         caller = Caller(options["token_file"])
@@ -67,18 +65,13 @@ class Command(PlainCommand):
             database = caller.where_items(_filters(options))
         else:
             database = caller.where(lambda _: Batch.objects.filter(batch_id=options["batch"]).exists())
+        action = options["action"]
         with database:
-            self._run(caller, options["action"], options)
-
-    def _run(self, caller: Caller, action: str, options: dict[str, Any]) -> None:
-        try:
             with caller.context(writes=action != "show") as person:
                 batch = self._new(person, options) if action == "new" else options["batch"]
                 code = self._decide(batch, options) if action in DECISIONS else 0
             with caller.context():
                 code = code or self._show(batch, as_json=options["json"])
-        except TooSlow as error:
-            raise CommandError(str(error)) from None
         if code:
             sys.exit(code)
 
@@ -142,15 +135,8 @@ class Command(PlainCommand):
 
 
 def _filters(options: dict[str, Any]) -> Filters:
-    try:
-        filters = Filters(
-            states=tuple(State(state) for state in options["state"]),
-            stalled=options["stalled"],
-            job_types=tuple(options["job_type"]),
-            order="oldest",
-        )
-    except BadFilter as error:
-        raise CommandError(str(error)) from None
+    states = tuple(State(state) for state in options["state"])
+    filters = Filters(states=states, stalled=options["stalled"], job_types=tuple(options["job_type"]), order="oldest")
     if filters.is_empty:
         raise CommandError("without a filter, this would mean all unfinished work. Use --state or --job-type.")
     return filters

@@ -12,8 +12,8 @@ from uuid import UUID
 from django.conf import settings
 from django.core.management.base import CommandError
 
-from fencewatch.dashboard.management.caller import Caller, has_tenant
-from fencewatch.dashboard.people.access import Person, Tenant, TooSlow
+from fencewatch.dashboard.management.caller import AUTH_HELP, FILE_HELP, Caller, has_tenant, tenant_digest
+from fencewatch.dashboard.people.access import Person, TooSlow
 from fencewatch.dashboard.people.names import names_of
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.management.arguments import pasted_uuid
@@ -25,10 +25,8 @@ from fencewatch.workitems.text.files import BadText
 
 
 class Command(PlainCommand):
-    help = (
-        "Erase operations or a whole tenant: `preview` counts what it reaches, `start` does it. FENCEWATCH_TOKEN or a file"
-        " contains your token (`fencewatch token add`). Run it on a host that serves the pages."
-    )
+    help = f"Erase operations or a whole tenant: `preview` counts what would be erased, `start` does it. {AUTH_HELP}"
+    expected_errors = (TooSlow, FencewatchError)
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         actions = parser.add_subparsers(dest="action", required=True)
@@ -47,23 +45,20 @@ class Command(PlainCommand):
         for name, text in (("cancel", "take it back before it begins"), ("record", "print the record to hand in")):
             actions.add_parser(name, help=text).add_argument("erasure", type=pasted_uuid)
         for subparser in actions.choices.values():
-            subparser.add_argument("--token-file", type=Path, help="file with the token, instead of FENCEWATCH_TOKEN")
+            subparser.add_argument("--token-file", type=Path, help=FILE_HELP)
 
     def handle(self, *args: Any, **options: Any) -> None:
         caller = Caller(options["token_file"])
         operations = _read(options["ids"]) if options.get("ids") else None
-        try:
-            with caller.where(lambda person: _is_here(options, person)), caller.context(writes=True) as person:
-                if options["action"] == "preview":
-                    tenant = _tenant(person, options["tenant"])
-                    made = erasures.preview(tenant.digest, operations, key=settings.CONTEXT_KEY or b"")
-                    _require(made)
-                    self._print(person, made.erasure_id, operations or ())
-                else:
-                    _require(_decide(options["erasure"], options))
-                    self._print(person, options["erasure"])
-        except (TooSlow, FencewatchError) as error:
-            raise CommandError(str(error)) from None
+        with caller.where(lambda person: _is_here(options, person)), caller.context(writes=True) as person:
+            if options["action"] == "preview":
+                tenant = tenant_digest(person, options["tenant"])
+                made = erasures.preview(tenant, operations, key=settings.CONTEXT_KEY or b"")
+                _require(made)
+                self._print(person, made.erasure_id, operations or ())
+            else:
+                _require(_decide(options["erasure"], options))
+                self._print(person, options["erasure"])
 
     def _print(self, person: Person, erasure_id: UUID | None, listed: Sequence[id_list.Listed] = ()) -> None:
         found = Erasure.objects.filter(erasure_id=erasure_id).first() if erasure_id else None
@@ -84,7 +79,7 @@ class Command(PlainCommand):
 
 def _is_here(options: dict[str, Any], person: Person) -> bool:
     if options["action"] == "preview":
-        return has_tenant(_tenant(person, options["tenant"]).digest)
+        return has_tenant(tenant_digest(person, options["tenant"]))
     return Erasure.objects.filter(erasure_id=options["erasure"]).exists()
 
 
@@ -104,15 +99,6 @@ def _decide(erasure_id: UUID, options: dict[str, Any]) -> erasures.ErasureResult
     return None
 
 
-def _tenant(person: Person, named: str) -> Tenant:
-    found = person.find_tenant(named)
-    if found is None:
-        raise CommandError(
-            "no tenant that you see has this name, or several have it. `fencewatch tenant list` shows all."
-        )
-    return found
-
-
 def _read(file: Path) -> list[id_list.Listed]:
     try:
         with nullcontext(_standard_input()) if str(file) == "-" else file.open("rb") as opened:
@@ -121,8 +107,6 @@ def _read(file: Path) -> list[id_list.Listed]:
         raise CommandError(f"the file of ids cannot be read: {error.strerror}.") from None
     except BadText as error:
         raise CommandError(f"the file of ids {error}") from None
-    except FencewatchError as error:
-        raise CommandError(str(error)) from None
     if not operations:
         raise CommandError("the file has no id.")
     return operations

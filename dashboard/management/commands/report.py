@@ -9,10 +9,10 @@ from typing import Any
 from django.conf import settings
 from django.core.management.base import CommandError
 
-from fencewatch.dashboard.management.caller import Caller
+from fencewatch.dashboard.management.caller import AUTH_HELP, FILE_HELP, Caller, tenant_digest
 from fencewatch.dashboard.pages.reports.findings import findings_of
 from fencewatch.dashboard.pages.reports.preview import first_lines, reading_of, skipped_of, why_not_absent
-from fencewatch.dashboard.people.access import Person, TooSlow
+from fencewatch.dashboard.people.access import TooSlow
 from fencewatch.workitems.management.terminal import PlainCommand
 from fencewatch.workitems.models import Report
 from fencewatch.workitems.operations.messages import refusal_message
@@ -27,10 +27,8 @@ from fencewatch.workitems.text.invisible import visible
 
 
 class Command(PlainCommand):
-    help = (
-        "Compare a provider's report with the unknown items of a job type, and say what it proves. FENCEWATCH_TOKEN or a"
-        " file contains your token (`fencewatch token add`). Run it on a host that serves the pages."
-    )
+    help = f"Compare a provider's report with the unknown items of a job type, and print what it proves. {AUTH_HELP}"
+    expected_errors = (BadFile, BadFilter, TooSlow, comparison.NoBatch)
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         parser.add_argument("file", type=Path, help="CSV, xlsx, camt.053, JSON or JSON Lines")
@@ -46,14 +44,11 @@ class Command(PlainCommand):
         parser.add_argument("--date-order", choices=DATE_ORDERS, help="for dates such as 03/04/2026")
         parser.add_argument("--encoding", choices=[name for name in ENCODINGS if name], default="")
         parser.add_argument("--prepare", action="store_true", help="make a batch of the verdicts; nothing changes yet")
-        parser.add_argument("--token-file", type=Path, help="file with the token, instead of FENCEWATCH_TOKEN")
+        parser.add_argument("--token-file", type=Path, help=FILE_HELP)
 
     def handle(self, *args: Any, **options: Any) -> None:
         caller = Caller(options["token_file"])
-        try:
-            unknown = Filters(states=(State.UNKNOWN,), job_types=(options["job_type"],))
-        except BadFilter as error:
-            raise CommandError(str(error)) from None
+        unknown = Filters(states=(State.UNKNOWN,), job_types=(options["job_type"],))
         with caller.where_items(unknown):
             self._compare(caller, options)
 
@@ -62,7 +57,7 @@ class Command(PlainCommand):
             with options["file"].open("rb") as file, TemporaryFile() as spool:
                 described = describe(file, encoding=options["encoding"], spool=spool)
                 with caller.context(writes=True) as person:
-                    tenant = _tenant(person, options["tenant"])
+                    tenant = None if options["tenant"] is None else tenant_digest(person, options["tenant"])
                     report = comparison.keep(
                         file, described, job_type=options["job_type"], tenant=tenant, rows=spooled(spool)
                     )
@@ -80,7 +75,7 @@ class Command(PlainCommand):
             with caller.context(writes=True):
                 comparison.compare(report, lines, columns, complete=options["complete"])
                 found, kept = findings_of(report), comparison.find(report)
-        except (OSError, BadFile, TooSlow) as error:
+        except OSError as error:
             raise CommandError(str(error)) from None
         if kept is None:
             raise CommandError("this file is no longer kept. Run the command again.")
@@ -100,18 +95,6 @@ class Command(PlainCommand):
         self.stdout.write(f"{skipped_of(described)}\n\n")
 
     def _prepare(self, caller: Caller, report: Report) -> None:
-        try:
-            with caller.context(writes=True):
-                batch = comparison.make_batch(report)
-        except (TooSlow, comparison.NoBatch) as error:
-            raise CommandError(str(error)) from None
+        with caller.context(writes=True):
+            batch = comparison.make_batch(report)
         self.stdout.write(f"Nothing has changed yet. Next: fencewatch batch start {batch} --reason …")
-
-
-def _tenant(person: Person, named: str | None) -> bytes | None:
-    found = None if named is None else person.find_tenant(named)
-    if named is not None and found is None:
-        raise CommandError(
-            "no tenant that you see has this name, or several have it. `fencewatch tenant list` shows all."
-        )
-    return None if found is None else found.digest

@@ -15,7 +15,7 @@ from uuid import uuid4
 from django.core.management.base import CommandError, CommandParser
 
 from fencewatch.compat import commands as old
-from fencewatch.dashboard.management.caller import Caller, has_item
+from fencewatch.dashboard.management.caller import AUTH_HELP, FILE_HELP, Caller, has_item
 from fencewatch.dashboard.management.item_output import (
     item_as_json,
     item_as_text,
@@ -25,6 +25,7 @@ from fencewatch.dashboard.management.item_output import (
     row_as_line,
 )
 from fencewatch.dashboard.people.access import Person, TooSlow
+from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.identifiers import full
 from fencewatch.workitems.jobs.payloads import LIMIT_BYTES, Unparseable, parse
 from fencewatch.workitems.jobs.payloads.json_errors import why_unparseable
@@ -50,6 +51,7 @@ from fencewatch.workitems.worker.tasks import ask_on_commit, wake_on_commit
 EXIT = {"applied": 0, "changed": 3, "refused": 4, "busy": 5}
 NO_SUCH_ITEM = 6
 MAX_ID_BYTES = 16 * 1024  # of a file with one id
+ONCE_HELP = "an idempotency key: repeating the command with the same UUID returns the first result"
 COMMANDS = {verb.code: verb for verb in ON_ITEMS if verb.command}
 DECISIONS = {verb.code: verb for verb in ON_REQUESTS}
 
@@ -69,11 +71,8 @@ class VerbParser(CommandParser):
 
 
 class Command(PlainCommand):
-    help = (
-        "List items, show them, and act on them. FENCEWATCH_TOKEN or a file contains your token (`fencewatch token"
-        " add`). Run it on a host that serves the pages. Exit codes: 3 the item changed, 4 refused, 5 busy, 6 not"
-        " found."
-    )
+    help = f"List, show and act on items. {AUTH_HELP} Exit codes: 3 the item changed, 4 refused, 5 busy, 6 not found."
+    expected_errors = (BadCursor, BadFilter, TooSlow)
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         verbs = parser.add_subparsers(dest="verb", required=True, parser_class=VerbParser)
@@ -100,15 +99,10 @@ class Command(PlainCommand):
             subparser = verbs.add_parser(verb.code, help=verb.command)
             subparser.add_argument("request", type=pasted_uuid, help="its id, as `requests` prints it")
             subparser.add_argument("--reason", required=True)
-            subparser.add_argument(
-                "--once",
-                type=pasted_uuid,
-                metavar="UUID",
-                help="repeat a command with the same UUID to get its first answer",
-            )
+            subparser.add_argument("--once", type=pasted_uuid, metavar="UUID", help=ONCE_HELP)
         for subparser in verbs.choices.values():
             subparser.add_argument("--json", action="store_true", help="print JSON")
-            subparser.add_argument("--token-file", type=Path, help="file with the token, instead of FENCEWATCH_TOKEN")
+            subparser.add_argument("--token-file", type=Path, help=FILE_HELP)
 
     def handle(self, *args: Any, **options: Any) -> None:
         caller = Caller(options["token_file"])
@@ -117,11 +111,8 @@ class Command(PlainCommand):
             caller.require_all("This list is not complete.")
             return
         writes = options["verb"] != "show"
-        try:
-            with caller.where(lambda person: _is_here(options, person)), caller.context(writes=writes) as person:
-                code = self._act(options) if writes else self._show(options, person)
-        except TooSlow as error:
-            raise CommandError(str(error)) from None
+        with caller.where(lambda person: _is_here(options, person)), caller.context(writes=writes) as person:
+            code = self._act(options) if writes else self._show(options, person)
         if code:
             sys.exit(code)
 
@@ -148,20 +139,17 @@ class Command(PlainCommand):
     def _list(self, options: dict[str, Any], caller: Caller) -> None:
         if not 1 <= options["limit"] <= 200:
             raise CommandError("--limit must be from 1 to 200.")
-        try:
-            filters = Filters(
-                states=tuple(State(state) for state in options["state"]),
-                stalled=options["stalled"],
-                pending=options["pending"],
-                closed=options["closed"],
-                job_types=tuple(options["job_type"]),
-                order="oldest" if options["oldest"] else "newest",
-            )
-            cursor, size = options["cursor"], options["limit"]
-            found = caller.query_each(lambda person: overview.items(person.scope, filters, cursor, size=size))
-            page = merging.pages(list(found.values()), cursor, size=size)
-        except (BadFilter, BadCursor) as error:
-            raise CommandError(str(error)) from None
+        filters = Filters(
+            states=tuple(State(state) for state in options["state"]),
+            stalled=options["stalled"],
+            pending=options["pending"],
+            closed=options["closed"],
+            job_types=tuple(options["job_type"]),
+            order="oldest" if options["oldest"] else "newest",
+        )
+        cursor, size = options["cursor"], options["limit"]
+        found = caller.query_each(lambda person: overview.items(person.scope, filters, cursor, size=size))
+        page = merging.pages(list(found.values()), cursor, size=size)
         output = {
             "at": page.at.isoformat(),
             "count": page.count,
@@ -182,7 +170,7 @@ class Command(PlainCommand):
             answer = approvals.decide(options["request"], code, reason=options["reason"], token=once)
             if answer.outcome == "applied":
                 ask_on_commit()
-                wake_on_commit(using="default")
+                wake_on_commit(using=DASHBOARD)
             return self._answer(options, answer, {"request": str(options["request"]), "verb": code, "once": str(once)})
         digest, given = _digest(options["digest"]), _given(COMMANDS[code], options)
         seen = ExpectedState(state=options["state"], fence=options["fence"], reason=options["reason"], token=once)
@@ -241,9 +229,7 @@ def _add_options(parser: ArgumentParser, verb: Verb) -> None:
         help="the state that you saw",
     )
     parser.add_argument("--reason", required=True)
-    parser.add_argument(
-        "--once", type=pasted_uuid, metavar="UUID", help="repeat a command with the same UUID to get its first answer"
-    )
+    parser.add_argument("--once", type=pasted_uuid, metavar="UUID", help=ONCE_HELP)
     if verb.for_two:
         parser.add_argument("--request", action="store_true", help="send a request to a second person")
         old.add_flags("work", parser)

@@ -12,9 +12,9 @@ from django.core.management.base import CommandError
 
 from fencewatch.workitems.audit import publication, seals
 from fencewatch.workitems.audit.checkpoints import Published, check_signatures, numbered
+from fencewatch.workitems.audit.key_rotation import rotate_key
 from fencewatch.workitems.audit.proofs import prove
 from fencewatch.workitems.audit.signing_keys import SigningKey, make_key, read_key, read_trusted, write_key
-from fencewatch.workitems.db import shards
 from fencewatch.workitems.db.restore import marks, status
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.maintenance.per_shard import in_each, served
@@ -93,20 +93,7 @@ class Command(PlainCommand):
         self.stdout.write(read_key(self._key_file).public.line)
 
     def _rotate_key(self, **_: Any) -> None:
-        path = self._key_file
-        following = path.with_name(path.name + ".next")
-        old = read_key(path)
-        for name in shards.names():
-            with shards.on_shard(name):
-                publication.require_not_suspended(using="keeper")
-        if not following.exists():  # otherwise an earlier rotation was interrupted, and its key is used
-            write_key(following, make_key(old.name))
-        new = read_key(following)
-        for name in shards.names():  # one key signs all logs
-            with shards.on_shard(name):
-                publication.hand_over(self._place, old, new)
-        following.replace(path)
-        self.stdout.write(new.public.line)
+        self.stdout.write(rotate_key(self._key_file, self._place).public.line)
 
     def _prove(self, *, entry_id: int, **_: Any) -> None:
         document = prove(entry_id, key=self._key_if_any)

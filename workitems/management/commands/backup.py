@@ -13,9 +13,9 @@ from django.db import connections
 
 from fencewatch.workitems.db.guards import install
 from fencewatch.workitems.errors import FencewatchError
-from fencewatch.workitems.management.setup_steps import place_of
 from fencewatch.workitems.management.terminal import PlainCommand
 from fencewatch.workitems.onboarding.project import backup, database_setup, restoring
+from fencewatch.workitems.onboarding.setup_steps import place_of
 from fencewatch.workitems.readiness.doctor import backups
 from fencewatch.workitems.readiness.doctor.findings import PLACE, ask
 
@@ -31,6 +31,7 @@ Restored. Let the addresses in fencewatch.env and those of your programs lead to
 class Command(PlainCommand):
     help = "Let a role dump the whole database with pg_dump, or restore such a dump. Neither needs a superuser."
     requires_system_checks: list[str] = []
+    expected_errors = (FencewatchError,)
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         verbs = parser.add_subparsers(dest="what", required=True)
@@ -57,8 +58,6 @@ class Command(PlainCommand):
             at = place_of(options["admin_url"], takes_postgres=ours == "postgres")
             restoring.restore(options["file"], at, variables=os.environ, say=self.stdout.write)
             self.stdout.write(AFTER_RESTORE)
-        except FencewatchError as error:
-            raise CommandError(str(error)) from None
         except psycopg.Error as error:
             raise CommandError(f"PostgreSQL refused: {error}") from None
 

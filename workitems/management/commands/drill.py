@@ -10,20 +10,17 @@ from typing import Any
 from django.core.management.base import CommandError
 from django.db import connections
 
-from fencewatch.workitems.conf import options
 from fencewatch.workitems.errors import BadJobType, JobTypesDiffer
-from fencewatch.workitems.jobs import job_type_table, registry
 from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.management.cross_shard import decided
 from fencewatch.workitems.management.terminal import PlainCommand
-from fencewatch.workitems.onboarding.project.description import describe
-from fencewatch.workitems.onboarding.project.host import job_modules
 from fencewatch.workitems.readiness.controls import FAULTS
 from fencewatch.workitems.readiness.doctor.restores import refuse_if_suspended
 from fencewatch.workitems.readiness.drill import evidence as evidence_files
 from fencewatch.workitems.readiness.drill.failover import fail_over
+from fencewatch.workitems.readiness.drill.preparation import find_sample, use_test_database
 from fencewatch.workitems.readiness.drill.processes import CannotDrill
-from fencewatch.workitems.readiness.drill.samples import Sample, sample_of
+from fencewatch.workitems.readiness.drill.samples import Sample
 from fencewatch.workitems.readiness.drill.sandbox import stand_in
 from fencewatch.workitems.readiness.drill.scenario import Course
 from fencewatch.workitems.readiness.drill.verdicts import Result, judge
@@ -36,8 +33,8 @@ class Command(PlainCommand):
         "Try faults against a job type, with its own handler and its own target: in staging, since the effects are real."
         " With --record, put the result of another place on record here."
     )
-
     requires_system_checks: list[str] = []
+    expected_errors = (BadJobType, JobTypesDiffer, evidence_files.BadEvidence)
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         parser.add_argument("job_type", nargs="?", help="the name of the job type, such as billing.pay_back")
@@ -74,9 +71,9 @@ class Command(PlainCommand):
             raise CommandError(f"{given['output']} cannot be written, so nothing happened. Name another file.")
         signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # so that nothing of the drill is left
         if given["test_database"]:
-            _use(given["test_database"])
+            use_test_database(given["test_database"])
         refuse_if_suspended()
-        sample = _find(str(job_type))
+        sample = find_sample(str(job_type))
         self._confirm(sample.definition, place=place, is_agreed=given["yes"])
         try:
             results = self._drill(sample, failover=given["failover"])
@@ -121,12 +118,9 @@ class Command(PlainCommand):
     def _record(self, file: Path, *, reason: str) -> None:
         if not reason.strip():
             raise CommandError("enter a reason: --reason.")
-        try:
-            found = evidence_files.read(file)
-            with decided(self.stderr.write):
-                evidence_files.record(found, reason=reason)
-        except evidence_files.BadEvidence as error:
-            raise CommandError(str(error)) from None
+        found = evidence_files.read(file)
+        with decided(self.stderr.write):
+            evidence_files.record(found, reason=reason)
         self.stdout.write(f"The drill of {found.job_type} in {found.place} is on record.")
 
 
@@ -134,37 +128,3 @@ def _can_be_written(file: Path) -> bool:
     if file.exists():
         return not file.is_dir() and os.access(file, os.W_OK)
     return file.parent.is_dir() and os.access(file.parent, os.W_OK)
-
-
-def _use(test_database: str) -> None:
-    """Let the project and its workers use the database of its tests, where no administrator has set a search path."""
-    project = connections.settings[options.DATABASE]
-    path = f"-c search_path={','.join(describe('').schemas)},fencewatch"
-    connections[options.DATABASE].close()
-    project["NAME"] = test_database
-    given = connections.settings["worker"]["OPTIONS"]
-    given["options"] = f"{given.get('options', '')} {path}"
-
-
-def _find(name: str) -> Sample:
-    """The sample of a job type, which the database has to know as the code has it. Raises: CommandError."""
-    try:
-        job = registry.load(job_modules()).get(name)
-    except BadJobType as error:
-        raise CommandError(str(error)) from None
-    if job is None:
-        known = ", ".join(registry.job_types()) or "none"
-        raise CommandError(f"there is no job type {name}. The code has {known}.")
-    sample = sample_of(job)
-    if sample is None:
-        raise CommandError(
-            f"nobody has said how to drill {name}. Write beside the job with which arguments it runs, and how its effects"
-            " are counted: @drill(...), see docs/guides/drills.md."
-        )
-    if name in job_type_table.difference({name: job}).added:
-        job_type_table.sync({name: job}, reason="a drill")
-    try:
-        job_type_table.require(job)
-    except JobTypesDiffer as error:
-        raise CommandError(str(error)) from None
-    return sample

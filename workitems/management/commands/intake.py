@@ -22,6 +22,7 @@ class Command(PlainCommand):
         " with SIGTERM or Ctrl-C."
     )
     requires_system_checks = ()
+    expected_errors = (BadConfiguration,)
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         verbs = parser.add_subparsers(dest="what", required=True)
@@ -45,8 +46,6 @@ class Command(PlainCommand):
             signal.signal(how, lambda *_: stop.set())
         try:
             take_messages(source, stop=stop)
-        except BadConfiguration as error:
-            raise CommandError(str(error)) from None
         finally:
             connections.close_all()
 
@@ -76,7 +75,4 @@ def _configuration() -> Configuration:
         raise CommandError(
             "FENCEWATCH_MESSAGES is missing. Set it to the file of queues. docs/guides/messages.md has an example."
         )
-    try:
-        return read(Path(settings.MESSAGES))
-    except BadConfiguration as error:
-        raise CommandError(str(error)) from None
+    return read(Path(settings.MESSAGES))

@@ -8,6 +8,7 @@ from django.core.management.base import CommandError
 
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.jobs.job_type_table import hold, release_hold
+from fencewatch.workitems.management.arguments import required_reason
 from fencewatch.workitems.management.cross_shard import MainShardCommand, usable
 from fencewatch.workitems.models import JobType
 from fencewatch.workitems.onboarding.upgrades.uuid_keys import is_registered, use_uuid_keys
@@ -30,6 +31,7 @@ class Command(MainShardCommand):
         "Stop workers from claiming a job type, or let them continue; state who answers for it; or let it run instead of"
         " the Celery task that it replaces, and back; or give it UUID keys (as the owner role). Claimed items go on."
     )
+    expected_errors = (FencewatchError,)
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         verbs = parser.add_subparsers(dest="verb", required=True)
@@ -68,8 +70,7 @@ class Command(MainShardCommand):
         if options["verb"] == "confirm":
             self._confirm(options)
             return
-        if not options["reason"].strip():
-            raise CommandError("enter a reason.")
+        required_reason(options)
         if options["verb"] == "uuid-keys":
             self._uuid_keys(options["name"], options["reason"])
             return
@@ -100,10 +101,7 @@ class Command(MainShardCommand):
         self.stdout.write(f"stated for {', '.join(names)}")
 
     def _uuid_keys(self, name: str, reason: str) -> None:
-        try:
-            is_new = use_uuid_keys(name, reason=reason)
-        except FencewatchError as error:
-            raise CommandError(str(error)) from None
+        is_new = use_uuid_keys(name, reason=reason)
         self.stdout.write(UUID_KEYS.format(name=name) if is_new else f"New items of {name} get UUIDs already.")
         if not is_registered(name):
             self.stdout.write(f"No job type {name} is registered yet. Check the name: it counts as it is written.")

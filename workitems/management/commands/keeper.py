@@ -1,6 +1,5 @@
 """`fencewatch keeper`: the regular duties that need no code of job types."""
 
-import signal
 import time
 from argparse import ArgumentParser
 from collections.abc import Sequence
@@ -19,6 +18,7 @@ from fencewatch.workitems.maintenance.leader_election import LeaderElection
 from fencewatch.workitems.maintenance.per_shard import run_in_each, served
 from fencewatch.workitems.maintenance.periodic_tasks import capabilities, tasks_of
 from fencewatch.workitems.maintenance.scheduler import Scheduler
+from fencewatch.workitems.maintenance.supervisor import catch_stop_signals
 from fencewatch.workitems.management.cross_shard import decided, give_up_owner
 from fencewatch.workitems.management.terminal import PlainCommand
 from fencewatch.workitems.onboarding.foreign import job_types, runner
@@ -34,6 +34,7 @@ class Command(PlainCommand):
         " also looks up unknown items of foreign workers, and checks their payloads."
     )
     requires_system_checks: list[str] = []
+    expected_errors = (BadFile,)
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         parser.add_argument(
@@ -47,17 +48,14 @@ class Command(PlainCommand):
         file = options.JOB_TYPES if given["job_types"] is None else given["job_types"]
         if not file and (given["check"] or given["declare"] or given["job_types"] is not None):
             raise CommandError("Name the file of job types: --job-types FILE.")
-        try:
-            declared = job_types.read(Path(file)) if file else None
-            if given["check"]:
-                self.stdout.write("\n".join([*(job.summary for job in declared or ()), f"{file} is valid."]))
-            elif given["declare"]:
-                _require("FENCEWATCH_OWNER_DATABASE_URL", because="job types are declared with it")
-                self._declare(declared or ())
-            else:
-                self._keep(file, declared)
-        except BadFile as error:
-            raise CommandError(str(error)) from None
+        declared = job_types.read(Path(file)) if file else None
+        if given["check"]:
+            self.stdout.write("\n".join([*(job.summary for job in declared or ()), f"{file} is valid."]))
+        elif given["declare"]:
+            _require("FENCEWATCH_OWNER_DATABASE_URL", because="job types are declared with it")
+            self._declare(declared or ())
+        else:
+            self._keep(file, declared)
 
     def _keep(self, file: str, declared: Sequence[job_types.Declared] | None) -> None:
         _require("FENCEWATCH_KEEPER_DATABASE_URL", because="the keeper works with it")
@@ -71,27 +69,25 @@ class Command(PlainCommand):
         require_safe_roles("keeper", *(["reconciler"] if file else []))
         if declared is not None:
             self._prepare(file, declared)
-        stopped: list[int] = []
-        for number in (signal.SIGTERM, signal.SIGINT):
-            signal.signal(number, lambda number, _: stopped.append(number))
+        stopped = catch_stop_signals()
         election = LeaderElection(f"keeper{capabilities()}")
         scheduler = Scheduler(tasks_of("keeper"), is_leader=election.is_leader)
         election.start()
         scheduler.start()
-        asks, ends = runner.Runner(declared or ()), Event()
+        lookups, ends = runner.Runner(declared or ()), Event()
         if declared is not None:  # whoever has the turn: that keeper may have no file
-            asks.start()
+            lookups.start()
             Thread(target=runner.keep_assigning, args=[ends], name="assign", daemon=True).start()
             self.stdout.write(f"Job types from {file}: {', '.join(job.name for job in declared) or 'none'}.")
             self.stdout.write("This keeper runs their look-ups and checks, also while another one has the turn.")
             self.stdout.flush()
         while not stopped:
-            time.sleep(0.2)  # an Event could lock itself up, if the signal comes while it is in use
+            time.sleep(0.2)
         scheduler.stop()
         ends.set()
-        if asks.is_alive():
-            asks.end()
-            asks.join(END_SECONDS)
+        if lookups.is_alive():
+            lookups.end()
+            lookups.join(END_SECONDS)
 
     def _prepare(self, file: str, declared: Sequence[job_types.Declared]) -> None:
         """Make sure that the database has the job types of this file, and that its rows have them too."""

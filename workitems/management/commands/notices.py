@@ -9,11 +9,11 @@ from typing import Any
 
 from django.conf import settings
 from django.core.management.base import CommandError
-from django.db import connections
 
 from fencewatch.workitems.alerting.notifications.channels import BadNotices, Channel, Message, read, send
 from fencewatch.workitems.alerting.notifications.notifier import notify
 from fencewatch.workitems.db.restore import marks
+from fencewatch.workitems.db.statements import execute, fetch_all
 from fencewatch.workitems.management.terminal import PlainCommand
 
 # Otherwise a channel counts as broken until there is news for it. While a notice is being sent, that one decides.
@@ -27,6 +27,7 @@ SELECT fencewatch.close_notice(c.channel, c.fence, true, NULL, '[]')
 class Command(PlainCommand):
     help = "List the channels of notices, test one, or send notices now (as the keeper). Addresses are not shown."
     requires_system_checks = ()  # they would report the same errors of the file, only longer
+    expected_errors = (BadNotices,)
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         verbs = parser.add_subparsers(dest="what", required=True)
@@ -66,8 +67,7 @@ class Command(PlainCommand):
             self.stdout.write(json.dumps({"channel": name, "took": sent.took, "failures": list(sent.failures)}))
         if sent.failures:
             raise CommandError(f"{result}: {sent.failure}.")
-        with connections["keeper"].cursor() as cursor:
-            cursor.execute(_WORKS_AGAIN, [name])
+        execute(_WORKS_AGAIN, [name], using="keeper")
         if not as_json:
             self.stdout.write(result)
 
@@ -77,16 +77,12 @@ def _channels() -> tuple[Channel, ...]:
         raise CommandError(
             "FENCEWATCH_NOTICES is missing. Set it to the file of channels. docs/operate/notifications.md has an example."
         )
-    try:
-        return read(Path(settings.NOTICES))
-    except BadNotices as error:
-        raise CommandError(str(error)) from None
+    return read(Path(settings.NOTICES))
 
 
 def _facts(channels: Sequence[Channel]) -> list[dict[str, Any]]:
-    with connections["keeper"].cursor() as cursor:
-        cursor.execute("SELECT channel, sent_at, failing_since, failure FROM fencewatch.notice_channels()")
-        known = {name: rest for name, *rest in cursor.fetchall()}
+    query = "SELECT channel, sent_at, failing_since, failure FROM fencewatch.notice_channels()"
+    known = {name: rest for name, *rest in fetch_all(query, using="keeper")}
     found = []
     for channel in channels:
         sent_at, failing_since, failure = known.get(channel.name, (None, None, None))

@@ -6,8 +6,8 @@ from typing import Any
 
 from django.conf import settings
 from django.core.management.base import CommandError
-from django.db import connections
 
+from fencewatch.workitems.db.statements import fetch_row
 from fencewatch.workitems.management.terminal import PlainCommand
 
 _MOST = 10_000
@@ -23,9 +23,8 @@ class Command(PlainCommand):
     def handle(self, *args: Any, **options: Any) -> None:
         if "keeper" not in settings.DATABASES:
             raise CommandError("FENCEWATCH_KEEPER_DATABASE_URL is missing. This command needs that database role.")
-        with connections["keeper"].cursor() as cursor:
-            cursor.execute("SELECT waiting, oldest_seconds, tries FROM fencewatch.outcomes_waiting()")
-            waiting, oldest_seconds, tries = cursor.fetchone()
+        query = "SELECT waiting, oldest_seconds, tries FROM fencewatch.outcomes_waiting()"
+        waiting, oldest_seconds, tries = fetch_row(query, using="keeper")
         if options["json"]:
             facts = {
                 "waiting": min(waiting, _MOST),

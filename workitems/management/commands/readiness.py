@@ -25,6 +25,7 @@ class Command(PlainCommand):
         " 1 if any is a NO-GO. Runs where a worker runs, and does no harm beside it."
     )
     requires_system_checks: list[str] = []
+    expected_errors = (BadJobType, JobTypesDiffer)  # with differing job types, the evidence would be about other code
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         parser.add_argument("job_type", nargs="?", help="only this one")
@@ -50,18 +51,12 @@ class Command(PlainCommand):
 
 def _jobs(name: str | None) -> dict[str, JobType]:
     """The definitions in force of all job types of this code, or of one. Raises: CommandError."""
-    try:
-        jobs = registry.load(job_modules())
-    except BadJobType as error:
-        raise CommandError(str(error)) from None
+    jobs = registry.load(job_modules())
     if not jobs:
         raise CommandError(NO_JOBS)
     if name is not None and name not in jobs:
         raise CommandError(f"there is no such job type. The code has {', '.join(jobs)}.")
-    try:
-        return {job.name: job_type_table.require(job) for job in jobs.values() if name in (None, job.name)}
-    except JobTypesDiffer as error:  # the evidence would be about other code
-        raise CommandError(str(error)) from None
+    return {job.name: job_type_table.require(job) for job in jobs.values() if name in (None, job.name)}
 
 
 def as_json(found: Sequence[Readiness]) -> list[dict[str, Any]]:

@@ -7,13 +7,12 @@ from datetime import UTC, datetime
 from typing import Any
 
 from django.core.management.base import CommandError
-from django.db import IntegrityError, OperationalError
-from psycopg.errors import LockNotAvailable
 
 from fencewatch.workitems.conf.databases import NAME_PATTERN
 from fencewatch.workitems.db.guards import versions
-from fencewatch.workitems.db.restore import epochs, marks
-from fencewatch.workitems.db.restore.epochs import Epoch, Kind
+from fencewatch.workitems.db.restore import epochs
+from fencewatch.workitems.db.restore.resuming import resume
+from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.maintenance.per_shard import served
 from fencewatch.workitems.management.terminal import PlainCommand
 from fencewatch.workitems.text.times import duration_in, parse_time
@@ -28,6 +27,7 @@ class Command(PlainCommand):
         " mark proves that nothing was lost, open work is then in doubt: it is looked up at its target, or waits for a"
         " person. Stop the old server first."
     )
+    expected_errors = (FencewatchError,)
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         parser.add_argument("--reason", default="", help="why, for the audit log")
@@ -75,72 +75,8 @@ class Command(PlainCommand):
             ended = epochs.end_resend_period(reason=options["reason"])
             self.stdout.write("New operations count as new from now on." if ended else "No resend period runs.")
         else:
-            self._start(options)
-
-    def _start(self, options: dict[str, Any]) -> None:
-        before = epochs.current()
-        suspension = marks.check_in(using="owner", advance=False, force=True)
-        is_lost = options["lost"] or options["since"] is not None
-        if not is_lost and suspension == "awaits_confirmation":
-            self._tell(before)
-        elif not is_lost and suspension is None and (options["nothing_lost"] or epochs.began_on_this_server()):
-            self.stdout.write(f"Nothing to do: epoch {before.number} runs. With --lost, a new one starts anyway.")
-        else:
-            kind = "lossy" if is_lost else self._kind(suspension, is_claimed=options["nothing_lost"])
-            try:
-                epoch, lines = epochs.start(
-                    kind=kind,
-                    after=before.number,
-                    resend_hours=options["resend_hours"],
-                    lost_since=options["since"],
-                    reason=" ".join([options["reason"], *(f"(without {one})" for one in options["without"])]).strip(),
-                    without=options["without"],
-                )
-            except IntegrityError:
-                raise CommandError("somebody else has started a new epoch at the same time.") from None
-            except OperationalError as error:
-                if not isinstance(error.__cause__, LockNotAvailable):
-                    raise
-                raise CommandError(
-                    "an open transaction holds the work table. Nothing has changed. Try again."
-                ) from None
-            self._tell(epoch)
-            for line in lines:
-                self.stdout.write(line)
-
-    def _kind(self, suspension: str | None, *, is_claimed: bool) -> Kind:
-        if suspension == "other_database":
-            if not (why := epochs.why_unproved()):
-                return "proved"
-            self.stdout.write(f"It is not proved that nothing was lost: {why}.")
-        elif suspension in ("went_back", "published_seal"):
-            self.stdout.write("The database is behind its high-water mark: it lacks changes that were made.")
-        return "claimed" if is_claimed else "lossy"
-
-    def _tell(self, epoch: Epoch) -> None:
-        propose = (
-            f"fencewatch failover propose NAME {epoch.from_timeline} {epoch.first_timeline} --reason=… --evidence=…"
-        )
-        if epoch.kind == "proved":
-            text = "The high-water mark proves that no work was lost. Work goes on."
-        elif epoch.kind == "claimed":
-            text = (
-                f"Nothing acts until two persons have recorded that nothing was lost:\n  {propose}\n"
-                "  fencewatch failover confirm NAME NUMBER --reason=…"
-            )
-        else:
-            text = (
-                f"Changes from {_shown(epoch.lost_since)} to {_shown(epoch.lost_until)} may be lost. Work goes on.\n"
-                "Open work is looked up at its target before it runs, or becomes unknown and waits for a person.\n"
-                f"So do operations that arrive until {_shown(epoch.resend_until)}. `fencewatch restored --end-resend` ends"
-                " that sooner.\nRights, tokens, holds and erasures of the lost time must be redone.\n"
-                "If a job was added or changed since the backup, restart the workers."
-            )
-        self.stdout.write(f"Epoch {epoch.number} has begun. {text}")
-
-
-def _shown(moment: datetime | None) -> str:
-    return f"{moment.astimezone(UTC):%Y-%m-%d %H:%M:%S} UTC" if moment else "?"
+            flags = ("reason", "lost", "nothing_lost", "since", "resend_hours", "without")
+            resume(say=self.stdout.write, **{flag: options[flag] for flag in flags})
 
 
 def _database(text: str) -> str:

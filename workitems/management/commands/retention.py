@@ -7,6 +7,7 @@ from typing import Any
 from django.core.management.base import CommandError
 
 from fencewatch.workitems.errors import FencewatchError
+from fencewatch.workitems.management.arguments import required_reason
 from fencewatch.workitems.management.cross_shard import MainShardCommand
 from fencewatch.workitems.retention.rules import FOREVER, KINDS, Rule, drop_rule, is_registered, rules, set_rule
 from fencewatch.workitems.text.times import duration_in
@@ -14,6 +15,7 @@ from fencewatch.workitems.text.times import duration_in
 
 class Command(MainShardCommand):
     help = "List and change how long everything is kept (as the owner role). The keeper removes what is due."
+    expected_errors = (FencewatchError,)
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         verbs = parser.add_subparsers(dest="verb", required=True)
@@ -33,25 +35,21 @@ class Command(MainShardCommand):
         if options["verb"] == "list":
             self._list()
             return
-        if not options["reason"].strip():
-            raise CommandError("enter a reason.")
+        reason = required_reason(options)
         about = {"kind": options["kind"], "job_type": options["job_type"], "state": options["state"]}
-        try:
-            if options["verb"] == "drop":
-                if not drop_rule(**about, reason=options["reason"]):
-                    raise CommandError(
-                        "there is no such rule, or no general one that would hold instead."
-                        " `fencewatch retention list` shows all."
-                    )
-                self.stdout.write("done")
-                return
-            rule = Rule(**about, keep_days=_days(options["days"]), owner=options["owner"].strip())
-            done = "done" if set_rule(rule, reason=options["reason"]) else "it was so already"
-            if rule.job_type and not is_registered(rule.job_type):
-                done += ", but there is no such job type now. If the name is wrong, drop this rule and set it again."
-            self.stdout.write(done)
-        except FencewatchError as error:
-            raise CommandError(str(error)) from None
+        if options["verb"] == "drop":
+            if not drop_rule(**about, reason=reason):
+                raise CommandError(
+                    "there is no such rule, or no general one that would hold instead."
+                    " `fencewatch retention list` shows all."
+                )
+            self.stdout.write("done")
+            return
+        rule = Rule(**about, keep_days=_days(options["days"]), owner=options["owner"].strip())
+        done = "done" if set_rule(rule, reason=reason) else "it was so already"
+        if rule.job_type and not is_registered(rule.job_type):
+            done += ", but there is no such job type now. If the name is wrong, drop this rule and set it again."
+        self.stdout.write(done)
 
     def _list(self) -> None:
         for rule in rules():

@@ -4,9 +4,10 @@ from argparse import ArgumentParser
 from typing import Any
 
 from django.core.management.base import CommandError
-from django.db import connections
 
+from fencewatch.workitems.db.statements import fetch_all
 from fencewatch.workitems.db.tenancy import ROLES, give_right, take_right
+from fencewatch.workitems.management.arguments import required_reason
 from fencewatch.workitems.management.cross_shard import MainShardCommand
 
 
@@ -24,14 +25,10 @@ class Command(MainShardCommand):
 
     def handle(self, *args: Any, **options: Any) -> None:
         if options["what"] == "list":
-            with connections["owner"].cursor() as cursor:
-                cursor.execute("SELECT r.role, r.verb FROM fencewatch.verb_right r ORDER BY r.role, r.verb")
-                for role, verb in cursor.fetchall():
-                    self.stdout.write(f"{role}  {verb}")
+            for role, verb in fetch_all("SELECT role, verb FROM fencewatch.verb_right ORDER BY 1, 2", using="owner"):
+                self.stdout.write(f"{role}  {verb}")
             return
-        if not options["reason"].strip():
-            raise CommandError("enter a reason.")
-        given = {"role": options["role"], "verb": options["verb"], "reason": options["reason"]}
+        given = {"role": options["role"], "verb": options["verb"], "reason": required_reason(options)}
         if options["what"] == "give":
             self.stdout.write("done" if give_right(**given) else "this role already has the verb")
         elif take_right(**given):

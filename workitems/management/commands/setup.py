@@ -1,271 +1,69 @@
-"""`fencewatch setup`: prepare a database, once, so that the other commands can run."""
+"""`fencewatch setup`: prepare or upgrade a project's database."""
 
-import os
-import sys
 from argparse import ArgumentParser
-from contextlib import suppress
-from io import StringIO
 from typing import Any
 
-import psycopg
-from django.conf import settings
-from django.core.management import call_command
-from django.core.management.base import CommandError
-from django.db import connections
-from psycopg.conninfo import conninfo_to_dict, make_conninfo
-
-from fencewatch.workitems.cluster.sharding import metadata_sync
-from fencewatch.workitems.db.guards import install, placeholder
-from fencewatch.workitems.db.guards.host_user_grants import grant_statements
-from fencewatch.workitems.db.restore import marks
-from fencewatch.workitems.db.tenancy import add_tenant, install_context_key
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.management.arguments import new_name
-from fencewatch.workitems.management.setup_steps import ALL_ROLES, ON_THIS_MACHINE, SettingUp, place_of, with_defaults
+from fencewatch.workitems.management.terminal import PlainCommand
 from fencewatch.workitems.onboarding.project import (
-    backup,
-    database_setup,
-    description,
     environment_file,
-    host,
-    table_grants,
 )
-from fencewatch.workitems.onboarding.project.description import Project
-from fencewatch.workitems.onboarding.upgrades import format_1, survey
-from fencewatch.workitems.onboarding.upgrades import variables as former
+from fencewatch.workitems.onboarding.setup import Setup
 from fencewatch.workitems.readiness.doctor.backups import backups
-from fencewatch.workitems.retention.rules import name_owner
-
-FIRST_TENANT = "main"
-OWNER = database_setup.VARIABLES["migrator"]
-NO_DATABASE = (
-    "there is no manage.py in this folder. Go to the folder of your project; or name a database without one by"
-    " --admin-url postgresql://postgres:...@host/database."
-)
 
 
-class Command(SettingUp):
+class Command(PlainCommand):
     help = (
-        "Prepare the database of the project in this folder: roles, tables, keys, the first tenant and the first person."
-        " It also upgrades the database of an earlier release. It checks everything before it changes anything. To"
-        " repeat it does no harm."
+        "Prepare the database of the project in this directory: roles, tables, keys, the first tenant and the first"
+        " user. It also upgrades the database of an earlier release. It checks everything first, and is safe to repeat."
     )
+    requires_system_checks: list[str] = []
+    expected_errors = (FencewatchError,)
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         parser.add_argument(
             "--admin-url",
             metavar="URL",
-            help="an administrator's address, as postgresql://postgres:...@host/shop (default: the project's own role)",
-        )
-        parser.add_argument("--print", action="store_true", help="write the script for a DBA, and change no database")
-        parser.add_argument(
-            "--tenant", type=new_name, default=FIRST_TENANT, help="the first tenant (default: %(default)s)"
+            help="an administrator's URL, such as postgresql://postgres:...@host/shop (default: the project's role)",
         )
         parser.add_argument(
-            "--person", default=None, help="a person who gets all roles (default: you, if there is nobody yet)"
+            "--print", action="store_true", help="print the SQL script for a DBA, and change no database"
+        )
+        parser.add_argument("--tenant", type=new_name, default="main", help="the first tenant (default: %(default)s)")
+        parser.add_argument(
+            "--person", default=None, help="a user who gets all roles (default: you, if there is no user yet)"
         )
         parser.add_argument(
             "--people",
             choices=("own", "project"),
-            help="whether people have accounts of their own here, or sign in with those of the project (default: own)",
+            help="sign in with Fencewatch's own accounts, or the project's (default: own)",
         )
         parser.add_argument(
-            "--tables", choices=("ask", "yes", "no"), default="ask", help="whether workers may use the project's tables"
+            "--tables",
+            choices=("ask", "yes", "no"),
+            default="ask",
+            help="grant workers access to the project's tables (default: ask)",
         )
-        parser.add_argument(
-            "--new-passwords", action="store_true", help="replace the passwords of roles that are there already"
-        )
+        parser.add_argument("--new-passwords", action="store_true", help="replace the passwords of existing roles")
 
     def handle(self, *args: Any, **options: Any) -> None:
-        try:
-            self._set_up(options)
-        except FencewatchError as error:
-            raise CommandError(str(error)) from None
-
-    def _set_up(self, options: dict[str, Any]) -> None:
-        if os.environ.get("FENCEWATCH_IN"):
-            raise CommandError("set-up is for all databases. Run it without --in and FENCEWATCH_IN.")
-        known = environment_file.read()
-        module = host.settings_module() or known.get("FENCEWATCH_PROJECT")
-        if options["people"] == "own" or module != known.get("FENCEWATCH_PROJECT"):
-            # Passwords and keys hold for another project on this server too, but not its people.
-            known = {name: value for name, value in known.items() if "_PEOPLE_" not in name}
-        project = description.read(module) if module else None
-        environment = former.of_environment(in_project=project is not None)
-        owners = [source[OWNER] for source in (known, environment) if OWNER in source]
-        at = self._place(options["admin_url"], project, owners)
-        if options["people"] == "project" and not (project and project.people and options["person"]):
-            raise CommandError(
-                "--people project needs a project with a user model, and --person with a name from there."
-            )
-        people = project.people if project and options["people"] == "project" else {}
-        place = {**at, **_place_of(project)}
-        is_format_1 = survey.is_format_1(at, owners=owners)
-        if is_format_1:
-            (self.stderr if options["print"] else self.stdout).write(format_1.NEEDS_A_STOP)
-            if ON_THIS_MACHINE.items() <= known.items():  # left by a set-up of format 2 that failed
-                known = {name: value for name, value in known.items() if name not in ON_THIS_MACHINE}
-            known, to_set = former.inherit(environment, known, place=place, may_replace=options["new_passwords"])
-        elif not (known or options["print"] or options["new_passwords"]) and _names(os.environ.get(OWNER), at):
-            call_command("migrate", verbosity=0)
-            self.stdout.write("The tables are up to date. Your addresses and keys stay in the environment.")
+        variables = Setup(
+            say=self.stdout.write,
+            warn=self.stderr.write,
+            write_script=self.write_script,
+            print_only=options["print"],
+            **{flag: options[flag] for flag in ("admin_url", "tenant", "person", "people", "tables", "new_passwords")},
+        ).run()
+        if variables is None:
             return
-        else:
-            if not (options["admin_url"] or project or OWNER in known):
-                raise CommandError(NO_DATABASE)
-            to_set = database_setup.passwords(known)
-        variables = {
-            **with_defaults(known),
-            **people,
-            **({"FENCEWATCH_PROJECT": module} if module else {}),
-            **database_setup.addresses(place, to_set, known=known),
-        }
-        if variables[OWNER] != known.get(OWNER):
-            variables.pop(survey.OTHERS, None)  # the file was copied from another installation
-        survey.require_others_known(variables)
-        scripts = database_setup.statements(project, to_set, database=at["dbname"])
-        if options["print"]:
-            environment_file.write(format_1.storable(variables) if is_format_1 else variables)
-            rights = table_grants.script(table_grants.of_workers(project)) if project else ""
-            script = "\n".join([*scripts, rights])
-            self.write_script(survey.unless_format_1(script) if is_format_1 is None else script)
-            self.stderr.write(backup.BEFOREHAND)
-            self.stderr.write(
-                f"Let a DBA run this in the database {at['dbname']}. Then run `fencewatch setup` here, without --print."
-                + (format_1.about_script(to_set) if is_format_1 else "")
-            )
-            return
-        is_prepared = not is_format_1 and database_setup.is_prepared(variables, project)
-        if not (is_format_1 or is_prepared):
-            self.stdout.write(backup.BEFOREHAND)
-        tables = self._ask_about_tables(project, options["tables"])  # before any change, so that Ctrl-C leaves all
-        if is_format_1:
-            format_1.upgrade(
-                at, scripts, variables, project=project, may_replace=options["new_passwords"], say=self.stdout.write
-            )
-        else:
-            if not is_prepared:
-                _refuse_plain_table(at)
-                self._prepare(at, scripts, knows_passwords=bool(known) or options["new_passwords"], variables=variables)
-            environment_file.write(variables)
-        format_1.forget_search_paths(variables)
-        self._connect(variables)
-        with connections["owner"].cursor() as cursor:
-            if placeholder.exists(cursor):
-                raise CommandError(placeholder.UNDONE)
-        self.stdout.write("Making the tables ...")
-        call_command("migrate", verbosity=0)
-        install_context_key(key=bytes.fromhex(variables["FENCEWATCH_CONTEXT_KEY"]))
-        is_new = self._first_tenant(options["tenant"]) or module != known.get("FENCEWATCH_PROJECT")
-        if project:
-            # An upgrade by a script must not overrule an earlier no.
-            self._give_tables(project, ("yes" if is_new else "no") if tables == "ask" else tables)
-        if people:
-            self._give_people(project, options["person"])
-        else:
-            self._add_person(options["person"])
-        if faults := metadata_sync.sync():
-            self.stderr.write(metadata_sync.not_yet(faults))
-        marks.check_in(using="owner", force=True)  # so that the file of marks exists from the start
-        self._say_what_is_next(project, variables)
-
-    def _place(self, admin_url: str | None, project: Project | None, owners: list[str]) -> dict[str, str]:
-        """Where the administrator connects. The database is always that of the project; without one, of the owner."""
-        if admin_url is None:
-            if project is not None:
-                return project.connection
-            if not owners:
-                raise CommandError(NO_DATABASE)
-            return {name: str(value) for name, value in conninfo_to_dict(owners[0]).items()}
-        is_there = any(_names(owner, {"dbname": "postgres"}) for owner in owners)
-        return place_of(admin_url, database=project.connection["dbname"] if project else None, takes_postgres=is_there)
-
-    def _first_tenant(self, tenant: str) -> bool:
-        """Add the tenant if there is none. Returns whether it did."""
-        with connections["owner"].cursor() as cursor:
-            cursor.execute("SELECT count(*) FROM fencewatch.tenant")
-            if cursor.fetchone()[0]:
-                return False
-        add_tenant(tenant_id=tenant)
-        self.stdout.write(f"Added the tenant {tenant}. While it is the only one, no job has to name it.")
-        return True
-
-    def _ask_about_tables(self, project: Project | None, answer: str) -> str:
-        """The answer to --tables. Without a terminal it may still be `ask`."""
-        if project is None or answer != "ask":
-            return answer
-        self.stdout.write(
-            f"\nJobs with same_database=True write the tables of {project.settings}. May workers read and write them"
-            f" ({len(project.tables)} now, and those of later migrations)?\n  {', '.join(project.tables)}"
-        )
-        return self._answer() if sys.stdin.isatty() else answer
-
-    def _give_tables(self, project: Project, answer: str) -> None:
-        """Let workers use the tables of the project, as the role that owns them."""
-        rights = table_grants.of_workers(project)
-        if answer in ("n", "no"):
-            self.stdout.write("Workers got no new rights on them. `fencewatch setup --tables yes` gives them later.")
-            return
-        try:
-            with psycopg.connect(make_conninfo(**project.connection), connect_timeout=5) as connection:
-                for statement in rights:
-                    connection.execute(statement.encode())
-        except psycopg.errors.InsufficientPrivilege as error:
-            raise CommandError(
-                f"{project.role} may not give these rights: {error}. Let the owner of the tables or a DBA run this in the"
-                f" database {project.connection['dbname']}:\n\n{table_grants.script(rights)}"
-            ) from None
-        self.stdout.write("Workers may use the tables of the project.")
-
-    def _answer(self) -> str:
-        try:
-            return input("[Y/n] ").strip().lower()
-        except EOFError:
-            raise CommandError("no answer. To repeat `fencewatch setup` does no harm.") from None
-
-    def _give_people(self, project: Project | None, name: str) -> None:
-        """Let people sign in with the accounts of the project, and give the first of them all roles."""
-        assert project is not None
-        rights = grant_statements(settings.PEOPLE_TABLE, settings.PEOPLE_COLUMNS)
-        with psycopg.connect(make_conninfo(**project.connection), connect_timeout=5) as connection:
-            connection.execute(rights.encode())
-        for role in ALL_ROLES:
-            call_command("member", "add", name, role, "--all-tenants", "--reason", "added by set-up", stdout=StringIO())
-        name_owner(name, reason="added by set-up")
-        self.stdout.write(
-            f"\nPeople sign in with their accounts in {settings.PEOPLE_TABLE}. {name} has all roles."
-            " If the pages run, start them again."
-        )
-
-    def _say_what_is_next(self, project: Project | None, variables: dict[str, str]) -> None:
         url = variables.get("FENCEWATCH_URL")
-        self._keep_out_of_git()
         for finding in backups():
             if finding.mark != "ok":
                 self.stdout.write(f"\nBackups: {finding.says}\n  {finding.run}\n\n")
         self.stdout.write(
             "Programs that get a database role later also need: GRANT beside_fencewatch TO their_role;"
-            f"\n\nReady. The addresses and passwords are in {environment_file.path()}; keep it private.\n\n"
+            f"\n\nReady. The URLs and passwords are in {environment_file.path()}; keep it private.\n\n"
             "  fencewatch worker   runs the jobs\n"
-            f"  fencewatch web      shows them{f' at {url}' if url else ''}\n"
+            f"  fencewatch web      serves the dashboard{f' at {url}' if url else ''}\n"
         )
-
-
-def _refuse_plain_table(at: dict[str, str]) -> None:
-    """The migrations would refuse such a table too, but only after the roles are made."""
-    with database_setup.administrator(at) as connection, suppress(psycopg.errors.InsufficientPrivilege):
-        if install.awaits_adoption(connection.cursor()):
-            raise CommandError(install.UNADOPTED)
-        if placeholder.exists(connection.cursor()):
-            raise CommandError(placeholder.UNDONE)
-
-
-def _names(address: str | None, at: dict[str, str]) -> bool:
-    """Return whether there is an address, and it names this database."""
-    return conninfo_to_dict(address or "").get("dbname") == at["dbname"]
-
-
-def _place_of(project: Project | None) -> dict[str, str]:
-    """Host, port and database of the project, by which its workers connect too."""
-    named = project.connection if project else {}
-    return {name: value for name, value in named.items() if name not in ("user", "password")}

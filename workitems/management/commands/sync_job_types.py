@@ -12,6 +12,7 @@ from fencewatch.workitems.onboarding.project.host import NO_JOBS, job_modules
 
 class Command(MainShardCommand):
     help = "Copy the job types of the code to the job_type table. Until then, workers do not claim them."
+    expected_errors = (BadJobType,)
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         parser.add_argument("--check", action="store_true", help="only compare; exits with 1 if there are differences")
@@ -19,10 +20,7 @@ class Command(MainShardCommand):
         parser.add_argument("--database", default="owner", help="the database alias (default: owner)")
 
     def handle(self, *args: Any, check: bool, database: str, reason: str, **options: Any) -> None:
-        try:
-            job_types = load(job_modules())
-        except BadJobType as error:
-            raise CommandError(str(error)) from error
+        job_types = load(job_modules())
         found = difference(job_types, using=database) if check else sync(job_types, reason=reason, using=database)
         self._report(found, done=not check)
         if found.refused:

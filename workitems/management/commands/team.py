@@ -1,76 +1,64 @@
-"""`fencewatch team`: who belongs to which producer team."""
+"""`fencewatch team`: manage the members of producer teams."""
 
 from argparse import ArgumentParser
 from typing import Any
 
 from django.core.management.base import CommandError
-from django.db import connections
 
 from fencewatch.workitems.accounts.host_users import user_id_of
+from fencewatch.workitems.db.statements import fetch_all
 from fencewatch.workitems.db.tenancy import add_to_team, remove_from_team
 from fencewatch.workitems.management.cross_shard import MainShardCommand
+
+_TEAMS = """
+SELECT t.team, string_agg(u.username, ', ' ORDER BY u.username)
+  FROM (SELECT DISTINCT producer_team AS team FROM fencewatch.job_type UNION SELECT team FROM fencewatch.team_member) t
+  LEFT JOIN fencewatch.team_member m ON m.team = t.team LEFT JOIN fencewatch.auth_user u ON u.id = m.user_id
+ GROUP BY t.team ORDER BY t.team
+"""
+# Teams without an active member. `teams_decide` has a row once any team has had a member.
+_EMPTY_TEAMS = """
+SELECT DISTINCT t.producer_team FROM fencewatch.job_type t, teams_decide
+ WHERE t.name <> 'legacy' AND NOT EXISTS (SELECT FROM fencewatch.team_member m
+   JOIN fencewatch.auth_user u ON u.id = m.user_id WHERE m.team = t.producer_team AND u.is_active) ORDER BY 1
+"""
 
 
 class Command(MainShardCommand):
     help = (
-        "Add people to producer teams, or remove them (as the owner role). While all teams are empty, every approver"
+        "Add users to producer teams, or remove them (as the owner role). While all teams are empty, every approver"
         " can decide about payloads. After that, only the job type's team can."
     )
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         verbs = parser.add_subparsers(dest="verb", required=True)
-        for verb, text in (("add", "add a person to a team"), ("remove", "remove a person from a team")):
+        for verb, text in (("add", "add a user to a team"), ("remove", "remove a user from a team")):
             subparser = verbs.add_parser(verb, help=text)
             subparser.add_argument("username")
             subparser.add_argument("team", help="the producer team, as the job type names it")
             subparser.add_argument("--reason", default="", help="why, for the audit log")
-        verbs.add_parser("list", help="list all teams and their people")
+        verbs.add_parser("list", help="list all teams and their members")
 
     def handle(self, *args: Any, **options: Any) -> None:
         if options["verb"] == "list":
-            self._list()
+            for team, members in fetch_all(_TEAMS, using="owner"):
+                self.stdout.write(f"{team}: {members or 'nobody'}")
         else:
             self._change(options)
-        if empty := self._without_people():
-            self.stderr.write(f"Teams without people: {', '.join(empty)}. Nobody can decide about their payloads.")
+        if empty := [team for (team,) in fetch_all(_EMPTY_TEAMS, using="owner")]:
+            self.stderr.write(f"Teams without members: {', '.join(empty)}. Nobody can decide about their payloads.")
 
     def _change(self, options: dict[str, Any]) -> None:
         user_id = user_id_of(options["username"], also_deleted=options["verb"] == "remove")
         if user_id is None:
-            raise CommandError("there is no such user. `fencewatch member list` shows all people with a role.")
+            raise CommandError("there is no such user. `fencewatch member list` shows all users with a role.")
         name, team, reason = options["username"], options["team"], options["reason"]
         if options["verb"] == "add":
-            if not self._is_a_team(team):
+            if not fetch_all("SELECT FROM fencewatch.job_type WHERE producer_team = %s LIMIT 1", [team], using="owner"):
                 raise CommandError("there is no such producer team. `fencewatch team list` shows all.")
             changed = add_to_team(user_id=user_id, team=team, reason=reason)
             self.stdout.write(f"{name} is in {team} {'now' if changed else 'already'}")
         elif remove_from_team(user_id=user_id, team=team, reason=reason):
             self.stdout.write(f"{name} is no longer in {team}")
         else:
-            raise CommandError("this person is not in this team.")
-
-    def _is_a_team(self, team: str) -> bool:
-        with connections["owner"].cursor() as cursor:
-            cursor.execute("SELECT FROM fencewatch.job_type WHERE producer_team = %s LIMIT 1", [team])
-            return cursor.fetchone() is not None
-
-    def _list(self) -> None:
-        with connections["owner"].cursor() as cursor:
-            cursor.execute(
-                "SELECT t.team, string_agg(u.username, ', ' ORDER BY u.username) FROM (SELECT DISTINCT producer_team AS"
-                " team FROM fencewatch.job_type UNION SELECT team FROM fencewatch.team_member) t LEFT JOIN"
-                " fencewatch.team_member m ON m.team = t.team LEFT JOIN fencewatch.auth_user u ON u.id = m.user_id"
-                " GROUP BY t.team ORDER BY t.team"
-            )
-            for team, people in cursor.fetchall():
-                self.stdout.write(f"{team}: {people or 'nobody'}")
-
-    def _without_people(self) -> list[str]:
-        """Teams without an active person, if teams are in use. The job type `legacy` does not count."""
-        with connections["owner"].cursor() as cursor:
-            cursor.execute(
-                "SELECT DISTINCT t.producer_team FROM fencewatch.job_type t, teams_decide WHERE t.name <> 'legacy'"
-                " AND NOT EXISTS (SELECT FROM fencewatch.team_member m JOIN fencewatch.auth_user u ON u.id = m.user_id"
-                " WHERE m.team = t.producer_team AND u.is_active) ORDER BY 1"
-            )
-            return [team for (team,) in cursor.fetchall()]
+            raise CommandError("this user is not in this team.")

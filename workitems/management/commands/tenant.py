@@ -4,15 +4,17 @@ from argparse import ArgumentParser
 from typing import Any
 
 from django.core.management.base import CommandError
-from django.db import IntegrityError, connections
+from django.db import IntegrityError
 
+from fencewatch.workitems.cluster.moving import recovery
+from fencewatch.workitems.cluster.moving.move import PATIENCE_SECONDS, Move
 from fencewatch.workitems.cluster.sharding import joining, metadata_sync
+from fencewatch.workitems.cluster.sharding.tenant_list import tenant_lines
 from fencewatch.workitems.db import shards
 from fencewatch.workitems.db.tenancy import label_tenant
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.identifiers import show
-from fencewatch.workitems.management import tenant_move
-from fencewatch.workitems.management.arguments import new_name
+from fencewatch.workitems.management.arguments import new_name, required_reason
 from fencewatch.workitems.management.cross_shard import decided
 from fencewatch.workitems.management.terminal import PlainCommand
 from fencewatch.workitems.operations.rotation import (
@@ -27,6 +29,7 @@ from fencewatch.workitems.text.times import duration_in
 
 class Command(PlainCommand):
     help = "Add, name, list and move tenants, and rotate their digest keys (as the owner role)."
+    expected_errors = (FencewatchError,)
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         verbs = parser.add_subparsers(dest="verb", required=True)
@@ -54,7 +57,7 @@ class Command(PlainCommand):
         )
         redigest_.add_argument("--batch", type=int, default=1_000, help="rows in one transaction (default: 1000)")
         retire.add_argument("version", type=int)
-        tenant_move.add_verbs(verbs)
+        _add_move_verbs(verbs)
 
     def handle(self, *args: Any, **options: Any) -> None:
         try:
@@ -71,7 +74,7 @@ class Command(PlainCommand):
                     self.stdout.write("done")
                 case "rotate-key":
                     with shards.on_shard(joining.home_of(options["tenant_id"])):
-                        version = rotate_tenant_key(tenant_id=options["tenant_id"], reason=_reason(options))
+                        version = rotate_tenant_key(tenant_id=options["tenant_id"], reason=required_reason(options))
                     self.stdout.write(
                         f"new items use key version {version}. `fencewatch tenant redigest` updates older ones"
                     )
@@ -82,13 +85,19 @@ class Command(PlainCommand):
                     with shards.on_shard(joining.home_of(options["tenant_id"])):
                         self._retire(options)
                 case "list":
-                    self._list()
+                    lines, unreachable = tenant_lines()
+                    for line in lines:
+                        self.stdout.write(line)
+                    if unreachable:
+                        self.stderr.write(metadata_sync.about(unreachable))
                 case "move":
-                    tenant_move.move(options, reason=_reason(options), say=self.stdout.write)
+                    self._move(options)
                 case "recover":
-                    self.stdout.write(tenant_move.recover(options, reason=_reason(options)))
-        except FencewatchError as error:
-            raise CommandError(str(error)) from None
+                    tenant, to, reason = options["tenant_id"], options["to"], required_reason(options)
+                    metadata_sync.sync()
+                    self.stdout.write(
+                        recovery.recover(tenant_id=tenant, to=to, reason=reason, is_empty=options["empty"])
+                    )
         except IntegrityError:
             raise CommandError(
                 "nothing was changed. The tenant already exists, or the label contains the id or has more than 60"
@@ -103,7 +112,7 @@ class Command(PlainCommand):
             tenant_id=tenant_id,
             resolve_days=options["resolve_days"],
             batch=options["batch"],
-            reason=_reason(options),
+            reason=required_reason(options),
         ):
             total = batch.total
             if options["verbosity"] > 1:
@@ -114,7 +123,7 @@ class Command(PlainCommand):
 
     def _retire(self, options: dict[str, Any]) -> None:
         version = options["version"]
-        answer = retire_tenant_key(tenant_id=options["tenant_id"], version=version, reason=_reason(options))
+        answer = retire_tenant_key(tenant_id=options["tenant_id"], version=version, reason=required_reason(options))
         if answer is None:
             raise CommandError("there is no such tenant or key. `fencewatch tenant list` shows all.")
         if answer.is_newest:
@@ -128,34 +137,43 @@ class Command(PlainCommand):
             )
         self.stdout.write(f"key version {version} is deleted")
 
-    def _list(self) -> None:
-        if not shards.is_sharded():
-            for digest, label, versions, _, _ in _tenants():
-                self.stdout.write(f"{show(bytes(digest), prefix='tn')}  key {versions}  {label or '-'}")
-            return
-        answers = shards.query_each(_tenants, seconds=metadata_sync.SECONDS)
-        lines: dict[bytes, list[tuple[bool, int, str]]] = {}
-        for name, tenants in answers.found.items():
-            for digest, label, versions, lives_in, moves in tenants:
-                line = f"key {versions or '?'}  {'lost ' * (lives_in == name)}in {lives_in or name}  {label or '-'}"
-                lines.setdefault(bytes(digest), []).append((lives_in is None, moves, line))
-        for digest, said in lines.items():  # its own database knows best, and then the one that knows of most moves
-            self.stdout.write(f"{show(digest, prefix='tn')}  {max(said)[2]}")
-        if answers.missing:
-            self.stderr.write(metadata_sync.about(answers.missing))
+    def _move(self, options: dict[str, Any]) -> None:
+        reason = required_reason(options)
+        if not 1 <= options["patience"] <= 86_400:
+            raise CommandError("--patience must be from 1 to 86,400 seconds.")
+        metadata_sync.sync()
+        tables = [] if options["without_tables"] else options["with_table"]
+        flags = {flag: options[flag] for flag in ("tenant_id", "to", "patience")}
+        Move(reason=reason, tables=tables, say=self.stdout.write, **flags).run()
 
 
-def _tenants() -> list[Any]:
-    with connections["owner"].cursor() as cursor:
-        cursor.execute(
-            "SELECT t.tenant_digest, t.label, string_agg(k.version::text, ', ' ORDER BY k.version), t.lives_in, t.moves"
-            " FROM fencewatch.tenant t LEFT JOIN fencewatch.tenant_key k USING (tenant_id)"
-            " GROUP BY t.tenant_id ORDER BY t.created_at"
-        )
-        return list(cursor.fetchall())
-
-
-def _reason(options: dict[str, Any]) -> str:
-    if not options["reason"].strip():
-        raise CommandError("enter a reason.")
-    return str(options["reason"])
+def _add_move_verbs(verbs: Any) -> None:
+    parser = verbs.add_parser("move", help="move a tenant to another database, while its work goes on")
+    parser.add_argument("tenant_id")
+    parser.add_argument("--to", required=True, metavar="DATABASE", help="where it shall live")
+    parser.add_argument("--reason", required=True, help="why, for the audit log")
+    tables = parser.add_mutually_exclusive_group()
+    tables.add_argument(
+        "--with-table",
+        action="append",
+        metavar="SCHEMA.TABLE:COLUMN",
+        help="also move the rows of your table in which this column is the tenant's id; once for each table",
+    )
+    tables.add_argument("--without-tables", action="store_true", help="no rows of your tables have to go along")
+    parser.add_argument(
+        "--patience",
+        type=duration_in("seconds", example=60),
+        default=PATIENCE_SECONDS,
+        metavar="SECONDS",
+        help=f"how long to wait for running jobs and for open transactions (default: {PATIENCE_SECONDS})",
+    )
+    parser = verbs.add_parser(
+        "recover",
+        help="let a tenant work again that lives in no database after a restore",
+        description="Use this if no backup from after the tenant's move is left. Its work is then in doubt: it is looked"
+        " up at its target, or waits for a person. The resend period of `fencewatch restored` must run in the database.",
+    )
+    parser.add_argument("tenant_id")
+    parser.add_argument("--to", required=True, metavar="DATABASE", help="where it shall live")
+    parser.add_argument("--reason", required=True, help="why, for the audit log")
+    parser.add_argument("--empty", action="store_true", help="begin without its items, if that database has none")

@@ -1,9 +1,5 @@
 """`fencewatch worker`: run the job types of this project."""
 
-import gc
-import hashlib
-import os
-import signal
 from argparse import ArgumentParser
 from collections.abc import Collection, Mapping
 from contextlib import suppress
@@ -15,7 +11,7 @@ from django.db import DatabaseError, connections
 
 from fencewatch.compat import commands
 from fencewatch.workitems.cluster.sharding import metadata_sync
-from fencewatch.workitems.conf import environment, options
+from fencewatch.workitems.conf import databases, options
 from fencewatch.workitems.db import shards
 from fencewatch.workitems.db.guards.safe_roles import require_safe_roles
 from fencewatch.workitems.errors import BadJobType, NotSetUp
@@ -25,23 +21,14 @@ from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.jobs.job_type_table import STILL_A_TASK, sync
 from fencewatch.workitems.jobs.watchdog import watchdog
 from fencewatch.workitems.maintenance.config_files import bad_files
-from fencewatch.workitems.maintenance.leader_election import LeaderElection
 from fencewatch.workitems.maintenance.per_shard import run_in_each, served
-from fencewatch.workitems.maintenance.periodic_tasks import tasks_of
-from fencewatch.workitems.maintenance.scheduler import Scheduler
+from fencewatch.workitems.maintenance.supervisor import catch_stop_signals
+from fencewatch.workitems.maintenance.worker_process import run_worker
 from fencewatch.workitems.management.cross_shard import give_up_owner
 from fencewatch.workitems.management.terminal import PlainCommand
 from fencewatch.workitems.onboarding.project.host import NO_JOBS, job_modules
 from fencewatch.workitems.telemetry import export as trace_export
-from fencewatch.workitems.worker.engine import Engine
-from fencewatch.workitems.worker.presence import Presence
-from fencewatch.workitems.worker.runner import end_rescuers, rescue, start_rescuer, worker_name
-
-NEEDS = {
-    "FENCEWATCH_WORKER_DATABASE_URL": "workers claim items with it",
-    "FENCEWATCH_RECONCILER_DATABASE_URL": "workers reconcile with it",
-    "FENCEWATCH_KEEPER_DATABASE_URL": "workers sweep with it",
-}
+from fencewatch.workitems.worker.runner import rescue
 
 
 class Command(PlainCommand):
@@ -51,6 +38,7 @@ class Command(PlainCommand):
     )
 
     requires_system_checks: list[str] = []
+    expected_errors = (BadJobType,)
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         parser.add_argument(
@@ -70,70 +58,34 @@ class Command(PlainCommand):
             return
         if concurrency < 1:
             raise CommandError("--concurrency takes a number of handlers, from 1.")
-        for variable, because in NEEDS.items():
-            try:
-                environment.required(variable, because=because)
-            except ImproperlyConfigured as error:
-                raise CommandError(f"{error} `fencewatch setup` writes it to fencewatch.env.") from None
+        try:
+            databases.require_worker_urls()
+        except ImproperlyConfigured as error:
+            raise CommandError(f"{error} `fencewatch setup` writes it to fencewatch.env.") from None
         for why in bad_files() if options.is_own_project() else ():
             raise CommandError(why)
-        is_for_several = len(served()) > 1
-        if is_for_several and overdue:
+        is_sharded = len(served()) > 1
+        if is_sharded and overdue:
             raise CommandError("--overdue works in one database: `fencewatch --in NAME worker --overdue`.")
-        if not is_for_several:
+        if not is_sharded:
             require_safe_roles("worker", "reconciler", "keeper")
-        try:
-            job_types = registry.load(job_modules())
-        except BadJobType as error:
-            raise CommandError(str(error)) from None
+        job_types = registry.load(job_modules())
         if not job_types:
             raise CommandError(NO_JOBS)
-        if is_for_several:
+        if is_sharded:
             run_in_each("worker", f"--concurrency={concurrency}", tell=self.stderr.write)
             return
         if "owner" in connections.settings:
             self._sync({} if overdue else job_types)
         trace_export.start("worker")  # after the project has set up its own traces, if it has any
         jobs = job_types.values()
-        stopped: list[int] = []
         watchdog.start()
         if overdue:
-            for number in (signal.SIGTERM, signal.SIGINT):
-                signal.signal(number, lambda number, _: stopped.append(number))
+            stopped = catch_stop_signals()
             rescue(jobs, stop=lambda: bool(stopped))
             return
         self._warn(jobs)
-        # Reconciles need the code of a job type, so only workers with the same job types stand in for each other.
-        known = " ".join(sorted(f"{job.name}/{job.fingerprint}" for job in jobs))
-        name, election = worker_name(), LeaderElection(f"worker/{hashlib.sha256(known.encode()).hexdigest()[:16]}")
-        tasks = tasks_of("worker" if options.is_own_project() else "embedded worker")
-        scheduler = Scheduler(tasks, is_leader=election.is_leader)
-        presence = Presence(name, jobs, slots=concurrency)
-        engine = Engine(jobs, concurrency=concurrency, worker=name, overdue=start_rescuer, presence=presence)
-
-        def end(number: int, _: Any) -> None:
-            if stopped:
-                os._exit(1)  # asked a second time: leases run out, and other workers take over
-            stopped.append(number)
-            engine.wake()
-
-        for number in (signal.SIGTERM, signal.SIGINT):
-            signal.signal(number, end)
-        election.start()
-        scheduler.start()
-        self.stdout.write(f"This worker is {name}. It runs {len(jobs)} job types, {concurrency} items at once.")
-
-        def stop() -> bool:
-            if stopped:
-                election.stop()  # at once, since the last handlers may run for long
-            return bool(stopped)
-
-        gc.collect()
-        gc.freeze()  # what is loaded by now stays, so no later collection has to look at it
-        gc.set_threshold(50_000)  # items come and go by the thousand, and hardly any leaves a cycle
-        engine.run(seconds=float("inf"), stop=stop, until_idle=False)
-        scheduler.stop()
-        end_rescuers()
+        run_worker(jobs, concurrency=concurrency, say=self.stdout.write)
 
     def _warn(self, jobs: Collection[JobType]) -> None:
         """Say what `manage.py check` says, since a project need not have Fencewatch among its apps."""

@@ -4,10 +4,12 @@ from argparse import ArgumentParser
 from typing import Any
 
 from django.core.management.base import CommandError
-from django.db import IntegrityError, connections
+from django.db import IntegrityError
 
+from fencewatch.workitems.db.statements import fetch_all
 from fencewatch.workitems.db.tenancy import allow_worker, withdraw_worker
 from fencewatch.workitems.identifiers import show
+from fencewatch.workitems.management.arguments import required_reason
 from fencewatch.workitems.management.cross_shard import MainShardCommand
 
 
@@ -32,11 +34,9 @@ class Command(MainShardCommand):
         if options["what"] == "list":
             self._list()
             return
-        if not options["reason"].strip():
-            raise CommandError("enter a reason.")
         change = allow_worker if options["what"] == "allow" else withdraw_worker
         try:
-            changed = change(role=options["role"], tenant_id=options["tenant"], reason=options["reason"])
+            changed = change(role=options["role"], tenant_id=options["tenant"], reason=required_reason(options))
         except IntegrityError:
             raise CommandError("there is no such tenant. `fencewatch tenant list` shows all.") from None
         if changed is None:
@@ -47,9 +47,6 @@ class Command(MainShardCommand):
         self.stdout.write("done" if changed else "nothing to change")
 
     def _list(self) -> None:
-        with connections["owner"].cursor() as cursor:
-            cursor.execute(
-                "SELECT role::text, tenant_digest FROM fencewatch.worker_scope ORDER BY role, tenant_digest NULLS FIRST"
-            )
-            for role, digest in cursor.fetchall():
-                self.stdout.write(f"{role}  {show(bytes(digest), prefix='tn') if digest else 'all tenants'}")
+        query = "SELECT role::text, tenant_digest FROM fencewatch.worker_scope ORDER BY role, tenant_digest NULLS FIRST"
+        for role, digest in fetch_all(query, using="owner"):
+            self.stdout.write(f"{role}  {show(bytes(digest), prefix='tn') if digest else 'all tenants'}")

@@ -3,20 +3,20 @@
 import getpass
 import os
 import secrets
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 import psycopg
 from django.conf import settings
 from django.contrib.auth import get_user_model
-from django.core.management.base import CommandError
 from django.db import DatabaseError, IntegrityError, connections
 from psycopg.conninfo import conninfo_to_dict
 
 from fencewatch.workitems.conf import databases
 from fencewatch.workitems.db.tenancy import add_membership
-from fencewatch.workitems.management.terminal import PlainCommand
+from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.onboarding.project import database_setup, environment_file
 from fencewatch.workitems.retention.rules import name_owner
 
@@ -38,11 +38,11 @@ def place_of(admin_url: str, *, database: str | None = None, takes_postgres: boo
     try:
         given = {name: str(value) for name, value in conninfo_to_dict(admin_url).items()}
     except psycopg.ProgrammingError:
-        raise CommandError("--admin-url is no PostgreSQL address.") from None
+        raise FencewatchError("--admin-url is no PostgreSQL address.") from None
     if database is not None:
         return given | {"dbname": database}
     if not given.get("dbname") or (given["dbname"] == "postgres" and not takes_postgres):
-        raise CommandError("--admin-url has to name the database, as in postgresql://postgres:...@host/shop.")
+        raise FencewatchError("--admin-url has to name the database, as in postgresql://postgres:...@host/shop.")
     return given
 
 
@@ -53,17 +53,19 @@ def with_defaults(known: Mapping[str, str]) -> dict[str, str]:
     return {**known, **{name: value for name, value in new.items() if name not in known}}
 
 
-class SettingUp(PlainCommand):
-    """A command that starts without settings, and writes fencewatch.env."""
+@dataclass(frozen=True, kw_only=True)
+class SetupSteps:
+    """The base of `Setup` and `Adopt`. `say` writes a line to standard output, and `warn` to standard error."""
 
-    requires_system_checks: list[str] = []
+    say: Callable[[str], None]
+    warn: Callable[[str], None]
 
     def _prepare(
         self, at: dict[str, str], scripts: list[str], *, knows_passwords: bool, variables: dict[str, str]
     ) -> None:
         with database_setup.administrator(at) as connection:
             owner = database_setup.check(connection, knows_passwords=knows_passwords)
-            self.stdout.write(f"Making the roles, as {connection.info.user} ...")
+            self.say(f"Making the roles, as {connection.info.user} ...")
             try:
                 remarks = database_setup.commit(
                     connection,
@@ -73,13 +75,13 @@ class SettingUp(PlainCommand):
                     before_commit=lambda: environment_file.write(variables),  # so that no password is lost
                 )
             except psycopg.Error as error:
-                raise CommandError(f"PostgreSQL refused, and nothing was changed: {error}") from None
+                raise FencewatchError(f"PostgreSQL refused, and nothing was changed: {error}") from None
             except OSError as error:
-                raise CommandError(
+                raise FencewatchError(
                     f"{environment_file.path()} cannot be written, and nothing was changed: {error.strerror}."
                 ) from None
         for remark in remarks:
-            self.stdout.write(f"  note: {remark}")
+            self.say(f"  note: {remark}")
 
     def _connect(self, variables: dict[str, str]) -> None:
         """Let this process use the new roles."""
@@ -92,7 +94,7 @@ class SettingUp(PlainCommand):
         try:
             connections["owner"].ensure_connection()
         except DatabaseError as error:
-            raise CommandError(
+            raise FencewatchError(
                 "the new roles cannot sign in. Let pg_hba.conf accept passwords of the roles fencewatch_*"
                 f" (scram-sha-256): {' '.join(str(error).split())}"
             ) from None
@@ -109,7 +111,7 @@ class SettingUp(PlainCommand):
         except IntegrityError:  # there is somebody with this name
             return False
         self._give_all_roles(person)
-        self.stdout.write(f"\nSign in as {name} with the password {password}. It is shown only now.")
+        self.say(f"\nSign in as {name} with the password {password}. It is shown only now.")
         return True
 
     def _give_all_roles(self, person: Any) -> None:
@@ -123,4 +125,4 @@ class SettingUp(PlainCommand):
         for name, why in ((environment_file.NAME, "it holds passwords"), ("fencewatch.mark", "it is this machine's")):
             if ignored.is_file() and name not in (text := ignored.read_text()):
                 ignored.write_text(f"{text.rstrip()}\n{name}\n")
-                self.stdout.write(f"Added {name} to {ignored}, because {why}.")
+                self.say(f"Added {name} to {ignored}, because {why}.")

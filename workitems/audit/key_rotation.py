@@ -1,0 +1,24 @@
+"""Rotation of the key that signs the published seals of every shard."""
+
+from pathlib import Path
+
+from fencewatch.workitems.audit import publication
+from fencewatch.workitems.audit.signing_keys import SigningKey, make_key, read_key, write_key
+from fencewatch.workitems.db import shards
+
+
+def rotate_key(path: Path, place: publication.Place) -> SigningKey:
+    """Publish a new key for each shard, signed by the old and the new one, then store it in `path` and return it."""
+    following = path.with_name(path.name + ".next")
+    old = read_key(path)
+    for name in shards.names():
+        with shards.on_shard(name):
+            publication.require_not_suspended(using="keeper")
+    if not following.exists():  # otherwise an interrupted rotation is resumed with its key
+        write_key(following, make_key(old.name))
+    new = read_key(following)
+    for name in shards.names():
+        with shards.on_shard(name):
+            publication.hand_over(place, old, new)
+    following.replace(path)
+    return new

@@ -1,0 +1,52 @@
+"""The main loop of `fencewatch worker`: the engine, the leader election, the scheduler and the signal handlers."""
+
+import gc
+import hashlib
+import os
+import signal
+from collections.abc import Callable, Collection
+
+from fencewatch.workitems.conf import options
+from fencewatch.workitems.jobs.definition import JobType
+from fencewatch.workitems.maintenance.leader_election import LeaderElection
+from fencewatch.workitems.maintenance.periodic_tasks import tasks_of
+from fencewatch.workitems.maintenance.scheduler import Scheduler
+from fencewatch.workitems.worker.engine import Engine
+from fencewatch.workitems.worker.presence import Presence
+from fencewatch.workitems.worker.runner import end_rescuers, start_rescuer, worker_name
+
+
+def run_worker(jobs: Collection[JobType], *, concurrency: int, say: Callable[[str], None]) -> None:
+    """Run items until SIGTERM or SIGINT, and then wait for running handlers. A second signal exits at once."""
+    stopped: list[int] = []
+    # Reconciles need the code of a job type, so only workers with the same job types stand in for each other.
+    known = " ".join(sorted(f"{job.name}/{job.fingerprint}" for job in jobs))
+    name, election = worker_name(), LeaderElection(f"worker/{hashlib.sha256(known.encode()).hexdigest()[:16]}")
+    tasks = tasks_of("worker" if options.is_own_project() else "embedded worker")
+    scheduler = Scheduler(tasks, is_leader=election.is_leader)
+    presence = Presence(name, jobs, slots=concurrency)
+    engine = Engine(jobs, concurrency=concurrency, worker=name, overdue=start_rescuer, presence=presence)
+
+    def end(number: int, _: object) -> None:
+        if stopped:
+            os._exit(1)  # asked a second time: leases run out, and other workers take over
+        stopped.append(number)
+        engine.wake()
+
+    for number in (signal.SIGTERM, signal.SIGINT):
+        signal.signal(number, end)
+    election.start()
+    scheduler.start()
+    say(f"This worker is {name}. It runs {len(jobs)} job types, {concurrency} items at once.")
+
+    def stop() -> bool:
+        if stopped:
+            election.stop()  # at once, since the last handlers may run for long
+        return bool(stopped)
+
+    gc.collect()
+    gc.freeze()  # what is loaded by now stays, so no later collection has to look at it
+    gc.set_threshold(50_000)  # items come and go by the thousand, and hardly any leaves a cycle
+    engine.run(seconds=float("inf"), stop=stop, until_idle=False)
+    scheduler.stop()
+    end_rescuers()

@@ -1,0 +1,38 @@
+"""Preparation of a drill: choosing its database, and finding the job type's sample."""
+
+from django.core.management.base import CommandError
+from django.db import connections
+
+from fencewatch.workitems.conf import options
+from fencewatch.workitems.jobs import job_type_table, registry
+from fencewatch.workitems.onboarding.project.description import describe
+from fencewatch.workitems.onboarding.project.host import job_modules
+from fencewatch.workitems.readiness.drill.samples import Sample, sample_of
+
+
+def use_test_database(test_database: str) -> None:
+    """Let the project and its workers use the database of its tests, where no administrator has set a search path."""
+    project = connections.settings[options.DATABASE]
+    path = f"-c search_path={','.join(describe('').schemas)},fencewatch"
+    connections[options.DATABASE].close()
+    project["NAME"] = test_database
+    given = connections.settings["worker"]["OPTIONS"]
+    given["options"] = f"{given.get('options', '')} {path}"
+
+
+def find_sample(name: str) -> Sample:
+    """The sample of a job type, which the database has to know as the code has it. Raises: CommandError."""
+    job = registry.load(job_modules()).get(name)
+    if job is None:
+        known = ", ".join(registry.job_types()) or "none"
+        raise CommandError(f"there is no job type {name}. The code has {known}.")
+    sample = sample_of(job)
+    if sample is None:
+        raise CommandError(
+            f"nobody has said how to drill {name}. Write beside the job with which arguments it runs, and how its effects"
+            " are counted: @drill(...), see docs/guides/drills.md."
+        )
+    if name in job_type_table.difference({name: job}).added:
+        job_type_table.sync({name: job}, reason="a drill")
+    job_type_table.require(job)
+    return sample
