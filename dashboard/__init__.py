@@ -1,6 +1,9 @@
-"""The Django project and its pages. It may import `fencewatch.workitems`, which never imports it."""
+"""The Django project: the dashboard, the HTTP intake's settings and the Celery app. Start with settings.py.
 
-if __name__ == "dashboard":  # format 1's name, in a checkout
+It imports `fencewatch.workitems`, never the other way round.
+"""
+
+if __name__ == "dashboard":  # the package's name in data format 1, in a checkout
     import sys
     from pathlib import Path
 

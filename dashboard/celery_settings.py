@@ -1,7 +1,6 @@
-"""Settings of Celery, its workers and beat. settings.py imports them.
+"""Celery's settings, which settings.py imports.
 
-A message is a wake-up without data. If one is lost, work starts some seconds later. If one is repeated, nothing
-happens.
+A message is a wake-up without data. A lost one delays work by a few seconds, and a duplicate has no effect.
 """
 
 from kombu import Exchange, Queue
@@ -9,11 +8,11 @@ from kombu import Exchange, Queue
 from fencewatch.workitems.conf import environment
 from fencewatch.workitems.conf.databases import MAIN
 
-# The broker drops older wake-ups, because beat has sent new ones.
+# Older wake-ups expire, because beat has sent newer ones by then.
 WAKE_EXPIRES_SECONDS = 30
 CELERY_BROKER_URL = environment.address(
     "FENCEWATCH_BROKER_URL",
-    "all but administration: the broker of wake-ups; nodes of RabbitMQ with `;` between them",
+    "all but administration: broker URL for Celery's wake-ups; separate RabbitMQ nodes with `;`",
     schemes=("redis", "rediss", "amqp", "amqps"),
 )
 CELERY_ACCEPT_CONTENT = ["json"]
@@ -31,13 +30,12 @@ CELERY_BROKER_CONNECTION_MAX_RETRIES = None
 CELERY_BROKER_CONNECTION_TIMEOUT = 2
 CELERY_BROKER_POOL_ACQUIRE_TIMEOUT = 2
 CELERY_WORKER_CONSUMER = "fencewatch.dashboard.processes.celery_consumer:WakeUpConsumer"
-# If the broker does not answer, publishers and beat try once more and then continue without it. Workers try to
-# reconnect forever.
+# If the broker is unreachable, publishers and beat retry once and then continue without it. Workers reconnect forever.
 CELERY_TASK_PUBLISH_RETRY_POLICY = {"max_retries": 1, "interval_start": 0, "interval_step": 0.1, "interval_max": 0.1}
 CELERY_BROKER_TRANSPORT_OPTIONS = dict(CELERY_TASK_PUBLISH_RETRY_POLICY)
 if CELERY_BROKER_URL.startswith("redis"):
     CELERY_BROKER_TRANSPORT_OPTIONS |= {
-        # Messages are delivered again after visibility_timeout, at the next scan: every interval * throttle seconds.
+        # Redelivery happens after visibility_timeout, at the next scan: every interval * throttle seconds.
         "visibility_timeout": 60,
         "unacked_restore_interval": 1,
         "unacked_restore_throttle": 1,
@@ -50,8 +48,7 @@ elif CELERY_BROKER_URL:
     CELERY_BROKER_TRANSPORT_OPTIONS |= {
         "max_retries": max(1, CELERY_BROKER_URL.count(";")),  # so that each node is tried
         "confirm_publish": True,
-        # Seconds to wait for each answer. A publisher waits three times before it gives up: for the wake-up, the
-        # channel and the connection.
+        # Timeouts in seconds. A publisher can hit them three times: for the message, the channel and the connection.
         "read_timeout": 2,
         "write_timeout": 2,
     }
@@ -61,11 +58,11 @@ CELERY_DB_REUSE_MAX = 1000
 
 
 def queue_of(database: str) -> Queue:
-    """The queue that wakes the workers of a database."""
+    """Return the queue that carries wake-ups to the workers of a shard."""
     is_rabbitmq = CELERY_BROKER_URL.startswith("amqp")
     name = ("fencewatch.wake" if is_rabbitmq else "fencewatch") + ("" if database == MAIN else f".{database}")
-    # If a queue exists with other arguments, RabbitMQ refuses it and the worker ends. So if you change the arguments,
-    # change the name, too. Messages in the old queue are only wake-ups and can be lost.
+    # RabbitMQ refuses to declare an existing queue with other arguments, and the worker exits. So when you change the
+    # arguments, change the name too. The old queue holds only wake-ups, which may be lost.
     arguments = {
         "x-queue-type": "quorum",
         "x-delivery-limit": 3,

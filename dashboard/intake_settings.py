@@ -1,6 +1,6 @@
-"""Settings of the HTTP intake: without pages, and with only the intake's own database role.
+"""Django settings of the HTTP intake, which has no dashboard and only its own database role.
 
-Producers can reach this process. So it does not start if the environment contains the URL of another role.
+Producers can reach this process, so it refuses to start if the environment contains the URL of another role.
 """
 
 from django.core.exceptions import ImproperlyConfigured
@@ -38,5 +38,5 @@ WSGI_APPLICATION = "fencewatch.dashboard.intake_wsgi.application"
 TEMPLATES = []
 APPEND_SLASH = False
 FORCE_SCRIPT_NAME = None
-# A redirect would lose the body, and the token was already sent without encryption. The intake answers with an error.
+# A redirect would lose the body, and the token has already been sent unencrypted. The intake responds with an error.
 SECURE_SSL_REDIRECT = False

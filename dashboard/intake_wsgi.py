@@ -1,4 +1,4 @@
-"""The HTTP intake. Start `gunicorn --config python:fencewatch.dashboard.gunicorn_intake`."""
+"""The HTTP intake's WSGI application. Run `gunicorn --config python:fencewatch.dashboard.gunicorn_intake`."""
 
 import json
 import os

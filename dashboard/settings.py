@@ -1,8 +1,9 @@
-"""All settings. They come from environment variables, and docs/reference/configuration.md is made from their descriptions.
+"""Django settings, read from environment variables whose descriptions generate docs/reference/configuration.md.
 
-If a variable is missing or invalid, the process does not start. Give each process only the database URLs that it needs:
+A missing or invalid variable stops the process at start-up. Give each process only the database URLs that it needs:
 
-- pages: FENCEWATCH_WEB_DATABASE_URL and FENCEWATCH_ACCOUNTS_DATABASE_URL
+- dashboard: FENCEWATCH_WEB_DATABASE_URL and FENCEWATCH_ACCOUNTS_DATABASE_URL
+- keeper: FENCEWATCH_KEEPER_DATABASE_URL
 - workers: FENCEWATCH_WORKER_DATABASE_URL, FENCEWATCH_RECONCILER_DATABASE_URL and FENCEWATCH_KEEPER_DATABASE_URL
 - intakes: FENCEWATCH_INTAKE_DATABASE_URL
 - migrations and administration: FENCEWATCH_OWNER_DATABASE_URL
@@ -25,9 +26,9 @@ from fencewatch.workitems.conf.work_settings import CONTEXT_KEY, PEOPLE_TABLE
 
 ROOT = Path(__file__).resolve().parent.parent
 IS_FENCEWATCH = True  # see workitems/conf/options.py
-DATABASE = "worker"  # in this project, jobs are enqueued by workers
+DATABASE = "worker"  # the alias for enqueues: in this project only workers enqueue
 if CHECKOUT and str(CHECKOUT) not in sys.path:
-    sys.path.append(str(CHECKOUT))  # job modules may lie there, and may import `workitems`
+    sys.path.append(str(CHECKOUT))  # job modules may be there, and may import `workitems`
 
 DEBUG = environment.flag("FENCEWATCH_DEBUG", "tests: 1 shows Django's debug pages")
 DEMO = environment.flag("FENCEWATCH_DEMO", "demo: 1 adds the demo's app")
@@ -35,26 +36,26 @@ DEMO = environment.flag("FENCEWATCH_DEMO", "demo: 1 adds the demo's app")
 INSECURE_HTTP = environment.flag("FENCEWATCH_INSECURE_HTTP", "demo, tests: 1 allows plain http on the loopback address")
 SERVES_PAGES = bool(environment.text("FENCEWATCH_WEB_DATABASE_URL"))
 
-# ---------------------------------------------------------------------------------------------------------------------
 # Databases: one alias per role
-# ---------------------------------------------------------------------------------------------------------------------
 _POOL = environment.number(
-    "FENCEWATCH_POOL_SIZE", "pages: connections of each role in one process; 0 behind PgBouncer", 8, least=0, most=100
+    "FENCEWATCH_POOL_SIZE",
+    "dashboard: connection pool size per role and process; 0 behind PgBouncer",
+    8,
+    least=0,
+    most=100,
 )
-# Without a pool of their own, the pages keep no state in a session, and can use a pooler in transaction mode.
+# With a pool size of 0 the dashboard keeps no session state, so it works behind a pooler in transaction mode.
 DATABASES = databases.of_all(pool=_POOL)
 REPLICA_LAG_SECONDS = databases.replica_lag_seconds()
 DATABASE_ROUTERS = ["fencewatch.workitems.db.tenancy.Router"]
 DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
 
 if SERVES_PAGES:
-    environment.required("FENCEWATCH_ACCOUNTS_DATABASE_URL", because="the pages store users and sessions with it")
+    environment.required("FENCEWATCH_ACCOUNTS_DATABASE_URL", because="the dashboard stores users and sessions with it")
 
-# ---------------------------------------------------------------------------------------------------------------------
 # Secrets and names
-# ---------------------------------------------------------------------------------------------------------------------
 # Workers and migrations sign nothing, so a random key is enough.
-SECRET_KEY = environment.text("FENCEWATCH_SECRET_KEY", "pages: Django's key, 50 characters or more")
+SECRET_KEY = environment.text("FENCEWATCH_SECRET_KEY", "dashboard: Django's `SECRET_KEY`, 50 characters or more")
 if not SECRET_KEY and not SERVES_PAGES:
     SECRET_KEY = secrets.token_urlsafe(64)
 if len(SECRET_KEY) < 50:
@@ -64,31 +65,33 @@ if len(SECRET_KEY) < 50:
 if SERVES_PAGES and CONTEXT_KEY is None:
     raise ImproperlyConfigured("FENCEWATCH_CONTEXT_KEY is missing. Make one with `openssl rand -hex 32`.")
 METRICS_TOKEN = environment.text(
-    "FENCEWATCH_METRICS_TOKEN", "pages: with this token Prometheus reads `/metrics`, 32 characters or more"
+    "FENCEWATCH_METRICS_TOKEN", "dashboard: bearer token for scraping `/metrics`, 32 characters or more"
 )
 if METRICS_TOKEN and len(METRICS_TOKEN) < 32:
     raise ImproperlyConfigured(
         "FENCEWATCH_METRICS_TOKEN must have at least 32 characters. Make one with `openssl rand -hex 32`."
     )
-ALLOWED_HOSTS = environment.words("FENCEWATCH_ALLOWED_HOSTS", "pages, HTTP intake: host names, comma separated")
+ALLOWED_HOSTS = environment.words("FENCEWATCH_ALLOWED_HOSTS", "dashboard, HTTP intake: host names, comma separated")
 if SERVES_PAGES and (not ALLOWED_HOSTS or "*" in ALLOWED_HOSTS):
     raise ImproperlyConfigured(
         "FENCEWATCH_ALLOWED_HOSTS must list the host names, separated by commas. * is not allowed."
     )
 URL = environment.address(
-    "FENCEWATCH_URL", "pages, workers: the address that people use", schemes=("http",) if INSECURE_HTTP else ("https",)
+    "FENCEWATCH_URL",
+    "dashboard, keeper, workers: the dashboard's public URL, for links",
+    schemes=("http",) if INSECURE_HTTP else ("https",),
 )
 TRACE_URL = environment.address(
     "FENCEWATCH_TRACE_URL",
-    "pages: where your tracing system shows a trace, such as `https://traces.example/trace/{trace_id}`",
+    "dashboard: URL template of a trace in your tracing system, such as `https://traces.example/trace/{trace_id}`",
     schemes=("https", "http") if INSECURE_HTTP else ("https",),
     holds="{trace_id}",
 )
-FORCE_SCRIPT_NAME = environment.path_prefix("FENCEWATCH_SCRIPT_NAME", "pages: the path below which a proxy serves them")
+FORCE_SCRIPT_NAME = environment.path_prefix(
+    "FENCEWATCH_SCRIPT_NAME", "dashboard: the path prefix under which a proxy serves it"
+)
 
-# ---------------------------------------------------------------------------------------------------------------------
 # Django
-# ---------------------------------------------------------------------------------------------------------------------
 INSTALLED_APPS = [
     "django.contrib.auth",
     "django.contrib.contenttypes",
@@ -140,7 +143,7 @@ TEMPLATES = [
 ]
 _SHARED = environment.number(
     "FENCEWATCH_SHARED_MILLISECONDS",
-    "pages: how long people with the same tenants share figures",
+    "dashboard: how long statistics are cached for users with the same tenants",
     1000,
     least=0,
     most=1000,
@@ -150,10 +153,10 @@ LANGUAGE_CODE = "en-gb"
 USE_TZ = True
 TIME_ZONE = "UTC"
 
-# With the sub-path, because Django adds it only after the first request.
+# Includes the path prefix, because Django adds it only after the first request.
 STATIC_URL = f"{FORCE_SCRIPT_NAME or ''}/static/"
 STATIC_ROOT = Path(
-    environment.text("FENCEWATCH_STATIC_ROOT", "pages: where `collectstatic` writes") or ROOT / "staticfiles"
+    environment.text("FENCEWATCH_STATIC_ROOT", "dashboard: output directory of `collectstatic`") or ROOT / "staticfiles"
 )
 STATICFILES_DIRS = [ROOT / "static"]
 STORAGES = {
@@ -161,9 +164,7 @@ STORAGES = {
     "staticfiles": {"BACKEND": "whitenoise.storage.CompressedManifestStaticFilesStorage"},
 }
 
-# ---------------------------------------------------------------------------------------------------------------------
-# People
-# ---------------------------------------------------------------------------------------------------------------------
+# Users and sessions
 LOGIN_URL = "sign-in"
 LOGIN_REDIRECT_URL = "overview"
 LOGOUT_REDIRECT_URL = "sign-in"
@@ -171,7 +172,8 @@ CSRF_FAILURE_VIEW = "fencewatch.dashboard.pages.status.errors.csrf_failure"
 AUTHENTICATION_BACKENDS = ["fencewatch.dashboard.people.sign_in.LimitedTries"]
 PASSWORD_HASHERS = ["fencewatch.workitems.accounts.passwords.OneAtATime"]
 _PEOPLE_HASHERS = environment.classes(
-    "FENCEWATCH_PEOPLE_HASHERS", "pages: `PASSWORD_HASHERS` of your project, comma separated, unless they are Django's"
+    "FENCEWATCH_PEOPLE_HASHERS",
+    "dashboard: `PASSWORD_HASHERS` of your project, comma separated, unless they are Django's",
 )
 if PEOPLE_TABLE:
     AUTHENTICATION_BACKENDS = ["fencewatch.dashboard.people.host_sign_in.HostAccounts"]
@@ -186,9 +188,7 @@ SESSION_IDLE_SECONDS = 15 * 60
 SESSION_ABSOLUTE_SECONDS = 8 * 60 * 60
 SESSION_COOKIE_AGE = SESSION_ABSOLUTE_SECONDS
 
-# ---------------------------------------------------------------------------------------------------------------------
-# The browser's side of security
-# ---------------------------------------------------------------------------------------------------------------------
+# Security headers and cookies
 SECURE_CSP = {
     "default-src": [CSP.NONE],
     "script-src": [CSP.SELF],
@@ -215,7 +215,7 @@ SESSION_COOKIE_HTTPONLY = CSRF_COOKIE_HTTPONLY = True
 SESSION_COOKIE_SAMESITE = CSRF_COOKIE_SAMESITE = "Lax"
 # Proxies whose X-Forwarded-For is trusted.
 PROXIES = environment.networks(
-    "FENCEWATCH_PROXY_ADDRESSES", "pages, HTTP intake: proxies whose forwarded headers count", "127.0.0.1,::1"
+    "FENCEWATCH_PROXY_ADDRESSES", "dashboard, HTTP intake: IP addresses or networks of trusted proxies", "127.0.0.1,::1"
 )
 # __Host- limits a cookie to this host and the path /. Browsers accept it only together with Secure.
 SESSION_COOKIE_NAME = "fencewatch_session" if INSECURE_HTTP else "__Host-fencewatch_session"
@@ -225,16 +225,16 @@ DATA_UPLOAD_MAX_MEMORY_SIZE = 5 * 1024 * 1024  # a payload of 1 MiB, if a form e
 FILE_UPLOAD_HANDLERS = ["fencewatch.dashboard.pages.common.uploads.AnonymousFileUploadHandler"]
 MESSAGE_STORAGE = "django.contrib.messages.storage.session.SessionStorage"
 
-# ---------------------------------------------------------------------------------------------------------------------
-# gunicorn: for gunicorn_pages.py and gunicorn_intake.py
-# ---------------------------------------------------------------------------------------------------------------------
-BIND = environment.text("FENCEWATCH_BIND", "pages, HTTP intake: where gunicorn listens")
-WEB_PROCESSES = environment.number("FENCEWATCH_WEB_PROCESSES", "pages, HTTP intake: processes", 2, most=64)
-WEB_THREADS = environment.number("FENCEWATCH_WEB_THREADS", "pages, HTTP intake: threads of each process", 8, most=64)
+# gunicorn
+BIND = environment.text("FENCEWATCH_BIND", "dashboard, HTTP intake: the address or socket that gunicorn binds")
+WEB_PROCESSES = environment.number(
+    "FENCEWATCH_WEB_PROCESSES", "dashboard, HTTP intake: gunicorn worker processes", 2, most=64
+)
+WEB_THREADS = environment.number(
+    "FENCEWATCH_WEB_THREADS", "dashboard, HTTP intake: threads per gunicorn worker", 8, most=64
+)
 
-# ---------------------------------------------------------------------------------------------------------------------
 # Logs: one JSON object in each line, without identifiers
-# ---------------------------------------------------------------------------------------------------------------------
 LOGGING_CONFIG = None
 LOGGING = logs.configuration(level=environment.text("FENCEWATCH_LOG_LEVEL", "all: lowest level to log", "INFO"))
 logs.configure(LOGGING)

@@ -1,4 +1,4 @@
-"""The pages. Start `fencewatch web`, or `gunicorn --config python:fencewatch.dashboard.gunicorn_pages`."""
+"""The dashboard's WSGI application. `fencewatch web` serves it with the configuration in gunicorn_pages.py."""
 
 import os
 

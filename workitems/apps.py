@@ -10,7 +10,7 @@ class WorkitemsConfig(AppConfig):
     verbose_name = "Work items"
 
     def ready(self) -> None:
-        """Install the SQL files after every migration. Raises: ImproperlyConfigured inside another project."""
+        """Have the SQL files installed after each migration. Raise ImproperlyConfigured inside a host project."""
         if not options.is_own_project():
             raise ImproperlyConfigured(
                 "write `fencewatch` in INSTALLED_APPS instead of `fencewatch.workitems`: its tables are not the project's,"

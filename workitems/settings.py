@@ -1,6 +1,6 @@
-"""Settings for administration where the packages of the pages are missing, such as beside another project.
+"""Minimal Django settings for administrative commands, which work without the `web` extra.
 
-`fencewatch.dashboard.settings` has everything. The command line chooses.
+management/command_line.py chooses between these and `fencewatch.dashboard.settings`.
 """
 
 import secrets
@@ -10,7 +10,7 @@ from fencewatch.workitems.conf import databases
 from fencewatch.workitems.conf.work_settings import *  # noqa: F403
 
 ROOT = Path(__file__).resolve().parent.parent
-IS_FENCEWATCH = True  # see options.py
+IS_FENCEWATCH = True  # see conf/options.py
 SECRET_KEY = secrets.token_urlsafe(64)  # administration signs nothing
 DATABASES = databases.of_all()
 DATABASE_ROUTERS = ["fencewatch.workitems.db.tenancy.Router"]

@@ -1,4 +1,4 @@
-"""The person who calls a command, and the databases in which the command looks for that person."""
+"""Token authentication for commands that act as a user, and the search for that user's data across shards."""
 
 import os
 from collections.abc import Callable, Iterator
@@ -28,7 +28,7 @@ AUTH_HELP = (
 
 
 class Caller:
-    """The owner of the token. With several databases, each first gets the newest rights. Raises: CommandError."""
+    """The user who owns the token. Creating one syncs permissions to all shards; any failure is a CommandError."""
 
     def __init__(self, token_file: Path | None) -> None:
         faults = metadata_sync.sync(role="accounts")
@@ -41,7 +41,7 @@ class Caller:
 
     @contextmanager
     def context(self, *, writes: bool = False) -> Iterator[Person]:
-        """The person's context in the database in which this thread is. Raises: CommandError."""
+        """Open the user's operator context on the current shard. Raise CommandError if its permissions have expired."""
         try:
             with operator_context(self._user.pk, username=self._user.get_username(), writes=writes) as person:
                 yield person
@@ -49,7 +49,7 @@ class Caller:
             raise CommandError(metadata_sync.about({shards.current_shard(): "expired"})) from error
 
     def query_each[Found](self, reads: Callable[[Person], Found]) -> dict[str, Found]:
-        """What `reads` returns in each database that answers. Raises: CommandError."""
+        """Call `reads` as the user on each reachable shard, and return the results by shard."""
 
         def read() -> list[Found]:
             try:
@@ -61,28 +61,31 @@ class Caller:
                 return []
 
         if len(selected()) == 1:
-            answers = shards.ShardResults({shards.current_shard(): read()}, {})
+            results = shards.ShardResults({shards.current_shard(): read()}, {})
         else:
-            answers = shards.query_each(read, seconds=metadata_sync.SECONDS, among=self._databases)
-        self._faults |= {**answers.missing, **{name: "expired" for name, one in answers.found.items() if not one}}
-        if not any(answers.found.values()):
+            results = shards.query_each(read, seconds=metadata_sync.SECONDS, among=self._databases)
+        self._faults |= {**results.missing, **{name: "expired" for name, one in results.found.items() if not one}}
+        if not any(results.found.values()):
             raise CommandError(metadata_sync.about(self._faults))
-        return {name: one[0] for name, one in answers.found.items() if one}
+        return {name: one[0] for name, one in results.found.items() if one}
 
     def require_all(self, otherwise: str) -> None:
-        """Raises: CommandError, which begins with this sentence, if a database is missing."""
+        """Raise CommandError, starting with the sentence `otherwise`, if any shard could not be queried."""
         if self._faults:
             raise CommandError(f"{otherwise} {metadata_sync.about(self._faults)}")
 
     def where(self, has: Callable[[Person], object]) -> AbstractContextManager[None]:
-        """Go into the database that has a thing. If none has it, any of them can say so. Raises: CommandError."""
+        """Return a context that selects the shard on which `has` is true.
+
+        If there is none, it selects any shard, which then reports "not found"; CommandError if a shard is unreachable.
+        """
         found = self._having(has)
         if not found:
             self.require_all("It may be in a database that is missing.")
         return shards.on_shard((found or self._databases)[0])
 
     def where_items(self, filters: Filters) -> AbstractContextManager[None]:
-        """Go into the only database that has such items. Raises: CommandError."""
+        """Return a context that selects the one shard with matching items. Raise CommandError if that is ambiguous."""
         found = self._having(lambda person: next(lists.digests(person.scope, filters, most=1, step=1), None))
         self.require_all("Not all items can be seen. To go on in one database, name it with `fencewatch --in NAME …`.")
         if len(found) > 1:
@@ -108,18 +111,18 @@ def tenant_digest(person: Person, name: str) -> bytes:
 
 
 def has_tenant(digest: bytes) -> bool:
-    """Whether the tenant lives in this database."""
+    """Return whether the tenant lives on the current shard."""
     return Tenant.objects.for_tenants([digest]).filter(lives_in=None).exists()
 
 
 def has_item(person: Person, digest: bytes) -> bool:
-    """Whether the item is in this database, and is no copy that a move has made or left."""
+    """Return whether the item lives on the current shard. A copy from a tenant move does not count."""
     keys = ItemKey.objects.for_all().filter(op_digest=find.current(person.scope, digest) or digest)
     return any(has_tenant(bytes(key.tenant_digest)) for key in keys)
 
 
 def _token_owner(file: Path | None) -> Any:
-    """The user whose token this is. Raises: CommandError, which says what to do."""
+    """Return the user whose token is in the file or in FENCEWATCH_TOKEN. Raise CommandError if it is not valid."""
     try:
         token = plain(os.environ.get("FENCEWATCH_TOKEN", "") if file is None else _text_of(file))
     except OSError as error:
@@ -130,7 +133,7 @@ def _token_owner(file: Path | None) -> Any:
         raise CommandError("the token has a space or a second line. Give the token alone.")
     if not token:
         raise CommandError(
-            "there is no token. Set FENCEWATCH_TOKEN or use --token-file. `fencewatch token add` makes a token."
+            "there is no token. Set FENCEWATCH_TOKEN or use --token-file. `fencewatch token add` creates one."
         )
     user = tokens.user_of(token)
     if user is None:

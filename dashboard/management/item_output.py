@@ -1,4 +1,4 @@
-"""Items as text and JSON for the command line, without real identifiers."""
+"""Text and JSON output of items and approval requests for `fencewatch work`. It shows digests, never raw ids."""
 
 from collections.abc import Sequence
 from typing import Any
@@ -13,7 +13,7 @@ from fencewatch.workitems.text.control_characters import one_line
 
 
 def row_as_json(row: Row) -> dict[str, Any]:
-    """One item of a list."""
+    """Return one row of an item list as a JSON object."""
     return {
         "digest": row.full,
         "short": row.short,
@@ -36,7 +36,7 @@ def row_as_json(row: Row) -> dict[str, Any]:
 
 
 def row_as_line(row: Row) -> str:
-    """One item of a list on one line."""
+    """Format one row of an item list as a single line."""
     state = f"{row.state}{f' ({row.condition})' if row.condition else ''}"
     return one_line(
         f"{row.full}  {state:<18} fence {row.fence}  {spell(row.age_seconds):>10}  {row.job_type}  {row.tenant_label}"
@@ -44,7 +44,7 @@ def row_as_line(row: Row) -> str:
 
 
 def request_as_json(request: Request) -> dict[str, Any]:
-    """One request of a second person."""
+    """Return a two-person approval request as a JSON object."""
     return {
         "request": str(request.request_id),
         "verb": request.verb,
@@ -64,7 +64,7 @@ def request_as_json(request: Request) -> dict[str, Any]:
 
 
 def request_as_line(request: Request) -> str:
-    """One request on one line."""
+    """Format a two-person approval request as a single line."""
     note = "for you to decide" if request.is_yours_to_decide else refusal_message(request.refusal)
     return one_line(
         f"{request.request_id}  {request.verb} {request.full}, fence {request.fence}: {request.why}  ({note})"
@@ -72,7 +72,7 @@ def request_as_line(request: Request) -> str:
 
 
 def item_as_json(item: Item, offers: Sequence[Offer]) -> dict[str, Any]:
-    """One item with its history and what this person may do."""
+    """Return an item as a JSON object, with its history and the actions that the user may perform."""
     return row_as_json(item) | {
         "at": item.at.isoformat(),
         "duplicate_risk": item.duplicate_risk,
@@ -126,7 +126,7 @@ def item_as_json(item: Item, offers: Sequence[Offer]) -> dict[str, Any]:
 
 
 def item_as_text(item: Item, offers: Sequence[Offer]) -> str:
-    """One item as text."""
+    """Format an item as text: its state, the next step, and the actions that the user may perform."""
     attempt = "" if item.is_pending else f", attempt {item.attempts} of {item.max_attempts}"
     lines = [
         f"{item.full}  {item.job_type}  {item.tenant_label}",

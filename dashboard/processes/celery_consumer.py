@@ -10,14 +10,14 @@ _DELAYED = "celery.worker.consumer.delayed_delivery:DelayedDelivery"
 
 
 class WakeUpConsumer(Consumer):
-    """Celery's consumer without messages between workers and without delayed delivery.
+    """Celery's consumer without gossip, mingle, heartbeat events or delayed delivery.
 
-    Workers learn everything from the work table, not from each other. Delayed delivery would make 28 quorum queues and
-    29 exchanges, and wake-ups are never delayed.
+    Workers coordinate through the work table only. Delayed delivery would create 28 quorum queues and 29 exchanges, and
+    wake-ups are never delayed.
     """
 
     class Blueprint(Consumer.Blueprint):  # type: ignore[valid-type, misc]  # its types call it a variable
-        """The steps of a start and of each reconnect."""
+        """The boot steps that run at start-up and at each reconnect."""
 
         default_steps = [step for step in Consumer.Blueprint.default_steps if step != _DELAYED]
 
@@ -27,10 +27,9 @@ class WakeUpConsumer(Consumer):
 
 
 class _QoS(redis.QoS):
-    """Counts a message as done even if Redis went away before it could be told.
+    """Prefetch accounting that releases a message even if Redis is unreachable when it is acknowledged.
 
-    Otherwise the message keeps its place among those that a worker may hold. When all places are taken, the worker
-    waits for ever: it asks Redis for nothing, and does not even notice that Redis is back.
+    Otherwise the message keeps its prefetch slot. Once all slots are taken, the worker stops polling Redis for good.
     """
 
     def ack(self, delivery_tag: str) -> None:

@@ -1,4 +1,4 @@
-"""Django's checks of this project: its database roles, and the files that its settings name."""
+"""Django system checks for the database roles and the configuration files."""
 
 from collections.abc import Sequence
 from typing import Any
@@ -11,7 +11,7 @@ from fencewatch.workitems.maintenance.config_files import bad_files
 
 @register(Tags.database)
 def check_roles(*, databases: Sequence[str] | None = None, **ignored: Any) -> list[CheckMessage]:
-    """The check for `fencewatch check --database default`."""
+    """Report each role that could bypass the database's guards. Runs with `fencewatch check --database ALIAS`."""
     return [
         Error(why, id="fencewatch.E001")
         for alias in databases or ()
@@ -21,5 +21,5 @@ def check_roles(*, databases: Sequence[str] | None = None, **ignored: Any) -> li
 
 @register()
 def check_files(**ignored: Any) -> list[CheckMessage]:
-    """The check of the files that FENCEWATCH_NOTICES and FENCEWATCH_MESSAGES name."""
+    """Report errors in the files that FENCEWATCH_NOTICES and FENCEWATCH_MESSAGES name."""
     return [Error(why, id="fencewatch.E002") for why in bad_files()]

@@ -1,7 +1,7 @@
-"""A gunicorn worker whose threads get only complete requests.
+"""A gunicorn worker that buffers each request completely before a thread handles it.
 
-Otherwise a few slow clients could occupy all threads. An incomplete request needs only memory and one of the
-`worker_connections`. If these run out, the worker closes the connection that waited longest or sent most.
+Otherwise a few slow clients could occupy all threads. An incomplete request costs only memory and one of the
+`worker_connections`. When connections run out, the oldest is closed; when memory does, the largest.
 """
 
 import json
@@ -23,38 +23,37 @@ from fencewatch.dashboard.processes.request_buffer import Incoming
 
 HEAD_SECONDS, BODY_SECONDS, FILE_SECONDS = 10, 30, 300
 SEND_SECONDS = 30
-"""How long the client may take to receive one part of an answer."""
+"""The timeout for sending one part of a response."""
 
 LINGER_SECONDS, DRAINED_BYTES = 10, 8 * 1024 * 1024
-"""How long, and how many bytes, a client may still send after its last answer. These bytes are ignored. If the
-connection were closed at once, the client could lose the answer."""
+"""Limits for input that is read and discarded after the last response. Closing at once could lose that response."""
 
 HELD_BYTES = 160 * 1024 * 1024
-"""The most memory for incomplete requests in one process: two large files, and others beside them."""
+"""The memory limit for incomplete requests in one process: two large uploads, plus ordinary requests."""
 
 _READ_BYTES = 65_536
-_PARSED_BYTES = 8_192  # at a time, because the parser copies its buffer for each chunk
+_PARSED_BYTES = 8_192  # fed to the parser at a time, because it copies its buffer for each chunk
 _SEND_BUFFER_BYTES = 1024 * 1024  # larger than a page, so that no thread waits for a slow client
 # Some builds of Python, such as conda-forge's, lack this name, though the kernel has the option.
 _NOTSENT_LOWAT: int | None = getattr(socket, "TCP_NOTSENT_LOWAT", {"linux": 25, "darwin": 0x201}.get(sys.platform))
 
 
 class Connection(TConn):
-    """A client's connection, with its incomplete request and its time limit."""
+    """A client connection, with its buffered request and its deadline."""
 
     incoming: Incoming
     rest: Iterator[bytes]
     timeout: float
-    is_finished = False  # after the last answer; further bytes are ignored
+    is_finished = False  # the last response was sent; further input is discarded
     ignored_bytes = 0
 
 
 class BufferingWorker(ThreadWorker):
-    """A worker whose event loop reads requests and whose threads answer them."""
+    """A threaded gunicorn worker whose event loop reads requests and whose threads handle only complete ones."""
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
-        self._waiting: dict[Connection, None] = {}  # the longest waiting one first
+        self._waiting: dict[Connection, None] = {}  # an ordered set, oldest first
         self._held = 0
 
     def accept(self, listener: socket.socket) -> None:
@@ -71,7 +70,7 @@ class BufferingWorker(ThreadWorker):
         self._expect(Connection(self.cfg, client, address, listener.getsockname()), seconds=HEAD_SECONDS)
 
     def handle_request(self, req: Any, conn: Connection) -> Any:
-        """Answer a request, in a thread."""
+        """Handle a buffered request. Runs in a pool thread."""
         req._expected_100_continue = False  # the body is complete, or too large
         if not conn.incoming.is_whole:
             req.force_close()
@@ -79,7 +78,7 @@ class BufferingWorker(ThreadWorker):
         return super().handle_request(req, conn)
 
     def finish_request(self, conn: Connection, fs: Any) -> None:
-        """After the answer, wait for the next request, which may have begun already."""
+        """Wait for the connection's next request, part of which may be buffered already, or close the connection."""
         self._held -= len(conn.incoming.data)
         if fs.cancelled() or fs.exception() or not fs.result():
             self._finish(conn)
@@ -91,7 +90,7 @@ class BufferingWorker(ThreadWorker):
             self._add(conn, begun)
 
     def murder_pending(self) -> None:
-        """Close connections that reached their time limit. If a request had begun, the client gets an answer."""
+        """Close connections that are past their deadline, with status 408 if a request had begun."""
         now = time.monotonic()
         for conn in [waiting for waiting in self._waiting if waiting.timeout <= now]:
             if conn.is_finished or not conn.incoming.data:
@@ -100,16 +99,16 @@ class BufferingWorker(ThreadWorker):
             with suppress(OSError):
                 seconds = _body_seconds(conn) if conn.incoming.has_head else HEAD_SECONDS
                 text = f"The request took more than {seconds} seconds. Send it again."
-                self.say_too_slow(conn.sock, text)
+                self.send_timeout(conn.sock, text)
             self._forget(conn)
             self._finish(conn)
 
-    def say_too_slow(self, client: socket.socket, text: str) -> None:
-        """Answer with 408, without waiting for the client."""
+    def send_timeout(self, client: socket.socket, text: str) -> None:
+        """Send status 408 without blocking."""
         util.write_error(client, 408, "Request Timeout", text)
 
     def _cap_keepalive(self, deadline: float) -> None:
-        """When the worker stops, wait only for requests that have begun."""
+        """At shutdown, shorten the deadline of idle connections, so that only requests in progress are awaited."""
         for conn in self._waiting:
             if conn.is_finished or not conn.incoming.data:
                 conn.timeout = min(conn.timeout, deadline)
@@ -141,7 +140,7 @@ class BufferingWorker(ThreadWorker):
         elif data:
             self._add(conn, data)
         elif conn.incoming.data:
-            self._hand_over(conn)  # the client stopped sending, but may still read the answer
+            self._hand_over(conn)  # the client stopped sending, but may still read the response
         else:
             self._drop(conn)
 
@@ -162,13 +161,13 @@ class BufferingWorker(ThreadWorker):
             self._drop(max(self._waiting, key=lambda waiting: len(waiting.incoming.data)))
 
     def _hand_over(self, conn: Connection) -> None:
-        """Give the request to a thread as soon as the client has received the previous answer."""
+        """Dispatch the request once the client has received the previous response."""
         conn.timeout = time.monotonic() + SEND_SECONDS
         _count_as_full(conn.sock, above=1)
-        self.poller.modify(conn.sock, EVENT_WRITE, partial(self._answer, conn))
+        self.poller.modify(conn.sock, EVENT_WRITE, partial(self._dispatch, conn))
 
-    def _answer(self, conn: Connection, _: Any) -> None:
-        """The thread reads these bytes and never the connection, so that nothing holds it up."""
+    def _dispatch(self, conn: Connection, _: Any) -> None:
+        """Queue the request for a thread, which parses the buffered bytes and so never blocks on reading the socket."""
         if conn not in self._waiting:
             return
         self._leave(conn)
@@ -179,7 +178,7 @@ class BufferingWorker(ThreadWorker):
         self.enqueue_req(conn)
 
     def _finish(self, conn: Connection) -> None:
-        """End the connection after the last answer. The client closes it first, so that it gets the whole answer."""
+        """Half-close after the last response, and let the client close first, so that it loses nothing."""
         conn.is_finished, conn.incoming, conn.parser = True, Incoming(most=0), None
         try:
             conn.sock.shutdown(socket.SHUT_WR)
@@ -204,10 +203,10 @@ class BufferingWorker(ThreadWorker):
 
 
 class IntakeWorker(BufferingWorker):
-    """The worker of the intake, whose producers read JSON."""
+    """The HTTP intake's worker, which reports timeouts as JSON."""
 
-    def say_too_slow(self, client: socket.socket, text: str) -> None:
-        """Answer with 408, in the form of the intake's other refusals."""
+    def send_timeout(self, client: socket.socket, text: str) -> None:
+        """Send status 408 with a JSON body, like the intake's other refusals."""
         body = json.dumps({"outcome": "refused", "reason": "too_slow", "detail": text})
         head = "HTTP/1.1 408 Request Timeout\r\nConnection: close\r\nContent-Type: application/json\r\n"
         util.write_nonblock(client, f"{head}Content-Length: {len(body)}\r\n\r\n{body}".encode())
@@ -218,7 +217,7 @@ def _body_seconds(conn: Connection) -> int:
 
 
 def _count_as_full(connection: socket.socket, *, above: int) -> None:
-    """Set how many unsent bytes may wait before the connection counts as full. 0 means the whole buffer."""
+    """Set TCP_NOTSENT_LOWAT: the socket is writable only below this many unsent bytes. 0 restores the default."""
     if _NOTSENT_LOWAT is None:
         return
     with suppress(OSError):  # Unix sockets have no such limit, and their client is a proxy

@@ -1,4 +1,4 @@
-"""Logs as JSON lines without identifiers."""
+"""Logging as JSON lines, with filters that keep tenant ids, operation ids and payloads out of the log."""
 
 import logging
 import logging.config
@@ -20,9 +20,9 @@ NOT_OURS = "(unknown address)"
 
 
 def exception_without_values(logger: WrappedLogger, method: str, event: EventDict) -> EventDict:
-    """Replace an exception by its type and its code lines.
+    """Replace a logged exception by its type, SQLSTATE and stack frames.
 
-    Its message is left out, because libraries put rows, parameters and payloads into their messages.
+    The message is dropped, because libraries put rows, parameters and payloads into their messages.
     """
     given = event.pop("exc_info", None)
     error = sys.exc_info()[1] if given is True else given[1] if isinstance(given, tuple) else given
@@ -40,9 +40,9 @@ def exception_without_values(logger: WrappedLogger, method: str, event: EventDic
 
 
 def request_without_raw_text(logger: WrappedLogger, method: str, event: EventDict) -> EventDict:
-    """Log only the method and the path of a request, and the path only if it is a known address.
+    """Reduce a logged request to its method and path, and hide the path unless it matches a route.
 
-    Other paths and query strings are typed by people, and may contain a real identifier.
+    Unknown paths and query strings are user input, and may contain a raw identifier.
     """
     if isinstance(event.get("request"), str):
         verb, _, path = event["request"].partition("?")[0].partition(" ")
@@ -51,7 +51,7 @@ def request_without_raw_text(logger: WrappedLogger, method: str, event: EventDic
 
 
 def without_idle_polls(logger: WrappedLogger, method: str, event: EventDict) -> EventDict:
-    """Of a page that asks for news, log only the answer, and that only if it is not 304. Of a proxy's check, nothing."""
+    """Drop the log lines of successful `/alive/` probes, of the start of a poll, and of 304 responses."""
     if event.get("code") == 200 and str(event.get("request")).endswith("/alive/"):
         raise structlog.DropEvent
     if event.pop("is_poll", False) or (event.get("event") == "request_finished" and event.get("code") == 304):
@@ -81,7 +81,7 @@ _SHARED: list[Any] = [
 
 
 def configuration(*, level: str) -> dict[str, Any]:
-    """The settings for logging.config: JSON to stderr, without loggers that could reveal identifiers."""
+    """Return the `dictConfig` settings: JSON to stderr, with loggers that could reveal identifiers turned down."""
     if level not in {"DEBUG", "INFO", "WARNING", "ERROR", "CRITICAL"}:
         raise ImproperlyConfigured("FENCEWATCH_LOG_LEVEL must be DEBUG, INFO, WARNING, ERROR or CRITICAL.")
     return {
@@ -109,9 +109,9 @@ def configuration(*, level: str) -> dict[str, Any]:
             "httpx": {"level": "WARNING"},
             "httpcore": {"level": "WARNING"},  # the headers of a reply may hold identifiers and cookies
             "botocore": {"level": "WARNING"},
-            # one line for each try to reach a collector that is away
+            # it logs every attempt to reach an unreachable collector
             "opentelemetry": {"level": "ERROR"},
-            # the addresses of notices are secrets
+            # notification URLs contain secrets
             "urllib3": {"level": "ERROR"},
         },
     }

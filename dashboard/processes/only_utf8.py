@@ -1,6 +1,6 @@
-"""Refuses requests with another character set than UTF-8.
+"""WSGI middleware that rejects requests with a charset other than UTF-8.
 
-Django uses the sender's character set very early. With a name such as `hex`, it would fail before it can answer.
+Django applies the request's charset before any of its middleware runs, and crashes on a name such as `hex`.
 """
 
 from collections.abc import Callable, Iterable
@@ -12,16 +12,16 @@ type Application = Callable[[dict[str, Any], Callable[..., Any]], Iterable[bytes
 
 
 def only_utf8(application: Application, *, text: str, content_type: str) -> Application:
-    """The application. Requests in another character set get status 415 with this text."""
+    """Wrap a WSGI application, so that requests in another charset get status 415 with `text` as the body."""
 
-    def answer(environ: dict[str, Any], start_response: Callable[..., Any]) -> Iterable[bytes]:
+    def wrapper(environ: dict[str, Any], start_response: Callable[..., Any]) -> Iterable[bytes]:
         if _is_utf8(environ.get("CONTENT_TYPE", "")):
             return application(environ, start_response)
         headers = {"Content-Type": content_type, "Cache-Control": "no-store", "X-Content-Type-Options": "nosniff"}
         start_response("415 Unsupported Media Type", list(headers.items()))
         return [text.encode()]
 
-    return answer
+    return wrapper
 
 
 def _is_utf8(content_type: str) -> bool:

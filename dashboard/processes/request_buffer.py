@@ -1,17 +1,17 @@
-"""Collects the bytes of a request until it is complete.
+"""A buffer that detects when an HTTP request is complete.
 
-gunicorn's own parser reads the request afterwards. If it was not complete, that parser refuses it.
+It validates nothing: gunicorn's parser reads the bytes afterwards, and rejects a malformed or truncated request.
 """
 
 import re
 
 MAX_HEAD_BYTES = 65_536
 MAX_CHUNKS = 50_000
-"""The most chunks of a body. gunicorn's parser needs some microseconds for each, even for a chunk of one byte."""
+"""The limit for a chunked body. gunicorn's parser needs microseconds per chunk, even for a chunk of one byte."""
 
 MAX_FILE_BYTES = 64 * 1024 * 1024
 FILES_GO_TO = b"POST /reports/ HTTP/"
-"""Files of providers are larger than any other request."""
+"""The upload of a provider's report, which may be larger than any other request."""
 
 _MAX_LINE_BYTES = 8_190
 _LENGTH = re.compile(rb"\r\ncontent-length:[ \t]*([0-9]+)[ \t]*\r\n", re.IGNORECASE)
@@ -20,7 +20,7 @@ _EXPECTS = re.compile(rb"\r\nexpect:[ \t]*100-continue", re.IGNORECASE)
 
 
 class Incoming:
-    """One request. `most`: the largest body in bytes. A larger request is refused without waiting for the rest."""
+    """The bytes received so far of one HTTP request. `most` is the size limit of the body, in bytes."""
 
     def __init__(self, *, most: int) -> None:
         self.data = bytearray()
@@ -34,7 +34,7 @@ class Incoming:
         self._at = 0  # the end of the request, or how far it was searched
 
     def add(self, data: bytes) -> bool:
-        """Add bytes. True if the request can be answered now, because it is complete or too large."""
+        """Append bytes. Return True if the request can be handled now, because it is complete or too large."""
         self.data += data
         if not self.has_head:
             end = self.data.find(b"\r\n\r\n", max(self._at - 3, 0))
@@ -62,7 +62,7 @@ class Incoming:
         self.expects_continue = _EXPECTS.search(head) is not None
 
     def _has_last_chunk(self) -> bool:
-        """Whether the body is complete or invalid. The next chunk begins at `_at`, with a line for its size."""
+        """Return whether the chunked body is complete or invalid. `_at` is the offset of the next chunk's size line."""
         while (end := self.data.find(b"\r\n", self._at)) >= 0:
             try:
                 size = int(self.data[self._at : end].partition(b";")[0], 16)

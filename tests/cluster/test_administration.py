@@ -15,7 +15,7 @@ from fencewatch.workitems.cluster.sharding import metadata_sync
 from fencewatch.workitems.db import shards
 from fencewatch.workitems.db.guards.host_user_grants import grant_statements
 from fencewatch.workitems.db.tenancy import add_membership, remove_membership
-from fencewatch.workitems.readiness.doctor.sharding import examine_all
+from fencewatch.workitems.readiness.doctor.sharding import check_all_shards
 from fencewatch.workitems.states import State
 from tests.cluster.comparing import holds, in_each, run
 from tests.factories.items import JOB_TYPE, add_job_type, make_item
@@ -77,7 +77,7 @@ def test_a_database_that_is_not_free_is_refused_and_doctor_names_a_wrong_one(
     add_person("ada")
     assert metadata_sync.sync() == {"east": "misnamed", "west": "not_added"}
     assert in_each(three, "SELECT username FROM auth_user") == [["ada"], [], []]
-    wrong = [f"{about}: {finding.says}" for about, finding in examine_all() if finding.mark == "WRONG"]
+    wrong = [f"{about}: {finding.says}" for about, finding in check_all_shards() if finding.mark == "WRONG"]
     assert wrong[0].startswith("databases: The database east has another name")
     assert [line[:11] for line in wrong if ", rules" in line] == ["west, rules"]
 
@@ -176,7 +176,7 @@ def test_people_of_a_project_are_followed_from_every_database(three: Three) -> N
 
 def test_doctor_notices_a_host_that_knows_only_main(superuser: Any) -> None:
     superuser.execute("INSERT INTO tenant (tenant_id, tenant_digest, lives_in) VALUES ('far', 'digest', 'east')")
-    assert dict(examine_all())["databases"].says.startswith("tenants live in east.")
+    assert dict(check_all_shards())["databases"].says.startswith("tenants live in east.")
 
 
 def test_a_worker_of_one_database_registers_its_jobs_in_all_and_carries_what_changes_later(

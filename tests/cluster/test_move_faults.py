@@ -15,7 +15,7 @@ from fencewatch.workitems.alerting.notifications.health import common_problems
 from fencewatch.workitems.cluster.moving import unfinished
 from fencewatch.workitems.cluster.moving.session import LOCK, NotMoved, Session, session
 from fencewatch.workitems.db import shards
-from fencewatch.workitems.readiness.doctor.sharding import examine_all
+from fencewatch.workitems.readiness.doctor.sharding import check_all_shards
 from fencewatch.workitems.retention import tasks
 from tests.cluster.moving import NORTH, contents, fill_every_table, homes, move, unknown
 from tests.factories.items import JOB_TYPE, add_job_type, claim_one, enqueue
@@ -67,7 +67,7 @@ def test_after_the_movers_death_the_doctor_says_so_and_the_command_goes_on(three
     ):
         killed_before(step, three)
         assert homes(three) == lives_in
-        finding = next(finding for about, finding in examine_all() if about == "moves")
+        finding = next(finding for about, finding in check_all_shards() if about == "moves")
         assert "from main to east is unfinished" in finding.says
         assert "--to east" in finding.run
     move()

@@ -106,7 +106,7 @@ def test_the_limit_is_set_in_main_or_while_main_is_away(three: Three) -> None:
     assert run("database limit --minutes=10 --reason=less").count("the limit is 10 min") == 3
     let_pass(three, 11, "east", "west")
     with three.away("main"):
-        assert run("database limit").count("It refuses all people") == 2
+        assert run("database limit").count("It refuses all users") == 2
         assert "The database main does not answer" in run("database limit --minutes=600 --reason=outage")
         assert not three.superusers["west"].execute(EXPIRED).fetchall()[0][0]
     metadata_sync.sync_erasures()

@@ -15,7 +15,7 @@ from fencewatch.workitems.db.restore import marks
 from fencewatch.workitems.messages.configuration import Source
 from fencewatch.workitems.messages.shard_router import ShardRouter
 from fencewatch.workitems.messages.sources import open_queue
-from fencewatch.workitems.readiness.doctor.sharding import examine_all
+from fencewatch.workitems.readiness.doctor.sharding import check_all_shards
 from tests.factories.messages import items, message, register_job_type
 from tests.factories.page_forms import text
 from tests.factories.people import add_person, signed_in
@@ -38,7 +38,7 @@ def test_pages_health_and_doctor_name_it(three: Three, monkeypatch: pytest.Monke
         assert "All clear" not in shown
     lines = Client().get("/health/").text.splitlines()
     assert [line.partition(".")[0] for line in lines if "east" in line] == ["east: The database is suspended"]
-    assert [about for about, found in examine_all() if "is suspended." in found.says] == ["east, restore"]
+    assert [about for about, found in check_all_shards() if "is suspended." in found.says] == ["east, restore"]
 
 
 @pytest.mark.long

@@ -81,7 +81,7 @@ def test_a_command_of_the_checkout_ignores_the_variables_in_a_hosts_folder(datab
     given = database.environment | old_variables(database.environment, "OWNER_DATABASE_URL")
     assert "North" in shell("manage.py tenant list", given, folder=tmp_path).stdout
     (tmp_path / "manage.py").touch()
-    assert "The address of a database is missing" in shell("manage.py tenant list", given, folder=tmp_path).stderr
+    assert "A database URL is missing" in shell("manage.py tenant list", given, folder=tmp_path).stderr
 
 
 @pytest.mark.long

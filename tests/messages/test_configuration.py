@@ -45,7 +45,7 @@ def test_an_empty_file_configures_no_queue(config_file: Path) -> None:
         ("x = 1", "must hold [[source]] entries, one [outcomes], and nothing else"),
         ("[source]\nname = 'a'", "must write each source as a [[source]] entry"),
         ("source = 7", "must write each source as a [[source]] entry"),
-        ("[[source]\n", "is no TOML at line 1"),
+        ("[[source]\n", "TOML at line 1"),
         ("[[source]]\nname = 'Orders'", "in source 1: it needs a name of 1 to 40 small letters"),
         (SOURCE + SOURCE, "in source 2 (orders): it has the name of an earlier one"),
         (SOURCE.replace("amqp", "https"), "it needs a url that starts with amqp://"),

@@ -177,7 +177,7 @@ def test_a_right_is_given_and_taken_with_a_reason(
         ("right_give", "night shift"),
         ("right_take", "night shift ended"),
     ]
-    with pytest.raises(CommandError, match="does not have this verb"):
+    with pytest.raises(CommandError, match="does not have this permission"):
         call_command("right", "take", "approver", "revoke", "--reason=again")
     with pytest.raises(CommandError, match="enter a reason"):
         call_command("right", "give", "approver", "revoke", "--reason= ")

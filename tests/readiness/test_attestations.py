@@ -12,7 +12,7 @@ from fencewatch.workitems.alerting.notifications.channels import Channel, Sent
 from fencewatch.workitems.alerting.notifications.notifier import notify
 from fencewatch.workitems.queries.reading import database_clock
 from fencewatch.workitems.readiness.attestations import ending
-from fencewatch.workitems.readiness.doctor.installation import examine
+from fencewatch.workitems.readiness.doctor.installation import run_checks
 from tests.factories.items import add_job_type
 
 
@@ -145,5 +145,8 @@ def test_doctor_names_who_must_confirm(superuser: Any) -> None:
     state("ledger.post", "--runbook", "x")
     let_end(superuser, days=7)
     day = database_clock().date() + datetime.timedelta(days=7)
-    (finding,) = [found for about, found in examine() if about == "statements"]
-    assert (finding.mark, finding.says) == ("note", f"1 to confirm again by {day}. Finance can do so on a page, or:")
+    (finding,) = [found for about, found in run_checks() if about == "attestations"]
+    assert (finding.mark, finding.says) == (
+        "note",
+        f"1 to confirm again by {day}. Finance can do so on the dashboard, or:",
+    )

@@ -1,7 +1,7 @@
-"""Connections to Redis and RabbitMQ. Over TLS the certificate must be trusted, and valid for the address's host.
+"""Redis and RabbitMQ connections that verify the TLS certificate and the host name.
 
-By default kombu checks no certificate of Redis, and no host name of RabbitMQ. Options `ssl_…` in the address take
-precedence. See docs/guides/messages.md, "TLS".
+By default kombu verifies no Redis certificate and no RabbitMQ host name. `ssl_…` options in the URL take precedence.
+See docs/guides/messages.md, "TLS".
 """
 
 import ssl
@@ -15,15 +15,15 @@ _CHECKED = {"ssl_cert_reqs": ssl.CERT_REQUIRED, "ssl_check_hostname": True}
 
 
 class Connection(kombu.Connection):
-    """kombu's connection with these checks, for each node of an address."""
+    """A kombu connection that verifies TLS for every node in the broker URL."""
 
     def is_redis_cluster(self) -> bool:
-        """True if the broker is a node of a Redis cluster, where Celery cannot read its queues."""
+        """Return whether the broker is a Redis Cluster node, from which Celery cannot read its queues."""
         if self.transport_cls in ("redis", "rediss"):
-            from redis.exceptions import ResponseError  # only here, since it takes 8 MB in each process
+            from redis.exceptions import ResponseError  # imported late: it costs 8 MB per process
 
             channel: Any = self.default_channel
-            with suppress(ResponseError):  # the user may lack the right to ask
+            with suppress(ResponseError):  # the Redis user may not be allowed to run INFO
                 return bool(channel.client.info("cluster").get("cluster_enabled"))
         return False
 
@@ -35,7 +35,7 @@ class Connection(kombu.Connection):
     def _establish_connection(self) -> Any:
         if self.transport_cls != "amqps":
             return super()._establish_connection()
-        # The driver of AMQP has other names for the options. kombu writes into them, and replaces `localhost`.
+        # The AMQP driver names the options differently. kombu mutates them, and replaces the host `localhost`.
         options: Any = self.ssl
         host = self.hostname
         renamed = {name.removeprefix("ssl_"): value for name, value in options.items()}
@@ -49,20 +49,20 @@ class Connection(kombu.Connection):
 
 
 class AMQP(amqp.AMQP):
-    """For `Celery(amqp=…)`, whatever the broker."""
+    """The class for `Celery(amqp=…)` that makes Celery use the verifying `Connection`, with any broker."""
 
     Connection = Connection
 
 
 def kind_of(error: BaseException) -> str:
-    """The kind of a driver's error, without its text, which may hold the address."""
+    """Describe a broker error without its message, which may contain the URL and its password."""
     if refused_certificate(error):
         return "its certificate is not trusted, has expired, or is for another host"
     return type(error).__name__
 
 
 def refused_certificate(error: BaseException | None) -> ssl.SSLCertVerificationError | None:
-    """The refusal of a certificate that led to this error, if any."""
+    """Return the certificate verification error in this exception's chain of causes, or None."""
     while error is not None and not isinstance(error, ssl.SSLCertVerificationError):
         error = error.__cause__ or error.__context__
     return error

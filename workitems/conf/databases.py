@@ -1,4 +1,4 @@
-"""Databases: Django's settings for a connection of each role."""
+"""Builders of Django's DATABASES setting, with one alias per database role and shard."""
 
 import re
 from typing import Any
@@ -11,12 +11,13 @@ from fencewatch.version import __version__
 from fencewatch.workitems.conf import environment
 
 DASHBOARD = "default"  # the alias of the dashboard's connection, with the role `fencewatch_web`
-MAIN = "main"  # the database that the URLs of the roles name
-NAME_KEY = "fencewatch_database"  # in Django's settings of an alias: which of our databases it leads to
-REPLICA = "replica of "  # with the name of a database, the alias of its replica
+MAIN = "main"  # the shard that the roles' URLs point to
+NAME_KEY = "fencewatch_database"  # the key under which an alias's settings hold the name of its shard
+REPLICA = "replica of "  # followed by a shard's name, the alias of its replica
 NAME_PATTERN = "[a-z][a-z0-9-]{0,29}"
 
-# Workers need direct connections. `fencewatch.worker` tells the guard that this worker stamps `begin`.
+# Workers need direct connections, without a pooler. `fencewatch.worker` declares to the database's guard that this
+# worker records `begin` before each effect.
 _OF_WORKERS: dict[str, Any] = {
     "session": {
         "plan_cache_mode": "force_generic_plan",
@@ -28,23 +29,23 @@ _OF_WORKERS: dict[str, Any] = {
 
 
 def of_workers() -> dict[str, dict[str, Any]]:
-    """The databases of a worker, by alias. Without its variable, an alias is empty."""
+    """Return the settings of a worker's three connections, by alias. An alias whose URL is unset maps to `{}`."""
     return {
         "worker": database(
             "FENCEWATCH_WORKER_DATABASE_URL",
-            "workers, producers: role `fencewatch_worker`",
+            "workers, producers: URL of the role `fencewatch_worker`",
             application="worker",
             **_OF_WORKERS,
         ),
         "reconciler": database(
             "FENCEWATCH_RECONCILER_DATABASE_URL",
-            "workers: role `fencewatch_reconciler`",
+            "workers, keeper with job types: URL of the role `fencewatch_reconciler`",
             application="reconciler",
             **_OF_WORKERS,
         ),
         "keeper": database(
             "FENCEWATCH_KEEPER_DATABASE_URL",
-            "workers: role `fencewatch_keeper`",
+            "keeper, workers, beat, `fencewatch shadow`: URL of the role `fencewatch_keeper`",
             application="keeper",
             **_OF_WORKERS,
         ),
@@ -59,10 +60,10 @@ def require_worker_urls() -> None:
 
 
 def of_owner() -> dict[str, Any]:
-    """The database for migrations and administration; empty without its variable."""
+    """Return the settings of the connection for migrations and administration, or `{}` if its URL is unset."""
     return database(
         "FENCEWATCH_OWNER_DATABASE_URL",
-        "administration: role `fencewatch_migrator`",
+        "administration: URL of the role `fencewatch_migrator`",
         application="owner",
         session={},
         assume_role="fencewatch_owner",
@@ -70,39 +71,46 @@ def of_owner() -> dict[str, Any]:
 
 
 def of_all(*, pool: int = 0) -> dict[str, dict[str, Any]]:
-    """The databases of all roles that have a variable, by alias. `pool`: see `database`."""
+    """Return DATABASES for every role whose URL is set, on all shards and replicas. `pool` is as in `database`."""
     by_alias = {
-        "default": database(
-            "FENCEWATCH_WEB_DATABASE_URL", "pages: role `fencewatch_web`", application="web", session=None, pool=pool
+        DASHBOARD: database(
+            "FENCEWATCH_WEB_DATABASE_URL",
+            "dashboard: URL of the role `fencewatch_web`",
+            application="web",
+            session=None,
+            pool=pool,
         ),
         "accounts": database(
             "FENCEWATCH_ACCOUNTS_DATABASE_URL",
-            "pages: role `fencewatch_accounts`",
+            "dashboard: URL of the role `fencewatch_accounts`",
             application="accounts",
             session=None,
             pool=pool,
         ),
         **of_workers(),
         "intake": database(
-            "FENCEWATCH_INTAKE_DATABASE_URL", "intakes: role `fencewatch_intake`", application="intake", session={}
+            "FENCEWATCH_INTAKE_DATABASE_URL",
+            "intakes: URL of the role `fencewatch_intake`",
+            application="intake",
+            session={},
         ),
         "owner": of_owner(),
     }
     primaries = with_others(by_alias)
     # Django requires the alias `default`. Without a URL, using it raises an error that names the variable.
-    return {"default": {"ENGINE": "fencewatch.workitems.conf.no_database"}} | primaries | replicas_of(primaries)
+    return {DASHBOARD: {"ENGINE": "fencewatch.workitems.conf.no_database"}} | primaries | replicas_of(primaries)
 
 
 def replicas_of(primaries: dict[str, dict[str, Any]]) -> dict[str, dict[str, Any]]:
-    """An alias for each read replica, with the role of the pages. A process without that role has none."""
-    given = addresses("FENCEWATCH_REPLICAS", "pages: read replicas, as `main=host:5432/name`, with spaces between")
-    of_pages = {one[NAME_KEY]: one for alias, one in primaries.items() if alias.partition("@")[0] == "default"}
-    if of_pages and given.keys() - of_pages.keys():
-        raise ImproperlyConfigured(f"FENCEWATCH_REPLICAS may name only these databases: {', '.join(of_pages)}.")
+    """Return an alias for each read replica, with the dashboard's role. A process without that role gets none."""
+    given = addresses("FENCEWATCH_REPLICAS", "dashboard: read replicas, as `main=host:5432/name`, separated by spaces")
+    of_dashboard = {one[NAME_KEY]: one for alias, one in primaries.items() if alias.partition("@")[0] == DASHBOARD}
+    if of_dashboard and given.keys() - of_dashboard.keys():
+        raise ImproperlyConfigured(f"FENCEWATCH_REPLICAS may name only these databases: {', '.join(of_dashboard)}.")
     found = {}
-    for name in sorted(given.keys() & of_pages.keys()):
-        # Short waits, since the primary can answer instead.
-        replica = at(of_pages[name], {"target_session_attrs": "any", "connect_timeout": 2} | given[name])
+    for name in sorted(given.keys() & of_dashboard.keys()):
+        # Short timeouts, because the primary can serve the query instead.
+        replica = at(of_dashboard[name], {"target_session_attrs": "any", "connect_timeout": 2} | given[name])
         if "," in replica["HOST"]:
             raise ImproperlyConfigured("FENCEWATCH_REPLICAS must name one server for each database.")
         if pool := replica["OPTIONS"].get("pool"):
@@ -113,23 +121,23 @@ def replicas_of(primaries: dict[str, dict[str, Any]]) -> dict[str, dict[str, Any
 
 
 def replica_lag_seconds() -> int:
-    """How far a replica may be behind."""
+    """Return the replication lag, in seconds, above which the dashboard stops reading a replica."""
     return environment.number(
-        "FENCEWATCH_REPLICA_LAG_SECONDS", "pages: a replica that is further behind is not read", 10, most=300
+        "FENCEWATCH_REPLICA_LAG_SECONDS", "dashboard: replication lag above which a replica is not read", 10, most=300
     )
 
 
 def with_others(of_main: dict[str, dict[str, Any]]) -> dict[str, dict[str, Any]]:
-    """These aliases for the process's own database, and aliases such as `worker@east` for each other one.
+    """Return these aliases for the process's own shard, plus aliases such as `worker@east` for the other shards.
 
-    Empty ones are left out.
+    Aliases with empty settings are dropped.
     """
     others = addresses(
-        "FENCEWATCH_OTHER_DATABASES", "all: more databases, as `east=host:5432/name`, with spaces between"
+        "FENCEWATCH_OTHER_DATABASES", "all: the shards other than `main`, as `east=host:5432/name`, separated by spaces"
     )
     if MAIN in others:
         raise ImproperlyConfigured("FENCEWATCH_OTHER_DATABASES must give each database a name, and none may be main.")
-    own = environment.text("FENCEWATCH_IN", "workers, administration: the only database to work in") or MAIN
+    own = environment.text("FENCEWATCH_IN", "workers, administration: the only shard to work on") or MAIN
     if own not in (MAIN, *others):
         raise ImproperlyConfigured(f"FENCEWATCH_IN must name one of the databases: {', '.join([MAIN, *others])}.")
     return {
@@ -143,9 +151,9 @@ def with_others(of_main: dict[str, dict[str, Any]]) -> dict[str, dict[str, Any]]
 
 
 def addresses(variable: str, about: str) -> dict[str, dict[str, Any]]:
-    """The addresses in a list such as `east=host:5432/name west=…`, by name. One without a name is that of `main`."""
+    """Parse a variable such as `east=host:5432/name west=…` into DSN parts by shard. An unnamed entry is `main`."""
     found: dict[str, dict[str, Any]] = {}
-    for word in environment.text(variable, about).strip('"').split():  # Docker keeps the quotes of a file
+    for word in environment.text(variable, about).strip('"').split():  # Docker keeps the quotes of an env file
         match = re.fullmatch(rf"(?:({NAME_PATTERN})=)?([^=/@]+/[^/?]+(\?.*)?)", word)
         try:
             parts = conninfo_to_dict(f"postgresql://{match[2]}") if match else {}
@@ -164,7 +172,7 @@ def addresses(variable: str, about: str) -> dict[str, dict[str, Any]]:
 
 
 def at(database: dict[str, Any], address: dict[str, Any]) -> dict[str, Any]:
-    """Django's settings for the same role at one of the `addresses`."""
+    """Return a copy of an alias's settings that connects to another host and database, as parsed by `addresses`."""
     parts = dict(address)
     place = {"NAME": parts.pop("dbname"), "HOST": parts.pop("host", ""), "PORT": str(parts.pop("port", ""))}
     options = {name: value for name, value in database["OPTIONS"].items() if name != "hostaddr"}
@@ -174,11 +182,11 @@ def at(database: dict[str, Any], address: dict[str, Any]) -> dict[str, Any]:
 def database(
     variable: str, about: str, *, application: str, session: dict[str, str] | None, pool: int = 0, **options: Any
 ) -> dict[str, Any]:
-    """Django's settings for the database in a PostgreSQL URL; empty if the variable is missing.
+    """Return Django's settings for the PostgreSQL URL in a variable, or `{}` if the variable is unset.
 
-    `session` are PostgreSQL settings for each session. None means that the connection can go through a pooler in
-    transaction mode. `pool` is the largest number of connections in one process; 0 means no pool. Parameters in the
-    URL, such as sslmode, are passed on.
+    `session` holds PostgreSQL parameters to set per session; None keeps the connection usable through a pooler in
+    transaction mode. `pool` is the pool size per process; 0 means no pool. URL parameters such as sslmode are passed
+    on.
     """
     value = environment.text(variable, about)
     if not value:
@@ -223,7 +231,7 @@ def database(
         "OPTIONS": {
             "application_name": f"fencewatch {application}",
             "connect_timeout": 5,
-            # Notice a dead server within a minute. The first two are in seconds, the last one in milliseconds.
+            # Detect a dead server within a minute. Keepalive times are in seconds, tcp_user_timeout in milliseconds.
             "keepalives_idle": 30,
             "keepalives_interval": 10,
             "keepalives_count": 3,
@@ -232,7 +240,7 @@ def database(
             # Keeps parameters out of pg_stat_activity, where other sessions of the role could read them.
             "server_side_binding": True,
             "isolation_level": IsolationLevel.READ_COMMITTED,
-            # Without a pooler in between, a connection can keep the plans of its statements.
+            # With our own pool there is no pooler in between, so prepared statements are safe.
             **({"pool": {"min_size": 0, "max_size": pool, "timeout": 5}, "prepare_threshold": 2} if pool else {}),
             **parts,
             **options,

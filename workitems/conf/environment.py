@@ -1,6 +1,6 @@
-"""Readers of environment variables. An invalid value raises an error that names the variable, but not its value.
+"""Parsers of environment variables. An invalid value raises an error that names the variable but not the value.
 
-`about` says which processes use a variable and what it means. docs/reference/configuration.md is made from these texts.
+`about` has the form "processes that read it: meaning". docs/reference/configuration.md is generated from it.
 """
 
 import os
@@ -29,21 +29,21 @@ def exit_if_misconfigured() -> Iterator[None]:
 
 
 def text(name: str, about: str = "", default: str = "") -> str:
-    """The value without surrounding spaces, or the default if it is missing or empty."""
+    """Return a variable's value, stripped, or the default if it is missing or empty."""
     if about:
         DOCUMENTED[name] = (default, about)
     return os.environ.get(name, "").strip() or _of_project(name) or default
 
 
 def _of_project(name: str) -> str:
-    """The value in the dict FENCEWATCH of another project's settings. There `FENCEWATCH_PAYLOADS` is `PAYLOADS`."""
+    """Return the value from a host project's FENCEWATCH dict, whose keys lack the prefix `FENCEWATCH_`."""
     # Our own settings are not complete while they read the environment.
     given = getattr(settings, "FENCEWATCH", {}) if settings.configured else {}
     return str(given.get(name.removeprefix("FENCEWATCH_"), "")).strip()
 
 
 def required(name: str, *, because: str) -> str:
-    """A value that must not be empty."""
+    """Return a variable's value. Raise ImproperlyConfigured, quoting `because`, if it is missing or empty."""
     value = text(name)
     if not value:
         raise ImproperlyConfigured(f"{name} is missing: {because}.")
@@ -51,7 +51,7 @@ def required(name: str, *, because: str) -> str:
 
 
 def flag(name: str, about: str = "", default: bool = False) -> bool:
-    """True for 1, False for 0."""
+    """Parse a boolean: 1, true, yes or on; 0, false, no or off."""
     value = text(name, about, str(int(default))).lower()
     if value not in {"0", "1", "true", "false", "yes", "no", "on", "off"}:
         raise ImproperlyConfigured(f"{name} must be 1 or 0.")
@@ -59,7 +59,7 @@ def flag(name: str, about: str = "", default: bool = False) -> bool:
 
 
 def number(name: str, about: str = "", default: int = 1, *, least: int = 1, most: int = 3600) -> int:
-    """A whole number from `least` to `most`."""
+    """Parse an integer from `least` to `most`, inclusive."""
     value = text(name, about, str(default))
     if not re.fullmatch(r"[0-9]{1,9}", value) or not least <= int(value) <= most:
         raise ImproperlyConfigured(f"{name} must be a whole number from {least} to {most}.")
@@ -67,12 +67,12 @@ def number(name: str, about: str = "", default: int = 1, *, least: int = 1, most
 
 
 def words(name: str, about: str = "", default: str = "") -> list[str]:
-    """A list with commas."""
+    """Parse a comma-separated list."""
     return [word.strip() for word in text(name, about, default).split(",") if word.strip()]
 
 
 def classes(name: str, about: str) -> list[str]:
-    """A list of classes with their modules, such as `accounts.hashers.Older`, that can be imported here."""
+    """Parse a list of dotted class paths, such as `accounts.hashers.Older`, and check that each can be imported."""
     paths = words(name, about)
     for path in paths:
         try:
@@ -83,7 +83,7 @@ def classes(name: str, about: str) -> list[str]:
 
 
 def table(name: str, about: str) -> str:
-    """A table with its schema, or empty."""
+    """Parse an optional table name of the form `schema.table`."""
     value = text(name, about)
     if value and not re.fullmatch(r"""[^\s.,"]+\.[^\s.,"]+""", value):
         raise ImproperlyConfigured(f"{name} must have the form schema.table, such as public.auth_user, without quotes.")
@@ -91,7 +91,7 @@ def table(name: str, about: str) -> str:
 
 
 def networks(name: str, about: str, default: str) -> list[IPv4Network | IPv6Network]:
-    """A list of addresses and networks. `*` is refused, because then anybody could fake an address."""
+    """Parse a list of IP addresses and networks. `*` is rejected, because any client could then spoof its address."""
     try:
         return [ip_network(word.strip()) for word in text(name, about, default).split(",")]
     except ValueError:
@@ -101,7 +101,7 @@ def networks(name: str, about: str, default: str) -> list[IPv4Network | IPv6Netw
 
 
 def key(name: str, about: str) -> bytes | None:
-    """32 bytes from 64 hexadecimal digits, or None if the variable is missing."""
+    """Parse 64 hexadecimal digits into a 32-byte key. Return None if the variable is missing."""
     value = text(name, about)
     if not value:
         return None
@@ -111,7 +111,7 @@ def key(name: str, about: str) -> bytes | None:
 
 
 def address(name: str, about: str, *, schemes: tuple[str, ...], holds: str = "") -> str:
-    """A URL with one of the schemes, or empty. `holds`: a part that it must contain."""
+    """Parse an optional URL, which must have one of the schemes and contain the text `holds`."""
     value = text(name, about)
     if value and not re.fullmatch(rf"({'|'.join(schemes)})://[^\s]+", value):
         raise ImproperlyConfigured(f"{name} must start with {' or '.join(s + '://' for s in schemes)}.")
@@ -121,7 +121,7 @@ def address(name: str, about: str, *, schemes: tuple[str, ...], holds: str = "")
 
 
 def folder_or_bucket(name: str, about: str = "") -> str:
-    """The full path of an existing folder, or `s3://bucket/prefix`; empty if the variable is missing."""
+    """Parse an optional storage location: the absolute path of an existing directory, or `s3://bucket/prefix`."""
     value = text(name, about)
     if value.startswith("s3://"):
         if not re.fullmatch(r"s3://[a-z0-9][a-z0-9.-]{1,61}[a-z0-9](/[^\s]*)?", value):
@@ -132,7 +132,7 @@ def folder_or_bucket(name: str, about: str = "") -> str:
 
 
 def payloads(name: str, about: str) -> str:
-    """`postgresql` (the default) or `s3://bucket/prefix`. The prefix is short, so that keys stay below 1,024 bytes."""
+    """Parse `postgresql` (the default) or `s3://bucket/prefix`, with a prefix short enough for S3's 1,024-byte keys."""
     value = text(name, about, "postgresql").rstrip("/")
     if value != "postgresql" and not re.fullmatch(
         r"s3://[a-z0-9][a-z0-9.-]{1,61}[a-z0-9](?=.{0,800}$)(/(?!\.{1,2}(/|$))[A-Za-z0-9!_.*'()-]+)*", value
@@ -142,7 +142,7 @@ def payloads(name: str, about: str) -> str:
 
 
 def path_prefix(name: str, about: str) -> str | None:
-    """The path under which a proxy serves the pages, without a slash at the end."""
+    """Parse a URL path prefix such as `/fencewatch`, and drop a trailing slash. Return None if it is empty."""
     value = text(name, about).rstrip("/")
     if not value:
         return None

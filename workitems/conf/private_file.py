@@ -1,4 +1,4 @@
-"""Private files: they hold secrets, and only their owner may read them. No message repeats their content."""
+"""Readers of files that hold secrets and must be readable by their owner only. Errors never quote the content."""
 
 import re
 from collections.abc import Callable, Mapping
@@ -13,11 +13,11 @@ MAX_BYTES = 1 << 20
 
 
 class BadFile(FencewatchError):
-    """A private file cannot be understood; the message names the entry and the fault, never an address."""
+    """An invalid private file. The message continues a sentence that starts with the file's name, and has no URL."""
 
 
 def read_private(path: Path, *, most_bytes: int = MAX_BYTES) -> str:
-    """The text of a private file. Raises: BadFile, as `read_toml`."""
+    """Return a file's text. Raise BadFile if it is unreadable, too large, or accessible to other users."""
     try:
         text = read_path(path, most_bytes=most_bytes)
     except BadText as error:
@@ -28,15 +28,12 @@ def read_private(path: Path, *, most_bytes: int = MAX_BYTES) -> str:
 
 
 def read_toml(path: Path) -> dict[str, Any]:
-    """The content of a TOML file.
-
-    Raises: BadFile, whose message continues a sentence that begins with the file's name.
-    """
+    """Parse a private TOML file. Raise BadFile as `read_private` does, and for invalid TOML."""
     try:
         return toml_text.parse(read_private(path))
     except toml_text.BadToml as error:
         place = f"line {error.line}, column {error.column}" if error.line else "end of document"
-        raise BadFile(f"is no TOML at {place}. {error}") from None
+        raise BadFile(f"is not valid TOML at {place}. {error}") from None
 
 
 def named_entries[T](
@@ -47,10 +44,10 @@ def named_entries[T](
     name_is: re.Pattern[str],
     most: int,
 ) -> tuple[T, ...]:
-    """What `make` reads from each entry of a kind. Each entry has a name of its own.
+    """Convert a TOML array of uniquely named tables with `make`.
 
-    Raises: BadFile for an entry without a name and for more entries than `most`. What `make` raises gets the place of
-    its entry.
+    Raise BadFile for a missing or duplicate name, and for more than `most` entries. A BadFile from `make` is raised
+    again with the entry's number and name.
     """
     if len(entries) > most:
         raise BadFile(f"has more than {most} {kind}s.")

@@ -1,6 +1,6 @@
-"""Wake-ups: a process that has a broker sends them, so that workers under Celery start at once.
+"""The hook through which a process with a broker wakes Celery workers, so that they start work at once.
 
-They carry no data. Workers of `fencewatch worker` need none, because the database wakes them.
+A wake-up carries no data. `fencewatch worker` needs none, because PostgreSQL's NOTIFY wakes it.
 """
 
 from collections.abc import Callable

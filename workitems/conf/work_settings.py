@@ -1,4 +1,4 @@
-"""Settings of the work itself. They also hold where it runs inside another Django project; see options.py."""
+"""Settings that apply both in Fencewatch's own project and in a host project. Read them through options.py."""
 
 from django.core.exceptions import ImproperlyConfigured
 
@@ -6,98 +6,114 @@ from fencewatch.workitems.conf import environment
 
 JOB_MODULES = environment.words("FENCEWATCH_JOB_MODULES", "workers: modules with job types, comma separated")
 WORKER_CONCURRENCY = environment.number(
-    "FENCEWATCH_WORKER_CONCURRENCY", "workers: how many handlers run at once in one process", 50, most=10_000
+    "FENCEWATCH_WORKER_CONCURRENCY", "workers: concurrent handlers per process", 50, most=10_000
 )
-# The worker finishes its current item first.
+# A soft limit: the worker finishes its current item.
 WAKE_BUDGET_SECONDS = environment.number(
-    "FENCEWATCH_WAKE_BUDGET_SECONDS", "workers: seconds of work after one wake-up, before other tasks can run", 10
+    "FENCEWATCH_WAKE_BUDGET_SECONDS", "workers: seconds of work per Celery wake-up, before other tasks can run", 10
 )
-WAKE_EVERY_SECONDS = environment.number("FENCEWATCH_WAKE_EVERY_SECONDS", "beat: seconds between two wake-ups", 2)
-SWEEP_EVERY_SECONDS = environment.number("FENCEWATCH_SWEEP_EVERY_SECONDS", "beat: seconds between two sweeps", 5)
+WAKE_EVERY_SECONDS = environment.number("FENCEWATCH_WAKE_EVERY_SECONDS", "beat: seconds between wake-ups", 2)
+SWEEP_EVERY_SECONDS = environment.number(
+    "FENCEWATCH_SWEEP_EVERY_SECONDS", "keeper, workers, beat: seconds between sweeps", 5
+)
 CHECK_EVERY_SECONDS = environment.number(
-    "FENCEWATCH_CHECK_EVERY_SECONDS", "beat: seconds between two rounds of payload checks", 5
+    "FENCEWATCH_CHECK_EVERY_SECONDS",
+    "keeper with job types, workers, beat: seconds between rounds of payload checks",
+    5,
 )
 RECONCILE_EVERY_SECONDS = environment.number(
-    "FENCEWATCH_RECONCILE_EVERY_SECONDS", "beat: seconds between two rounds of reconciles", 5
+    "FENCEWATCH_RECONCILE_EVERY_SECONDS",
+    "keeper with job types, workers, beat: seconds between rounds of reconciles",
+    5,
 )
 SEAL_EVERY_SECONDS = environment.number(
     "FENCEWATCH_SEAL_EVERY_SECONDS",
-    "beat: seconds between two seals of the audit log",
+    "keeper, workers, beat: seconds between seals of the audit log",
     10,
-    most=60,  # late after 120
+    most=60,  # a seal counts as late after 120 seconds
 )
 PUBLISH_EVERY_SECONDS = environment.number(
     "FENCEWATCH_PUBLISH_EVERY_SECONDS",
-    "beat: seconds between two published seals",
+    "keeper, workers, beat: seconds between published seals",
     60,
-    most=300,  # late after 600
+    most=300,  # publishing counts as late after 600 seconds
 )
 NOTIFY_EVERY_SECONDS = environment.number(
-    "FENCEWATCH_NOTIFY_EVERY_SECONDS", "beat: seconds between two rounds of notices", 60
+    "FENCEWATCH_NOTIFY_EVERY_SECONDS", "keeper, workers, beat: seconds between rounds of notifications", 60
 )
 RELAY_EVERY_SECONDS = environment.number(
-    "FENCEWATCH_RELAY_EVERY_SECONDS", "beat: seconds between two rounds of outcomes", 2
+    "FENCEWATCH_RELAY_EVERY_SECONDS", "keeper, workers, beat: seconds between runs of the outbox relay", 2
 )
 FORGET_EVERY_SECONDS = 60
 RETAIN_EVERY_SECONDS = 2
 RETAIN_PERCENT = environment.number(
-    "FENCEWATCH_RETAIN_PERCENT", "workers, keeper: for how many percent of the time old items are removed", 10, most=80
+    "FENCEWATCH_RETAIN_PERCENT",
+    "keeper, workers: percentage of time that retention may spend on removing old items",
+    10,
+    most=80,
 )
 ARCHIVE_EVERY_SECONDS = 2
 ERASE_EVERY_SECONDS = 5
 BATCHES_EVERY_SECONDS = 1
 COUNT_EVERY_SECONDS = 5
 PROVE_EVERY_SECONDS = environment.number(
-    "FENCEWATCH_PROVE_EVERY_SECONDS", "beat: seconds between two looks for checks of readiness that are due", 5
+    "FENCEWATCH_PROVE_EVERY_SECONDS", "workers, beat: seconds between polls for due readiness checks", 5
 )
 STOP_ON_FAILED_CHECK = environment.flag(
-    "FENCEWATCH_STOP_ON_FAILED_CHECK", "workers: claim nothing of a job type while a check of its readiness fails"
+    "FENCEWATCH_STOP_ON_FAILED_CHECK", "workers: 1 stops claims of a job type while one of its readiness checks fails"
 )
 FIND_TWINS_EVERY_SECONDS = 300
 CARRY_EVERY_SECONDS = 3
 
-# How jobs are enqueued. The role of this database is that of the project, and not one of Fencewatch.
-DATABASE = environment.text("FENCEWATCH_DATABASE", "producers: database alias with the jobs", "default")
-TENANT = environment.text("FENCEWATCH_TENANT", "producers: path of a function or ContextVar that names the tenant")
+# Enqueues use a connection of the host project, with the project's own database role.
+DATABASE = environment.text(
+    "FENCEWATCH_DATABASE", "producers: the database alias on which jobs are enqueued", "default"
+)
+TENANT = environment.text(
+    "FENCEWATCH_TENANT", "producers: dotted path of a function or ContextVar that gives the current tenant"
+)
 
-# Where payloads are stored.
-PAYLOADS = environment.payloads("FENCEWATCH_PAYLOADS", "workers, producers: `postgresql` or `s3://bucket/prefix`")
+PAYLOADS = environment.payloads(
+    "FENCEWATCH_PAYLOADS", "workers, producers: payload store, `postgresql` or `s3://bucket/prefix`"
+)
 PAYLOADS_ENDPOINT = environment.address(
-    "FENCEWATCH_PAYLOADS_ENDPOINT", "workers, producers: address of an S3-compatible server", schemes=("https", "http")
+    "FENCEWATCH_PAYLOADS_ENDPOINT", "workers, producers: URL of an S3-compatible server", schemes=("https", "http")
 )
 
-# Signs what each person may see. The database has the same key (`fencewatch context_key`).
-CONTEXT_KEY = environment.key("FENCEWATCH_CONTEXT_KEY", "pages: 64 hex digits that sign what each person may see")
+# The database holds the same key (`fencewatch context_key`).
+CONTEXT_KEY = environment.key(
+    "FENCEWATCH_CONTEXT_KEY", "dashboard: key (64 hex digits) that signs a user's identity for row-level security"
+)
 
-# Where seals of the audit log are published, and the key that signs them.
 AUDIT_PUBLISH = environment.folder_or_bucket(
-    "FENCEWATCH_AUDIT_PUBLISH", "workers: folder or `s3://bucket/prefix` for signed seals"
+    "FENCEWATCH_AUDIT_PUBLISH", "keeper, workers: directory or `s3://bucket/prefix` to which signed seals are published"
 )
-AUDIT_KEY_FILE = environment.text("FENCEWATCH_AUDIT_KEY_FILE", "workers: file of the key that signs seals, mode 600")
+AUDIT_KEY_FILE = environment.text(
+    "FENCEWATCH_AUDIT_KEY_FILE", "keeper, workers: file with the key that signs seals, mode 600"
+)
 
 MARK_FILE = environment.text(
     "FENCEWATCH_MARK_FILE",
     "all: file of high-water marks, or `none`; by default `fencewatch.mark` beside `fencewatch.env`",
 )
 
-# Files that contain secrets: the channels of notices (alerting/notifications/channels.py) and the queues of messages
-# (messages/configuration.py).
-NOTICES = environment.text("FENCEWATCH_NOTICES", "workers: TOML file of the channels of notices, mode 600")
-MESSAGES = environment.text("FENCEWATCH_MESSAGES", "intakes, workers: TOML file of the queues, mode 600")
+# Files with secrets, parsed by alerting/notifications/channels.py and messages/configuration.py.
+NOTICES = environment.text("FENCEWATCH_NOTICES", "keeper, workers: TOML file of notification channels, mode 600")
+MESSAGES = environment.text("FENCEWATCH_MESSAGES", "intakes, keeper, workers: TOML file of message queues, mode 600")
 
 JOB_TYPES = environment.text("FENCEWATCH_JOB_TYPES", "keeper: TOML file of the job types for foreign workers")
 
 SHADOW_URL = environment.text(
-    "FENCEWATCH_SHADOW_URL", "`fencewatch shadow`: broker of the Celery application that it watches"
+    "FENCEWATCH_SHADOW_URL", "`fencewatch shadow`: broker URL of the Celery application to observe"
 )
 
-# The accounts of another Django project in this database (workitems/accounts/host_users.py).
+# Sign-in with a host project's user table (workitems/accounts/host_users.py).
 PEOPLE_TABLE = environment.table(
-    "FENCEWATCH_PEOPLE_TABLE", "pages, administration: your project's user table, such as `public.auth_user`"
+    "FENCEWATCH_PEOPLE_TABLE", "dashboard, administration: your project's user table, such as `public.auth_user`"
 )
 PEOPLE_COLUMNS = environment.words(
     "FENCEWATCH_PEOPLE_COLUMNS",
-    "pages, administration: its columns for key, name, password and, if there is one, whether the account is open",
+    "dashboard, administration: the user table's columns for id, username, password and, optionally, the active flag",
     "id,username,password,is_active",
 )
 if len(PEOPLE_COLUMNS) not in (3, 4):

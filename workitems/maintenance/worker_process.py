@@ -19,7 +19,7 @@ from fencewatch.workitems.worker.runner import end_rescuers, start_rescuer, work
 def run_worker(jobs: Collection[JobType], *, concurrency: int, say: Callable[[str], None]) -> None:
     """Run items until SIGTERM or SIGINT, and then wait for running handlers. A second signal exits at once."""
     stopped: list[int] = []
-    # Reconciles need the code of a job type, so only workers with the same job types stand in for each other.
+    # Reconciles need the job types' code, so only workers with the same job types share an election.
     known = " ".join(sorted(f"{job.name}/{job.fingerprint}" for job in jobs))
     name, election = worker_name(), LeaderElection(f"worker/{hashlib.sha256(known.encode()).hexdigest()[:16]}")
     tasks = tasks_of("worker" if options.is_own_project() else "embedded worker")
@@ -29,7 +29,7 @@ def run_worker(jobs: Collection[JobType], *, concurrency: int, say: Callable[[st
 
     def end(number: int, _: object) -> None:
         if stopped:
-            os._exit(1)  # asked a second time: leases run out, and other workers take over
+            os._exit(1)  # second signal: the leases expire, and other workers take over
         stopped.append(number)
         engine.wake()
 
@@ -41,12 +41,12 @@ def run_worker(jobs: Collection[JobType], *, concurrency: int, say: Callable[[st
 
     def stop() -> bool:
         if stopped:
-            election.stop()  # at once, since the last handlers may run for long
+            election.stop()  # at once, because the last handlers may run for a long time
         return bool(stopped)
 
     gc.collect()
-    gc.freeze()  # what is loaded by now stays, so no later collection has to look at it
-    gc.set_threshold(50_000)  # items come and go by the thousand, and hardly any leaves a cycle
+    gc.freeze()  # later collections skip everything loaded so far
+    gc.set_threshold(50_000)  # items are allocated by the thousand, and rarely form cycles
     engine.run(seconds=float("inf"), stop=stop, until_idle=False)
     scheduler.stop()
     end_rescuers()

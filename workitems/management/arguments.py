@@ -1,4 +1,4 @@
-"""Arguments of commands that people paste."""
+"""Validation of command-line arguments, which may have been pasted with invisible characters."""
 
 from argparse import ArgumentTypeError
 from collections.abc import Iterator, Sequence
@@ -11,15 +11,15 @@ from fencewatch.workitems.text.invisible import hidden_in, plain
 
 
 def pasted_uuid(text: str) -> UUID:
-    """The id of a batch, a request or an erasure."""
+    """Parse the UUID of a batch, a request or an erasure, ignoring invisible characters."""
     try:
         return UUID(plain(text))
     except ValueError:
-        raise ArgumentTypeError("this is no UUID, such as 3f2a8c1e-5b7d-4e90-a6c4-1d2e3f405162") from None
+        raise ArgumentTypeError("this is not a UUID, such as 3f2a8c1e-5b7d-4e90-a6c4-1d2e3f405162") from None
 
 
 def new_name(text: str) -> str:
-    """The id of a new tenant. With an invisible character, it would look like another one."""
+    """Validate a new tenant's id. Invisible characters or outer spaces would make it look like another id."""
     if hidden := hidden_in(text):
         raise ArgumentTypeError(f"it has {hidden}. Type it again")
     if text != text.strip():
@@ -35,9 +35,9 @@ def required_reason(options: dict[str, Any]) -> str:
 
 
 def hidden_characters(arguments: Sequence[str]) -> Iterator[str]:
-    """A sentence for each argument with an invisible character.
+    """Yield a warning for each argument that contains an invisible character.
 
-    Tenants, users and job types are looked up as they are written, because programs may have stored them so.
+    The arguments are not cleaned, because a program may have stored a tenant, user or job type with that character.
     """
     for number, argument in enumerate(arguments, start=1):
         if hidden := hidden_in(argument.replace("\n", " ").replace("\t", " ")):

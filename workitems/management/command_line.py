@@ -1,4 +1,4 @@
-"""The command line: `fencewatch …`, and `manage.py …` in a checkout."""
+"""The entry point of `fencewatch` and `manage.py`: it picks the settings and the environment for each command."""
 
 import os
 import sys
@@ -18,39 +18,41 @@ from fencewatch.workitems.management.arguments import hidden_characters
 from fencewatch.workitems.management.cross_shard import decided
 from fencewatch.workitems.onboarding.project import environment_file, host
 
-# Commands that run the code of the project in the current folder.
+# Commands that import the host project in the current directory.
 OF_PROJECT = ("worker", "sync_job_types", "readiness", "drill")
 HELP = f"""Fencewatch {__version__} runs background work that must not happen twice.
 
-  fencewatch setup     prepare the database of the project in this folder
+  fencewatch setup     prepare the database of the project in this directory
   fencewatch adopt     take over a work table that your own workers fill
   fencewatch worker    run the project's jobs
-  fencewatch web       show them, and let people act
-  fencewatch doctor    say what is wrong, and the next step
-  fencewatch restored  go on after a restore or a move of the database
-  fencewatch backup    make a role for pg_dump, or restore a dump
-  fencewatch tenant, member, team, right
-                       customers, people, and what they may do
-  fencewatch database  add more databases, each for some tenants
-  fencewatch readiness say whether each job is safe to run
-  fencewatch drill     try faults against a job, in staging
-  fencewatch watch     look at a work table that your own workers fill; it only reads
-  fencewatch shadow    watch an existing Celery application: what runs twice?
-  fencewatch demo      show a small company with real faults
+  fencewatch web       serve the dashboard
+  fencewatch doctor    check the installation, and suggest fixes
+  fencewatch restored  resume after a restore or a move of the database
+  fencewatch backup    create a role for pg_dump, or restore a dump
+  fencewatch tenant, member, team, permission (or right)
+                       manage tenants, users' roles, teams and permissions
+  fencewatch shard     add and list shards (or: database)
+  fencewatch notifications
+                       list and test notification channels (or: notices)
+  fencewatch readiness check whether each job type is safe to run
+  fencewatch drill     inject faults into a job type, in staging
+  fencewatch watch     show a work table that your own workers fill, read-only
+  fencewatch shadow    observe an existing Celery application for duplicate runs
+  fencewatch demo      run a sample company with injected faults
 
 `fencewatch help --commands` lists all commands, and `fencewatch help setup` explains one.
-With several databases, `fencewatch --in NAME …` runs a command in one of them.
+With sharding, `fencewatch --in NAME …` runs a command on one shard.
 """
 # SQLSTATEs of a refused connection: wrong password or role, no such database, too many connections, still starting.
 REFUSED_CONNECTION = ("28000", "28P01", "3D000", "53300", "57P03")
-# SQLSTATE prefixes of a server fault: no disk or memory left, a shutdown, an I/O error.
-SERVER_FAULT = ("53", "57P", "58")
+# SQLSTATE prefixes of a server failure: no disk or memory left, a shutdown, an I/O error.
+SERVER_FAILURE = ("53", "57P", "58")
 
 
 def main(arguments: Sequence[str] | None = None) -> None:
-    """Run one command. What is wrong with the settings or the database is told in one sentence."""
+    """Run one command. Configuration and connection errors exit with a one-line message instead of a traceback."""
     words = list(sys.argv if arguments is None else arguments)
-    if words[0].endswith("__main__.py"):  # `python -m fencewatch`; help and errors name the command that people call
+    if words[0].endswith("__main__.py"):  # `python -m fencewatch`: show the usual name in help and errors
         words[0] = "fencewatch"
     for sentence in hidden_characters(words[1:]):
         sys.stderr.write(f"{sentence}\n")
@@ -66,24 +68,23 @@ def main(arguments: Sequence[str] | None = None) -> None:
     except (ImproperlyConfigured, FencewatchError) as error:
         if "--traceback" in words:
             raise
-        # A setting that is missing or wrong is for the person who starts the process: one sentence, no stack.
         sys.exit(f"Fencewatch cannot start: {error}")
     except ConnectionDoesNotExist:
         if "--traceback" in words:
             raise
         sys.exit(
-            f"The address of a database is missing. Call this in the folder with {environment_file.NAME}, which `fencewatch"
+            f"A database URL is missing. Run this in the directory with {environment_file.NAME}, which `fencewatch"
             " setup` writes."
         )
     except OperationalError as error:
-        message = _database_fault(error)
+        message = _database_error_message(error)
         if message is None or "--traceback" in words:
             raise
         sys.exit(message)
 
 
 def _without_database(words: list[str]) -> list[str]:
-    """Take `--in NAME` from the start. The settings read it from the environment, and so do programs that this starts."""
+    """Move a leading `--in NAME` into FENCEWATCH_IN, which the settings and child processes read."""
     if not words or words[0].partition("=")[0] != "--in":
         return words
     _, *rest = *words[0].split("=", 1), *words[1:]
@@ -97,11 +98,11 @@ def _run(words: list[str]) -> None:
     command = words[1] if len(words) > 1 else "help"
     if words[1:] == ["help", "watch"]:
         command, words = "watch", [words[0], "watch", "--help"]
-    only_looks = command == "watch" or (command == "shadow" and not is_installed())
-    extra = "demo" if only_looks else extras.EXTRAS.get(command)
+    is_read_only = command == "watch" or (command == "shadow" and not is_installed())
+    extra = "demo" if is_read_only else extras.EXTRAS.get(command)
     if extra and not extras.has(extra):
         extras.run_with(extra, words)
-    if only_looks:
+    if is_read_only:
         os.environ["DJANGO_SETTINGS_MODULE"] = "fencewatch.workitems.settings"
         load_command_class("fencewatch.demo", command).run_from_argv(words)
         return
@@ -125,13 +126,13 @@ def _run(words: list[str]) -> None:
         return
     if command in ("createsuperuser", "changepassword") and (table := os.environ.get("FENCEWATCH_PEOPLE_TABLE")):
         sys.exit(
-            f"People sign in with their accounts in {table}, and Fencewatch never writes there. Make accounts and change"
-            " passwords in your own project. `fencewatch member add` gives people their roles."
+            f"Users sign in with their accounts in {table}, and Fencewatch never writes there. Create accounts and change"
+            " passwords in your own project. `fencewatch member add` gives users their roles."
         )
     if not os.environ.get("DJANGO_SETTINGS_MODULE", "").startswith("fencewatch."):
-        # The settings of the pages end the process if something is missing, and these commands are for that case.
-        is_for_pages = command not in ("setup", "adopt", "doctor", "runbook", "backup") and extras.has("web")
-        os.environ["DJANGO_SETTINGS_MODULE"] = f"fencewatch.{'dashboard' if is_for_pages else 'workitems'}.settings"
+        # The dashboard's settings exit if a variable is missing, and these commands must work in that case.
+        uses_dashboard = command not in ("setup", "adopt", "doctor", "runbook", "backup") and extras.has("web")
+        os.environ["DJANGO_SETTINGS_MODULE"] = f"fencewatch.{'dashboard' if uses_dashboard else 'workitems'}.settings"
     if command in ("createsuperuser", "changepassword"):
         _change_account(words)
     else:
@@ -139,23 +140,23 @@ def _run(words: list[str]) -> None:
 
 
 def _change_account(words: list[str]) -> None:
-    """Run one of Django's own commands for users."""
+    """Run Django's `createsuperuser` or `changepassword` on main, then sync the change to the other shards."""
     django.setup()
     command = load_command_class("django.contrib.auth", words[1])
-    command.requires_migrations_checks = False  # it would read them as the role of the pages, which may not
+    command.requires_migrations_checks = False  # the check would use the dashboard's role, which cannot read migrations
     with decided(command.stderr.write, role="accounts"):
         command.run_from_argv([*words[:2], "--database=accounts", *words[2:]])
 
 
 def is_installed() -> bool:
-    """Whether there is a database of Fencewatch that this process knows."""
+    """Return whether this process is configured for a Fencewatch database, by variable or by fencewatch.env."""
     return bool(os.environ.get("FENCEWATCH_KEEPER_DATABASE_URL") or environment_file.path().exists())
 
 
-def _database_fault(error: OperationalError) -> str | None:
-    """The message for a failed connection or a fault of the server, or None for other errors.
+def _database_error_message(error: OperationalError) -> str | None:
+    """Return a message for a failed connection or a server failure, or None for other errors.
 
-    It names the host and the role, never the password.
+    The message names the host and the role, never the password.
     """
     text = str(error).strip().partition("\n")[0].removeprefix("connection failed: ").rstrip(".")
     state = getattr(error.__cause__, "sqlstate", None) or ""
@@ -163,6 +164,6 @@ def _database_fault(error: OperationalError) -> str | None:
         return (
             f"The database was not reached: {text}. Look at the ..._DATABASE_URL of the role that this command needs."
         )
-    if state.startswith(SERVER_FAULT):
+    if state.startswith(SERVER_FAILURE):
         return f"The database server stopped the command: {text}. The server's log has the details."
     return None

@@ -1,4 +1,4 @@
-"""How commands work with several databases. With one database, nothing here asks anything."""
+"""Helpers for commands on a sharded installation. Without sharding they run no extra queries."""
 
 import contextlib
 from collections.abc import Callable, Iterator
@@ -15,7 +15,7 @@ from fencewatch.workitems.management.terminal import PlainCommand
 
 @contextlib.contextmanager
 def decided(warn: Callable[[str], Any], *, role: str = "owner", where: str = shards.MAIN) -> Iterator[None]:
-    """Make a change in main, and then carry it to the other databases. `warn` is told which ones it has not reached."""
+    """Run the block on main (or `where`), then sync metadata to the other shards. `warn` reports unreached ones."""
     with shards.on_shard(where):
         yield
         if role in connections.settings and (faults := metadata_sync.sync(role=role)):
@@ -23,19 +23,19 @@ def decided(warn: Callable[[str], Any], *, role: str = "owner", where: str = sha
 
 
 class MainShardCommand(PlainCommand):
-    """A command about something that is the same in all databases."""
+    """A command that changes metadata, which is the same on all shards."""
 
     role = "owner"
 
     def execute(self, *args: Any, **options: Any) -> Any:
-        """Run the command in main, whatever FENCEWATCH_IN says. A list is read where the process is."""
+        """Run a change on main, whatever FENCEWATCH_IN says, and sync it. Read-only uses run on the current shard."""
         if "list" in (options.get("verb"), options.get("what")) or options.get("check"):
             return super().execute(*args, **options)
         with decided(self._warn, role=self.role, where=self.database_for(options)):
             return super().execute(*args, **options)
 
     def database_for(self, options: dict[str, Any]) -> str:
-        """The database in which the change is made."""
+        """Return the shard on which the change is made."""
         return shards.MAIN
 
     def _warn(self, text: str) -> None:
@@ -43,7 +43,7 @@ class MainShardCommand(PlainCommand):
 
 
 def give_up_owner() -> None:
-    """Forget the owner's address in every database, before a process runs for long."""
+    """Close and forget the owner role's connections and URL, so that a long-running process cannot use them."""
     for alias in [alias for alias in connections.settings if alias.partition("@")[0] == "owner"]:
         connections[alias].close()
         del connections[alias], connections.settings[alias]
@@ -51,7 +51,7 @@ def give_up_owner() -> None:
 
 
 def usable() -> tuple[list[str], dict[str, str]]:
-    """Those of the chosen databases that can be used, and the courier's fault for each of the others."""
+    """Return the usable shards among the selected ones, and an error code for each of the others."""
     if len(selected()) == 1 or "owner" not in connections.settings:
         return [shards.current_shard()], {}
     states, faults = metadata_sync.survey()

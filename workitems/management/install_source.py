@@ -1,6 +1,6 @@
-"""Find the source from which this Fencewatch was installed, by the record that installers keep (PEP 610).
+"""Detection of the source that Fencewatch was installed from, through the installer's `direct_url.json` (PEP 610).
 
-No requirement made here is a bare name: on a package index, `fencewatch` may be anybody's package.
+Requirements built here are never the bare name, because `fencewatch` on a package index may be anybody's package.
 """
 
 import hashlib
@@ -20,22 +20,23 @@ PLACEHOLDER = "/path/to/fencewatch"
 
 @dataclass(frozen=True, kw_only=True)
 class Source:
-    """A path, or a URL without credentials. It is pinned if a commit or a hash proves that it is this very code."""
+    """An install source: a path, or a URL without credentials. It is pinned if a commit or a hash fixes its content."""
 
     location: str
     is_pinned: bool = False
     is_editable: bool = False
 
     def requirement(self, extras: str) -> str:
-        """Return what an installer takes for these extras, such as `web,traces`."""
+        """Return the requirement string that installs this source with extras such as `web,traces`."""
         if "://" in self.location:
             return f"fencewatch[{extras}] @ {self.location}"
         return f"{self.location}[{extras}]"
 
     def verified(self, folder: Path) -> "Source":
-        """Return a pinned archive as a checked copy in this folder, because `uv tool` ignores the hash in a URL.
+        """Download a pinned archive into `folder` and verify its hash, which `uv tool` would ignore.
 
-        Any other source is returned as it is. Raises OSError if the archive cannot be read, or has changed.
+        Return the copy as a source; other sources are returned unchanged. Raise OSError if the download or the check
+        fails.
         """
         url = urlsplit(self.location)
         wanted = parse_qs(url.fragment).get("sha256")
@@ -82,7 +83,7 @@ def from_record(record: dict[str, Any]) -> Source:
 
 
 def _sha256(archive: dict[str, Any]) -> str:
-    """Older installers write only `hash`, as `sha256=…`."""
+    """Return the archive's SHA-256, or "". Older installers write only the key `hash`, as `sha256=…`."""
     algorithm, _, digest = archive.get("hash", "").partition("=")
     return str(archive.get("hashes", {}).get("sha256") or (digest if algorithm == "sha256" else ""))
 

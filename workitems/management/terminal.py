@@ -1,4 +1,4 @@
-"""Output of commands. Text of producers, providers and other people must not control the terminal that shows it."""
+"""The base class of all commands, which keeps untrusted text from sending escape sequences to the terminal."""
 
 import sys
 import traceback
@@ -18,9 +18,10 @@ class _Escaping(OutputWrapper):
 
 
 class PlainCommand(BaseCommand):
-    """A command that writes control characters as escapes: in its output, its errors and its tracebacks.
+    """A command that escapes control characters in its output, errors and tracebacks.
 
-    Colours inside a text would be escaped too, so `style` has none. Pass one of `colours` as the `style_func` of `write`.
+    Colour codes inside a text would be escaped too, so `style` is plain. For colour, pass one of `colours` as the
+    `style_func` of `write`.
     """
 
     style = no_style()
@@ -32,7 +33,7 @@ class PlainCommand(BaseCommand):
         self.stderr.style_func = self.colours.ERROR
 
     def __setattr__(self, name: str, value: Any) -> None:
-        """Django sets the streams and the style when it makes a command, and again when it runs one."""
+        """Wrap the streams and divert the style whenever Django assigns them: in `__init__` and in `execute`."""
         if type(value) is OutputWrapper:
             value = _Escaping(vars(value)["_out"])
         super().__setattr__("colours" if name == "style" else name, value)
@@ -51,13 +52,13 @@ class PlainCommand(BaseCommand):
             raise CommandError(str(error)) from None
 
     def run_from_argv(self, argv: list[str]) -> None:
-        """Run as the command of this process."""
+        """Run from the command line, with an exception hook that escapes tracebacks."""
         if sys.excepthook is sys.__excepthook__:
             sys.excepthook = _print_traceback
         super().run_from_argv(argv)
 
     def write_script(self, text: str) -> None:
-        """Write SQL. A file or a pipe gets it exactly, because an escape would change a name or a value in it."""
+        """Write SQL, escaped only on a terminal: in a file or a pipe, an escape would change a name or a value."""
         OutputWrapper.write(self.stdout, escaped(text) if self.stdout.isatty() else text)
 
 

@@ -1,4 +1,4 @@
-"""x"""
+"""The logic of `fencewatch shard add`: prepare an empty database and join it to the installation."""
 
 import os
 import re
@@ -51,7 +51,7 @@ def add_shard(
         f"The database {name} is ready. Every host needs this line"
         f"{f', which {environment_file.path()} has now' if known else ''}:\n\n"
         f'  {OTHERS}="{os.environ[OTHERS]}"\n\n'
-        f"Start pages, workers, keepers and intakes again. Then: fencewatch tenant add ID --to {name}"
+        f"Restart the dashboard, workers, keepers and intakes. Then: fencewatch tenant add ID --to {name}"
     )
 
 
@@ -86,7 +86,7 @@ def _create_roles(
                 say(f"  note: {remark}")
     except psycopg.ProgrammingError as error:  # libpq would quote the password
         raise FencewatchError(
-            f"PostgreSQL refused: {error}" if error.sqlstate else "--admin-url is no PostgreSQL address."
+            f"PostgreSQL refused: {error}" if error.sqlstate else "--admin-url is not a PostgreSQL URL."
         ) from None
     except psycopg.Error as error:
         raise FencewatchError(f"the administrator could not make the roles: {' '.join(str(error).split())}") from None
@@ -97,7 +97,7 @@ def _create_roles(
 
 
 def _register(name: str, at: str | None, admin_url: str | None) -> dict[str, Any]:
-    """Let this process know the database. Returns its address."""
+    """Add the shard to this process's environment and connections, and return its DSN parts."""
     known = dict(word.split("=", 1) for word in os.environ.get(OTHERS, "").strip('"').split())
     if at and known.get(name, at) != at:
         raise FencewatchError(f"{name} is at {known[name]}. Take another name, or change the address in {OTHERS}.")
@@ -109,7 +109,7 @@ def _register(name: str, at: str | None, admin_url: str | None) -> dict[str, Any
 
 
 def _address_in(admin_url: str | None) -> str:
-    """Host, port and database of the administrator's address. Its parameters are the administrator's own."""
+    """Return `host:port/database` from the administrator's URL, without its credentials and parameters."""
     match = re.fullmatch(r"postgres(?:ql)?://(?:[^/]*@)?([^/@?]+/([^/@?]+))(\?.*)?", admin_url or "")
     if not match or match[2] == "postgres":
         raise FencewatchError("name the new database, as in --admin-url postgresql://postgres:...@db2:5432/fencewatch.")

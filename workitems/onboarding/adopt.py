@@ -1,4 +1,4 @@
-"""x"""
+"""The logic of `fencewatch adopt --admin-url`: a complete adoption in one run, from the roles to the first users."""
 
 import os
 import unicodedata
@@ -21,8 +21,8 @@ from fencewatch.workitems.onboarding.project import database_setup, environment_
 from fencewatch.workitems.onboarding.setup_steps import SetupSteps, place_of, with_defaults
 from fencewatch.workitems.onboarding.upgrades import survey
 
-TWO_PEOPLE = "A redrive or an approval takes two people: run this command with one more --person NAME, now or later."
-LONGEST_NAME = 150  # of a person, in Django's table
+TWO_PEOPLE = "A redrive or an approval needs two users: run this command with one more --user NAME, now or later."
+LONGEST_NAME = 150  # of a username in Django's user table
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -47,12 +47,12 @@ class Adopt(SetupSteps):
             database_setup.check(connection, knows_passwords=knows_passwords)
             _check_folder()
             database_setup.require_sign_in(variables)
-            is_untouched = self._look(connection, workers)
+            is_untouched = self._inspect(connection, workers)
             if self.dry_run:
                 self.say(
                     f"Sign-ins with all roles: {', '.join(people) or 'yours, if there is nobody yet'}."
                     f"{f' {TWO_PEOPLE}' if len(people) < 2 else ''}\n"
-                    f"This folder gets {environment_file.NAME}, with the addresses and passwords of the new roles.\n"
+                    f"This folder gets {environment_file.NAME}, with the URLs and passwords of the new roles.\n"
                     "Nothing was changed. To adopt the table, run this command without --dry-run."
                 )
                 return
@@ -74,13 +74,13 @@ class Adopt(SetupSteps):
         self._add_people(people)
         url = variables.get("FENCEWATCH_URL")
         self.say(
-            f"\nReady. The addresses and passwords are in {environment_file.path()}; keep it private.\n\n"
-            f"  fencewatch web      shows the work{f' at {url}' if url else ''}, and lets people act\n"
-            "  fencewatch keeper   with --job-types FILE, looks outcomes up and checks payloads by itself\n"
+            f"\nReady. The URLs and passwords are in {environment_file.path()}; keep it private.\n\n"
+            f"  fencewatch web      serves the dashboard{f' at {url}' if url else ''}\n"
+            "  fencewatch keeper   with --job-types FILE, reconciles unknown items and checks payloads\n"
         )
 
-    def _look(self, connection: psycopg.Connection[Any], workers: list[str]) -> bool:
-        """Check the table and print the plan. False: an earlier run has moved the table already."""
+    def _inspect(self, connection: psycopg.Connection[Any], workers: list[str]) -> bool:
+        """Check the table and print the plan. Return False if an earlier run has already moved the table."""
         try:
             with hand_over.with_rights_of_owners(connection, keep=False), connection.cursor() as cursor:
                 stage = inspection.stage(cursor)
@@ -94,7 +94,7 @@ class Adopt(SetupSteps):
                     self.say(
                         "The table is adopted already."
                         if stage == "adopted"
-                        else "An adoption was stopped. The next run goes on from there."
+                        else "An adoption was interrupted. The next run resumes it."
                     )
         except psycopg.Error as error:
             raise FencewatchError(f"PostgreSQL refused, and nothing was changed: {error}") from None
@@ -109,7 +109,7 @@ class Adopt(SetupSteps):
         if not names:
             self._add_person(None)
         if people.count() == 1:
-            self.say(f"There is only one person. {TWO_PEOPLE}")
+            self.say(f"There is only one user. {TWO_PEOPLE}")
 
 
 def print_report(found: adoption.Report, *, say: Callable[[str], None]) -> None:
@@ -147,7 +147,7 @@ def _check_folder() -> None:
 
 
 def _variables(at: dict[str, str], known: dict[str, str]) -> dict[str, str]:
-    """The content of fencewatch.env for this database. A file of another database gives only passwords and keys."""
+    """Return the content of fencewatch.env for this database, without what is specific to another installation."""
     addresses = database_setup.addresses(at, database_setup.passwords(known), known=known)
     owner = database_setup.VARIABLES["migrator"]
     if addresses[owner] != known.get(owner):

@@ -1,4 +1,4 @@
-"""x"""
+"""The logic of `fencewatch setup`: create or upgrade the roles, tables, keys, first tenant and first user."""
 
 import os
 import sys
@@ -15,7 +15,7 @@ from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
 from fencewatch.workitems.cluster.sharding import metadata_sync
 from fencewatch.workitems.db.guards import install, placeholder
-from fencewatch.workitems.db.guards.host_user_grants import people_rights
+from fencewatch.workitems.db.guards.host_user_grants import grant_statements
 from fencewatch.workitems.db.restore import marks
 from fencewatch.workitems.db.statements import fetch_value
 from fencewatch.workitems.db.tenancy import add_tenant, install_context_key
@@ -64,7 +64,7 @@ class Setup(SetupSteps):
         known = environment_file.read()
         module = host.settings_module() or known.get("FENCEWATCH_PROJECT")
         if self.people == "own" or module != known.get("FENCEWATCH_PROJECT"):
-            # Passwords and keys hold for another project on this server too, but not its people.
+            # Passwords and keys stay valid for another project on this server, but its user table does not.
             known = {name: value for name, value in known.items() if "_PEOPLE_" not in name}
         project = description.read(module) if module else None
         environment = former.of_environment(in_project=project is not None)
@@ -72,7 +72,7 @@ class Setup(SetupSteps):
         at = self._place(self.admin_url, project, owners)
         if self.people == "project" and not (project and project.people and self.person):
             raise FencewatchError(
-                "--people project needs a project with a user model, and --person with a name from there."
+                "--people project needs a project with a user model, and --user with a name from there."
             )
         people = project.people if project and self.people == "project" else {}
         place = {**at, **_place_of(project)}
@@ -84,7 +84,7 @@ class Setup(SetupSteps):
             known, to_set = former.inherit(environment, known, place=place, may_replace=self.new_passwords)
         elif not (known or self.print_only or self.new_passwords) and _names(os.environ.get(OWNER), at):
             call_command("migrate", verbosity=0)
-            self.say("The tables are up to date. Your addresses and keys stay in the environment.")
+            self.say("The tables are up to date. Your URLs and keys stay in the environment.")
             return None
         else:
             if not (self.admin_url or project or OWNER in known):
@@ -125,14 +125,14 @@ class Setup(SetupSteps):
         format_1.forget_search_paths(variables)
         self._connect(variables)
         with connections["owner"].cursor() as cursor:
-            if placeholder.is_there(cursor):
+            if placeholder.exists(cursor):
                 raise FencewatchError(placeholder.UNDONE)
         self.say("Making the tables ...")
         call_command("migrate", verbosity=0)
         install_context_key(key=bytes.fromhex(variables["FENCEWATCH_CONTEXT_KEY"]))
         is_new = self._first_tenant(self.tenant) or module != known.get("FENCEWATCH_PROJECT")
         if project:
-            # An upgrade by a script must not overrule an earlier no.
+            # A non-interactive upgrade must not override an earlier "no".
             self._give_tables(project, ("yes" if is_new else "no") if tables == "ask" else tables)
         if people:
             self._give_people(project, self.person)
@@ -140,12 +140,12 @@ class Setup(SetupSteps):
             self._add_person(self.person)
         if faults := metadata_sync.sync():
             self.warn(metadata_sync.not_yet(faults))
-        marks.check_in(using="owner", force=True)  # so that the file of marks exists from the start
+        marks.check_in(using="owner", force=True)  # creates the high-water mark file
         self._keep_out_of_git()
         return variables
 
     def _place(self, admin_url: str | None, project: Project | None, owners: list[str]) -> dict[str, str]:
-        """Where the administrator connects. The database is always that of the project; without one, of the owner."""
+        """Return the administrator's DSN parts. The database is the project's, or else that of the owner's URL."""
         if admin_url is None:
             if project is not None:
                 return project.connection
@@ -156,7 +156,7 @@ class Setup(SetupSteps):
         return place_of(admin_url, database=project.connection["dbname"] if project else None, takes_postgres=is_there)
 
     def _first_tenant(self, tenant: str) -> bool:
-        """Add the tenant if there is none. Returns whether it did."""
+        """Add the tenant if there is none yet, and return whether it was added."""
         if fetch_value("SELECT count(*) FROM fencewatch.tenant", using="owner"):
             return False
         add_tenant(tenant_id=tenant)
@@ -164,7 +164,7 @@ class Setup(SetupSteps):
         return True
 
     def _ask_about_tables(self, project: Project | None, answer: str) -> str:
-        """The answer to --tables. Without a terminal it may still be `ask`."""
+        """Resolve `--tables ask` with a prompt. Without a terminal, return `ask` unchanged."""
         if project is None or answer != "ask":
             return answer
         self.say(
@@ -174,10 +174,10 @@ class Setup(SetupSteps):
         return self._answer() if sys.stdin.isatty() else answer
 
     def _give_tables(self, project: Project, answer: str) -> None:
-        """Let workers use the tables of the project, as the role that owns them."""
+        """Grant workers access to the project's tables, connecting as the project's role, unless the answer is no."""
         rights = table_grants.of_workers(project)
         if answer in ("n", "no"):
-            self.say("Workers got no new rights on them. `fencewatch setup --tables yes` gives them later.")
+            self.say("Workers got no new privileges on them. `fencewatch setup --tables yes` grants them later.")
             return
         try:
             with psycopg.connect(make_conninfo(**project.connection), connect_timeout=5) as connection:
@@ -185,7 +185,7 @@ class Setup(SetupSteps):
                     connection.execute(statement.encode())
         except psycopg.errors.InsufficientPrivilege as error:
             raise FencewatchError(
-                f"{project.role} may not give these rights: {error}. Let the owner of the tables or a DBA run this in the"
+                f"{project.role} may not grant these privileges: {error}. Let the owner of the tables or a DBA run this in the"
                 f" database {project.connection['dbname']}:\n\n{table_grants.script(rights)}"
             ) from None
         self.say("Workers may use the tables of the project.")
@@ -194,38 +194,38 @@ class Setup(SetupSteps):
         try:
             return input("[Y/n] ").strip().lower()
         except EOFError:
-            raise FencewatchError("no answer. To repeat `fencewatch setup` does no harm.") from None
+            raise FencewatchError("no answer. It is safe to run `fencewatch setup` again.") from None
 
     def _give_people(self, project: Project | None, name: str) -> None:
-        """Let people sign in with the accounts of the project, and give the first of them all roles."""
+        """Enable sign-in with the project's user table, and give the named user all roles."""
         assert project is not None
-        rights = people_rights(settings.PEOPLE_TABLE, settings.PEOPLE_COLUMNS)
+        rights = grant_statements(settings.PEOPLE_TABLE, settings.PEOPLE_COLUMNS)
         with psycopg.connect(make_conninfo(**project.connection), connect_timeout=5) as connection:
             connection.execute(rights.encode())
         for role in ALL_ROLES:
             call_command("member", "add", name, role, "--all-tenants", "--reason", "added by set-up", stdout=StringIO())
         name_owner(name, reason="added by set-up")
         self.say(
-            f"\nPeople sign in with their accounts in {settings.PEOPLE_TABLE}. {name} has all roles."
-            " If the pages run, start them again."
+            f"\nUsers sign in with their accounts in {settings.PEOPLE_TABLE}. {name} has all roles."
+            " If the dashboard is running, restart it."
         )
 
 
 def _refuse_plain_table(at: dict[str, str]) -> None:
-    """The migrations would refuse such a table too, but only after the roles are made."""
+    """Refuse a work table that needs adoption now, because the migrations would do so only after the roles exist."""
     with database_setup.administrator(at) as connection, suppress(psycopg.errors.InsufficientPrivilege):
         if install.awaits_adoption(connection.cursor()):
             raise FencewatchError(install.UNADOPTED)
-        if placeholder.is_there(connection.cursor()):
+        if placeholder.exists(connection.cursor()):
             raise FencewatchError(placeholder.UNDONE)
 
 
 def _names(address: str | None, at: dict[str, str]) -> bool:
-    """Return whether there is an address, and it names this database."""
+    """Return whether the URL is set and names the same database as `at`."""
     return conninfo_to_dict(address or "").get("dbname") == at["dbname"]
 
 
 def _place_of(project: Project | None) -> dict[str, str]:
-    """Host, port and database of the project, by which its workers connect too."""
+    """Return the project's DSN parts without user and password. Workers connect to the same place."""
     named = project.connection if project else {}
     return {name: value for name, value in named.items() if name not in ("user", "password")}

@@ -1,4 +1,4 @@
-"""The steps that `fencewatch setup` and `fencewatch adopt` share: roles, addresses, and the first people."""
+"""Steps that `fencewatch setup` and `fencewatch adopt` share: database roles, fencewatch.env and the first users."""
 
 import getpass
 import os
@@ -21,7 +21,7 @@ from fencewatch.workitems.onboarding.project import database_setup, environment_
 from fencewatch.workitems.retention.rules import name_owner
 
 ALL_ROLES = ("operator", "approver", "auditor")
-# For the first look, on this machine only. docs/operate/running.md says what a server needs.
+# Defaults for trying Fencewatch on this machine. docs/operate/running.md covers production.
 LOCAL_HOSTS = {"FENCEWATCH_ALLOWED_HOSTS": "127.0.0.1,localhost"}
 ON_THIS_MACHINE = {
     "FENCEWATCH_BIND": "127.0.0.1:8100",
@@ -31,14 +31,14 @@ ON_THIS_MACHINE = {
 
 
 def place_of(admin_url: str, *, database: str | None = None, takes_postgres: bool = False) -> dict[str, str]:
-    """The parts of an administrator's address. `database` replaces the one that it names.
+    """Parse --admin-url into DSN parts. `database` replaces the database in the URL.
 
-    `takes_postgres`: the address may name the database `postgres`, which is otherwise taken for a slip.
+    The database `postgres` is rejected as a likely mistake, unless `takes_postgres` is set.
     """
     try:
         given = {name: str(value) for name, value in conninfo_to_dict(admin_url).items()}
     except psycopg.ProgrammingError:
-        raise FencewatchError("--admin-url is no PostgreSQL address.") from None
+        raise FencewatchError("--admin-url is not a PostgreSQL URL.") from None
     if database is not None:
         return given | {"dbname": database}
     if not given.get("dbname") or (given["dbname"] == "postgres" and not takes_postgres):
@@ -47,7 +47,7 @@ def place_of(admin_url: str, *, database: str | None = None, takes_postgres: boo
 
 
 def with_defaults(known: Mapping[str, str]) -> dict[str, str]:
-    """These variables, and new keys and local addresses for those that are missing."""
+    """Return these variables, with new secrets and loopback defaults added for the missing ones."""
     defaults = LOCAL_HOSTS | ({} if known else ON_THIS_MACHINE)  # an installation that has https keeps it
     new = defaults | database_setup.new_secrets()
     return {**known, **{name: value for name, value in new.items() if name not in known}}
@@ -84,7 +84,7 @@ class SetupSteps:
             self.say(f"  note: {remark}")
 
     def _connect(self, variables: dict[str, str]) -> None:
-        """Let this process use the new roles."""
+        """Add the new roles' URLs to this process's environment and connections, and test the owner's."""
         os.environ.update(variables)
         settings.PEOPLE_TABLE = variables.get("FENCEWATCH_PEOPLE_TABLE", "")
         settings.PEOPLE_COLUMNS = variables.get("FENCEWATCH_PEOPLE_COLUMNS", "").split(",")
@@ -100,7 +100,7 @@ class SetupSteps:
             ) from None
 
     def _add_person(self, name: str | None) -> bool:
-        """Add the first person, or one whose name was given, with all roles. False: nobody was added."""
+        """Create a user with all roles, and return whether it did. Without a name, create only a first user."""
         people: Any = get_user_model()
         if name is None and people.objects.using("owner").exists():
             return False
@@ -108,7 +108,7 @@ class SetupSteps:
         password = "-".join(secrets.token_hex(3) for _ in range(4))  # easy to copy from a sentence
         try:
             person = people.objects.db_manager("accounts").create_user(name, password=password)
-        except IntegrityError:  # there is somebody with this name
+        except IntegrityError:  # the name is taken
             return False
         self._give_all_roles(person)
         self.say(f"\nSign in as {name} with the password {password}. It is shown only now.")
@@ -120,7 +120,7 @@ class SetupSteps:
         name_owner(person.get_username(), reason="added by set-up")
 
     def _keep_out_of_git(self) -> None:
-        """Name our files in .gitignore, if there is one without them."""
+        """Add fencewatch.env and fencewatch.mark to .gitignore, if that file exists."""
         ignored = Path(".gitignore")
         for name, why in ((environment_file.NAME, "it holds passwords"), ("fencewatch.mark", "it is this machine's")):
             if ignored.is_file() and name not in (text := ignored.read_text()):

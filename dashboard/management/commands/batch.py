@@ -1,7 +1,4 @@
-"""`fencewatch batch`: decide about many items at once. The token says which person does it.
-
-Exit codes: as `fencewatch work`.
-"""
+"""`fencewatch batch`: act on many items at once, as the token's user. Exit codes are those of `fencewatch work`."""
 
 import json
 import sys
@@ -38,23 +35,27 @@ class Command(PlainCommand):
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         actions = parser.add_subparsers(dest="action", required=True)
-        new = actions.add_parser("new", help="choose items, oldest first, and see what will happen; nothing changes")
+        new = actions.add_parser("new", help="select items, oldest first, and preview the result; nothing changes")
         new.add_argument("verb", choices=FOR_MANY)
         new.add_argument("--state", action="append", choices=[str(state) for state in State], default=[])
         new.add_argument("--stalled", action="store_true", help="only claimed items that are stalled")
         new.add_argument("--job-type", action="append", default=[])
-        new.add_argument("--limit", type=int, default=batches.MOST, help=f"at most so many (default: {batches.MOST:,})")
+        new.add_argument(
+            "--limit", type=int, default=batches.MOST, help=f"the maximum number of items (default: {batches.MOST:,})"
+        )
         for name, verb in DECISIONS.items():
             decision = actions.add_parser(name, help=verb.command)
             decision.add_argument("batch", type=pasted_uuid)
             if verb.takes_reason:
                 decision.add_argument("--reason", required=True)
             if name == "start":
-                decision.add_argument("--first", type=int, help="so many items first (default: 3)")
-                decision.add_argument("--speed", type=int, help="then so many a second (default: 20)")
+                decision.add_argument("--first", type=int, help="the number of items in the trial run (default: 3)")
+                decision.add_argument(
+                    "--speed", type=int, help="the rate limit after that, in items per second (default: 20)"
+                )
                 decision.add_argument("--verdict", choices=["happened", "did_not_happen", "cannot_tell"])
                 decision.add_argument("--evidence", default="")
-        actions.add_parser("show", help="show what became of the items").add_argument("batch", type=pasted_uuid)
+        actions.add_parser("show", help="show a batch's progress and results").add_argument("batch", type=pasted_uuid)
         for subparser in actions.choices.values():
             subparser.add_argument("--json", action="store_true", help="print JSON")
             subparser.add_argument("--token-file", type=Path, help=FILE_HELP)
@@ -83,7 +84,7 @@ class Command(PlainCommand):
             raise CommandError(refusal_message("not_permitted"))
         steps = lists.digests(person.scope, filters, most=min(options["limit"], batches.MOST), step=batches.STEP)
         if not batches.fill(batch, steps):
-            raise CommandError("there are no such items. Nothing was begun.")
+            raise CommandError("there are no such items. No batch was created.")
         return batch
 
     def _decide(self, batch: UUID, options: dict[str, Any]) -> int:
@@ -143,6 +144,6 @@ def _filters(options: dict[str, Any]) -> Filters:
 
 
 def _query_of(filters: Filters) -> str:
-    """The query string of the list with these filters on the pages."""
+    """Return the query string of the dashboard's item list for these filters."""
     parts = [("state", state.value) for state in filters.states] + [("type", name) for name in filters.job_types]
     return urlencode([*parts, ("stalled", "yes")] if filters.stalled else parts)

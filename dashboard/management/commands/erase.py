@@ -1,4 +1,4 @@
-"""`fencewatch erase`: erase operations, such as those of one customer, or a whole tenant. The token says who does it."""
+"""`fencewatch erase`: erase chosen operations, such as one customer's, or a whole tenant, as the token's user."""
 
 import io
 import sys
@@ -30,19 +30,22 @@ class Command(PlainCommand):
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         actions = parser.add_subparsers(dest="action", required=True)
-        preview = actions.add_parser("preview", help="count what it would reach; nothing changes")
-        preview.add_argument("tenant", help="its name on the pages, or its digest (tn_…)")
+        preview = actions.add_parser("preview", help="count what would be erased; nothing changes")
+        preview.add_argument("tenant", help="its name on the dashboard, or its digest (tn_…)")
         chosen = preview.add_mutually_exclusive_group(required=True)
-        chosen.add_argument("--ids", type=Path, help="file with one operation id a line, or CSV; - is standard input")
-        chosen.add_argument("--everything", action="store_true", help="the whole tenant; takes a second person")
+        chosen.add_argument("--ids", type=Path, help="file with one operation id per line, or CSV; - is standard input")
+        chosen.add_argument("--everything", action="store_true", help="the whole tenant; needs two-person approval")
         for name, text in (
-            ("start", "erase it, or request a second person"),
-            ("agree", "agree to another person's erasure of a tenant"),
+            ("start", "start the erasure, or request a second approver"),
+            ("agree", "approve another user's erasure of a tenant"),
         ):
             decision = actions.add_parser(name, help=text)
             decision.add_argument("erasure", type=pasted_uuid)
             decision.add_argument("--reason", required=True, help="for the audit log; no names")
-        for name, text in (("cancel", "take it back before it begins"), ("record", "print the record to hand in")):
+        for name, text in (
+            ("cancel", "cancel an erasure that has not begun"),
+            ("record", "print the record that proves the erasure"),
+        ):
             actions.add_parser(name, help=text).add_argument("erasure", type=pasted_uuid)
         for subparser in actions.choices.values():
             subparser.add_argument("--token-file", type=Path, help=FILE_HELP)
@@ -113,5 +116,5 @@ def _read(file: Path) -> list[id_list.Listed]:
 
 
 def _standard_input() -> IO[bytes]:
-    """A program that calls this command may have put a stream of text there."""
+    """Return standard input as bytes, even if a calling program has replaced it with a text stream."""
     return getattr(sys.stdin, "buffer", None) or io.BytesIO(sys.stdin.read(id_list.MAX_BYTES + 1).encode())

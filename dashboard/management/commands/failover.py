@@ -14,8 +14,8 @@ from fencewatch.workitems.operations import failovers
 
 class Command(PlainCommand):
     help = (
-        "Record that a failover lost no claim, so that older items need no reconcile. One person proposes it, and"
-        " another confirms it. The command asks for your password. Run it on a host that serves the pages."
+        "Record that a failover lost no claim, so that older items need no reconcile. One user proposes it, and"
+        " another confirms it. The command asks for your password. Run it on a dashboard host."
     )
 
     def add_arguments(self, parser: ArgumentParser) -> None:
@@ -26,7 +26,7 @@ class Command(PlainCommand):
         propose.add_argument("from_timeline", type=int)
         propose.add_argument("to_timeline", type=int)
         propose.add_argument("--evidence", required=True)
-        for verb, text in (("confirm", "confirm another person's proposal"), ("withdraw", "withdraw a record")):
+        for verb, text in (("confirm", "confirm another user's proposal"), ("withdraw", "withdraw a record")):
             subparser = verbs.add_parser(verb, help=text)
             subparser.add_argument("username")
             subparser.add_argument("failover", type=int)
@@ -55,7 +55,7 @@ class Command(PlainCommand):
                     answer = failovers.withdraw(options["failover"], reason=options["reason"])
         if answer.because is not None:
             raise CommandError(answer.sentence)
-        number = f" Record {answer.failover_id} waits until another person confirms it." if answer.failover_id else ""
+        number = f" Record {answer.failover_id} waits until another user confirms it." if answer.failover_id else ""
         self.stdout.write(answer.sentence + number)
 
     def _list(self) -> None:

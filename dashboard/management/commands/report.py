@@ -1,4 +1,4 @@
-"""`fencewatch report`: compare a provider's file with unknown items. The token says which person does it."""
+"""`fencewatch report`: compare a provider's report file with the unknown items, as the token's user."""
 
 from argparse import ArgumentParser
 from dataclasses import replace
@@ -34,16 +34,18 @@ class Command(PlainCommand):
         parser.add_argument("file", type=Path, help="CSV, xlsx, camt.053, JSON or JSON Lines")
         parser.add_argument("--job-type", required=True, type=visible)
         parser.add_argument(
-            "--tenant", type=visible, help="whose account the file is of: its name or its digest (tn_…)"
+            "--tenant", type=visible, help="the tenant whose account the file covers: its name or its digest (tn_…)"
         )
         parser.add_argument(
             "--complete",
             action="store_true",
-            help="confirm that the export is complete and includes pending payments; only then can absence count",
+            help="confirm that the export is complete and includes pending payments; only then is a missing row evidence",
         )
         parser.add_argument("--date-order", choices=DATE_ORDERS, help="for dates such as 03/04/2026")
         parser.add_argument("--encoding", choices=[name for name in ENCODINGS if name], default="")
-        parser.add_argument("--prepare", action="store_true", help="make a batch of the verdicts; nothing changes yet")
+        parser.add_argument(
+            "--prepare", action="store_true", help="create a batch from the verdicts; nothing changes yet"
+        )
         parser.add_argument("--token-file", type=Path, help=FILE_HELP)
 
     def handle(self, *args: Any, **options: Any) -> None:

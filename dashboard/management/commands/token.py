@@ -1,4 +1,4 @@
-"""`fencewatch token`: personal tokens for `fencewatch work`."""
+"""`fencewatch token`: manage personal access tokens for the command line."""
 
 from argparse import ArgumentParser
 from getpass import getpass
@@ -14,21 +14,21 @@ from fencewatch.workitems.text.times import duration_in
 
 class Command(MainShardCommand):
     help = (
-        "Make, list and revoke personal tokens for `fencewatch work`. The command asks for your password. Run it on a"
-        " host that serves the pages."
+        "Create, list and revoke personal tokens for `fencewatch work`. The command asks for your password. Run it on a"
+        " dashboard host."
     )
     role = "accounts"
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         verbs = parser.add_subparsers(dest="verb", required=True)
-        add = verbs.add_parser("add", help="make a token and print it. It is not shown again")
+        add = verbs.add_parser("add", help="create a token and print it. It is not shown again")
         add.add_argument("username")
         add.add_argument("--label", default="", help="what it is for")
         add.add_argument(
             "--days", type=duration_in("days", example=30), default=30, help="how long it is valid (default: 30)"
         )
         verbs.add_parser("list", help="list all tokens").add_argument("username")
-        revoke = verbs.add_parser("revoke", help="end a token at once")
+        revoke = verbs.add_parser("revoke", help="revoke a token at once")
         revoke.add_argument("username")
         revoke.add_argument("number", type=int)
 

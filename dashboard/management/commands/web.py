@@ -1,4 +1,4 @@
-"""`fencewatch web`: the pages, and what has to run beside them."""
+"""`fencewatch web`: serve the dashboard, and supervise a keeper and, with a broker, Celery beat."""
 
 import os
 import socket
@@ -19,18 +19,17 @@ from fencewatch.workitems.management.terminal import PlainCommand
 from fencewatch.workitems.onboarding.project.environment_file import keeper_process, needed_by
 
 FENCEWATCH = (sys.executable, "-P", "-m", "fencewatch")
-PAGES = (sys.executable, "-P", "-m", "gunicorn", "--config", "python:fencewatch.dashboard.gunicorn_pages")
+GUNICORN = (sys.executable, "-P", "-m", "gunicorn", "--config", "python:fencewatch.dashboard.gunicorn_pages")
 BEAT = (sys.executable, "-P", "-m", "celery", "--app", "fencewatch.dashboard", "beat")
 
 
 class Command(PlainCommand):
-    help = (
-        "Serve the pages until Ctrl-C. The keeper runs beside them: it sweeps, seals the audit log and sends notices. So"
-        " does Celery beat, if there is a broker."
-    )
+    help = "Serve the dashboard until Ctrl-C. Also run the keeper (the maintenance process) and, with a broker, Celery beat."
 
     def add_arguments(self, parser: ArgumentParser) -> None:
-        parser.add_argument("--alone", action="store_true", help="only the pages; keeper and beat run elsewhere")
+        parser.add_argument(
+            "--alone", action="store_true", help="serve only the dashboard; the keeper and beat run elsewhere"
+        )
 
     def handle(self, *args: Any, alone: bool, **options: Any) -> None:
         if not settings.SERVES_PAGES:
@@ -42,11 +41,11 @@ class Command(PlainCommand):
         with tempfile.TemporaryDirectory(prefix="fencewatch-") as folder:
             self._collect(Path(folder))
             self.stdout.write(
-                f"The pages are at {settings.URL or settings.BIND or 'http://127.0.0.1:8000'}. Ctrl-C ends them."
+                f"The dashboard is at {settings.URL or settings.BIND or 'http://127.0.0.1:8000'}. Ctrl-C stops it."
             )
-            # Each gets only its own secrets. Those under old names have been copied, or belong to a host project.
+            # Each process gets only its own secrets. Variables with old names were copied, or belong to a host project.
             variables = without_old(os.environ)
-            programs = {"the pages": Program(PAGES, needed_by("pages", variables))}
+            programs = {"the dashboard": Program(GUNICORN, needed_by("pages", variables))}
             if not alone:
                 programs["the keeper"] = Program((*FENCEWATCH, "keeper"), needed_by(keeper_process(), variables))
             if settings.CELERY_BROKER_URL and not alone:
@@ -57,9 +56,9 @@ class Command(PlainCommand):
                 raise CommandError(f"{error.cmd} could not start; the lines above say why.") from None
 
     def _require_free(self, bind: str) -> None:
-        """Refuse an address that another program has. gunicorn would try it again and again."""
+        """Raise CommandError if the port is in use, because gunicorn would keep retrying."""
         host, _, port = bind.rpartition(":")
-        if not port.isdecimal():  # a socket
+        if not port.isdecimal():  # a Unix socket
             return
         with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as probe:
             probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -72,7 +71,7 @@ class Command(PlainCommand):
                 ) from None
 
     def _collect(self, folder: Path) -> None:
-        """Collect style sheets and scripts, unless that was done before."""
+        """Run `collectstatic` into this directory, unless STATIC_ROOT has been filled already."""
         if (settings.STATIC_ROOT / "staticfiles.json").exists():
             return
         settings.STATIC_ROOT = folder

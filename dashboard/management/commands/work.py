@@ -1,4 +1,4 @@
-"""`fencewatch work`: list and show items, and use the verbs. The token says which person does it.
+"""`fencewatch work`: list, show and act on items, as the token's user.
 
 Exit codes: 0 done; 1 error; 2 invalid command; 3 the item changed; 4 refused; 5 busy; 6 not found.
 """
@@ -56,11 +56,11 @@ COMMANDS = {verb.code: verb for verb in ON_ITEMS if verb.command}
 DECISIONS = {verb.code: verb for verb in ON_REQUESTS}
 
 
-class VerbParser(CommandParser):
-    """Refuses unknown options with a list of the verb's own options."""
+class ActionParser(CommandParser):
+    """A subcommand parser that lists its valid options when it gets an unknown one."""
 
     def parse_known_args(self, args: Any = None, namespace: Any = None) -> tuple[Any, list[str]]:
-        """Raises: CommandError, or ends the process, where an option is not known."""
+        """Parse the arguments, and treat unknown options as an error."""
         found, unknown = super().parse_known_args(args, namespace)
         if unknown:
             known = ", ".join(
@@ -75,26 +75,26 @@ class Command(PlainCommand):
     expected_errors = (BadCursor, BadFilter, TooSlow)
 
     def add_arguments(self, parser: ArgumentParser) -> None:
-        verbs = parser.add_subparsers(dest="verb", required=True, parser_class=VerbParser)
+        verbs = parser.add_subparsers(dest="verb", required=True, parser_class=ActionParser)
         listing = verbs.add_parser("list", help="list unfinished items, newest first")
         listing.add_argument("--state", action="append", choices=[str(state) for state in State], default=[])
         listing.add_argument(
-            "--stalled", action="store_true", help="only claimed items whose lease ran out or that make no progress"
+            "--stalled", action="store_true", help="only claimed items whose lease expired or that make no progress"
         )
         listing.add_argument("--pending", action="store_true", help="only items that are pending at their provider")
         listing.add_argument(
             "--closed",
             action="store_true",
-            help="only items that a person closed: unresolved, rejected, replaced or abandoned",
+            help="only items that a user closed: unresolved, rejected, replaced or abandoned",
         )
         listing.add_argument("--job-type", action="append", default=[])
         listing.add_argument("--oldest", action="store_true", help="oldest first")
         listing.add_argument("--limit", type=int, default=50, help="how many, 1 to 200 (default: 50)")
-        listing.add_argument("--cursor", type=plain, help="continue after an earlier list")
-        verbs.add_parser("show", help="show one item and what you may do").add_argument("digest")
+        listing.add_argument("--cursor", type=plain, help="the cursor that the previous page printed")
+        verbs.add_parser("show", help="show one item and the actions that you may perform").add_argument("digest")
         for verb in COMMANDS.values():
             _add_options(verbs.add_parser(verb.code, help=verb.command), verb)
-        verbs.add_parser("requests", help="list requests that wait for a second person")
+        verbs.add_parser("requests", help="list requests that wait for a second approver")
         for verb in DECISIONS.values():
             subparser = verbs.add_parser(verb.code, help=verb.command)
             subparser.add_argument("request", type=pasted_uuid, help="its id, as `requests` prints it")
@@ -215,11 +215,11 @@ def _is_here(options: dict[str, Any], person: Person) -> bool:
 
 
 def _add_options(parser: ArgumentParser, verb: Verb) -> None:
-    """Add the options of a verb."""
+    """Add an action's arguments to its subcommand."""
     states = [str(state) for state in (*verb.states, *([State.QUEUED] if verb.before_first_run else []))]
     parser.add_argument("digest", help="all 64 digits of the digest, as `list` prints them")
     parser.add_argument(
-        "--fence", type=int, required=True, help="the fence that you saw. If it changed, nothing is done"
+        "--fence", type=int, required=True, help="the fencing token that you saw. If it changed, nothing is done"
     )
     parser.add_argument(
         "--state",
@@ -231,7 +231,7 @@ def _add_options(parser: ArgumentParser, verb: Verb) -> None:
     parser.add_argument("--reason", required=True)
     parser.add_argument("--once", type=pasted_uuid, metavar="UUID", help=ONCE_HELP)
     if verb.for_two:
-        parser.add_argument("--request", action="store_true", help="send a request to a second person")
+        parser.add_argument("--request", action="store_true", help="request a second approver")
         old.add_flags("work", parser)
     for field in verb.inputs:
         parser.add_argument(
@@ -245,7 +245,7 @@ def _add_options(parser: ArgumentParser, verb: Verb) -> None:
 
 
 def _given(verb: Verb, options: dict[str, Any]) -> Given:
-    """The values of the verb's inputs. Payloads and ids come from files, because the process list shows arguments."""
+    """Read an action's inputs. Payloads and ids come from files, because arguments are visible in the process list."""
     return {field.name: _read(field, options[field.name]) for field in verb.inputs}
 
 
@@ -264,7 +264,7 @@ def _read(field: Input, given: Path | str | None) -> str | int | bytes:
 
 
 def _payload(file: IO[bytes]) -> bytes:
-    """The payload in UTF-8 without a byte order mark. Of a file that is too large, enough for the database to refuse it."""
+    """Read a payload as UTF-8 without a BOM. Cut an oversized one just above the limit, for the database to refuse."""
     body = file.read(4 * LIMIT_BYTES + 8)  # UTF-32 takes up to four times the bytes
     with suppress(UnicodeDecodeError):  # `parse` names the place
         body = body.decode(encoding_of(body)).encode()

@@ -82,7 +82,7 @@ def test_a_file_says_who_is_told_of_what_and_how_often(file: Callable[[str], Pat
     [
         ("channel = 3", "must hold [[channel]] entries and nothing else"),
         (f'{GOOD}\n[other]\nurl = "{SECRET}"', "must hold [[channel]] entries and nothing else"),
-        (f'name = "x\n{SECRET}"', "is no TOML at line 1, column"),
+        (f'name = "x\n{SECRET}"', "TOML at line 1, column"),
         ("[[channel]]\nurls = []", "channel 1: it needs a name of 1 to 40 small letters, digits and hyphens"),
         (f'[[channel]]\nname = "slack://{SECRET}"', "channel 1: it needs a name of"),
         (GOOD + GOOD, "channel 2 (billing-oncall): it has the name of an earlier one"),
@@ -296,9 +296,9 @@ def test_the_command_lists_channels_without_their_addresses_and_tries_one(
                 " SELECT c, clock_timestamp(), 'Timeout', 3 FROM unnest('{good,broken}'::text[]) c"
             )
             call_command("notices", "test", "good", stdout=said)
-            assert "1 of 1 addresses accepted the message" in said.getvalue()
+            assert "1 of 1 URLs accepted the message" in said.getvalue()
             assert "Fencewatch: test" in good.texts[0]
-            with pytest.raises(CommandError, match="0 of 1 addresses accepted the message: json: answered 500"):
+            with pytest.raises(CommandError, match="0 of 1 URLs accepted the message: json: answered 500"):
                 call_command("notices", "test", "broken", stdout=said)
             with pytest.raises(CommandError, match="no such channel"):
                 call_command("notices", "test", "nobody", stdout=said)

@@ -237,7 +237,7 @@ def test_the_doctor_names_a_replica_that_is_behind(
         add_job_type()
         with pytest.raises(SystemExit):
             call_command("doctor")
-    assert "WRONG  replica of main: it is behind, so pages are read from the primary." in capsys.readouterr().out
+    assert "WRONG  replica of main: it is behind, so the dashboard reads from the primary." in capsys.readouterr().out
 
 
 def test_a_slow_page_does_not_move_to_the_primary(replica: Standby, ada: Any, monkeypatch: pytest.MonkeyPatch) -> None:

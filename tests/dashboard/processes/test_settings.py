@@ -111,7 +111,7 @@ def test_gunicorn_stops_with_the_same_sentence_before_it_listens() -> None:
 def test_accounts_of_another_project_are_not_made_or_changed_here(command: str) -> None:
     done = run("manage.py", command, FENCEWATCH_PEOPLE_TABLE="public.auth_user")
     assert done.returncode == 1
-    assert "Make accounts and change passwords in your own project." in done.stderr
+    assert "in your own project" in done.stderr
 
 
 def test_a_worker_needs_no_secret_of_the_pages_and_has_only_its_own_aliases() -> None:

@@ -9,7 +9,7 @@ from django.core.management import CommandError, call_command
 from fencewatch.workitems.db.guards import install
 from fencewatch.workitems.db.guards.safe_roles import VARIABLES, require_safe_roles
 from fencewatch.workitems.db.guards.versions import SCHEMA, SERVES_FROM
-from fencewatch.workitems.readiness.doctor.installation import examine
+from fencewatch.workitems.readiness.doctor.installation import run_checks
 from tests.factories.worker_reports import pass_minutes, report
 from tests.fixtures.cluster import Cluster, Database
 from tests.fixtures.threads import start_until_it_waits
@@ -31,7 +31,7 @@ def test_beside_a_newer_schema_every_process_starts_and_no_command_sets_it_back(
             call_command(*command)
     assert not install.install(again=True)
     assert not install.is_current()
-    assert dict(examine())["tables"].mark == "note"
+    assert dict(run_checks())["tables"].mark == "note"
 
 
 def test_of_two_versions_that_install_at_once_the_newer_one_stays(

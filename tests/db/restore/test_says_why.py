@@ -11,7 +11,7 @@ from fencewatch.workitems.alerting.metrics.exposition import METRICS, exposition
 from fencewatch.workitems.db.restore import marks
 from fencewatch.workitems.db.restore.status import explain
 from fencewatch.workitems.readiness.doctor import restores
-from fencewatch.workitems.readiness.doctor.installation import examine
+from fencewatch.workitems.readiness.doctor.installation import run_checks
 from tests.factories.actions import reconcile_with
 from tests.factories.items import add_job_type, claim_one, enqueue, parked
 from tests.factories.page_forms import text
@@ -30,7 +30,7 @@ def ada(tenants: tuple[str, str]) -> Client:
 
 
 def wrong() -> dict[str, str]:
-    return {about: f"{one.says} {one.run}" for about, one in examine() if one.mark == "WRONG"}
+    return {about: f"{one.says} {one.run}" for about, one in run_checks() if one.mark == "WRONG"}
 
 
 def test_every_page_has_the_banner_and_an_item_offers_no_verb(ada: Client, tenants: Any, superuser: Any) -> None:

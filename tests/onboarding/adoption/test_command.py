@@ -32,7 +32,7 @@ def test_a_dry_run_changes_nothing_and_one_command_leads_to_sign_ins(shop: Shop,
         assert f"{2 * count} to correct: {what}" in planned
         assert f" {2 * count} {what}" in said
     assert re.findall(r"Sign in as (\w+) with the password \S+\.", said) == ["ann", "bob"]
-    assert "only one person" not in said
+    assert "only one user" not in said
     assert re.findall(r"fencewatch (web|keeper|worker)", said) == ["web", "keeper"]
     assert [file.name for file in shop.folder.iterdir()] == ["fencewatch.env"]
     assert shop.superuser.execute(memberships).fetchall() == members
@@ -48,7 +48,7 @@ def test_a_dry_run_changes_nothing_and_one_command_leads_to_sign_ins(shop: Shop,
 @pytest.mark.long
 @pytest.mark.parametrize("admin", ["dba", "postgres"])
 def test_a_second_run_adds_people_and_workers_and_keeps_the_passwords(shop: Shop, admin: str) -> None:
-    assert "only one person" in shop.adopt("--person", "ann", admin=admin)
+    assert "only one user" in shop.adopt("--person", "ann", admin=admin)
     written = (shop.folder / "fencewatch.env").read_text()
     shop.superuser.execute("CREATE ROLE later LOGIN PASSWORD 'secret'")
     said = shop.adopt("--person", "ann", "--person", "bob", "--worker", "later", admin=admin)

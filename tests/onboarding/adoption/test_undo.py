@@ -18,7 +18,7 @@ from fencewatch.workitems.db.tenancy import install_context_key
 from fencewatch.workitems.onboarding import adoption
 from fencewatch.workitems.onboarding.adoption import locks, steps, undo_placeholder, undo_table
 from fencewatch.workitems.onboarding.adoption import undo as undoing
-from fencewatch.workitems.readiness.doctor.installation import examine
+from fencewatch.workitems.readiness.doctor.installation import run_checks
 from tests.factories.items import HASH
 from tests.factories.old_database import INSERT, MakeOld, Old, OldWorker, old_database
 from tests.factories.people import add_person, signed_in
@@ -113,7 +113,7 @@ def test_the_audit_log_stays_and_a_second_adoption_continues_it(make_old: MakeOl
         assert "The adoption of the work table is undone" in overview
         assert "No worker is running" not in overview
         call_command("migrate", verbosity=0)
-        findings = dict(examine())
+        findings = dict(run_checks())
         assert "adoption was undone" in findings["tables"].says
         assert findings["other programs"].mark == "ok"
         with pytest.raises(Exception, match="adoption_was_undone"):

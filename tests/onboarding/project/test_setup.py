@@ -170,7 +170,7 @@ def test_people_can_sign_in_with_the_accounts_of_the_project(shop: Shop, server:
     said = shop.run(
         *("fencewatch", "setup", "--admin-url", server.url, "--people", "project", "--person", "ada@shop.example")
     )
-    assert "People sign in with their accounts in public.accounts_user. ada@shop.example has all roles." in said
+    assert "accounts in public.accounts_user. ada@shop.example has all roles." in said
     sign_in = (
         "from fencewatch.dashboard.people.sign_in import by_password;"
         " print(by_password(username='ada@shop.example', password='lovelace'))"

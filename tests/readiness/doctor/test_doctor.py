@@ -18,7 +18,7 @@ from fencewatch.workitems.db.guards import preconditions
 from fencewatch.workitems.db.guards.role_script import script
 from fencewatch.workitems.readiness.doctor import installation
 from fencewatch.workitems.readiness.doctor.findings import Finding
-from fencewatch.workitems.readiness.doctor.installation import examine
+from fencewatch.workitems.readiness.doctor.installation import run_checks
 from fencewatch.workitems.retention.rules import name_owner
 from fencewatch.workitems.states import State
 from tests.factories.items import add_job_type, enqueue, make_item
@@ -42,7 +42,7 @@ def in_use(tenants: tuple[str, str], tmp_path: Path, monkeypatch: pytest.MonkeyP
 
 def faults() -> dict[str, Finding]:
     """What is not well, by the thing that was looked at."""
-    return {about: finding for about, finding in examine() if finding.mark != "ok" and about != "other programs"}
+    return {about: finding for about, finding in run_checks() if finding.mark != "ok" and about != "other programs"}
 
 
 def told() -> tuple[int, str]:
@@ -59,7 +59,7 @@ def test_if_all_is_well_each_thing_has_one_line() -> None:
     code, text = told()
     assert (code, faults()) == (0, {})
     lines = [line.split(":")[0].split(maxsplit=1)[1] for line in text.splitlines() if not line.startswith(" ")]
-    assert lines == [look.at for look in installation.LOOKS]
+    assert lines == [check.name for check in installation.CHECKS]
 
 
 def test_the_next_step_has_a_line_of_its_own(superuser: Any) -> None:
@@ -85,7 +85,7 @@ def test_finished_work_that_nobody_removes_is_named(tenants: tuple[str, str], su
     assert "not removed in time" in faults()["old data"].says
     superuser.execute("DELETE FROM retention_count")
     superuser.execute("UPDATE retention_rule SET owner = '' WHERE kind = 'session'")
-    assert "nobody answers for some of it" in faults()["old data"].says
+    assert "no owner" in faults()["old data"].says
 
 
 # ---------------------------------------------------------------------------------------------------------------------
@@ -113,7 +113,7 @@ def test_if_the_server_does_not_answer_the_rest_is_left_out(monkeypatch: pytest.
     monkeypatch.setitem(connections.settings["owner"], "PORT", str(servers.free_port()))
     fault, rest = faults().values()
     assert "Connection refused. Check that PostgreSQL runs there" in fault.says
-    assert (rest.mark, rest.says) == ("-", "not looked at, since they need the database")
+    assert (rest.mark, rest.says) == ("-", "not checked, since they need the database")
 
 
 def test_a_server_that_is_too_old_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -135,11 +135,11 @@ def test_other_programs_that_came_later_get_their_rights(superuser: Any) -> None
     name = f"Reports {secrets.token_hex(4)}"
     superuser.execute(f'CREATE ROLE "{name}"')
     try:
-        (note,) = [finding for about, finding in examine() if about == "other programs"]
+        (note,) = [finding for about, finding in run_checks() if about == "other programs"]
         assert note.mark == "note"
         assert name in note.says
         superuser.execute(note.run.encode())
-        (fine,) = [finding for about, finding in examine() if about == "other programs"]
+        (fine,) = [finding for about, finding in run_checks() if about == "other programs"]
         assert fine.mark == "ok"
     finally:
         superuser.execute(f'DROP ROLE "{name}"')
@@ -171,7 +171,7 @@ def test_migrations_that_have_not_run_are_counted(superuser: Any) -> None:
     superuser.execute("DELETE FROM django_migrations WHERE app = 'sessions'")
     fault, rest = faults().values()
     assert (fault.says, fault.run) == ("migrations that have not run here: 1.", "fencewatch migrate")
-    assert rest.says == "not looked at, since they need the tables"
+    assert rest.says == "not checked, since they need the tables"
     superuser.execute("DELETE FROM django_migrations")
     assert faults()["tables"].run == "fencewatch setup"
 
@@ -186,7 +186,7 @@ def test_functions_of_another_version_are_found(superuser: Any) -> None:
 def test_a_changed_function_is_found(superuser: Any) -> None:
     superuser.execute("ALTER FUNCTION fencewatch.guard_claim() SECURITY DEFINER")
     (fault,) = faults().values()
-    assert (fault.says, fault.run) == ("differences from this version: 1. This names them:", "fencewatch drift")
+    assert (fault.says, fault.run) == ("differences from this version: 1. This lists them:", "fencewatch drift")
     call_command("drift", install=True, stdout=io.StringIO())
     assert faults() == {}
 
@@ -218,7 +218,7 @@ def test_a_database_without_tenants_people_and_context_key_gets_them(superuser: 
     superuser.execute("DELETE FROM tenant")
     superuser.execute("UPDATE context_key SET retired_at = clock_timestamp()")
     superuser.execute("RESET session_replication_role")
-    steps = [finding.run for about, finding in examine() if about == "people"]
+    steps = [finding.run for about, finding in run_checks() if about == "users"]
     assert steps == [
         "fencewatch tenant add main",
         "fencewatch member add NAME operator --all-tenants",
@@ -275,7 +275,7 @@ def test_another_set_up_adds_what_is_missing(shop: Run, cluster: Cluster, superu
     assert (before.returncode, before.stderr) == (1, "")
     for fault, next_step in (
         ("lacks FENCEWATCH_KEEPER_DATABASE_URL. This adds what is missing:", "setup"),
-        ("may not enqueue. This lets it:", "setup"),
+        ("may not enqueue. This grants it:", "setup"),
         ("workers may not use billing_invoice. Jobs with same_database=True need that:", "setup --tables yes"),
     ):
         assert f"{fault}\n         fencewatch {next_step}\n" in before.stdout
@@ -294,4 +294,4 @@ def test_without_its_file_it_says_so_and_goes_on(shop: Run, tmp_path: Path) -> N
     ended = shop("doctor")
     assert (ended.returncode, ended.stderr) == (1, "")
     assert "fencewatch.env: there is none here. Go to the folder that has it." in ended.stdout
-    assert "database: its address is missing" in ended.stdout
+    assert "database: its URL is missing" in ended.stdout

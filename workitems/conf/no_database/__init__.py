@@ -1,1 +1,1 @@
-"""A database backend for processes without FENCEWATCH_WEB_DATABASE_URL. Every use raises an error that says so."""
+"""A placeholder database backend for processes without FENCEWATCH_WEB_DATABASE_URL. Any use raises an error."""

@@ -1,4 +1,4 @@
-"""The backend. Django requires this module name."""
+"""The placeholder backend's classes. Django requires the module name `base`."""
 
 from typing import Any, NoReturn
 
@@ -7,33 +7,29 @@ from django.db.backends.dummy import base
 
 
 def refuse(*args: Any, **kwargs: Any) -> NoReturn:
-    """Raise the error for everything that needs a connection."""
-    raise ImproperlyConfigured("FENCEWATCH_WEB_DATABASE_URL is missing, so this process has no database for the pages.")
+    """Raise ImproperlyConfigured, naming the missing variable."""
+    raise ImproperlyConfigured(
+        "FENCEWATCH_WEB_DATABASE_URL is missing, so this process has no database for the dashboard."
+    )
 
 
 class DatabaseOperations(base.DatabaseOperations):
-    """Operations, which are refused."""
+    """SQL operations that raise ImproperlyConfigured."""
 
     quote_name = refuse
 
 
 class DatabaseClient(base.DatabaseClient):
-    """A shell, which is refused."""
+    """A `dbshell` client that raises ImproperlyConfigured."""
 
     runshell = refuse
 
 
 class DatabaseWrapper(base.DatabaseWrapper):
-    """A connection that refuses everything."""
+    """A connection that raises ImproperlyConfigured on any use."""
 
     client_class = DatabaseClient
     ops_class = DatabaseOperations
 
-    ensure_connection = refuse
-    _commit = refuse
-    _rollback = refuse
-    _savepoint = refuse
-    _savepoint_commit = refuse
-    _savepoint_rollback = refuse
-    _set_autocommit = refuse
-    _cursor = refuse
+    ensure_connection = _cursor = _commit = _rollback = _set_autocommit = refuse
+    _savepoint = _savepoint_commit = _savepoint_rollback = refuse

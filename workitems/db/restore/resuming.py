@@ -67,15 +67,15 @@ def _announcement(epoch: Epoch) -> str:
         text = "The high-water mark proves that no work was lost. Work goes on."
     elif epoch.kind == "claimed":
         text = (
-            f"Nothing acts until two persons have recorded that nothing was lost:\n  {propose}\n"
+            f"Nothing acts until two users have recorded that nothing was lost:\n  {propose}\n"
             "  fencewatch failover confirm NAME NUMBER --reason=…"
         )
     else:
         text = (
             f"Changes from {_shown(epoch.lost_since)} to {_shown(epoch.lost_until)} may be lost. Work goes on.\n"
-            "Open work is looked up at its target before it runs, or becomes unknown and waits for a person.\n"
+            "Open work is looked up at its target before it runs, or becomes unknown and waits for an operator.\n"
             f"So do operations that arrive until {_shown(epoch.resend_until)}. `fencewatch restored --end-resend` ends"
-            " that sooner.\nRights, tokens, holds and erasures of the lost time must be redone.\n"
+            " that sooner.\nPermissions, tokens, holds and erasures of the lost time must be redone.\n"
             "If a job was added or changed since the backup, restart the workers."
         )
     return f"Epoch {epoch.number} has begun. {text}"

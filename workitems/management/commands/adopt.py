@@ -16,22 +16,22 @@ from fencewatch.workitems.onboarding.project import database_setup, environment_
 from fencewatch.workitems.onboarding.setup_steps import place_of
 
 HELP = """\
-Adopt the existing table public.work_item, while its workers go on.
+Adopt the existing table public.work_item, while its workers keep running.
 
-  fencewatch adopt --admin-url postgresql://postgres:...@host/shop --worker app --person ann --person bob
+  fencewatch adopt --admin-url postgresql://postgres:...@host/shop --worker app --user ann --user bob
 
-This makes the roles, writes fencewatch.env, converts the table, and prints a sign-in for each person. It checks
-everything before it changes anything. You can stop it at any time and run it again. With --dry-run it only lists what
-would change, for the table and for your programs.
+This creates the roles, writes fencewatch.env, converts the table, and prints a password for each user. It checks
+everything before it changes anything. You can interrupt it at any time and run it again. With --dry-run it only lists
+what would change, for the table and for your programs.
 
-Without an administrator's address, set the addresses of the roles in the environment. A DBA then runs the output of
+Without an administrator's URL, set the roles' URLs in the environment. A DBA then runs the output of
 `fencewatch roles` and `fencewatch adopt --script --worker ROLE` in one transaction, and
 `fencewatch adopt --worker ROLE` does the rest.
 
   fencewatch adopt --undo --admin-url postgresql://postgres:...@host/shop
 
-This gives the table back as it was, with all rows, while its workers go on. The audit log stays. Without --admin-url it
-prints the statements that only a DBA can run.
+This restores the table's original form, with all rows, while its workers keep running. The audit log stays. Without
+--admin-url it prints the statements that only a DBA can run.
 """
 NO_ADMINISTRATOR = "name the database and its administrator: --admin-url postgresql://postgres:...@host/shop."
 
@@ -46,7 +46,9 @@ class Command(PlainCommand):
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         parser.add_argument(
-            "--admin-url", metavar="URL", help="the database, as a superuser or a role with CREATEROLE; not a worker"
+            "--admin-url",
+            metavar="URL",
+            help="URL of the database, as a superuser or a role with CREATEROLE that is not a worker's role",
         )
         parser.add_argument(
             "--worker",
@@ -61,17 +63,17 @@ class Command(PlainCommand):
             nargs="+",
             default=[],
             metavar="NAME",
-            help="people who get a sign-in with all roles; can be repeated (default: you, if there is nobody yet)",
+            help="users to create with all roles; can be repeated (default: you, if there is no user yet)",
         )
         parser.add_argument("--dry-run", action="store_true", help="list all that would change, and change nothing")
-        parser.add_argument(
-            "--new-passwords", action="store_true", help="replace the passwords of roles that are there already"
-        )
+        parser.add_argument("--new-passwords", action="store_true", help="replace the passwords of existing roles")
         what = parser.add_mutually_exclusive_group()
-        what.add_argument("--script", action="store_true", help="print the DBA's part and change nothing")
+        what.add_argument("--script", action="store_true", help="print the SQL script for a DBA, and change nothing")
         what.add_argument("--report", action="store_true", help="print what the adoption has done")
         what.add_argument("--undo", action="store_true", help="give the table back to its former owner")
-        parser.add_argument("--skip-checks", action="store_true", help=SUPPRESS)  # for scripts; it runs no checks
+        parser.add_argument(
+            "--skip-checks", action="store_true", help=SUPPRESS
+        )  # accepted for scripts; this command runs no checks
 
     def handle(self, *args: Any, **options: Any) -> None:
         workers = list(dict.fromkeys(options["worker"]))
@@ -92,7 +94,7 @@ class Command(PlainCommand):
             print_report(adoption.adopt(workers=workers, say=self.stderr.write), say=self.stdout.write)
 
     def _undo(self, options: dict[str, Any]) -> None:
-        """It passes over the other options, so that --undo can be added to the line that adopted the table."""
+        """Undo the adoption. Other flags are ignored, so --undo can be appended to the original command line."""
         if "owner" not in connections.settings:
             raise CommandError(f"run this in the folder with the {environment_file.NAME} that the adoption wrote.")
         url = options["admin_url"]

@@ -28,23 +28,23 @@ class Command(PlainCommand):
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         verbs = parser.add_subparsers(dest="verb", required=True)
-        verbs.add_parser("seal", help="seal new entries now; beat does this every few seconds")
+        verbs.add_parser("seal", help="seal new entries now; the keeper does this every few seconds")
         verbs.add_parser(
             "checkpoint",
             help="print the newest seal, signed if there is a key, so that you can keep it elsewhere",
         )
-        verbs.add_parser("publish", help="publish the newest seal now; beat does this every minute")
-        key = verbs.add_parser("key", help="make the signing key if there is none, and print its public line")
+        verbs.add_parser("publish", help="publish the newest seal now; the keeper does this every minute")
+        key = verbs.add_parser("key", help="create the signing key if there is none, and print its public key")
         key.add_argument("--name", default="fencewatch/audit", help="the name of the log, such as ops.example/audit")
         verbs.add_parser(
-            "rotate-key", help="make a new signing key, publish it signed by both keys, and use it from now on"
+            "rotate-key", help="create a new signing key, publish it signed by both keys, and use it from now on"
         )
         verify = verbs.add_parser("verify", help="check all hashes; exits with 1 if something was changed")
         verify.add_argument(
             "--published", metavar="PLACE", help="compare the log with this folder, s3://bucket/prefix or file"
         )
-        verify.add_argument("--checkpoints", metavar="FILE", help="the same for a file")
-        verify.add_argument("--keys", type=Path, metavar="FILE", help="file with the trusted public lines")
+        verify.add_argument("--checkpoints", metavar="FILE", help="the same as --published, for a file")
+        verify.add_argument("--keys", type=Path, metavar="FILE", help="file with the trusted public keys, one per line")
         verify.add_argument(
             "--max-lost", type=int, metavar="N", help="exit with 1 if restores have lost more than N published seals"
         )
@@ -57,7 +57,7 @@ class Command(PlainCommand):
             raise CommandError(f"each database has a log of its own. Name one: `fencewatch --in NAME audit {verb} …`.")
 
         def run() -> None:
-            with _errors_in_words():
+            with _as_command_error():
                 getattr(self, f"_{verb.replace('-', '_')}")(**options)
 
         if verb in ("seal", "publish", "verify"):
@@ -158,8 +158,8 @@ def _signed(found: Published, *, checked: bool) -> str:
 
 
 @contextmanager
-def _errors_in_words() -> Iterator[None]:
-    """Turn errors into one sentence."""
+def _as_command_error() -> Iterator[None]:
+    """Turn file, validation and Fencewatch errors into CommandError."""
     try:
         yield
     except OSError as error:

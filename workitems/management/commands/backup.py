@@ -1,4 +1,4 @@
-"""`fencewatch backup`: a role for pg_dump, and the restore of such a dump."""
+"""`fencewatch backup`: create a role for pg_dump, or restore a dump."""
 
 import os
 import re
@@ -20,7 +20,7 @@ from fencewatch.workitems.readiness.doctor import backups
 from fencewatch.workitems.readiness.doctor.findings import PLACE, ask
 
 AFTER_RESTORE = """
-Restored. Let the addresses in fencewatch.env and those of your programs lead to this database. Then:
+Restored. Point the URLs in fencewatch.env and in your programs to this database. Then:
 
   fencewatch setup --admin-url URL   only in a Django project: lets it enqueue again
   fencewatch restored                no job runs until then
@@ -39,14 +39,14 @@ class Command(PlainCommand):
             "allow",
             help="let a role read everything, also Fencewatch's keys and audit log, and print its pg_dump command",
         )
-        allow.add_argument("role", help="a database role; it is made if it is missing")
+        allow.add_argument("role", help="a database role; it is created if it is missing")
         how = allow.add_mutually_exclusive_group()
-        how.add_argument("--admin-url", metavar="URL", help="an administrator's address")
-        how.add_argument("--print", action="store_true", help="write the script for a DBA, and change nothing")
-        restore = verbs.add_parser("restore", help="make the roles, and run pg_restore into an empty database")
+        how.add_argument("--admin-url", metavar="URL", help="an administrator's URL")
+        how.add_argument("--print", action="store_true", help="print the SQL script for a DBA, and change nothing")
+        restore = verbs.add_parser("restore", help="create the roles, and run pg_restore into an empty database")
         restore.add_argument("file", type=Path, help="a dump in pg_dump's format custom, directory or tar")
         restore.add_argument(
-            "--admin-url", metavar="URL", required=True, help="the empty database, as an administrator"
+            "--admin-url", metavar="URL", required=True, help="URL of the empty database, as an administrator"
         )
 
     def handle(self, *args: Any, **options: Any) -> None:

@@ -1,4 +1,4 @@
-"""`fencewatch context_key`: store the key that signs what each person may see."""
+"""`fencewatch context_key`: store the key that signs a user's identity for row-level security."""
 
 from typing import Any
 

@@ -1,4 +1,4 @@
-"""`fencewatch database`: add more databases to an installation, and see whether they agree."""
+"""`fencewatch database`, also `fencewatch shard`: add, list and sync shards."""
 
 from argparse import ArgumentParser
 from typing import Any
@@ -18,40 +18,40 @@ from fencewatch.workitems.text.times import duration_in
 
 
 class Command(PlainCommand):
-    help = (
-        "Add more databases, list them, and give all of them the same people, rights and job types (as the owner role)."
-    )
+    help = "Add shards, list them, and sync users, permissions and job types to all of them (as the owner role)."
     requires_system_checks: list[str] = []
     expected_errors = (FencewatchError,)
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         verbs = parser.add_subparsers(dest="verb", required=True)
-        add = verbs.add_parser("add", help="prepare an empty database for tenants; to repeat it does no harm")
-        add.add_argument("name", help="what people call it, such as east")
-        add.add_argument("--admin-url", metavar="URL", help="as postgresql://postgres:...@db2:5432/fencewatch")
+        add = verbs.add_parser("add", help="prepare an empty database as a shard; safe to repeat")
+        add.add_argument("name", help="the shard's name, such as east")
+        add.add_argument("--admin-url", metavar="URL", help="such as postgresql://postgres:...@db2:5432/fencewatch")
         add.add_argument(
-            "--at", metavar="ADDRESS", help="where programs reach it, as db2:5432/fencewatch (default: as --admin-url)"
+            "--at",
+            metavar="ADDRESS",
+            help="where processes connect, such as db2:5432/fencewatch (default: from --admin-url)",
         )
-        add.add_argument("--print", action="store_true", help="write the script for a DBA, and change no database")
+        add.add_argument("--print", action="store_true", help="print the SQL script for a DBA, and change no database")
         add.add_argument(
-            "--new-passwords", action="store_true", help="replace the passwords of roles that its server has already"
+            "--new-passwords", action="store_true", help="replace the passwords of roles that exist on that server"
         )
-        verbs.add_parser("list", help="list all databases; exits with 1 if one is away, behind or misnamed")
-        verbs.add_parser("sync", help="carry people, rights and job types to all databases now")
+        verbs.add_parser("list", help="list all shards; exits with 1 if one is unreachable, behind or misnamed")
+        verbs.add_parser("sync", help="sync users, permissions and job types to all shards now")
         limit = verbs.add_parser(
             "limit",
-            help="show or set for how long a database honours people's rights without hearing from main",
-            description="While main is away, this sets the limit in each database that answers, until main is back.",
+            help="show or set how long a shard honours permissions without a sync from main",
+            description="While main is unreachable, this sets the limit on each reachable shard, until main is back.",
         )
         limit.add_argument(
             "--minutes",
             type=duration_in("minutes", example=60),
-            help="the new limit, from 5 minutes to 30 days (at first: 60)",
+            help="the new limit, from 5 minutes to 30 days (initially 60)",
         )
         limit.add_argument("--reason", default="", help="why, for the audit log; needed with --minutes")
 
     def handle(self, *args: Any, **options: Any) -> None:
-        connections["owner"]  # without its address, the command line says what is missing
+        connections["owner"]  # raises if its URL is unset, and command_line.py explains that
         if options["verb"] == "add" and options["print"]:
             self.write_script("\n".join(role_scripts(options["name"])))
             then = f"fencewatch database add {options['name']} --at ADDRESS"
@@ -66,18 +66,18 @@ class Command(PlainCommand):
         elif faults := joining.renew():
             raise CommandError(metadata_sync.not_yet(faults))
         else:
-            self.stdout.write("All databases have the same people, rights and job types.")
+            self.stdout.write("All databases have the same users, permissions and job types.")
 
     def _limit(self, minutes: int | None, *, reason: str) -> None:
         if not shards.is_sharded():
-            raise CommandError("there is only one database, so a withdrawn right ends at once.")
+            raise CommandError("there is only one database, so a revoked permission ends at once.")
         states, faults = metadata_sync.survey(among=selected())
         if minutes is not None and states:
             deciding = [name for name, found in states.items() if name != MAIN or not found.is_suspended]
             permission_expiry.set_limit(minutes, reason=reason, among=deciding or [MAIN])
             faults = metadata_sync.sync()
         for name, lease in permission_expiry.leases(list(states)).items():
-            self.stdout.write(f"{name}: {lease}{'. It refuses all people' if lease.is_expired else ''}")
+            self.stdout.write(f"{name}: {lease}{'. It refuses all users' if lease.is_expired else ''}")
         if not states:
             raise CommandError(metadata_sync.about(faults))
         if faults:

@@ -1,4 +1,4 @@
-"""`fencewatch drift`: check that the database still has the rules of this version."""
+"""`fencewatch drift`: compare the database's schema and privileges with this version's manifest."""
 
 from argparse import ArgumentParser
 from typing import Any
@@ -15,16 +15,16 @@ from fencewatch.workitems.management.terminal import PlainCommand
 
 class Command(PlainCommand):
     help = (
-        "Compare the database's roles, rights, policies, triggers, functions, columns, constraints and indexes with"
+        "Compare the database's roles, privileges, policies, triggers, functions, columns, constraints and indexes with"
         " this version, and list the differences. Exits with 1 if there are any. Runs as the owner role and reads no"
-        " work."
+        " items."
     )
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         parser.add_argument(
             "--install",
             action="store_true",
-            help="first install functions, triggers, policies and table rights again; locks the work table for a"
+            help="first install functions, triggers, policies and table privileges again; locks the work table for a"
             " moment",
         )
         parser.add_argument(
@@ -68,7 +68,7 @@ class Command(PlainCommand):
             worded = f" The manifest is from PostgreSQL {there}. PostgreSQL {here} may write the same rule differently."
             raise CommandError(
                 f"{len(found):,} differences. Find out who changed the database and why. `fencewatch drift --install`"
-                " installs functions, triggers, policies and table rights again. The script of `fencewatch roles`"
+                " installs functions, triggers, policies and table privileges again. The script of `fencewatch roles`"
                 f" repairs the roles.{worded if here != there else ''}"
             )
         self.stdout.write(f"{mark}{len(drift.manifest().objects):,} objects, no differences")

@@ -1,4 +1,4 @@
-"""`fencewatch drill`: try faults against a job type in staging, and put the result on record in production."""
+"""`fencewatch drill`: inject faults into a job type in staging, and record the result in production."""
 
 import os
 import signal
@@ -30,25 +30,27 @@ NEEDS = ("worker", "keeper", "owner")
 
 class Command(PlainCommand):
     help = (
-        "Try faults against a job type, with its own handler and its own target: in staging, since the effects are real."
-        " With --record, put the result of another place on record here."
+        "Inject faults into a job type, with its real handler and target. Run it in staging, because the effects are"
+        " real. With --record, store the result from another environment in this database."
     )
     requires_system_checks: list[str] = []
     expected_errors = (BadJobType, JobTypesDiffer, evidence_files.BadEvidence)
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         parser.add_argument("job_type", nargs="?", help="the name of the job type, such as billing.pay_back")
-        parser.add_argument("--place", default="", help="where this is, such as staging; never production")
+        parser.add_argument(
+            "--place", default="", help="the name of this environment, such as staging; never production"
+        )
         parser.add_argument("--yes", action="store_true", help="do not ask before real effects happen")
         parser.add_argument(
             "--failover",
             default="",
             metavar="COMMAND",
-            help="also let the database fail over, by this command of yours",
+            help="also test a database failover, which this shell command triggers",
         )
         parser.add_argument("--output", type=Path, metavar="FILE", help="write the result, for --record in production")
-        parser.add_argument("--record", type=Path, metavar="FILE", help="put the result of another place on record")
-        parser.add_argument("--reason", default="", help="why it is put on record, for the audit log")
+        parser.add_argument("--record", type=Path, metavar="FILE", help="store a result from another environment")
+        parser.add_argument("--reason", default="", help="why it is recorded, for the audit log")
         parser.add_argument("--test-database", default="", metavar="NAME", help=SUPPRESS)  # for drill_tests.py
 
     def handle(self, *args: Any, job_type: str | None, record: Path | None, **given: Any) -> None:
@@ -64,12 +66,12 @@ class Command(PlainCommand):
         place = given["place"].strip()
         if not place or place.lower().startswith("prod"):
             raise CommandError(
-                "A drill has real effects at the target, and makes faults on purpose. Run it in staging, and say so:"
+                "A drill has real effects at the target, and injects faults. Run it in staging, and say so:"
                 " --place staging."
             )
         if given["output"] and not _can_be_written(given["output"]):
             raise CommandError(f"{given['output']} cannot be written, so nothing happened. Name another file.")
-        signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # so that nothing of the drill is left
+        signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # so that the drill's clean-up runs
         if given["test_database"]:
             use_test_database(given["test_database"])
         refuse_if_suspended()

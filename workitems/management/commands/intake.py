@@ -26,7 +26,7 @@ class Command(PlainCommand):
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         verbs = parser.add_subparsers(dest="what", required=True)
-        listed = verbs.add_parser("list", help="list the queues, without their addresses")
+        listed = verbs.add_parser("list", help="list the queues, without their URLs")
         listed.add_argument("--json", action="store_true", help="print JSON")
         ran = verbs.add_parser("run", help="read one queue; several processes can read the same one")
         ran.add_argument("source", help="the name of the queue in the file")

@@ -1,4 +1,4 @@
-"""`fencewatch job_type`: hold a job type, state who answers for it, cut it over, or give it UUID keys."""
+"""`fencewatch job_type`: hold or release a job type, attest it, cut it over, or switch it to UUID keys."""
 
 from argparse import ArgumentParser, ArgumentTypeError
 from datetime import UTC, datetime, timedelta
@@ -28,30 +28,34 @@ was sent before now, it gets another key when it is enqueued again, and the prov
 
 class Command(MainShardCommand):
     help = (
-        "Stop workers from claiming a job type, or let them continue; state who answers for it; or let it run instead of"
-        " the Celery task that it replaces, and back; or give it UUID keys (as the owner role). Claimed items go on."
+        "Hold or release a job type, record its readiness attestations, cut over from the Celery task that it replaces"
+        " and back, or switch it to UUID idempotency keys (as the owner role). Claimed items keep running."
     )
     expected_errors = (FencewatchError,)
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         verbs = parser.add_subparsers(dest="verb", required=True)
-        subparser = verbs.add_parser("hold", help="put a job type on hold for some hours; claimed items go on")
+        subparser = verbs.add_parser("hold", help="put a job type on hold for some hours; claimed items keep running")
         subparser.add_argument("name")
         subparser.add_argument("--hours", type=duration_in("hours", example=2, whole=False), required=True)
         subparser.add_argument("--reason", required=True)
         subparser = verbs.add_parser("release", help="end the hold")
         subparser.add_argument("name")
         subparser.add_argument("--reason", required=True)
-        subparser = verbs.add_parser("confirm", help="state who answers for job types, for some months")
+        subparser = verbs.add_parser("confirm", help="record readiness attestations, such as the owner and the runbook")
         subparser.add_argument("names", nargs="*", metavar="name", help="job types (default: all)")
-        subparser.add_argument("--months", type=_months, default=USUAL_TERM, help=f"1 to 12 (default: {USUAL_TERM})")
+        subparser.add_argument(
+            "--months", type=_months, default=USUAL_TERM, help=f"validity, 1 to 12 (default: {USUAL_TERM})"
+        )
         for kind, title in STATEMENTS.items():
             subparser.add_argument(
                 f"--{kind.replace('_', '-')}", metavar="TEXT", help=f"{title[:1].lower()}{title[1:]}"
             )
         subparser = verbs.add_parser("cut-over", help="run the job instead of the Celery task that it replaces")
         subparser.add_argument("name")
-        subparser.add_argument("--anyway", action="store_true", help="although the shadow or the drill says no")
+        subparser.add_argument(
+            "--anyway", action="store_true", help="cut over even if the shadow run or the drill advises against it"
+        )
         subparser.add_argument("--reason", required=True)
         subparser = verbs.add_parser("switch-back", help="run the Celery task again")
         subparser.add_argument("name")
@@ -61,7 +65,7 @@ class Command(MainShardCommand):
         subparser.add_argument("--reason", default="new items get UUIDs as idempotency keys")
 
     def database_for(self, options: dict[str, Any]) -> str:
-        """Any database takes a hold, so that people can stop a job type while main is away."""
+        """Return any usable shard for a hold or release, so that they work while main is unreachable."""
         if options["verb"] in ("hold", "release") and (names := usable()[0]):
             return names[0]
         return super().database_for(options)
@@ -113,7 +117,7 @@ class Command(MainShardCommand):
             raise CommandError(f"{name} {'runs as the Celery task' if is_back else 'is cut over'} already.")
         if because is not None:
             raise CommandError(
-                refusal_message(because) + ("" if because == "replaces_no_task" else " To insist, add --anyway.")
+                refusal_message(because) + ("" if because == "replaces_no_task" else " To override, add --anyway.")
             )
         self.stdout.write("The Celery task runs again." if is_back else "The job runs instead of the Celery task.")
 

@@ -1,4 +1,4 @@
-"""`fencewatch keeper`: the regular duties that need no code of job types."""
+"""`fencewatch keeper`: the maintenance process, which runs the periodic tasks that need no job code."""
 
 import time
 from argparse import ArgumentParser
@@ -24,14 +24,14 @@ from fencewatch.workitems.management.terminal import PlainCommand
 from fencewatch.workitems.onboarding.foreign import job_types, runner
 from fencewatch.workitems.onboarding.foreign.toml_file import BadFile
 
-END_SECONDS = 5.0  # for look-ups that are under way; the others expire
+END_SECONDS = 5.0  # the wait at shutdown for running lookups; unfinished ones expire
 
 
 class Command(PlainCommand):
     help = (
-        "Sweep, seal and publish the audit log, and send notices and outcomes, until Ctrl-C. `fencewatch web` starts one"
-        " by itself. Of several keepers one is at work, and another takes over when it dies. With a file of job types, it"
-        " also looks up unknown items of foreign workers, and checks their payloads."
+        "Run the maintenance process until Ctrl-C: it sweeps, seals and publishes the audit log, and sends notifications"
+        " and outcomes. `fencewatch web` starts one. Several keepers elect a leader, and another takes over if it dies."
+        " With a file of job types, it also reconciles foreign workers' unknown items and checks their payloads."
     )
     requires_system_checks: list[str] = []
     expected_errors = (BadFile,)
@@ -41,7 +41,7 @@ class Command(PlainCommand):
             "--job-types", metavar="FILE", help="the TOML file of job types for foreign workers (FENCEWATCH_JOB_TYPES)"
         )
         only = parser.add_mutually_exclusive_group()
-        only.add_argument("--check", action="store_true", help="only read that file; connects to nothing")
+        only.add_argument("--check", action="store_true", help="only validate that file, without connecting")
         only.add_argument("--declare", action="store_true", help="only write its job types into the database")
 
     def handle(self, *args: Any, **given: Any) -> None:
@@ -60,7 +60,7 @@ class Command(PlainCommand):
     def _keep(self, file: str, declared: Sequence[job_types.Declared] | None) -> None:
         _require("FENCEWATCH_KEEPER_DATABASE_URL", because="the keeper works with it")
         if file:
-            _require("FENCEWATCH_RECONCILER_DATABASE_URL", because="look-ups and payload checks are recorded with it")
+            _require("FENCEWATCH_RECONCILER_DATABASE_URL", because="lookups and payload checks are recorded with it")
         for why in bad_files():
             raise CommandError(why)
         if len(served()) > 1:
@@ -75,11 +75,11 @@ class Command(PlainCommand):
         election.start()
         scheduler.start()
         lookups, ends = runner.Runner(declared or ()), Event()
-        if declared is not None:  # whoever has the turn: that keeper may have no file
+        if declared is not None:  # even as a follower, because the leader may have no file
             lookups.start()
             Thread(target=runner.keep_assigning, args=[ends], name="assign", daemon=True).start()
             self.stdout.write(f"Job types from {file}: {', '.join(job.name for job in declared) or 'none'}.")
-            self.stdout.write("This keeper runs their look-ups and checks, also while another one has the turn.")
+            self.stdout.write("This keeper runs their lookups and checks, even while another one is the leader.")
             self.stdout.flush()
         while not stopped:
             time.sleep(0.2)
@@ -90,7 +90,7 @@ class Command(PlainCommand):
             lookups.join(END_SECONDS)
 
     def _prepare(self, file: str, declared: Sequence[job_types.Declared]) -> None:
-        """Make sure that the database has the job types of this file, and that its rows have them too."""
+        """Declare the file's job types if the database's differ, drop the owner role, and assign rows to job types."""
         if job_types.fingerprints() != {job.name: job.row["fingerprint"] for job in declared}:
             if "owner" not in connections.settings:
                 raise CommandError(

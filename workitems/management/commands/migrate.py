@@ -15,7 +15,7 @@ from fencewatch.workitems.management.terminal import PlainCommand
 
 
 class Command(PlainCommand, migrate.Command):
-    """Django's command, as the owner, in every database. It checks first that the migrations can finish."""
+    """Django's `migrate`, run as the owner role on every shard, after a check of the preconditions."""
 
     def add_arguments(self, parser: CommandParser) -> None:
         super().add_arguments(parser)
@@ -24,7 +24,7 @@ class Command(PlainCommand, migrate.Command):
 
     def handle(self, *args: Any, **options: Any) -> None:
         names, faults = usable()
-        for name in names:  # all of them first, so that a refusal changes none
+        for name in names:  # check every shard first, so that a refusal changes none
             with shards.on_shard(name):
                 preconditions.require(using=options["database"])
         for name in names:
@@ -45,11 +45,13 @@ class Command(PlainCommand, migrate.Command):
                 self.stdout.write(f"Nothing to do: {versions.NEWER}")
                 return
             install.make_schema(using=using)
-            # No migration waits long for a lock, not even one of Django's: workers would queue up behind it.
+            # A short lock timeout, for Django's own migrations too: workers would queue up behind a waiting lock.
             with locks.timeout("3s", using=using):
                 locks.retrying(partial(super().handle, *args, **options), using=using)
             with connections[using].cursor() as cursor:
-                if options["as_template"]:  # parallel tests run in copies of this database, which are no restores
+                if options[
+                    "as_template"
+                ]:  # parallel tests use copies of this database, which must not count as restores
                     cursor.execute("UPDATE fencewatch.epoch SET installation = NULL, identity = NULL")
                 if options["verbosity"] and placeholder.exists(cursor):
                     self.stdout.write(placeholder.UNDONE)

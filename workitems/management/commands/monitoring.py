@@ -1,4 +1,4 @@
-"""`fencewatch monitoring`: the alert rules for Prometheus, and the dashboard for Grafana."""
+"""`fencewatch monitoring`: print the Prometheus alert rules or the Grafana dashboard."""
 
 from argparse import ArgumentParser
 from typing import Any

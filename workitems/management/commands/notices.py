@@ -1,4 +1,4 @@
-"""`fencewatch notices`: list the channels of notices, test one, or send notices now."""
+"""`fencewatch notices`, also `fencewatch notifications`: list or test channels, or send notifications now."""
 
 import json
 from argparse import ArgumentParser
@@ -16,7 +16,8 @@ from fencewatch.workitems.db.restore import marks
 from fencewatch.workitems.db.statements import execute, fetch_all
 from fencewatch.workitems.management.terminal import PlainCommand
 
-# Otherwise a channel counts as broken until there is news for it. While a notice is being sent, that one decides.
+# Clears a channel's failure after a successful test; otherwise it would count as failing until its next notification.
+# Skipped while a notification is being sent, whose result then decides.
 _WORKS_AGAIN = """
 SELECT fencewatch.close_notice(c.channel, c.fence, true, NULL, '[]')
   FROM fencewatch.notice_channels() c
@@ -25,8 +26,8 @@ SELECT fencewatch.close_notice(c.channel, c.fence, true, NULL, '[]')
 
 
 class Command(PlainCommand):
-    help = "List the channels of notices, test one, or send notices now (as the keeper). Addresses are not shown."
-    requires_system_checks = ()  # they would report the same errors of the file, only longer
+    help = "List notification channels, test one, or send notifications now (as the keeper role). URLs are not shown."
+    requires_system_checks = ()  # the system checks would report the same file errors, more verbosely
     expected_errors = (BadNotices,)
 
     def add_arguments(self, parser: ArgumentParser) -> None:
@@ -34,7 +35,7 @@ class Command(PlainCommand):
         listed = verbs.add_parser("list", help="list all channels, with their last message and failures")
         tried = verbs.add_parser("test", help="send a test message; exits with 1 if it fails")
         tried.add_argument("channel")
-        verbs.add_parser("send", help="send notices now; beat does this regularly")
+        verbs.add_parser("send", help="send due notifications now; the keeper does this regularly")
         for subparser in (listed, tried):
             subparser.add_argument("--json", action="store_true", help="print JSON")
 
@@ -62,7 +63,7 @@ class Command(PlainCommand):
             raise CommandError("the file has no such channel. `fencewatch notices list` shows all.")
         body = f"This is a test of the channel {name}. There is nothing to do."
         (sent,) = send([Message(channel=channel, title="Fencewatch: test", body=body)])
-        result = f"{sent.took} of {len(channel.urls)} addresses accepted the message"
+        result = f"{sent.took} of {len(channel.urls)} URLs accepted the message"
         if as_json:
             self.stdout.write(json.dumps({"channel": name, "took": sent.took, "failures": list(sent.failures)}))
         if sent.failures:

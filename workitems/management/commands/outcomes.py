@@ -1,4 +1,4 @@
-"""`fencewatch outcomes`: how many outcomes wait to be sent."""
+"""`fencewatch outcomes`: show the backlog of the outbox."""
 
 import json
 from argparse import ArgumentParser
@@ -14,7 +14,7 @@ _MOST = 10_000
 
 
 class Command(PlainCommand):
-    help = "Show how many outcomes wait to be sent, and how long the oldest waits (as the keeper)."
+    help = "Show the number of unsent outcomes in the outbox, and the age of the oldest (as the keeper role)."
     requires_system_checks = ()
 
     def add_arguments(self, parser: ArgumentParser) -> None:

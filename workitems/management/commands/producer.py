@@ -1,4 +1,4 @@
-"""`fencewatch producer`: tokens of programs that send work over HTTP."""
+"""`fencewatch producer`: manage the tokens of programs that send work over HTTP."""
 
 import json
 from argparse import ArgumentParser
@@ -25,14 +25,14 @@ class Command(PlainCommand):
         add = verbs.add_parser("add", help="add a producer; its token and its signing key are shown only once")
         add.add_argument("--tenant", metavar="TENANT_ID", required=True)
         add.add_argument("--job-type", required=True)
-        add.add_argument("--label", required=True, help="a name for people, such as the program's name")
+        add.add_argument("--label", required=True, help="a display name, such as the program's name")
         add.add_argument(
             "--days",
             type=duration_in("days", example=90),
             required=True,
             help=f"how long its token is valid, 1 to {LONGEST_DAYS}",
         )
-        revoke = verbs.add_parser("revoke", help="end a producer's token at once")
+        revoke = verbs.add_parser("revoke", help="revoke a producer's token at once")
         revoke.add_argument("producer_id", type=int, metavar="ID", help="its number from `list`")
         listed = verbs.add_parser("list", help="list all producers")
         for subparser in (add, revoke):
@@ -72,7 +72,7 @@ class Command(PlainCommand):
         self.stdout.write(f"signing key  {made.signing_key}")
 
     def _revoke(self, options: dict[str, Any]) -> None:
-        found, faults = _everywhere()
+        found, faults = _all_producers()
         homes = [name for name, producer in found if producer.producer_id == options["producer_id"]]
         if faults or len(homes) > 1:
             raise CommandError(
@@ -89,7 +89,7 @@ class Command(PlainCommand):
         self.stdout.write("revoked" if ended else "it was already revoked")
 
     def _list(self, *, as_json: bool) -> None:
-        found, faults = _everywhere()
+        found, faults = _all_producers()
         is_sharded = shards.is_sharded()
         if as_json:
             facts = [_facts(producer) | ({"database": name} if is_sharded else {}) for name, producer in found]
@@ -101,8 +101,8 @@ class Command(PlainCommand):
             raise CommandError(f"This list is not complete. {metadata_sync.about(faults)}")
 
 
-def _everywhere() -> tuple[list[tuple[str, Listed]], dict[str, str]]:
-    """All producers with their databases, each of which counts them by itself; and the databases that are missing."""
+def _all_producers() -> tuple[list[tuple[str, Listed]], dict[str, str]]:
+    """Return (shard, producer) pairs, and the errors of unusable shards. Producer ids are unique per shard only."""
     (names, faults), found = usable(), []
     for name in names:
         with shards.on_shard(name):

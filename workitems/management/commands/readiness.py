@@ -1,4 +1,4 @@
-"""`fencewatch readiness`: check every job type now, and say which ones are safe to run."""
+"""`fencewatch readiness`: check every job type now, and print which are safe to run."""
 
 import json
 import sys
@@ -22,14 +22,14 @@ from fencewatch.workitems.readiness.doctor.restores import refuse_if_suspended
 class Command(PlainCommand):
     help = (
         "Check the job types of this project now, and say for each one whether it is safe to run: GO or NO-GO. Exits with"
-        " 1 if any is a NO-GO. Runs where a worker runs, and does no harm beside it."
+        " 1 if any is a NO-GO. Run it in a worker's environment; it is safe while workers run."
     )
     requires_system_checks: list[str] = []
     expected_errors = (BadJobType, JobTypesDiffer)  # with differing job types, the evidence would be about other code
 
     def add_arguments(self, parser: ArgumentParser) -> None:
-        parser.add_argument("job_type", nargs="?", help="only this one")
-        parser.add_argument("--json", action="store_true", help="print everything that is known, for programs")
+        parser.add_argument("job_type", nargs="?", help="check only this job type")
+        parser.add_argument("--json", action="store_true", help="print all controls and their evidence as JSON")
 
     def handle(self, *args: Any, job_type: str | None, **options: Any) -> None:
         if versions.is_newer(using="worker"):
@@ -50,7 +50,7 @@ class Command(PlainCommand):
 
 
 def _jobs(name: str | None) -> dict[str, JobType]:
-    """The definitions in force of all job types of this code, or of one. Raises: CommandError."""
+    """Return the active definition of every job type in the code, or of the named one. Raise CommandError if none."""
     jobs = registry.load(job_modules())
     if not jobs:
         raise CommandError(NO_JOBS)
@@ -60,7 +60,7 @@ def _jobs(name: str | None) -> dict[str, JobType]:
 
 
 def as_json(found: Sequence[Readiness]) -> list[dict[str, Any]]:
-    """The whole board as plain values."""
+    """Return the readiness board as JSON-compatible values."""
     return [
         {
             "job_type": one.name,
@@ -82,7 +82,7 @@ def as_json(found: Sequence[Readiness]) -> list[dict[str, Any]]:
 def _lines(found: Sequence[Readiness]) -> Iterator[str]:
     for one in found:
         yield f"{'GO   ' if one.is_go else 'NO-GO'}  {one.name}"
-        steps: dict[str, None] = {}  # each once, although several controls may need it
+        steps: dict[str, None] = {}  # an ordered set: several controls may need the same step
         for cell in one.open:
             yield f"  {cell.control.number}. {cell.control.title}"
             for evidence in cell.open:

@@ -1,4 +1,4 @@
-"""`fencewatch restored`: let a database go on after a restore, a copy or a move."""
+"""`fencewatch restored`: resume a database after a restore, a copy or a move."""
 
 import re
 from argparse import ArgumentParser, ArgumentTypeError
@@ -24,8 +24,8 @@ MAX_REASON = 2000
 class Command(PlainCommand):
     help = (
         "Start a new epoch after a restore, a copy or a move of the database (as the owner role). Unless the high-water"
-        " mark proves that nothing was lost, open work is then in doubt: it is looked up at its target, or waits for a"
-        " person. Stop the old server first."
+        " mark proves that nothing was lost, open work is then in doubt: it is looked up at its target, or waits for an"
+        " operator. Stop the old server first."
     )
     expected_errors = (FencewatchError,)
 
@@ -36,13 +36,13 @@ class Command(PlainCommand):
             type=_hours,
             default=epochs.RESEND_HOURS,
             metavar="HOURS",
-            help="for how long producers may send operations of the lost time again; new ones are in doubt so long (24)",
+            help="how long producers may resend lost operations; until then new ones are in doubt too (default: 24)",
         )
         parser.add_argument(
             "--since",
             type=_moment,
             metavar="TIME",
-            help="when the backup was made, as 2026-03-01T02:00Z; by default the last check-in that it has",
+            help="when the backup was made, such as 2026-03-01T02:00Z (default: the last check-in in the backup)",
         )
         parser.add_argument(
             "--without",
@@ -50,13 +50,16 @@ class Command(PlainCommand):
             default=[],
             type=_database,
             metavar="DATABASE",
-            help="do not ask this other database where tenants live now: it is gone for good, or this is a copy for staging",
+            help="do not query this shard for tenant locations, because it is gone or this is a staging copy",
         )
         how = parser.add_mutually_exclusive_group()
         for flag, text in (
-            ("--lost", "take work for lost, whatever the high-water mark says"),
-            ("--nothing-lost", "after a planned move that no mark proves: wait until two persons have recorded it"),
-            ("--suspend", "let nothing act, as for a copy of the server's files on staging"),
+            ("--lost", "assume that work was lost, whatever the high-water mark says"),
+            (
+                "--nothing-lost",
+                "after a planned move that no mark can verify: resume once two users attest that nothing was lost",
+            ),
+            ("--suspend", "suspend the database, such as a file-level copy on staging"),
             ("--end-resend", "end the resend period now"),
         ):
             how.add_argument(flag, action="store_true", help=text)

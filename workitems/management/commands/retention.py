@@ -1,4 +1,4 @@
-"""`fencewatch retention`: how long everything is kept, and who answers for that."""
+"""`fencewatch retention`: list and change retention periods and their owners."""
 
 from argparse import ArgumentParser, ArgumentTypeError
 from contextlib import suppress
@@ -14,17 +14,19 @@ from fencewatch.workitems.text.times import duration_in
 
 
 class Command(MainShardCommand):
-    help = "List and change how long everything is kept (as the owner role). The keeper removes what is due."
+    help = "List and change retention periods (as the owner role). The keeper removes what is due."
     expected_errors = (FencewatchError,)
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         verbs = parser.add_subparsers(dest="verb", required=True)
         verbs.add_parser("list", help="list all rules")
-        change = verbs.add_parser("set", help="set how long something is kept, and who answers for that")
+        change = verbs.add_parser("set", help="set a retention period and its owner")
         change.add_argument("kind", choices=KINDS, metavar="kind", help=", ".join(KINDS))
         change.add_argument("--days", required=True, help=f"a number of days, or `{FOREVER}`")
-        change.add_argument("--owner", default="", help="a person or a team (default: the owner of the job type)")
-        drop = verbs.add_parser("drop", help="remove the rule of a job type or a state, so that the general one holds")
+        change.add_argument("--owner", default="", help="a user or a team (default: the owner of the job type)")
+        drop = verbs.add_parser(
+            "drop", help="remove the rule of a job type or a state, so that the general rule applies"
+        )
         drop.add_argument("kind", choices=KINDS, metavar="kind", help=", ".join(KINDS))
         for subparser in (change, drop):
             subparser.add_argument("--job-type", default="", help="only for this job type")
@@ -46,7 +48,7 @@ class Command(MainShardCommand):
             self.stdout.write("done")
             return
         rule = Rule(**about, keep_days=_days(options["days"]), owner=options["owner"].strip())
-        done = "done" if set_rule(rule, reason=reason) else "it was so already"
+        done = "done" if set_rule(rule, reason=reason) else "nothing to change"
         if rule.job_type and not is_registered(rule.job_type):
             done += ", but there is no such job type now. If the name is wrong, drop this rule and set it again."
         self.stdout.write(done)

@@ -1,4 +1,4 @@
-"""`fencewatch right`: which role may use which verb."""
+"""`fencewatch right`, also `fencewatch permission`: manage which roles may perform which actions."""
 
 from argparse import ArgumentParser
 from typing import Any
@@ -12,16 +12,19 @@ from fencewatch.workitems.management.cross_shard import MainShardCommand
 
 
 class Command(MainShardCommand):
-    help = "Let roles use verbs, or stop them (as the owner role). If no role has a verb, nobody can use it."
+    help = "Grant or revoke a role's permission for an action (as the owner role). Without one, nobody can perform it."
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         verbs = parser.add_subparsers(dest="what", required=True)
-        for word, text in (("give", "let a role use a verb"), ("take", "stop a role from using a verb")):
+        for word, text in (
+            ("give", "allow a role to perform an action"),
+            ("take", "revoke a role's permission for an action"),
+        ):
             subparser = verbs.add_parser(word, help=text)
             subparser.add_argument("role", choices=ROLES)
-            subparser.add_argument("verb")
+            subparser.add_argument("verb", help="the action, such as redrive")
             subparser.add_argument("--reason", required=True, help="why, for the audit log")
-        verbs.add_parser("list", help="list all rights")
+        verbs.add_parser("list", help="list all permissions")
 
     def handle(self, *args: Any, **options: Any) -> None:
         if options["what"] == "list":
@@ -30,8 +33,8 @@ class Command(MainShardCommand):
             return
         given = {"role": options["role"], "verb": options["verb"], "reason": required_reason(options)}
         if options["what"] == "give":
-            self.stdout.write("done" if give_right(**given) else "this role already has the verb")
+            self.stdout.write("done" if give_right(**given) else "this role already has this permission")
         elif take_right(**given):
             self.stdout.write("done")
         else:
-            raise CommandError("this role does not have this verb. `fencewatch right list` shows all rights.")
+            raise CommandError("this role does not have this permission. `fencewatch permission list` shows all.")

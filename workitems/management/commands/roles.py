@@ -12,13 +12,13 @@ from fencewatch.workitems.management.terminal import PlainCommand
 
 
 def _password(role: str, database: Mapping[str, Any]) -> str | None:
-    """The password in an alias's URL, if the URL is for this role. Workers of some tenants have another role."""
+    """Return the password in an alias's URL if the URL is for this role. Tenant-scoped workers use other roles."""
     return database.get("PASSWORD") if database.get("USER") == f"fencewatch_{role}" else None
 
 
 class Command(PlainCommand):
     help = (
-        "Print the SQL script that makes the database roles. A DBA runs it as superuser. The passwords come from the"
+        "Print the SQL script that creates the database roles. A DBA runs it as superuser. The passwords come from the"
         " URLs in the environment, and are written as SCRAM hashes. A role without a URL keeps its password."
     )
     requires_system_checks: list[str] = []

@@ -1,4 +1,4 @@
-"""`fencewatch runbook`: what an alert means and what to do, also while the pages are down."""
+"""`fencewatch runbook`: print an alert's runbook, even while the dashboard is down."""
 
 from argparse import ArgumentParser
 from typing import Any
@@ -29,5 +29,5 @@ class Command(PlainCommand):
 
 
 def _plain(name: str) -> str:
-    """`many-unknown` and `FencewatchManyUnknown` are the same runbook."""
+    """Normalise a name, so that `many-unknown` and `FencewatchManyUnknown` find the same runbook."""
     return name.replace("-", "").lower().removeprefix("fencewatch")

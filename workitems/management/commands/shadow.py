@@ -1,4 +1,4 @@
-"""`fencewatch shadow`: watch an existing Celery application, without a change of its code."""
+"""`fencewatch shadow`: observe an existing Celery application without changing its code."""
 
 import os
 import signal
@@ -14,14 +14,14 @@ from fencewatch.workitems.conf import environment
 from fencewatch.workitems.db.guards.safe_roles import require_safe_roles
 from fencewatch.workitems.management.terminal import PlainCommand
 
-PATIENCE_SECONDS = 15.0  # for a watcher that was killed a moment ago
+PATIENCE_SECONDS = 15.0  # the wait for a watcher that was just killed to be seen as gone
 
 
 class Command(PlainCommand):
     help = (
         "Watch an existing Celery application: which tasks run twice, overlap, end late or get lost. It needs no change of"
-        " the application. The page /shadow/ shows the same. Without fencewatch.env, it starts a database and the pages"
-        " by itself."
+        " the application. The page /shadow/ shows the same. Without fencewatch.env, it starts a database and a dashboard"
+        " of its own."
     )
     requires_system_checks: list[str] = []
 

@@ -36,15 +36,15 @@ class Command(PlainCommand):
         add = verbs.add_parser("add", help="add a tenant")
         add.add_argument("tenant_id", type=new_name)
         add.add_argument(
-            "--label", default="", help="its name on the pages, which must not contain the id (default: its digest)"
+            "--label", default="", help="its name on the dashboard, which must not contain the id (default: its digest)"
         )
-        add.add_argument("--to", metavar="DATABASE", help="the database in which it lives (default: main)")
-        label = verbs.add_parser("label", help="change the name of a tenant on the pages")
+        add.add_argument("--to", metavar="DATABASE", help="the shard for the tenant (default: main)")
+        label = verbs.add_parser("label", help="change the name of a tenant on the dashboard")
         label.add_argument("tenant_id")
         label.add_argument("label", help="must not contain the id; '' shows the digest")
         verbs.add_parser("list", help="list all tenants")
-        rotate = verbs.add_parser("rotate-key", help="make a new digest key for new items")
-        redigest_ = verbs.add_parser("redigest", help="compute the digests of older items again with the newest key")
+        rotate = verbs.add_parser("rotate-key", help="create a new digest key for new items")
+        redigest_ = verbs.add_parser("redigest", help="recompute the digests of older items with the newest key")
         retire = verbs.add_parser("retire-key", help="delete an old key that nothing uses any more")
         for subparser in (rotate, redigest_, retire):
             subparser.add_argument("tenant_id")
@@ -148,9 +148,9 @@ class Command(PlainCommand):
 
 
 def _add_move_verbs(verbs: Any) -> None:
-    parser = verbs.add_parser("move", help="move a tenant to another database, while its work goes on")
+    parser = verbs.add_parser("move", help="move a tenant to another shard, while its jobs keep running")
     parser.add_argument("tenant_id")
-    parser.add_argument("--to", required=True, metavar="DATABASE", help="where it shall live")
+    parser.add_argument("--to", required=True, metavar="DATABASE", help="the destination shard")
     parser.add_argument("--reason", required=True, help="why, for the audit log")
     tables = parser.add_mutually_exclusive_group()
     tables.add_argument(
@@ -159,7 +159,7 @@ def _add_move_verbs(verbs: Any) -> None:
         metavar="SCHEMA.TABLE:COLUMN",
         help="also move the rows of your table in which this column is the tenant's id; once for each table",
     )
-    tables.add_argument("--without-tables", action="store_true", help="no rows of your tables have to go along")
+    tables.add_argument("--without-tables", action="store_true", help="move no rows of your own tables")
     parser.add_argument(
         "--patience",
         type=duration_in("seconds", example=60),
@@ -169,11 +169,13 @@ def _add_move_verbs(verbs: Any) -> None:
     )
     parser = verbs.add_parser(
         "recover",
-        help="let a tenant work again that lives in no database after a restore",
+        help="recover a tenant that no shard holds after a restore",
         description="Use this if no backup from after the tenant's move is left. Its work is then in doubt: it is looked"
-        " up at its target, or waits for a person. The resend period of `fencewatch restored` must run in the database.",
+        " up at its target, or waits for an operator. The shard must be in the resend period of `fencewatch restored`.",
     )
     parser.add_argument("tenant_id")
-    parser.add_argument("--to", required=True, metavar="DATABASE", help="where it shall live")
+    parser.add_argument("--to", required=True, metavar="DATABASE", help="the destination shard")
     parser.add_argument("--reason", required=True, help="why, for the audit log")
-    parser.add_argument("--empty", action="store_true", help="begin without its items, if that database has none")
+    parser.add_argument(
+        "--empty", action="store_true", help="start the tenant without items, if that shard has none of them"
+    )

@@ -33,10 +33,9 @@ from fencewatch.workitems.worker.runner import rescue
 
 class Command(PlainCommand):
     help = (
-        "Run the jobs of this project until SIGTERM or Ctrl-C. The database wakes this worker, so it needs no broker. It"
-        " also sweeps and seals the audit log, as Celery beat would."
+        "Run this project's jobs until SIGTERM or Ctrl-C. PostgreSQL wakes the worker, so it needs no broker. It also"
+        " runs periodic tasks, so it needs no Celery beat."
     )
-
     requires_system_checks: list[str] = []
     expected_errors = (BadJobType,)
 
@@ -45,10 +44,10 @@ class Command(PlainCommand):
             "--concurrency",
             type=int,
             default=options.WORKER_CONCURRENCY,
-            help="how many handlers run at once (%(default)s, or FENCEWATCH_WORKER_CONCURRENCY)",
+            help="the number of concurrent handlers (default: %(default)s, from FENCEWATCH_WORKER_CONCURRENCY)",
         )
         parser.add_argument(
-            "--overdue", action="store_true", help="only run the items whose lease ran out, one at a time, and end"
+            "--overdue", action="store_true", help="only run the items whose lease expired, one at a time, and exit"
         )
         commands.add_scope_verbs(parser)
 
@@ -88,20 +87,20 @@ class Command(PlainCommand):
         run_worker(jobs, concurrency=concurrency, say=self.stdout.write)
 
     def _warn(self, jobs: Collection[JobType]) -> None:
-        """Say what `manage.py check` says, since a project need not have Fencewatch among its apps."""
+        """Print the job types' `manage.py check` warnings, since Fencewatch may not be in INSTALLED_APPS."""
         found = [gap for job in jobs for gap in gaps(job)]
-        with suppress(DatabaseError, NotSetUp):  # a worker also starts while its database is away
+        with suppress(DatabaseError, NotSetUp):  # a worker also starts while its database is unreachable
             found += unproven_look_ups(jobs, using="worker")
         for gap in found:
             if not gap.is_silenced():
                 self.stderr.write(f"{gap.obj}: ({gap.id}) {gap.msg} {gap.hint or ''}".strip())
 
     def _sync(self, job_types: Mapping[str, JobType]) -> None:
-        """Tell the database of new and changed jobs, and give up the role that may do so."""
+        """Register new and changed job types in the database, and then drop the owner role."""
         if not shards.is_sharded():
             self._write(job_types)
         elif job_types:
-            # A worker also starts while main is away. It then claims the job types that have not changed.
+            # A worker also starts while main is unreachable. It then claims only unchanged job types.
             faults = metadata_sync.survey(role="keeper", among=[shards.MAIN])[1]
             if faults:
                 self.stderr.write(

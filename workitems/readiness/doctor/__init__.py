@@ -1,0 +1,1 @@
+"""The read-only checks of `fencewatch doctor`. Start with `CHECKS` in installation.py."""

@@ -1,4 +1,4 @@
-"""The look of `fencewatch doctor` at backups: a role has to be able to dump the whole database."""
+"""The doctor's check that some role can dump the whole database."""
 
 import shlex
 
@@ -9,7 +9,7 @@ from fencewatch.workitems.readiness.doctor.findings import Finding, Findings, as
 
 
 def backups() -> Findings:
-    """Name the roles that can make a complete dump, or say how to get one. It cannot tell whether anybody does."""
+    """Report the roles that can take a complete dump, or how to create one. It cannot see whether backups are taken."""
     with connections["owner"].cursor() as cursor:
         readers = backup.readers(cursor)
     for reader in readers:
@@ -22,13 +22,13 @@ def backups() -> Findings:
         yield Finding(
             "note",
             f"pg_dump fails as {some(others)}, since Fencewatch's tables are closed to other roles. Snapshots and dumps"
-            " by a superuser work. This makes a role for dumps, or takes one that you name:",
+            " by a superuser work. This creates a role for dumps, or uses one that you name:",
             backup.ALLOW,
         )
 
 
 def faults_of(reader: backup.Reader) -> Findings:
-    """The reasons why a dump by this role fails or lacks rows."""
+    """Yield the reasons why a dump by this role would fail or lack rows."""
     allow = backup.ALLOW.replace("allow backup", f"allow {shlex.quote(reader.name)}")
     theirs = [name for name in reader.filtered if not name.startswith("fencewatch.")]
     if closed := sorted({*reader.closed, *reader.filtered} - {*theirs}):

@@ -1,12 +1,12 @@
-"""A finding of `fencewatch doctor`, and the way in which its checks ask the database."""
+"""The result type of the doctor's checks, and helpers that they share."""
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any, Literal
 
-from django.db import connections
+from fencewatch.workitems.db.statements import fetch_row
 
-NAMED = 5  # names in one sentence
+NAMED = 5  # the most names in one message
 PLACE = "SELECT current_database()::text, pg_postmaster_start_time()"  # equal for two connections to one database
 
 
@@ -14,7 +14,7 @@ PLACE = "SELECT current_database()::text, pg_postmaster_start_time()"  # equal f
 class Finding:
     """The result of one check, and the next step."""
 
-    mark: Literal["ok", "note", "WRONG", "-"]  # a note needs nobody at night; `-`: it was not looked at
+    mark: Literal["ok", "note", "WRONG", "-"]  # a note is not urgent; `-` means skipped
     says: str
     run: str = ""  # a command or a statement to copy
 
@@ -23,12 +23,10 @@ type Findings = Iterator[Finding]
 
 
 def some(names: Sequence[str]) -> str:
-    """The first of these names, and the number of the others."""
+    """Join the first few names with commas, and count the rest."""
     return ", ".join(names[:NAMED]) + (f" and {len(names) - NAMED} more" if len(names) > NAMED else "")
 
 
 def ask(statement: str) -> Any:
-    """Run a query as the owner, and return its first row."""
-    with connections["owner"].cursor() as cursor:
-        cursor.execute(statement)
-        return cursor.fetchone()
+    """Run a query as the owner role, and return its first row."""
+    return fetch_row(statement, using="owner")

@@ -1,7 +1,6 @@
-"""Examination: what `fencewatch doctor` looks at, and what it says about it.
+"""The doctor's list of checks, most of the checks themselves, and the loop that runs them.
 
-Each function looks at one thing. It yields what is wrong or worth a remark, and nothing if all is well. If it raises an
-error, that is what is wrong.
+A check yields its findings, or nothing if all is well. An exception that it raises is reported as a finding too.
 """
 
 import re
@@ -25,7 +24,7 @@ from fencewatch.workitems.onboarding.project.table_grants import quoted
 from fencewatch.workitems.readiness.doctor.backups import backups
 from fencewatch.workitems.readiness.doctor.findings import PLACE, Finding, Findings, ask, some
 from fencewatch.workitems.readiness.doctor.restores import restore
-from fencewatch.workitems.readiness.doctor.workers import double_effects, key_records, statements, workers
+from fencewatch.workitems.readiness.doctor.workers import attestations, double_effects, key_records, workers
 from fencewatch.workitems.retention.rules import LATE, OTHER_KINDS, rules
 
 CLOCKS_DIFFER_SECONDS = 5.0
@@ -59,21 +58,21 @@ def _broker() -> Findings:
     try:
         from fencewatch.workitems.conf.brokers import Connection, kind_of
     except ImportError:
-        yield Finding("-", "not looked at, since the package kombu is missing here")
+        yield Finding("-", "not checked, since the package kombu is missing here")
         return
-    trouble = EVERYWHERE["no_broker"]
+    problem = EVERYWHERE["no_broker"]
     try:
         with Connection(url, connect_timeout=3) as connection:
             connection.ensure_connection(max_retries=max(1, url.count(";")), interval_start=0, timeout=10)
             if connection.is_redis_cluster():
                 yield Finding("WRONG", "it is a Redis cluster, which Celery cannot read. Give wake-ups a single Redis.")
     except Exception as error:  # noqa: BLE001 - drivers raise many types
-        yield Finding("WRONG", f"{trouble.title} ({kind_of(error)}). {trouble.next_step}")
+        yield Finding("WRONG", f"{problem.title} ({kind_of(error)}). {problem.next_step}")
 
 
 def _database() -> Findings:
     if "owner" not in connections.settings:
-        yield Finding("WRONG", "its address is missing: FENCEWATCH_OWNER_DATABASE_URL.")
+        yield Finding("WRONG", "its URL is missing: FENCEWATCH_OWNER_DATABASE_URL.")
         return
     try:
         connections["owner"].ensure_connection()
@@ -83,13 +82,13 @@ def _database() -> Findings:
     preconditions.require(using="owner")
 
 
-# What is said when a role cannot sign in, and the next step. The first that fits counts.
+# A pattern in the error of a failed connection, and the fix to suggest. The first match wins.
 _REFUSALS = (
-    ("database .* does not exist", "Correct its name in the address. If the database is new, run `fencewatch setup`."),
+    ("database .* does not exist", "Correct its name in the URL. If the database is new, run `fencewatch setup`."),
     ("pg_hba", "Let pg_hba.conf accept passwords of the roles fencewatch_* (scram-sha-256)."),
-    ("too many|connection slots", "End programs that hold connections without need, or raise max_connections."),
+    ("too many|connection slots", "Stop programs that hold idle connections, or raise max_connections."),
     ("or later is required", "Upgrade the server."),
-    ("", "Check that PostgreSQL runs there, that this machine reaches it, and that the address is right."),
+    ("", "Check that PostgreSQL runs there, that this machine reaches it, and that the URL is right."),
 )
 
 
@@ -101,7 +100,7 @@ def _refusal(alias: str, error: DatabaseError) -> Finding:
         place = make_conninfo(host=at["HOST"] or None, port=at["PORT"] or None, dbname=at["NAME"], user="postgres")
         return Finding(
             "WRONG",
-            f"{variable}: {says}. Correct this address, or let an administrator make the roles with these passwords:",
+            f"{variable}: {says}. Correct this URL, or let an administrator create the roles with these passwords:",
             f'fencewatch roles | psql "{place}"',
         )
     return Finding("WRONG", f"{variable}: {says}. {next(step for words, step in _REFUSALS if re.search(words, says))}")
@@ -128,14 +127,14 @@ def _replication() -> Findings:
     if is_standby:
         yield Finding(
             "WRONG",
-            "this server is a standby, so nothing can be changed. Let the addresses lead to the primary. If that one is"
+            "this server is a standby, so nothing can be changed. Point the URLs to the primary. If that one is"
             " lost for good, docs/operate/failover.md says how to promote this one.",
         )
     elif waits:
         yield Finding(
             "WRONG",
-            "every change waits for a synchronous standby, and none is connected. Start one. Or let work go on without,"
-            " so that a failover may lose changes:",
+            "every change waits for a synchronous standby, and none is connected. Start one. Or continue without one,"
+            " in which case a failover may lose changes:",
             "ALTER SYSTEM SET synchronous_standby_names = ''; SELECT pg_reload_conf();",
         )
 
@@ -147,15 +146,15 @@ def _clocks() -> Findings:
         yield Finding(
             "note",
             f"this machine is {abs(ahead):.0f} seconds {'ahead of' if ahead > 0 else 'behind'} the database. Leases and"
-            " times go by the database, but other systems may refuse requests with a wrong time. Correct it:",
+            " timestamps use the database's clock, but other systems may refuse requests with a wrong time. Correct it:",
             "timedatectl set-ntp true",
         )
 
 
 def _other_programs() -> Findings:
-    if ask(f"SELECT {placeholder.EXISTS}")[0]:  # everybody has these rights again
+    if ask(f"SELECT {placeholder.EXISTS}")[0]:  # the adoption was undone, so every role has these privileges again
         return
-    # The script for the DBA names these roles too, if it runs again.
+    # Reuse the query by which roles.sql finds these roles.
     (neighbours,) = re.findall(r"neighbours := (ARRAY\(.*?\));", sql("db/guards/roles.sql"), re.DOTALL)
     names, has_rights = ask(
         f"SELECT {neighbours}::text[], has_language_privilege('beside_fencewatch', 'plpgsql', 'USAGE')"
@@ -163,8 +162,8 @@ def _other_programs() -> Findings:
     if names and has_rights:
         yield Finding(
             "note",
-            f"{', '.join(names)}: made after Fencewatch, so without advisory locks, NOTIFY, DO and temporary tables. If"
-            " they need one of these, let an administrator run:",
+            f"{', '.join(names)}: created after Fencewatch, so they cannot use advisory locks, NOTIFY, DO or temporary"
+            " tables. If they need one of these, let an administrator run:",
             f"GRANT beside_fencewatch TO {', '.join(map(quoted, names))};",
         )
 
@@ -187,7 +186,7 @@ def _tables() -> Findings:
 def _rules() -> Findings:
     found, weaker = drift.compare()
     if found:
-        yield Finding("WRONG", f"differences from this version: {len(found):,}. This names them:", "fencewatch drift")
+        yield Finding("WRONG", f"differences from this version: {len(found):,}. This lists them:", "fencewatch drift")
     yield from (Finding("note", sentence) for sentence in weaker)
 
 
@@ -215,7 +214,7 @@ def _project() -> Findings:
             return
         may_enqueue, closed = connection.execute(_MAY, [project.tables]).fetchone() or (False, [])
     if not may_enqueue:
-        yield Finding("WRONG", f"its role {project.role} may not enqueue. This lets it:", "fencewatch setup")
+        yield Finding("WRONG", f"its role {project.role} may not enqueue. This grants it:", "fencewatch setup")
     if closed:
         needed = JobType.objects.using("owner").filter(target="A").exists()
         yield Finding(
@@ -225,7 +224,7 @@ def _project() -> Findings:
         )
 
 
-def _people() -> Findings:
+def _users() -> Findings:
     has_tenant, has_member, keys = ask(
         "SELECT EXISTS (SELECT FROM fencewatch.tenant), EXISTS (SELECT FROM fencewatch.membership),"
         " ARRAY(SELECT k.inner_pad FROM fencewatch.context_key k WHERE k.retired_at IS NULL)"
@@ -238,17 +237,19 @@ def _people() -> Findings:
         )
     if options.CONTEXT_KEY and pads(options.CONTEXT_KEY)[0] not in map(bytes, keys):
         yield Finding(
-            "WRONG", "the database has another FENCEWATCH_CONTEXT_KEY, so pages show no work.", "fencewatch context_key"
+            "WRONG",
+            "the database has another FENCEWATCH_CONTEXT_KEY, so the dashboard shows no work.",
+            "fencewatch context_key",
         )
 
 
-@dataclass(frozen=True, kw_only=True)
-class Look:
-    """One thing to look at, and what is said if all is well. `is_needed`: everything after it needs it."""
+@dataclass(frozen=True)
+class Check:
+    """One check of the doctor. `ok` is its message if it finds nothing. A failed `is_needed` check ends the run."""
 
-    at: str
-    how: Callable[[], Findings]
-    fine: str
+    name: str
+    run: Callable[[], Findings]
+    ok: str
     is_needed: bool = False
 
 
@@ -257,40 +258,44 @@ def _data() -> Findings:
     if overdue > LATE.total_seconds():
         yield Finding("WRONG", "finished work is not removed in time. `fencewatch keeper` does this; read its log.")
     if any(not rule.owner and rule.kind in OTHER_KINDS for rule in rules()):
-        yield Finding("note", "nobody answers for some of it. `fencewatch retention list` shows what, and:", SET_OWNER)
+        yield Finding(
+            "note",
+            "some retention rules have no owner. `fencewatch retention list` shows which, and this sets one:",
+            SET_OWNER,
+        )
 
 
-LOOKS = (
-    Look(at="fencewatch.env", how=_variables, fine="has all addresses and keys"),
-    Look(at="broker", how=_broker, fine="answers"),
-    Look(at="database", how=_database, fine="answers, and has the roles that Fencewatch needs", is_needed=True),
-    Look(at="roles", how=_roles, fine="all sign in, and none can bypass the rules"),
-    Look(at="replication", how=_replication, fine="no change has to wait"),
-    Look(at="clocks", how=_clocks, fine="this machine and the database agree"),
-    Look(at="other programs", how=_other_programs, fine="have their rights"),
-    Look(at="tables", how=_tables, fine="up to date", is_needed=True),
-    Look(at="restore", how=restore, fine="none is noticed, and a high-water mark is kept"),
-    Look(at="rules", how=_rules, fine="as this version has them"),
-    Look(at="project", how=_project, fine="may enqueue, and workers may use its tables"),
-    Look(at="backup", how=backups, fine="pg_dump needs a superuser, or a role from `fencewatch backup allow`"),
-    Look(at="workers", how=workers, fine="run, and have the code of each job type"),
-    Look(at="double effects", how=double_effects, fine="none is open"),
-    Look(at="key records", how=key_records, fine="none expires within 30 days"),
-    Look(at="statements", how=statements, fine="none ends within 30 days"),
-    Look(at="old data", how=_data, fine="is removed in time, and somebody answers for it"),
-    Look(at="people", how=_people, fine="there is a tenant, and somebody with a role"),
+CHECKS = (
+    Check("fencewatch.env", _variables, "has all URLs and keys"),
+    Check("broker", _broker, "reachable"),
+    Check("database", _database, "reachable, and has the roles that Fencewatch needs", is_needed=True),
+    Check("roles", _roles, "all sign in, and none can bypass the rules"),
+    Check("replication", _replication, "no change has to wait"),
+    Check("clocks", _clocks, "this machine and the database agree"),
+    Check("other programs", _other_programs, "have their privileges"),
+    Check("tables", _tables, "up to date", is_needed=True),
+    Check("restore", restore, "none detected, and a high-water mark is kept"),
+    Check("rules", _rules, "match this version"),
+    Check("project", _project, "may enqueue, and workers may use its tables"),
+    Check("backup", backups, "pg_dump needs a superuser, or a role from `fencewatch backup allow`"),
+    Check("workers", workers, "run, and have the code of each job type"),
+    Check("double effects", double_effects, "none is open"),
+    Check("key records", key_records, "none expires within 30 days"),
+    Check("attestations", attestations, "none expires within 30 days"),
+    Check("old data", _data, "is removed in time, and has an owner"),
+    Check("users", _users, "there is a tenant, and a user with a role"),
 )
 
 
-def examine(looks: Sequence[Look] = LOOKS) -> Iterator[tuple[str, Finding]]:
-    """Look at everything in turn, and say at what. It never raises."""
-    for number, look in enumerate(looks, start=1):
+def run_checks(checks: Sequence[Check] = CHECKS) -> Iterator[tuple[str, Finding]]:
+    """Run the checks in order, and yield each finding with the name of its check. Never raises."""
+    for number, check in enumerate(checks, start=1):
         try:
-            found = list(look.how()) or [Finding("ok", look.fine)]
-        except Exception as error:  # noqa: BLE001 - whatever is broken, the rest is still looked at
+            found = list(check.run()) or [Finding("ok", check.ok)]
+        except Exception as error:  # noqa: BLE001 - one broken check must not stop the others
             found = [Finding("WRONG", " ".join(str(error).split()) or type(error).__name__)]
-        yield from ((look.at, finding) for finding in found)
-        if look.is_needed and found[0].mark != "ok":
-            left_out = ", ".join(later.at for later in looks[number:])
-            yield left_out, Finding("-", f"not looked at, since they need the {look.at}")
+        yield from ((check.name, finding) for finding in found)
+        if check.is_needed and found[0].mark != "ok":
+            skipped = ", ".join(later.name for later in checks[number:])
+            yield skipped, Finding("-", f"not checked, since they need the {check.name}")
             return

@@ -1,4 +1,4 @@
-"""What `fencewatch doctor` finds out about a replica."""
+"""The doctor's check of read replicas."""
 
 import time
 from collections.abc import Iterator
@@ -6,13 +6,13 @@ from collections.abc import Iterator
 from django.db import Error, connections
 
 from fencewatch.workitems.cluster.replicas.positions import Unfit, query_primary, query_replica, with_replica
-from fencewatch.workitems.conf.databases import REPLICA, replica_lag_seconds
+from fencewatch.workitems.conf.databases import DASHBOARD, REPLICA, replica_lag_seconds
 from fencewatch.workitems.db import shards
 from fencewatch.workitems.readiness.doctor.findings import Finding
 
 NEXT_STEPS = {
     Unfit.UNREACHABLE: "Check that it runs, that fencewatch_web may sign in there, and that FENCEWATCH_REPLICAS is right.",
-    Unfit.FOREIGN: "Correct its address in FENCEWATCH_REPLICAS.",
+    Unfit.FOREIGN: "Correct its entry in FENCEWATCH_REPLICAS.",
     Unfit.PROMOTED: "If it was promoted, make a new standby. Name a standby in FENCEWATCH_REPLICAS.",
     Unfit.CUT_OFF: "Read its log, and check its primary_conninfo.",
     Unfit.OTHER_TIMELINE: "Let it follow the new primary. Then run CHECKPOINT on the primary and on the replica.",
@@ -20,8 +20,8 @@ NEXT_STEPS = {
 }
 
 
-def examine_replicas() -> Iterator[tuple[str, Finding]]:
-    """As `examine`, for each replica that the pages of this machine have."""
+def check_replicas() -> Iterator[tuple[str, Finding]]:
+    """Yield a finding for each replica that this host's dashboard is configured to read."""
     return ((REPLICA + name, _finding(name)) for name in with_replica())
 
 
@@ -29,16 +29,16 @@ def _finding(database: str) -> Finding:
     try:
         fault = fault_of_replica(database)
     except Error:
-        return Finding("-", "not looked at, since that needs its primary")
+        return Finding("-", "not checked, since that needs its primary")
     if fault:
-        return Finding("WRONG", f"it {fault}, so pages are read from the primary. {NEXT_STEPS[fault]}")
+        return Finding("WRONG", f"it {fault}, so the dashboard reads from the primary. {NEXT_STEPS[fault]}")
     return Finding("ok", "follows its primary")
 
 
 def fault_of_replica(database: str) -> Unfit | None:
-    """Why pages are not read from this replica. It gets as long to catch up as the pages allow it to be behind."""
+    """Return why the dashboard cannot use a shard's replica, or None. Wait up to the allowed lag for it to catch up."""
     with shards.on_shard(database):
-        primary = query_primary(connections["default"], database)
+        primary = query_primary(connections[DASHBOARD], database)
     until = time.monotonic() + replica_lag_seconds()
     while time.monotonic() < until:
         try:

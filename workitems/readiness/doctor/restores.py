@@ -1,4 +1,4 @@
-"""The checks of `fencewatch doctor` and of other commands that are about restores."""
+"""Checks for a restored, and therefore suspended, database."""
 
 import os
 
@@ -12,14 +12,14 @@ from fencewatch.workitems.readiness.doctor.findings import Finding, Findings
 
 
 def restore() -> Findings:
-    """Compare the high-water marks with the database, and look whether this machine can keep them."""
+    """Compare the high-water marks with the database, and check that this host can write the mark file."""
     with transaction.atomic(using="owner"), connections["owner"].cursor() as cursor:
-        cursor.execute("SET TRANSACTION READ ONLY")  # the doctor changes nothing, so it does not suspend either
+        cursor.execute("SET TRANSACTION READ ONLY")  # so that the doctor cannot suspend the database
         because = marks.check_in(using="owner", advance=False, force=True)
     if because:
-        trouble = EVERYWHERE[SUSPENDED]
-        says = f"{trouble.title}. {status.explain(because)} Read this first:"
-        yield Finding("WRONG", says, f"fencewatch runbook {trouble.runbook}")
+        problem = EVERYWHERE[SUSPENDED]
+        says = f"{problem.title}. {status.explain(because)} Read this first:"
+        yield Finding("WRONG", says, f"fencewatch runbook {problem.runbook}")
     if shards.current_shard() == shards.MAIN and (fault := _file_fault()):
         yield Finding(
             "note",
@@ -29,7 +29,7 @@ def restore() -> Findings:
 
 
 def _file_fault() -> str:
-    """This creates no file: one of the doctor's user might be closed to the workers."""
+    """Return why the mark file is unusable, or "". Never create it: workers might not be able to write our file."""
     file = mark_file.path()
     if file is None or os.path.exists(file):
         return mark_file.MarkFile("", creates=False).error
@@ -37,6 +37,6 @@ def _file_fault() -> str:
 
 
 def refuse_if_suspended() -> None:
-    """For commands that reach other systems. Raises: CommandError."""
+    """Raise CommandError if the database is suspended. For commands that call external systems."""
     if because := marks.check_in(using="worker", advance=False, force=True):
-        raise CommandError(f"the database is suspended, so no other system is asked. {status.explain(because)}")
+        raise CommandError(f"the database is suspended, so no external system is called. {status.explain(because)}")

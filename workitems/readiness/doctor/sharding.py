@@ -1,4 +1,4 @@
-"""What `fencewatch doctor` looks at if there are several databases."""
+"""The doctor's cross-shard checks, and the loop that runs the other checks on each shard."""
 
 from collections.abc import Iterator
 
@@ -7,41 +7,41 @@ from django.db import connections
 from fencewatch.workitems.cluster.moving import unfinished
 from fencewatch.workitems.cluster.sharding import joining, metadata_sync, permission_expiry
 from fencewatch.workitems.db import shards
+from fencewatch.workitems.db.statements import fetch_all
 from fencewatch.workitems.maintenance.per_shard import selected
 from fencewatch.workitems.readiness.doctor.findings import Finding, Findings
-from fencewatch.workitems.readiness.doctor.installation import LOOKS, Look, examine
+from fencewatch.workitems.readiness.doctor.installation import CHECKS, Check, run_checks
 
-# These are about this machine, or about what main decides.
-ONLY_IN_MAIN = ("fencewatch.env", "broker", "project", "key records", "statements", "people")
+# Checks of this host, or of metadata that main owns.
+ONLY_IN_MAIN = ("fencewatch.env", "broker", "project", "key records", "attestations", "users")
 
 
-def examine_all() -> Iterator[tuple[str, Finding]]:
-    """As `examine`, for every database."""
+def check_all_shards() -> Iterator[tuple[str, Finding]]:
+    """Run all checks on every selected shard, and yield each finding with the name of its check."""
     if not shards.is_sharded() or "owner" not in connections.settings:
         found = []
-        for about, finding in examine():
+        for about, finding in run_checks():
             found.append((about, finding))
             yield about, finding
         if any(about == "tables" and finding.mark == "ok" for about, finding in found):
             yield from (("databases", finding) for finding in _unknown_databases())
         return
-    yield from examine([Look(at="databases", how=_databases, fine="all answer, and agree with each other")])
-    yield from examine([Look(at="moves", how=_moves, fine="none has left anything undone")])
+    yield from run_checks([Check("databases", _databases, "all reachable and in sync")])
+    yield from run_checks([Check("moves", _moves, "none is unfinished")])
     for name in selected():
-        looks = [look for look in LOOKS if name == shards.MAIN or look.at not in ONLY_IN_MAIN]
+        checks = [check for check in CHECKS if name == shards.MAIN or check.name not in ONLY_IN_MAIN]
         with shards.watched(name):
-            found = [(f"{name}, {about}", finding) for about, finding in examine(looks)]
+            found = [(f"{name}, {about}", finding) for about, finding in run_checks(checks)]
         yield from found
 
 
 def _unknown_databases() -> Findings:
-    """A host whose settings lack the other databases would seem to be well."""
-    with connections["owner"].cursor() as cursor:
-        cursor.execute("SELECT DISTINCT lives_in FROM fencewatch.tenant WHERE lives_in IS NOT NULL ORDER BY 1")
-        if names := ", ".join(name for (name,) in cursor.fetchall()):
-            yield Finding(
-                "WRONG", f"tenants live in {names}. Set FENCEWATCH_OTHER_DATABASES here as on the other hosts."
-            )
+    """Report shards that hold tenants but are missing from this host's settings."""
+    rows = fetch_all(
+        "SELECT DISTINCT lives_in FROM fencewatch.tenant WHERE lives_in IS NOT NULL ORDER BY 1", using="owner"
+    )
+    if names := ", ".join(name for (name,) in rows):
+        yield Finding("WRONG", f"tenants live in {names}. Set FENCEWATCH_OTHER_DATABASES here as on the other hosts.")
 
 
 def _moves() -> Findings:
@@ -57,7 +57,7 @@ def _databases() -> Findings:
             yield Finding("WRONG", metadata_sync.about({name: "expired"}))
         elif lease.is_late:
             yield Finding(
-                "note", f"{name}: {lease}. After that it refuses all people. Check that a keeper reaches both."
+                "note", f"{name}: {lease}. After that it refuses all users. Check that a keeper reaches both."
             )
     for tenant, homes in joining.misplaced(list(states)).items():
         yield Finding(

@@ -1,4 +1,4 @@
-"""The checks of `fencewatch doctor` that are about workers and job types."""
+"""The doctor's checks of workers and job types."""
 
 from fencewatch.workitems.alerting.notifications.descriptions import SUSPENDED
 from fencewatch.workitems.alerting.notifications.health import health_problems
@@ -10,34 +10,34 @@ from fencewatch.workitems.readiness.doctor.findings import Finding, Findings, as
 
 
 def workers() -> Findings:
-    """Look for workers, ours and those of other programs, and for work that waits."""
+    """Report foreign workers, and health problems such as missing workers or waiting items."""
     count, seen_at, are_all = ask(
         "SELECT count(*), max(seen_at), fencewatch.has_only_foreign_workers() FROM fencewatch.foreign_workers()"
     )
     if count:
         yield Finding("ok", f"{count} of other programs seen by their claims, the last at {seen_at:%H:%M:%S} UTC")
     elif are_all:
-        yield Finding("note", "only your own do the work here, and no claim of the last 15 minutes is on record.")
-    for trouble in health_problems(Scope(sees_all=True), using="owner"):
-        if trouble.kind == SUSPENDED:
-            yield Finding("-", "not looked at, since the database is suspended")
+        yield Finding("note", "only your own workers run here, and none has claimed an item in the last 15 minutes.")
+    for problem in health_problems(Scope(sees_all=True), using="owner"):
+        if problem.kind == SUSPENDED:
+            yield Finding("-", "not checked, since the database is suspended")
             return
-        since = f" since {trouble.since:%d %b %H:%M} UTC" if trouble.since else ""
+        since = f" since {problem.since:%d %b %H:%M} UTC" if problem.since else ""
         yield Finding(
-            "WRONG" if trouble.stops_work else "note",
-            f"{trouble.title}{since}. {trouble.next_step}",
-            {"no_worker": "fencewatch worker", "no_seal": "fencewatch keeper"}.get(trouble.kind, ""),
+            "WRONG" if problem.stops_work else "note",
+            f"{problem.title}{since}. {problem.next_step}",
+            {"no_worker": "fencewatch worker", "no_seal": "fencewatch keeper"}.get(problem.kind, ""),
         )
 
 
 def double_effects() -> Findings:
-    """Look for items that happened twice, and that nobody has closed."""
+    """Report open double effects: items whose effect happened twice."""
     for doubles in open_doubles(None, using="owner"):
         yield Finding("WRONG", f"{doubles.title}. {doubles.next_step} The oldest is /work/{doubles.oldest[0]}/")
 
 
 def key_records() -> Findings:
-    """Look for key records that expire."""
+    """Report key records (a provider's idempotency guarantee) that have expired or expire soon."""
     (at,) = ask("SELECT clock_timestamp()")
     for facts in ending_facts(at=at, using="owner"):
         is_over = facts.key_is_over(at)
@@ -50,8 +50,9 @@ def key_records() -> Findings:
         )
 
 
-def statements() -> Findings:
-    """Look for statements of people that end soon."""
+def attestations() -> Findings:
+    """Report readiness attestations that expire soon."""
     if soon := ending(at=ask("SELECT clock_timestamp()")[0], using="owner"):
-        says = f"{soon.statements:,} to confirm again by {soon.first_on}. {', '.join(soon.owners)} can do so on a page, or:"
+        says = f"{soon.statements:,} to confirm again by {soon.first_on}."
+        says += f" {', '.join(soon.owners)} can do so on the dashboard, or:"
         yield Finding("note", says, "fencewatch job_type confirm --help")

@@ -11,7 +11,7 @@ from fencewatch.workitems.readiness.drill.samples import Sample, sample_of
 
 
 def use_test_database(test_database: str) -> None:
-    """Let the project and its workers use the database of its tests, where no administrator has set a search path."""
+    """Point the project at its test database, and give workers the search path that `setup` would have set there."""
     project = connections.settings[options.DATABASE]
     path = f"-c search_path={','.join(describe('').schemas)},fencewatch"
     connections[options.DATABASE].close()
@@ -21,7 +21,10 @@ def use_test_database(test_database: str) -> None:
 
 
 def find_sample(name: str) -> Sample:
-    """The sample of a job type, which the database has to know as the code has it. Raises: CommandError."""
+    """Return a job type's drill sample, and register the job type if it is new.
+
+    Raise CommandError if it is unknown or has no `@drill`, and JobTypesDiffer if the database has another definition.
+    """
     job = registry.load(job_modules()).get(name)
     if job is None:
         known = ", ".join(registry.job_types()) or "none"
@@ -29,7 +32,7 @@ def find_sample(name: str) -> Sample:
     sample = sample_of(job)
     if sample is None:
         raise CommandError(
-            f"nobody has said how to drill {name}. Write beside the job with which arguments it runs, and how its effects"
+            f"{name} has no drill sample. Declare next to the job which arguments it runs with, and how its effects"
             " are counted: @drill(...), see docs/guides/drills.md."
         )
     if name in job_type_table.difference({name: job}).added:
