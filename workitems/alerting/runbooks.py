@@ -41,7 +41,7 @@ def title_of(name: str) -> str:
 
 
 def for_waiting(state: str, *, can_ask: bool = True) -> str:
-    """Return the runbook name for items waiting in a state, or "". `can_ask` says that the job type has a reconciler."""
+    """Return the runbook name for items waiting in a state, or "". `can_ask`: the job type has a reconciler."""
     return "unknown-too-long" if state == "unknown" and not can_ask else _OF_WAITING.get(state, "")
 
 

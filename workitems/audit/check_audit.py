@@ -156,7 +156,7 @@ def sha256(data):
 
 
 def leaf_of(entry):
-    """Return an entry's RFC 6962 leaf hash: SHA-256 of 0x00, a label, and each field (length-prefixed, or 0x00 for null)."""
+    """Return an entry's RFC 6962 leaf hash over 0x00, a label, and each field (length-prefixed, or 0x00 for null)."""
     names = NAMES if "os_user" in entry else FORMER_NAMES
     if not isinstance(entry, dict) or set(entry) != set(names):
         raise Wrong("an entry does not have the fields of format 1")
@@ -281,7 +281,7 @@ def read_note(note):
 
 
 def check_note(text, keys):
-    """Verify that one of `keys` signed a checkpoint note, and return its fields. Skip the signature if `keys` is None."""
+    """Return a checkpoint note's fields, after verifying that one of `keys` signed it (unless `keys` is None)."""
     note = read_signed(text)
     fields = read_note(note)
     if keys is not None and not any(signed_by(note, key) for key in keys):

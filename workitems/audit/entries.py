@@ -162,7 +162,7 @@ class Entry:
 
     @property
     def about(self) -> str:
-        """A short summary of the entry's subject, such as a job type or a role, or ''. It omits work items and users."""
+        """A short summary of the entry's subject, such as a job type or a role (not an item or user), or ''."""
         facts = self._facts
         if "erasure" in facts:
             number = (facts.get("found") or facts.get("erased") or {}).get("operations")
@@ -245,7 +245,7 @@ def keys(
     ascending: bool,
     up_to_seal: int | None = None,
 ) -> list[tuple[datetime.datetime, int]]:
-    """Return the (time, id) keys of up to `take` entries after `position`, optionally only those sealed by `up_to_seal`."""
+    """Return the (time, id) keys of up to `take` entries after `position`, sealed by `up_to_seal` if given."""
     allowed = scope.only(filters.tenant)
     if allowed.is_empty:
         return []

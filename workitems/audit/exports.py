@@ -88,7 +88,7 @@ def end(export: Export, *, rows: int, sha256: bytes, whole: bool) -> bool:
 
 
 def require_permissions(export: Export) -> None:
-    """Raise ExportBroken if the user has lost a permission. Call it per chunk: row security would omit entries silently."""
+    """Raise ExportBroken if the user lost a permission. Call it per chunk, or row security silently omits entries."""
     sql = (
         "SELECT CASE WHEN %(every)s"
         " THEN fencewatch.person_may('export_audit', NULL) AND fencewatch.person_may('read_audit', NULL)"
@@ -100,7 +100,7 @@ def require_permissions(export: Export) -> None:
 
 
 def covering_checkpoint(up_to_seal: int) -> tuple[int | None, str | None]:
-    """Return (seal, note) of the first published checkpoint covering `up_to_seal`, else of the newest, else two Nones."""
+    """Return (seal, note) of the first published checkpoint covering `up_to_seal`, else the newest, else two Nones."""
     found = fetch_row(
         "(SELECT seal_id, note FROM fencewatch.audit_publication WHERE seal_id >= %(seal)s ORDER BY seal_id LIMIT 1)"
         " UNION ALL"

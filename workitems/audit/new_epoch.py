@@ -10,7 +10,7 @@ from fencewatch.workitems.db.statements import execute
 
 
 def step(*, using: str, epoch: Epoch) -> list[str]:
-    """Skip the ids of lost audit entries, record the published seals that the database lacks, and return lines to print.
+    """Skip the ids of lost audit entries, record the published seals that were lost, and return lines to print.
 
     If the published seals cannot be read now, the keeper records them later. Raises CommandError if a published seal is
     missing although the restore was declared lossless.

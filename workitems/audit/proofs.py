@@ -25,7 +25,7 @@ class TooFar(FencewatchError):
 
 
 def prove(entry_id: int, *, key: SigningKey | None = None, using: str = "owner") -> dict[str, Any] | None:
-    """Return an entry's inclusion proof as a JSON document, or None if the entry is unsealed or the role may not read it.
+    """Return an entry's inclusion proof as JSON data, or None if the entry is unsealed or the role may not read it.
 
     The proof ends at the first published checkpoint that covers the entry, or else at the newest seal, signed with
     `key` if given. The `owner` connection can prove any entry; the dashboard's needs a signed context and proves only

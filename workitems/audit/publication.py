@@ -99,7 +99,7 @@ class Folder:
 
 
 class Bucket:
-    """A publication target below an S3 prefix, with boto3's credentials. It never retries: the keeper's next run does."""
+    """A publication target below an S3 prefix, with boto3's credentials. Failed requests are not retried."""
 
     def __init__(self, *, bucket: str, prefix: str, client: Any = None) -> None:
         self._bucket = bucket
@@ -230,7 +230,7 @@ def hand_over(target: Target, old: SigningKey, new: SigningKey, *, using: str = 
 
 
 def published(target: Target) -> Published:
-    """Read and parse all notes in the target. Raises Unpublished if it is unreadable, or ValueError for an invalid note."""
+    """Parse all notes in the target. Raises Unpublished if it is unreadable, or ValueError for an invalid note."""
     return read_published(target.texts())
 
 

@@ -24,7 +24,7 @@ AS_JSON = (
 
 @dataclass(frozen=True, kw_only=True)
 class LostSeals:
-    """A `seals_lost` entry: the range of published seals that a restore lost. `seal_id` is the entry's own seal, if any."""
+    """A `seals_lost` entry: the range of published seals that a restore lost. `seal_id` is the entry's own seal."""
 
     first: int
     last: int
@@ -38,7 +38,7 @@ class LostSeals:
 
 @dataclass(frozen=True, kw_only=True)
 class Restore:
-    """A `restored` audit entry and its `seals_lost` entries. `lost_since` and `lost_until` are None if nothing was lost."""
+    """A `restored` audit entry with its `seals_lost` entries. The lost period is None if nothing was lost."""
 
     entry_id: int
     at: datetime.datetime

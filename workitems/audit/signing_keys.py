@@ -114,7 +114,7 @@ def read_trusted(path: Path) -> tuple[PublicKey, ...]:
 
 
 def read_key(path: Path) -> SigningKey:
-    """Read a private key file. Raise BadKey, without quoting the key, if it is missing, malformed or readable by others."""
+    """Read a private key file. Raise BadKey (never quoting the key) if it is missing, invalid or open to others."""
     try:
         if path.stat().st_mode & 0o077:
             raise BadKey(f"the key file {path.name} is open to others: `chmod 600` it, and rotate the key.")

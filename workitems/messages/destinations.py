@@ -64,7 +64,7 @@ class OpenDestination(Protocol):
 
 
 def open_destination(destination: Destination) -> OpenDestination:
-    """Connect to the destination and make sure that its queue exists. An exception's text may contain the secret URL."""
+    """Connect to the destination and ensure that its queue exists. An exception's text may contain the secret URL."""
     try:
         if destination.url.startswith("amqp"):
             return at_any_node(destination.url, lambda node: RabbitMQ(replace(destination, url=node)))
@@ -79,7 +79,7 @@ def open_destination(destination: Destination) -> OpenDestination:
 
 
 class RabbitMQ:
-    """A RabbitMQ publisher with confirms: the broker confirms a message once it is on disk, and returns unroutable ones."""
+    """A RabbitMQ publisher. The broker confirms a message once it is on disk, and returns an unroutable one."""
 
     def __init__(self, destination: Destination) -> None:
         self._queue = destination.queue
@@ -152,7 +152,7 @@ class RabbitMQ:
 
 
 class Redis:
-    """A publisher to a Redis list. The reply to the push is the confirmation; durability depends on Redis's settings."""
+    """A publisher to a Redis list. Redis's reply is the confirmation; durability depends on its settings."""
 
     def __init__(self, destination: Destination) -> None:
         self._queue = destination.queue

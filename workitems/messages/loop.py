@@ -109,7 +109,7 @@ def consume(
     among: Sequence[str] = (),
     suspension: Callable[[], str | None] = lambda: None,
 ) -> None:
-    """Store and acknowledge an open queue's messages, until `stop` is set or `suspension` gives a reason on every shard."""
+    """Store and acknowledge an open queue's messages, until `stop` is set or every shard is suspended."""
     if shards.is_sharded():
         router = ShardRouter(queue, source, using=using, among=among, suspension=suspension)
         while not stop.is_set() and not router.are_all_suspended:

@@ -1,4 +1,4 @@
-"""Connecting to broker clusters. A RabbitMQ URL lists its nodes, separated by `;`. Redis redirects to the right node."""
+"""Connecting to broker clusters. A RabbitMQ URL lists its nodes, separated by `;`, while Redis redirects."""
 
 import re
 from collections.abc import Callable
@@ -22,7 +22,7 @@ def at_host(url: str, host: str, port: int) -> str:
 
 
 def at_any_node[Opened](url: str, connect: Callable[[str], Opened]) -> Opened:
-    """Connect to the first node that responds, starting with the last one that did. If all fail, raise the last error."""
+    """Connect to the first node that responds, starting with the last one used. If all fail, raise the last error."""
     nodes = nodes_of(url)
     first = nodes.index(_answered.get(url, nodes[0]))
     *others, last = nodes[first:] + nodes[:first]

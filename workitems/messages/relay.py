@@ -64,7 +64,7 @@ def _connecting(destination: Destination) -> Iterator[Callable[[], OpenDestinati
 
 
 def _send(batch: Sequence[Message], connection: Callable[[], OpenDestination]) -> tuple[set[int], str | None]:
-    """Send a batch. Return the confirmed outbox ids, and the name of the error, if any (its text may contain the URL)."""
+    """Send a batch. Return the confirmed outbox ids, and the type name of any error (its text may contain the URL)."""
     confirmed: set[int] = set()
     try:
         for message in connection().send(batch):

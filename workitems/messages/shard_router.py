@@ -36,7 +36,7 @@ class _Waiting:
 
 
 class ShardRouter:
-    """A router from one open queue to the shards in `among` (default: all). It checks `suspension` before each commit."""
+    """A router from one open queue to the shards in `among` (default: all). It checks `suspension` per commit."""
 
     def __init__(
         self,
@@ -65,7 +65,7 @@ class ShardRouter:
         return all(self._suspended.get(name) for name in self._names)
 
     def step(self) -> None:
-        """Receive some messages, store a batch on each shard, and acknowledge those stored. Raises SourceUnreachable."""
+        """Receive messages, store a batch on each shard, and acknowledge those stored. Raises SourceUnreachable."""
         seconds = 0.01 if self._is_behind else AGAIN_SECONDS
         if self._unread or self._count >= MAX_WAITING or self._bytes >= MAX_WAITING_BYTES:
             self._queue.keep_alive()

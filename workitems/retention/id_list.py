@@ -67,7 +67,7 @@ class Listed:
 
 @dataclass(frozen=True, slots=True)
 class Remark:
-    """A warning about one line of the id list. It contains a raw id, so show it only to the user who supplied the list."""
+    """A warning about one line of the id list. It contains a raw id, so show it only to the list's author."""
 
     line: int
     shown: str  # with control and invisible characters escaped
@@ -99,7 +99,7 @@ def read(file: IO[bytes]) -> list[Listed]:
 
 
 def ids_in(text: str) -> list[Listed]:
-    """Parse a text into distinct ids, each with its first line number. Raises BadIdentifier, which never quotes an id."""
+    """Parse a text into distinct ids with their first line numbers. Raises BadIdentifier, which never quotes an id."""
     lines = text.replace("\r\n", "\n").replace("\r", "\n").removesuffix("\n").split("\n", MAX_LINES)
     if len(lines) > MAX_LINES:
         raise BadIdentifier(f"The list has more than {MAX_LINES:,} lines. Erase at most {MAX_IDS:,} ids at once.")
@@ -131,7 +131,7 @@ def remarks(listed: Sequence[Listed], unknown_lines: Collection[int]) -> list[Re
 
 
 def _is_nested_json(text: str) -> bool:
-    """Return True for a JSON object or nested list, whose lines may hold anything. A flat list parses like plain text."""
+    """Return True for a JSON object or nested list, which cannot be parsed line by line as a flat list can."""
     try:
         value = json.loads(text)
     except ValueError:

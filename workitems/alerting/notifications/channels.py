@@ -60,7 +60,7 @@ class Channel:
 
     @property
     def subscriptions(self) -> tuple[str, ...]:
-        """The topics that the channel gets: its states, and with `trouble` also key records, attestations and batches."""
+        """The subscribed topics: the channel's states, and with `trouble` also key records, attestations and batches."""
         return (*self.states, KEY_RECORD, ATTESTATION, BATCH) if self.trouble else self.states
 
     def covers(self, *, state: str, job_type: str) -> bool:
@@ -167,7 +167,7 @@ _failures: contextvars.ContextVar[list[str] | None] = contextvars.ContextVar("fa
 
 
 class _FailureCollector(logging.Handler):
-    """A handler for apprise's log that records only the kind of each failure, per thread, because the lines quote URLs."""
+    """A handler for apprise's log, whose lines quote URLs. It records only the kind of each failure, per thread."""
 
     def emit(self, record: logging.LogRecord) -> None:
         kinds = _failures.get()

@@ -119,7 +119,7 @@ PAUSES = {
 # Shown only by the overview and the doctor, because a nightly dump must not page anybody.
 OLD_SNAPSHOT = Description(
     title="An old snapshot of the database is held by {holder}",
-    meanwhile="Work goes on. PostgreSQL cannot remove old rows, so the tables grow, and pages and takeovers get slower.",
+    meanwhile="Work goes on. PostgreSQL cannot remove old rows, so tables grow, and queries and takeovers get slower.",
     next_step="If this is a dump or a report that will end soon, do nothing. Otherwise ask your DBA to end it.",
     runbook="old-snapshot",
 )

@@ -11,7 +11,7 @@ from fencewatch.workitems.queries.double_effects import RUNBOOK, OpenDoubles
 
 @dataclass(frozen=True, kw_only=True)
 class DoubleLine:
-    """A notification line for a job type's open double effects. It is sent like a health problem, and again per new item."""
+    """A notification line for a job type's open double effects. It is sent again whenever another one is found."""
 
     doubles: OpenDoubles
     is_reminder: bool = False

@@ -63,7 +63,7 @@ class Line:
 
     @property
     def facts(self) -> dict[str, Any]:
-        """The values that the database compares with the last notification. An inexact count is replaced by a constant."""
+        """The values that the database compares with the last notification. An inexact count becomes a constant."""
         return {
             "job_type": self.job_type,
             "state": self.state,
@@ -136,7 +136,7 @@ class AttestationsLine:
 
 @dataclass(frozen=True, kw_only=True)
 class ProblemLine:
-    """A notification line for a health problem. `problem` is None if it announces the end of an installation-wide one."""
+    """A notification line for a health problem. `problem` is None if the line announces that it is solved."""
 
     name: str  # the job type, or the kind of a problem that affects all work
     problem: HealthProblem | None

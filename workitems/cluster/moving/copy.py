@@ -45,7 +45,7 @@ class Copy:
         return sent
 
     def _sync_table(self, table: Table) -> int:
-        """Copy one table's changes. A changed row is deleted and reinserted, because the guard rejects a plain UPDATE."""
+        """Copy one table's changes. A changed row is deleted and reinserted, because the guard rejects an UPDATE."""
         name, key = table.name, ", ".join(table.key)
         arrived = f"{_SCHEMA}.{name}"
         query = self._query(table)
@@ -95,7 +95,8 @@ class Copy:
         """Allocate new ids from the target's sequences, in the order of the old ids."""
         for number in _NUMBERS.keys() & self._columns[table.name]:
             self._target.run(
-                f"INSERT INTO {_SCHEMA}.{number} SELECT s.{number}, nextval((SELECT pg_get_serial_sequence(%s, %s)::regclass))"
+                f"INSERT INTO {_SCHEMA}.{number} SELECT s.{number},"
+                " nextval((SELECT pg_get_serial_sequence(%s, %s)::regclass))"
                 f" FROM (SELECT DISTINCT {number} FROM {_SCHEMA}.{table.name} WHERE {number} IS NOT NULL) s"
                 f" WHERE {_renumbered(number)} IS NULL ORDER BY s.{number}",
                 _NUMBERS[number],
@@ -123,7 +124,8 @@ class Copy:
         self._reader.send(f"SELECT {key} FROM {table.name} WHERE {table.rows}", to=self._target, into=kept)
         self._remove(
             table,
-            f"SELECT {key} FROM {table.name} WHERE {table.rows} EXCEPT SELECT {self._values(table, table.key)} FROM {kept} s",
+            f"SELECT {key} FROM {table.name} WHERE {table.rows}"
+            f" EXCEPT SELECT {self._values(table, table.key)} FROM {kept} s",
         )
         self._target.run(f"DROP TABLE {kept}")
 

@@ -48,7 +48,7 @@ class Move:
     say: Callable[[str], object] = str
 
     def run(self) -> None:
-        """Finish or undo any interrupted move of the tenant, then move it unless it is already there. Raises NotMoved."""
+        """Finish or undo any interrupted move, then move the tenant unless it is already there. Raises NotMoved."""
         check_tenant_id(self.tenant_id)
         if self.to not in shards.names():
             raise NotMoved(f"there is no such database. Choose one of: {', '.join(shards.names())}.")
@@ -121,7 +121,8 @@ class Move:
     def _begin(self, source: Session, target: Session) -> None:
         with source.connection.transaction():
             moves = source.value(
-                f"UPDATE tenant SET leaves_for = %s WHERE {BY_ID} AND lives_in IS NULL AND leaves_for IS NULL RETURNING moves",
+                f"UPDATE tenant SET leaves_for = %s WHERE {BY_ID} AND lives_in IS NULL AND leaves_for IS NULL"
+                " RETURNING moves",
                 self.to,
             )
             if moves is None or not point(target, at=source.name, moves=moves):
@@ -139,7 +140,7 @@ class Move:
             if copy.catch_up() < FEW_ROWS:
                 break
         self.say("workers claim no more of this tenant, and finish what they have")
-        claims_paused_since = time.monotonic()
+        idle_since = time.monotonic()
         wait_until(lambda: not _pause_claims(source), seconds=self.patience)
         paused_since = self._close_gate(source, copy, business)
         claims = reader.value(_CLAIMS)  # the reader still sees the set-aside rows, in their final state
@@ -151,13 +152,13 @@ class Move:
         now = time.monotonic()
         self.say(f"handed over: {items:,} items, {copy.rows[HISTORY.name]:,} events, {rows:,} rows of your tables")
         self.say(
-            f"its producers waited for {now - paused_since:.1f} s, and its queued work for {now - claims_paused_since:.1f} s"
+            f"its producers waited for {now - paused_since:.1f} s, and its queued work for {now - idle_since:.1f} s"
         )
         if claims:
             self.say(f"claims that did not end in time: {claims:,}. They are treated as if their worker had died")
 
     def _close_gate(self, source: Session, copy: Copy, business: Sequence[Table]) -> float:
-        """Open the source transaction that blocks all writes for the tenant. Return the time since when producers wait."""
+        """Open the source transaction that blocks all writes for the tenant. Return the time at which that began."""
         until, waits = time.monotonic() + self.patience, LOCK_SECONDS
         silence = max(SILENT_SECONDS, self.patience)
         while True:
@@ -177,12 +178,11 @@ class Move:
                 source.run("ROLLBACK")
                 if time.monotonic() > until:
                     raise NotMoved(
-                        "a producer or a worker of this tenant keeps a transaction open. Try again when it has ended, or"
-                        " with a longer --patience."
+                        "a producer or a worker of this tenant keeps a transaction open. Try again when it has ended,"
+                        " or with a longer --patience."
                     ) from None
-                self.say(
-                    f"an open transaction is in the way. Producers waited for {time.monotonic() - since:.1f} s, and go on"
-                )
+                waited = time.monotonic() - since
+                self.say(f"an open transaction is in the way. Producers waited for {waited:.1f} s, and go on")
                 time.sleep(waits)
                 waits = min(waits * 2, 4)
             else:
@@ -236,7 +236,8 @@ class Move:
 
     def _finish(self, source: Session, target: Session) -> None:
         source.run(
-            f"UPDATE tenant SET moves = moves + 1 WHERE {BY_ID} AND moves = (SELECT moves FROM tenant_move WHERE {BY_DIGEST})"
+            f"UPDATE tenant SET moves = moves + 1 WHERE {BY_ID}"
+            f" AND moves = (SELECT moves FROM tenant_move WHERE {BY_DIGEST})"
         )
         target.await_standbys(seconds=self.patience)
         self.say(f"removing what is left in {source.name}")
@@ -248,7 +249,7 @@ class Move:
             staged_rows.end(source)
 
     def _update_other_shards(self) -> None:
-        """Record the tenant's new home on the other shards. An unreachable one redirects via the old home until it syncs."""
+        """Record the tenant's new home on the other shards. An unreachable one points to the old home until it syncs."""
         with self._session(self.to) as home:
             moves = home.value(f"SELECT moves FROM tenant WHERE {BY_ID} AND lives_in IS NULL")
         for name in set(shards.names()) - {self.to}:

@@ -18,13 +18,13 @@ _MUST_MATCH = {
     "holds of job types": "SELECT unnest(held_types()) EXCEPT ALL SELECT job_type FROM rate_limit WHERE until > now()",
     "idempotency keys": "SELECT namespace, unnest(for_types), for_all_types FROM key_namespace"
     " UNION ALL SELECT namespace, '', true FROM key_namespace WHERE for_all_types",
-    "rules of retention": "SELECT array_agg((kind, job_type, state, keep_days)::text ORDER BY kind, job_type, state)::text"
-    " FROM retention_rule",
+    "rules of retention": "SELECT array_agg((kind, job_type, state, keep_days)::text"
+    " ORDER BY kind, job_type, state)::text FROM retention_rule",
 }
 _OBSTACLES = {
     (
-        "the tenant's database was restored, and its resend period runs. In another one, an operation that is sent again"
-        " would run twice. Wait for its end, or end it with `fencewatch restored --end-resend`."
+        "the tenant's database was restored, and its resend period runs. In another one, an operation that is sent"
+        " again would run twice. Wait for its end, or end it with `fencewatch restored --end-resend`."
     ): RESEND_PERIOD,
     "an erasure in this tenant has not ended. Wait for its end, or cancel it.": (
         f"SELECT FROM erasure WHERE {BY_DIGEST} AND stage IN ('asked', 'running')"
@@ -108,8 +108,8 @@ def require_no_obstacle(source: Session, target: Session) -> None:
             _OPEN_BETWEEN, moved_there[name], moved_at, name
         ):
             raise NotMoved(
-                f"{name} changed its system later in {source.name} than in {target.name}. Let the tenant's items from that"
-                " time end first."
+                f"{name} changed its system later in {source.name} than in {target.name}. Let the tenant's items"
+                " from that time end first."
             )
 
 
@@ -121,13 +121,14 @@ def require_no_type_a(source: Session) -> None:
     )
     if job_type:
         raise NotMoved(
-            f"{job_type} writes to tables in the tenant's database. Name each table whose rows go along, with the column"
-            " that holds the tenant's id: --with-table SCHEMA.TABLE:COLUMN. If none has to go, say --without-tables."
+            f"{job_type} writes to tables in the tenant's database. Name each table whose rows go along, with the"
+            " column that holds the tenant's id: --with-table SCHEMA.TABLE:COLUMN. If none has to go, say"
+            " --without-tables."
         )
 
 
 def business_tables(source: Session, target: Session, named: Sequence[str]) -> list[Table]:
-    """Validate the application tables that the user named as `schema.table:column`, and return them. Raises NotMoved."""
+    """Validate and return the application tables that the user named as `schema.table:column`. Raises NotMoved."""
     tables = [_table(source, one) for one in dict.fromkeys(named)]
     for one in named:
         _table(target, one)
@@ -154,8 +155,8 @@ def require_no_row_behind(source: Session, business: Sequence[Table]) -> None:
             f" WHERE p.{rows[parent]} AND (c.{rows[child]}) IS NOT TRUE)"
         ):
             raise NotMoved(
-                f"rows of {child} that lack the tenant's id refer to its rows in {parent}, and would be deleted or changed."
-                " Correct them, and run the same command again."
+                f"rows of {child} that lack the tenant's id refer to its rows in {parent}, and would be deleted or"
+                " changed. Correct them, and run the same command again."
             )
 
 
@@ -166,8 +167,8 @@ def _table(side: Session, named: str) -> Table:
     name, hides_rows, may_use, schema, column, kind = found
     if not may_use:
         raise NotMoved(
-            f"Fencewatch may not move rows of {name}. Let its owner run in {side.name}: GRANT USAGE ON SCHEMA {schema} TO"
-            f" fencewatch_owner; GRANT SELECT, INSERT, UPDATE, DELETE ON {name} TO fencewatch_owner;"
+            f"Fencewatch may not move rows of {name}. Let its owner run in {side.name}: GRANT USAGE ON SCHEMA"
+            f" {schema} TO fencewatch_owner; GRANT SELECT, INSERT, UPDATE, DELETE ON {name} TO fencewatch_owner;"
         )
     if hides_rows:
         raise NotMoved(

@@ -72,7 +72,8 @@ def _require_fit(home: Session, with_rows: list[str], *, is_empty: bool) -> None
         raise NotMoved(
             f"{home.name} has no items of the tenant. "
             + (f"{with_rows[0]} has those from before the move: say --to {with_rows[0]}. " if with_rows else "")
-            + "With --empty it begins without any. An operation that is sent again after the resend period then runs again."
+            + "With --empty it begins without any. An operation that is sent again after the resend period then"
+            " runs again."
         )
     if not home.value(f"SELECT EXISTS ({preconditions.RESEND_PERIOD})"):
         raise NotMoved(

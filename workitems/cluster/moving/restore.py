@@ -44,7 +44,7 @@ class Place:
 
 
 def learn(*, using: str, epoch: Epoch) -> list[str]:
-    """Copy tenant locations, users and permissions from the other shards. Return lines to print. Raises CommandError."""
+    """Copy tenant locations, users and permissions from other shards. Return lines to print. Raises CommandError."""
     try:
         with session_of(using) as here, ExitStack() as stack:
             if not shards.is_sharded() and not here.value("SELECT EXISTS (TABLE parcel_key)"):
@@ -68,8 +68,8 @@ def learn(*, using: str, epoch: Epoch) -> list[str]:
         lines.insert(0, f"People, rights, job types, holds and the places of tenants are as new as in {names}.")
     if without:
         lines.append(
-            f"Not asked: {', '.join(sorted(without))}. A tenant that has moved there since the backup now runs here too."
-            " Take it out of FENCEWATCH_OTHER_DATABASES before you start any program."
+            f"Not asked: {', '.join(sorted(without))}. A tenant that has moved there since the backup now runs here"
+            " too. Take it out of FENCEWATCH_OTHER_DATABASES before you start any program."
         )
     return lines
 
@@ -81,8 +81,8 @@ def _names(here: Session, without: set[str]) -> list[str]:
         raise NotMoved(f"FENCEWATCH_OTHER_DATABASES lacks {min(unknown)}. Add it. {_WAY_OUT.format(min(unknown))}")
     if not shards.is_sharded() and not without:
         raise NotMoved(
-            "this is one of several databases, but FENCEWATCH_OTHER_DATABASES is not set. Set it. If the others are gone"
-            " for good, or this is a copy for staging, name each with `--without NAME`."
+            "this is one of several databases, but FENCEWATCH_OTHER_DATABASES is not set. Set it. If the others are"
+            " gone for good, or this is a copy for staging, name each with `--without NAME`."
         )
     return [name for name in shards.names() if name != here.name and name not in without]
 
@@ -92,8 +92,8 @@ def _open(stack: ExitStack, here: Session, name: str) -> Session:
         other = stack.enter_context(session(name))
     except psycopg.OperationalError:
         raise NotMoved(
-            f"the database {name} does not answer, and tenants may have moved there since the backup. Bring it back, and"
-            f" run this again. {_WAY_OUT.format(name)}"
+            f"the database {name} does not answer, and tenants may have moved there since the backup. Bring it back,"
+            f" and run this again. {_WAY_OUT.format(name)}"
         ) from None
     if not other.value("SELECT to_regproc('parcel_content') IS NOT NULL"):
         raise NotMoved(f"the database {name} has an older version. Run `fencewatch migrate`.")
@@ -115,9 +115,9 @@ def _require_no_other_main(others: list[Session], *, since: object) -> None:
     for other in others:
         if other.value("SELECT confirmed_at > %s FROM decided", since):
             raise NotMoved(
-                f"{other.name} has just heard from another database that is called main. If that is the old server, stop"
-                " it, and run this again in two minutes. If this is a copy for staging, remove FENCEWATCH_OTHER_DATABASES,"
-                " and name each database with `--without NAME`."
+                f"{other.name} has just heard from another database that is called main. If that is the old server,"
+                " stop it, and run this again in two minutes. If this is a copy for staging, remove"
+                " FENCEWATCH_OTHER_DATABASES, and name each database with `--without NAME`."
             )
 
 
@@ -139,9 +139,9 @@ def _place_tenants(here: Session, others: list[Session]) -> list[str]:
         elif place.lives_in != here.name and lives_in is None:
             _give_up(here.about(tenant_id), to=place.lives_in, moves=place.moves)
             lines.append(
-                f"The tenant {show(digest, prefix='tn')} has moved to {place.lives_in}. Nothing of it runs here. To remove"
-                f" its old items: fencewatch tenant move TENANT --to {place.lives_in} --reason WHY. Its old rows in your"
-                " own tables stay."
+                f"The tenant {show(digest, prefix='tn')} has moved to {place.lives_in}. Nothing of it runs here. To"
+                f" remove its old items: fencewatch tenant move TENANT --to {place.lives_in} --reason WHY. Its old rows"
+                " in your own tables stay."
             )
         elif place.lives_in == here.name and lives_in is None:  # it left, and came back
             left = [other.name for other in others]
@@ -190,6 +190,6 @@ def _mark_lost(here: Session, digest: bytes, place: Place) -> str:
     )
     here.about(place.tenant_id).enter("tenant_lost")
     return (
-        f"The tenant {show(digest, prefix='tn')} came here after the backup, so it now lives in no database, and its work"
-        " is refused. Restore a later backup, or see `fencewatch tenant recover --help`."
+        f"The tenant {show(digest, prefix='tn')} came here after the backup, so it now lives in no database, and its"
+        " work is refused. Restore a later backup, or see `fencewatch tenant recover --help`."
     )

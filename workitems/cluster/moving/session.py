@@ -82,7 +82,8 @@ class Session:
         """Return a table's writable columns, as quoted names with their types."""
         found = self.run(
             "SELECT quote_ident(attname), format_type(atttypid, -1) FROM pg_attribute"
-            " WHERE attrelid = to_regclass(%s) AND attnum > 0 AND NOT attisdropped AND attgenerated = '' ORDER BY attnum",
+            " WHERE attrelid = to_regclass(%s) AND attnum > 0 AND NOT attisdropped AND attgenerated = ''"
+            " ORDER BY attnum",
             table,
         )
         return dict(found.fetchall())
@@ -155,7 +156,7 @@ def wait_until(condition: Callable[[], bool], *, seconds: float) -> bool:
 
 @contextmanager
 def session(name: str, *, tenant_id: str = "", reason: str = "") -> Iterator[Session]:
-    """Open an autocommit session on a shard; leaving rolls back any open transaction. Raises NotMoved or psycopg.Error."""
+    """Open an autocommit session on a shard, and close it on exit. Raises NotMoved or psycopg.Error."""
     with shards.on_shard(name):
         given = connections["owner"].get_connection_params()
     given |= {"context": None, "cursor_factory": None, "prepare_threshold": None, "autocommit": True}

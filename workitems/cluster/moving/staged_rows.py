@@ -75,7 +75,7 @@ def send_business_rows(source: Session, target: Session) -> int:
 
 
 def remove_leftovers(source: Session) -> None:
-    """Delete the tenant's rows from the source after the hand-over, those that the dashboard lists first. Idempotent."""
+    """Delete the tenant's rows from the source after the hand-over, the listed items first. This is idempotent."""
     names = columns_aside(source)[WORK.name]
     aside = f"FROM set_aside WHERE {BY_DIGEST} AND of_table = '{WORK.name}'"
     with source.connection.transaction():
@@ -83,9 +83,8 @@ def remove_leftovers(source: Session) -> None:
         for table in MOVED:
             if table.rows == BY_ITEM:
                 source.run(f"DELETE FROM {table.name} WHERE {BY_ITEM}")
-                source.run(
-                    f"DELETE FROM {table.name} WHERE item_id IN (SELECT content[{names.index('item_id') + 1}]::bigint {aside})"
-                )
+                ids = f"SELECT content[{names.index('item_id') + 1}]::bigint {aside}"
+                source.run(f"DELETE FROM {table.name} WHERE item_id IN ({ids})")
         source.run(f"DELETE FROM item_key WHERE {BY_DIGEST}")
         for table in (WORK, ARCHIVE):
             source.run(f"DELETE FROM {table.name} WHERE {table.rows}")

@@ -9,7 +9,10 @@ DIGEST = "(SELECT decode(current_setting('fencewatch.moves_digest'), 'hex'))"
 BY_ID = f"tenant_id = {ID}"
 BY_DIGEST = f"tenant_digest = {DIGEST}"
 # An item in the archive has a tombstone too.
-BY_ITEM = f"item_id IN (SELECT item_id FROM work_item WHERE {BY_ID} UNION ALL SELECT item_id FROM tombstone WHERE {BY_DIGEST})"
+BY_ITEM = (
+    f"item_id IN (SELECT item_id FROM work_item WHERE {BY_ID}"
+    f" UNION ALL SELECT item_id FROM tombstone WHERE {BY_DIGEST})"
+)
 
 
 @dataclass(frozen=True)

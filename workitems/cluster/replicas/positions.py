@@ -120,7 +120,7 @@ def _row(connection: Connection, sql: str, user_id: int) -> Any:
 
 @contextlib.contextmanager
 def limited(connection: Connection, seconds: float, *, or_until: Callable[[], bool] = bool) -> Iterator[None]:
-    """Enforce a client-side timeout by shutting the socket down, since a hung server does not apply statement_timeout."""
+    """Enforce a client-side timeout by shutting the socket down, since a hung server ignores statement_timeout."""
     done, until = threading.Event(), time.monotonic() + seconds
 
     def guard() -> None:

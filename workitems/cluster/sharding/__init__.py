@@ -1,1 +1,1 @@
-"""Consistency across shards: adding a shard, and syncing users, permissions and tenants. Start with metadata_sync.py."""
+"""Adding shards, and syncing users, permissions and tenants between them. Start with metadata_sync.py."""

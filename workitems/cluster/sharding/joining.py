@@ -17,7 +17,7 @@ _IS_USED = "EXISTS (SELECT FROM fencewatch.tenant) OR EXISTS (SELECT FROM fencew
 
 
 def require_free(name: str) -> None:
-    """Raise FencewatchError unless the database configured as `name` is unused, or has already joined under that name."""
+    """Raise FencewatchError unless the database configured as `name` is unused, or already joined under that name."""
     with shards.on_shard(MAIN):
         execute(_SET_KEY, pads(secrets.token_bytes(32)), using="owner")  # gives main its installation key
         ours = metadata_sync.state()
@@ -35,7 +35,8 @@ def require_free(name: str) -> None:
             raise FencewatchError("this database has tenants or people of its own. Name an empty database.")
         elif _has_tenants(name):
             raise FencewatchError(
-                f"tenants live in {name}, but this database is empty. Restore the backup of {name}, or take another name."
+                f"tenants live in {name}, but this database is empty. Restore the backup of {name}, or take another"
+                " name."
             )
 
 

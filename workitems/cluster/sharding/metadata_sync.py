@@ -31,8 +31,8 @@ FAULTS = {
     "expired": (
         "has not heard from main for too long, and refuses all people, since a right may have been withdrawn",
         (
-            "Its workers go on. Check that a keeper reaches both, and that their clocks agree. If main stays away, raise"
-            " the limit: `fencewatch database limit --minutes N --reason WHY`."
+            "Its workers go on. Check that a keeper reaches both, and that their clocks agree. If main stays"
+            " unreachable, raise the limit: `fencewatch database limit --minutes N --reason WHY`."
         ),
     ),
 }

@@ -88,7 +88,7 @@ def add_producer(
 
 
 def revoke_producer(*, producer_id: int, reason: str = "", using: str = "owner") -> bool | None:
-    """Revoke a producer's token, with an audit entry. Return False if it was already revoked, None if it does not exist."""
+    """Revoke a producer's token, with an audit entry. Return False if already revoked, None if it does not exist."""
     if not 1 <= producer_id <= _LARGEST_NUMBER:
         return None
     with audit_context(reason=reason, using=using):
@@ -103,7 +103,7 @@ def producers(*, using: str = "owner") -> list[Listed]:
 
 
 def producer_of(token: str, *, using: str = "intake") -> Producer | None:
-    """Return the producer that owns this token, or None if the token is not valid. Raises DatabaseError or InterfaceError."""
+    """Return the producer that owns this token, or None if it is not valid. Raises DatabaseError or InterfaceError."""
     found = fetch_row(
         "SELECT token_id, tenant_id, job_type, signing_key FROM fencewatch.producer_of(%s)",
         [token_hash(token)],

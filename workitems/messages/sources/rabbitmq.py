@@ -121,7 +121,7 @@ class RabbitMQQueue:
         (self._near_limit if isinstance(count, int) and count >= REPUBLISH_AFTER else self._waiting).append(delivery)
 
     def _republish(self) -> None:
-        """Republish the messages that are near the delivery limit. If that fails, pass them on to the intake as they are."""
+        """Republish the messages that are near the delivery limit. If that fails, deliver them as they are."""
         due, self._near_limit = self._near_limit, []
         if not due:
             return
