@@ -8,7 +8,7 @@ groups:
   - name: fencewatch
     rules:
       - alert: FencewatchMetricsMissing
-        # Figures were there within the last day and are not now, or they do not move on: keepers and workers count.
+        # The metrics existed within the last day but are gone, or neither keepers nor workers advance them.
         expr: |
           max by (job) (max_over_time(fencewatch_counted_until_timestamp_seconds[1d]))
             unless (time() - max by (job) (fencewatch_counted_until_timestamp_seconds) < 300)
@@ -16,11 +16,11 @@ groups:
         for: 5m
         labels: {severity: page}
         annotations:
-          summary: Nobody can see how Fencewatch is
+          summary: Fencewatch's metrics are missing
           description: >-
-            Prometheus gets no new figures from the pages ({{ $labels.job }}). The last ones are from {{ with $value |
-            toTime }}{{ .Format "15:04" }}{{ end }} UTC. While this lasts, no other alert can fire. First ask the
-            pages: curl https://fencewatch.example/health/
+            Prometheus gets no new metrics from the dashboard ({{ $labels.job }}). The last ones are from {{ with $value
+            | toTime }}{{ .Format "15:04" }}{{ end }} UTC. While this lasts, no other alert can fire. First check the
+            dashboard: curl https://fencewatch.example/health/
           runbook_url: https://fencewatch.example/runbooks/metrics-missing/
 
       - alert: FencewatchDatabaseRestored
@@ -31,7 +31,7 @@ groups:
           summary: The database is suspended, and no work runs
           description: >-
             {{ if eq $labels.why "other_database" }}It is a copy, or was restored or upgraded{{ else if eq $labels.why
-            "by_hand" }}Somebody has suspended it{{ else if eq $labels.why "awaits_confirmation" }}Two people have to
+            "by_hand" }}Somebody has suspended it{{ else if eq $labels.why "awaits_confirmation" }}Two users have to
             record that nothing was lost{{ else }}It went back in time, as after a restore{{ end }}. Enqueues are
             accepted and wait. Run fencewatch doctor, which names the next step.
           runbook_url: https://fencewatch.example/runbooks/database-restored/
@@ -50,8 +50,8 @@ groups:
         for: 2m
         labels: {severity: page}
         annotations:
-          summary: A tenant's move has broken off
-          description: Its work may stand still. Other tenants go on. Run fencewatch doctor, which names the next step.
+          summary: A tenant's move was interrupted
+          description: Its work may be paused. Other tenants continue. Run fencewatch doctor, which names the next step.
           runbook_url: https://fencewatch.example/runbooks/move-broken-off/
 
       - alert: FencewatchNothingWakesWorkers
@@ -97,7 +97,7 @@ groups:
         for: 5m
         labels: {severity: page}
         annotations:
-          summary: Started work of {{ $labels.job_type }} stands still
+          summary: Claimed work of {{ $labels.job_type }} is stalled
           description: >-
             The worker of an item of {{ $labels.job_type }} lost its lease {{ $value | humanizeDuration }} ago, and no
             other worker has taken the item over.
@@ -129,7 +129,7 @@ groups:
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: A worker holds work of {{ $labels.job_type }} and does not move on
+          summary: A worker holds work of {{ $labels.job_type }} without making progress
           description: >-
             A worker has kept its lease on an item of {{ $labels.job_type }} for {{ $value | humanizeDuration }}
             without progress. No other worker can take the item.
@@ -168,7 +168,7 @@ groups:
           runbook_url: https://fencewatch.example/runbooks/unknown-too-long/?type={{ $labels.job_type }}
 
       - alert: FencewatchManyQuarantined
-        # A tenth of what ended, and more than ten items, so that a single odd payload disturbs nobody.
+        # A tenth of the finished items, and more than ten, so that a single bad payload raises no alert.
         expr: |
           max by (job, job_type) (increase(fencewatch_events_total{verb="quarantine"}[15m])) > 10
             and on (job, job_type)
@@ -183,10 +183,10 @@ groups:
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: Many payloads of {{ $labels.job_type }} cannot be read
+          summary: Many payloads of {{ $labels.job_type }} are invalid
           description: >-
-            {{ $value | printf "%.0f" }} items of {{ $labels.job_type }} were quarantined within 15 minutes. A
-            producer probably sends another form of payload since its last release.
+            {{ $value | printf "%.0f" }} items of {{ $labels.job_type }} were quarantined within 15 minutes. A producer
+            probably sends a new payload format since its last release.
           runbook_url: https://fencewatch.example/runbooks/many-quarantined/?type={{ $labels.job_type }}
 
       - alert: FencewatchManyTakeovers
@@ -203,10 +203,10 @@ groups:
         for: 15m
         labels: {severity: ticket}
         annotations:
-          summary: Workers often lose their work of {{ $labels.job_type }}
+          summary: Workers often lose their leases on {{ $labels.job_type }}
           description: >-
             Within 30 minutes, {{ $value | printf "%.0f" }} items of {{ $labels.job_type }} went to another worker,
-            because the lease of the first one ran out. Workers die, or the work takes longer than its lease.
+            because the first worker's lease expired. Workers die, or the work takes longer than its lease.
           runbook_url: https://fencewatch.example/runbooks/many-takeovers/?type={{ $labels.job_type }}
 
       - alert: FencewatchHappenedTwice
@@ -231,7 +231,7 @@ groups:
         for: 15m
         labels: {severity: ticket}
         annotations:
-          summary: Workers of {{ $labels.job_type }} finish after they lost their work
+          summary: Workers of {{ $labels.job_type }} finish after losing their claim
           description: >-
             {{ $value | printf "%.0f" }} results of {{ $labels.job_type }} came too late within an hour, and ended
             no item. Check the other system: it may have acted for both workers.
@@ -244,7 +244,7 @@ groups:
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: Nothing moves on what workers left behind
+          summary: The sweep is not running
           description: >-
             An item whose worker is gone has waited for {{ $value | humanizeDuration }} for the sweep, which workers
             and the keeper run.
@@ -260,8 +260,8 @@ groups:
         annotations:
           summary: The audit log is not sealed and published
           description: >-
-            For {{ $value | humanizeDuration }}, entries of the audit log have no published seal. Work goes on, but a
-            change of these entries would not be noticed.
+            For {{ $value | humanizeDuration }}, entries of the audit log have no published seal. Work goes on, but
+            tampering with these entries would go undetected.
           runbook_url: https://fencewatch.example/runbooks/audit-log-late/
 
       - alert: FencewatchOutcomesNotSent
@@ -271,7 +271,7 @@ groups:
         for: 5m
         labels: {severity: page}
         annotations:
-          summary: Other systems do not hear how work ended
+          summary: Outcome messages are not sent
           description: >-
             The outcome of an item has waited for {{ $value | humanizeDuration }} to be sent. Work goes on, and no
             outcome is lost.
@@ -282,10 +282,10 @@ groups:
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: Notices by {{ $labels.channel }} do not arrive
+          summary: Notifications to {{ $labels.channel }} do not arrive
           description: >-
-            For {{ $value | humanizeDuration }}, no notice has reached {{ $labels.channel }}. The people there do not
-            hear that work waits for them.
+            For {{ $value | humanizeDuration }}, no notification has reached {{ $labels.channel }}. Its recipients are
+            not told that work waits for them.
           runbook_url: https://fencewatch.example/runbooks/notices-fail/
 
       - alert: FencewatchRetentionOverdue

@@ -14,6 +14,7 @@ from django.test import override_settings
 from django.urls import reverse
 
 from fencewatch.workitems.audit import proofs, publication, seals, tasks
+from fencewatch.workitems.audit.restores import REDO
 from fencewatch.workitems.db.restore import epochs, status
 from tests.factories.audit_log import (
     as_superuser_without_guards,
@@ -236,7 +237,7 @@ def test_an_auditor_of_one_tenant_sees_the_restore_on_the_page_and_in_an_export_
     for body in (of_one, of_all):
         assert "The database was restored, and a period is lost" in body
         assert "Published and lost: seals 3 to 5." in body
-        assert "To be redone for that period: rights given or withdrawn, tokens made or ended, erasures" in body
+        assert f"To be redone for that period: {REDO}" in body
     assert (link in of_one, "broke" in of_one, link in of_all, "broke" in of_all) == (False, False, True, True)
     assert "The database went back to a backup." in eva.get(link).content.decode()
 

@@ -70,7 +70,7 @@ def test_a_database_that_is_not_free_is_refused_and_doctor_names_a_wrong_one(
     east.execute("UPDATE this_database SET name = 'main'")
     assert "this is the database main" in run("database add east")
     west.execute("DELETE FROM parcel_key; UPDATE this_database SET name = 'main'")
-    assert "tenants or people of its own" in run("database add west")
+    assert "tenants or users of its own" in run("database add west")
     west.execute("DELETE FROM tenant_key; DELETE FROM tenant; DROP POLICY owner_take ON personal_token")
     assert "Restore the backup of west" in run("database add west")
 

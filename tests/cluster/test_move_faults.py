@@ -97,7 +97,7 @@ def test_between_the_two_commits_nobody_acts_and_nothing_is_lost(three: Three) -
 def test_a_tenant_that_lives_nowhere_is_a_trouble(three: Three) -> None:
     def is_told(rests: str) -> bool:
         three.superusers["main"].execute("UPDATE tenant_move SET rests_until = now() + %s::interval", [rests])
-        return "A tenant's move has broken off" in [trouble.title for trouble in common_problems()]
+        return "half_moved" in [problem.kind for problem in common_problems()]
 
     killed_before("east: COMMIT", three)
     assert (is_told("1 hour"), is_told("-1 second")) == (False, True)

@@ -54,7 +54,7 @@ def test_a_withdrawn_right_ends_after_the_limit_and_work_goes_on(three: Three, m
     with three.away("main"), shards.on_shard("east"):
         let_pass(three, 59, "east")
         assert honoured(ada) == (1, True, True, True)
-        assert "east: main confirmed its rights 59 min ago" in str(list(_databases()))
+        assert "east: main confirmed its permissions 59 min ago" in str(list(_databases()))
         let_pass(three, 2, "east")
         assert honoured(ada) == (0, False, False, False)
         let_pass(three, 61, "west")

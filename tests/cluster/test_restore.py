@@ -221,7 +221,7 @@ def test_no_withdrawn_right_comes_back_with_a_restore(three: Three, name: str, w
         assert in_each(three, roles) == [[ben.pk]] * 3
         tenancy.add_to_team(user_id=ben.pk, team="later")
     let_pass(three, 3, "east", "west")
-    assert "are as new as in" in restored(name)
+    assert "are synced from" in restored(name)
     assert (in_each(three, roles), holds(three), tokens.user_of(token)) == ([[ben.pk]] * 3, [""] * 3, None)
     assert add_person("cleo", None).pk > ben.pk
     carry()
@@ -287,7 +287,7 @@ def test_a_suspended_database_sends_nothing_and_takes_part_in_no_move(three: Thr
     metadata_sync.sync_pair("main", "east")
     assert (call("keeper", "pack_parcel"), call("keeper", "pack_traces", "east")) == (None, None)
     assert (in_each(three, "SELECT id FROM auth_user")[1:], holds(three)[1:]) == ([[ada.pk]] * 2, [""] * 2)
-    assert "east: main confirmed its rights 10 min ago" in run("database limit")
+    assert "east: main confirmed its permissions 10 min ago" in run("database limit")
     assert "main is suspended" in findings()
     assert "main is suspended" in run("tenant add tenant-new --to=east")
     with pytest.raises(NotMoved, match="main is suspended, and takes part in no move"):

@@ -97,7 +97,7 @@ def test_an_intake_that_restarts_while_its_database_is_away_loses_no_message(
         dba.execute(sql.SQL("REVOKE CONNECT ON DATABASE {} FROM fencewatch_intake, PUBLIC").format(name))
         for restart in range(RETURNS):
             process, log = run(source)
-            wait_until(lambda log=log: "nothing is taken in" in log.read_text(), what=f"it found no database ({log})")  # type: ignore[misc]
+            wait_until(lambda log=log: "intake is paused" in log.read_text(), what=f"it found no database ({log})")  # type: ignore[misc]
             servers.end(process)
             wait_until(lambda: look_at(source).consumer_count == 0, what="the broker noticed the end")
             assert look_at(source).message_count == 5, f"after {restart + 1} starts"

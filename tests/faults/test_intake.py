@@ -201,7 +201,7 @@ def test_the_intake_goes_on_after_the_broker_was_frozen(
     if not isinstance(
         broker_queue.server, RabbitMQ
     ):  # the intake notices a frozen RabbitMQ only by missing heartbeats, a minute later
-        wait_until(lambda: "work is away" in log.read_text(), what=f"the intake noticed (see {log})")
+        wait_until(lambda: "work is unreachable" in log.read_text(), what=f"the intake noticed (see {log})")
     broker_queue.server.thaw()
     broker_queue.send_until_confirmed(message(TENANTS[0], "later"))
 
@@ -240,7 +240,7 @@ def test_without_the_database_no_message_is_acknowledged_and_none_is_lost(
         dba.execute(sql.SQL("REVOKE CONNECT ON DATABASE {} FROM fencewatch_intake, PUBLIC").format(name))
         _, log = run()
         broker_queue.send(*bodies(5))
-        wait_until(lambda: "nothing is taken in" in log.read_text(), what=f"the intake found no database (see {log})")
+        wait_until(lambda: "intake is paused" in log.read_text(), what=f"the intake found no database (see {log})")
         assert operations(superuser) == []
         dba.execute(sql.SQL("GRANT CONNECT ON DATABASE {} TO fencewatch_intake").format(name))
 

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from fencewatch.workitems.messages import loop
-from fencewatch.workitems.messages.batching import AT_ONCE_BYTES, portions
+from fencewatch.workitems.messages.batching import AT_ONCE_BYTES, batches
 from fencewatch.workitems.messages.configuration import Source
 from fencewatch.workitems.messages.intake import Unavailable
 from fencewatch.workitems.messages.loop import LONGEST_PAUSE_SECONDS, Backoff, take_messages
@@ -24,17 +24,17 @@ def delivery(body: bytes = b"{}", *, again: bool = False) -> Delivery:
 def test_each_redelivered_message_is_committed_alone() -> None:
     new, old = delivery(), delivery(again=True)
 
-    found = [len(portion) for portion in portions([new, new, old, old, new, new])]
+    found = [len(portion) for portion in batches([new, new, old, old, new, new])]
 
     assert found == [2, 1, 1, 2]
 
 
 def test_a_batch_has_a_limited_size_and_no_message_is_left_out() -> None:
     large = delivery(b"x" * (AT_ONCE_BYTES // 3))
-    found = list(portions([large] * 8))
+    found = list(batches([large] * 8))
 
     assert [len(portion) for portion in found] == [3, 3, 2]
-    assert list(portions([])) == []
+    assert list(batches([])) == []
 
 
 def test_random_pauses_grow_up_to_half_a_minute_and_can_be_reset() -> None:

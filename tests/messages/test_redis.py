@@ -54,7 +54,7 @@ def test_a_user_without_the_lists_of_priorities_reads_the_plain_list_and_is_told
     with closing(open_queue(source_of(f"redis://few:word@127.0.0.1:{redis_server.port}", queue="orders"))) as queue:
         assert [delivery.body for delivery in receive_until(queue, 1)] == [b"{}"]
 
-    assert "with a priority are not read: let the user of Redis reach the keys orders*" in caplog.text
+    assert "with a priority are not read: give the Redis user access to the keys orders*" in caplog.text
 
 
 @pytest.fixture(scope="module")
@@ -109,7 +109,7 @@ def test_on_a_cluster_an_intake_with_a_plain_name_ends_and_says_what_to_write(
 
     process, log = start_process("manage.py", "intake", "run", "work", FENCEWATCH_MESSAGES=str(file))
 
-    wait_until(lambda: process.poll() is not None or "is away" in log.read_text(), what="the intake tried")
+    wait_until(lambda: process.poll() is not None or "is unreachable" in log.read_text(), what="the intake tried")
     assert 'a name of the form {name}. Write queue = "{orders}"' in log.read_text()
     assert "Traceback" not in log.read_text()
     assert process.returncode == 1

@@ -128,7 +128,7 @@ def test_a_channel_gets_one_line_for_all_its_job_types_each_week(superuser: Any)
     title, line, *more = message.splitlines()
     assert title == "Fencewatch: 6 to confirm again"
     assert re.fullmatch(
-        r"statements, billing\.refund, ledger\.close, ledger\.post: 6 to confirm again, the first ends on"
+        r"attestations, billing\.refund, ledger\.close, ledger\.post: 6 to confirm again, the first ends on"
         r" \d{4}-\d\d-\d\d\. Next: Billing, Finance\.",
         line,
     )

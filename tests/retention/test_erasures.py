@@ -137,7 +137,7 @@ def test_a_tenant_is_erased_by_two_persons_while_its_work_runs(
     erasure = preview(olga, gone, None)
     assert read(olga, erasure).found == {"operations": 3, "queued": 1, "claimed": 1}
     assert start(olga, erasure) == "Done."
-    assert agree(olga, erasure) == "You requested this yourself. Another person must agree."
+    assert agree(olga, erasure) == "You requested this yourself. Another user must agree."
     assert enqueue(tenants[0], "still-open").outcome == Answer.ENQUEUED
     assert agree(otto, erasure) == "Done."
     with pytest.raises(UnknownTenant):

@@ -37,7 +37,7 @@ FORMER_NAMES = tuple("said_by" if name == "os_user" else name for name in NAMES)
 SEAL = "fencewatch-checkpoint 2"
 SEAL_FIELDS = ("seal", "entries", "entries-total", "root", "previous", "chained", "time")
 DASH = "\N{EM DASH} "
-LOST_PERIOD = "RESTORE: entries from {lost_since} to {lost_until} are lost; redo that period's rights and erasures"
+LOST_PERIOD = "RESTORE: entries from {lost_since} to {lost_until} are lost; redo that period's permissions and erasures"
 LOST_SEALS = "published and lost: seals {first_seal} to {last_seal}, sealed from {first_sealed_at} to {last_sealed_at}"
 LOSSLESS = "a move or a restore that is recorded as lossless"
 

@@ -26,7 +26,7 @@ def step(*, using: str, epoch: Epoch) -> list[str]:
         return [f"The published seals were not compared with the audit log, since {error} The keeper tries again."]
     except lost_seals.NotInLog as error:
         return [f"The audit log was rewritten, which no restore explains: {error}"]
-    goes_on = f"Seals are published to {settings.AUDIT_PUBLISH}. A copy of production needs a place of its own."
+    goes_on = f"Seals are published to {settings.AUDIT_PUBLISH}. A copy of production needs its own target."
     if not lacking:
         return [goes_on]
     lost = seal_range(lacking[-1].seal_id, lacking[0].seal_id)

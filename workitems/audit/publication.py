@@ -247,7 +247,7 @@ def newest_seals(target: Target) -> Iterator[Seal]:
     except OSError as error:
         raise Unpublished(f"the folder cannot be read: {error.strerror}.") from error
     except ValueError as error:
-        raise Unpublished(f"the newest note at the place is damaged: {error}") from error
+        raise Unpublished(f"the newest published note is damaged: {error}") from error
 
 
 def require_not_suspended(*, using: str) -> None:

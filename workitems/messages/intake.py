@@ -107,15 +107,15 @@ def store_messages(received: Sequence[Received], *, source: str, using: str = "i
         return _store(received, contents, counted=counted, source=source, using=using)
     except LivesElsewhere as error:
         if error.database not in shards.names():
-            log.warning("nothing is taken in from %s: FENCEWATCH_OTHER_DATABASES lacks %s", source, error.database)
+            log.warning("intake is paused for %s: FENCEWATCH_OTHER_DATABASES lacks %s", source, error.database)
         _forget_deliveries(counted, source=source, using=using)
         raise Moved from None
     except (DatabaseError, InterfaceError) as error:
-        log.warning("nothing is taken in from %s: %s", source, _sqlstate(error) or "the database is away")
+        log.warning("intake is paused for %s: %s", source, _sqlstate(error) or "the database is unreachable")
         with suppress(Exception):
             connections[using].close()
     except (StoreUnreachable, Unavailable) as error:
-        log.warning("nothing is taken in from %s: %s", source, type(error).__name__)
+        log.warning("intake is paused for %s: %s", source, type(error).__name__)
     _forget_deliveries(counted, source=source, using=using)
     raise Unavailable
 
@@ -274,7 +274,7 @@ def _reject(message: Received, content: Unidentified, *, source: str, using: str
         using=using,
     )
     place = first_fault(message.body) if content.reason in ("json", "utf8") else None
-    log.warning("a message of %s is no work: %s%s", source, content.reason, f" at {place}" if place else "")
+    log.warning("a message of %s was rejected: %s%s", source, content.reason, f" at {place}" if place else "")
     return Result(outcome=Outcome.REJECTED, reason=content.reason)
 
 

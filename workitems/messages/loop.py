@@ -61,7 +61,7 @@ def take_messages(source: Source, *, stop: Event, using: str = "intake") -> None
                 consume(queue, source, stop=stop, using=using, pause=pause, suspension=partial(_suspension, using))
         except SourceUnreachable as error:
             seconds = pause.next()
-            log.warning("%s is away (%s); the next try is in %.1f s", source.name, error, seconds)
+            log.warning("%s is unreachable (%s); retrying in %.1f s", source.name, error, seconds)
             stop.wait(seconds)
 
 
@@ -94,7 +94,7 @@ def _wait_for_database(source: Source, *, stop: Event, using: str) -> bool:
         if found != reported:
             reported = found
             why = ", ".join(f"{name} {found.get(name, 'does not answer')}" for name in shards.names())
-            log.warning("nothing is taken in from %s: the database %s", source.name, why)
+            log.warning("intake is paused for %s: the database %s", source.name, why)
         stop.wait(ASK_AGAIN_SECONDS)
     return False
 

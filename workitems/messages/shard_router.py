@@ -173,7 +173,7 @@ def _no_reconnect_while_unreachable(name: str, connection: Any) -> Iterator[None
 
     def unless_unreachable() -> None:
         if availability.is_unreachable(name):
-            raise OperationalError(f"the database {name} is away")
+            raise OperationalError(f"the database {name} is unreachable")
         connect()
 
     connection.connect = unless_unreachable

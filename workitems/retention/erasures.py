@@ -24,10 +24,10 @@ _SENTENCES = {
     "held_already": "It is on legal hold already.",
     "no_such_hold": "There is no such legal hold, or you may not see it.",
     "no_such_item": "There is no such operation in this tenant, or retention has removed it.",
-    "changed_meanwhile": "Another person decided first, so nothing was done. Reload the page.",
+    "changed_meanwhile": "Another user decided first, so nothing was done. Reload the page.",
     "on_legal_hold": "A legal hold protects this tenant or a part of it. It must be lifted first.",
-    "same_person": "You requested this yourself. Another person must agree.",
-    "requester_may_no_longer": "The person who requested this may no longer do so. Cancel it, and request it yourself.",
+    "same_person": "You requested this yourself. Another user must agree.",
+    "requester_may_no_longer": "The user who requested this has lost the permission. Cancel it and request it yourself.",
 }
 
 

@@ -25,14 +25,14 @@ ERASED = {
     "texts": "text{s} of the audit log: reasons and evidence",
     "errors": "text{s} of errors",
     "references": "reference{s} at providers",
-    "answers": "answer{s} of other systems and of payload checks",
-    "requests": "request{s} to second persons, or input{s} of batches",
+    "answers": "result{s} of lookups and of payload checks",
+    "requests": "request{s} for a second approver, or input{s} of batches",
     "conflicts": "refused enqueue{s}",
     "links": "link{s} to other operations, or former digest{s}",
     "messages": "message{s} from or to other systems",
 }
 NOT_ERASED = {
-    "open": "operation{s} still open, or with an outcome that other systems have not been told: erased later",
+    "open": "operation{s} still open, or with an outcome message that is not sent yet: erased later",
     "held": "operation{s} on legal hold: erase again after it has ended",
 }
 REMAINS_OF_OPERATIONS = (
@@ -57,7 +57,7 @@ LISTED = 20  # the most line numbers that are listed
 MAX_COUNTED = 100_000  # a tenant's operations; count_for_erasure stops at one more
 STAGES = {
     "preview": "not started",
-    "asked": "waits for a second person",
+    "asked": "waits for a second approver",
     "running": "under way",
     "owed": "waits for another database",
     "ended": "ended",

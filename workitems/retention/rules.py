@@ -20,8 +20,8 @@ KINDS = {
     "outcome": "outcomes for other systems",
     "batch": "batches",
     "report": "providers' files",
-    "session": "sessions of people",
-    "form": "answers to sent forms",
+    "session": "users' sessions",
+    "form": "results of submitted forms",
 }
 """The dashboard's label for each kind of data."""
 COUNTED_FROM = {

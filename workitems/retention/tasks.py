@@ -46,7 +46,7 @@ def forget() -> None:
                 if fetch_value(f"SELECT fencewatch.{forgets}(%s)", [FORGET_ROWS], using="keeper") < FORGET_ROWS:
                     break
     except Exception as error:
-        log.error("forgetting ended early", exc_info=error)
+        log.error("deleting expired data ended early", exc_info=error)
 
 
 def retain() -> None:

@@ -196,10 +196,10 @@ tests:
         exp_alerts:
           - exp_labels: {job: shop, severity: page}
             exp_annotations:
-              summary: Nobody can see how Fencewatch is
+              summary: Fencewatch's metrics are missing
               description: >-
-                Prometheus gets no new figures from the pages (shop). The last ones are from 00:30 UTC. While this
-                lasts, no other alert can fire. First ask the pages: curl https://fencewatch.example/health/
+                Prometheus gets no new metrics from the dashboard (shop). The last ones are from 00:30 UTC. While this
+                lasts, no other alert can fire. First check the dashboard: curl https://fencewatch.example/health/
               runbook_url: https://fencewatch.example/runbooks/metrics-missing/
 
   - name: FencewatchDatabaseRestored
@@ -239,7 +239,7 @@ tests:
             exp_annotations:
               summary: The database is suspended, and no work runs
               description: >-
-                Two people have to record that nothing was lost. Enqueues are accepted and wait. Run fencewatch doctor,
+                Two users have to record that nothing was lost. Enqueues are accepted and wait. Run fencewatch doctor,
                 which names the next step.
               runbook_url: https://fencewatch.example/runbooks/database-restored/
 
@@ -270,8 +270,9 @@ tests:
         exp_alerts:
           - exp_labels: {job: shop, severity: page}
             exp_annotations:
-              summary: A tenant's move has broken off
-              description: Its work may stand still. Other tenants go on. Run fencewatch doctor, which names the next step.
+              summary: A tenant's move was interrupted
+              description: >-
+                Its work may be paused. Other tenants continue. Run fencewatch doctor, which names the next step.
               runbook_url: https://fencewatch.example/runbooks/move-broken-off/
 
   - name: FencewatchNothingWakesWorkers
@@ -315,7 +316,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: shop, job_type: payout, severity: page}
             exp_annotations:
-              summary: Started work of payout stands still
+              summary: Claimed work of payout is stalled
               description: >-
                 The worker of an item of payout lost its lease 30m 0s ago, and no other worker has taken the item over.
               runbook_url: https://fencewatch.example/runbooks/work-stalled/?type=payout
@@ -348,7 +349,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: shop, job_type: payout, severity: ticket}
             exp_annotations:
-              summary: A worker holds work of payout and does not move on
+              summary: A worker holds work of payout without making progress
               description: >-
                 A worker has kept its lease on an item of payout for 30m 0s without progress. No other worker can take
                 the item.
@@ -398,9 +399,9 @@ tests:
         exp_alerts:
           - exp_labels: {job: shop, job_type: payout, severity: ticket}
             exp_annotations:
-              summary: Many payloads of payout cannot be read
+              summary: Many payloads of payout are invalid
               description: >-
-                60 items of payout were quarantined within 15 minutes. A producer probably sends another form of payload
+                60 items of payout were quarantined within 15 minutes. A producer probably sends a new payload format
                 since its last release.
               runbook_url: https://fencewatch.example/runbooks/many-quarantined/?type=payout
 
@@ -416,10 +417,10 @@ tests:
         exp_alerts:
           - exp_labels: {job: shop, job_type: payout, severity: ticket}
             exp_annotations:
-              summary: Workers often lose their work of payout
+              summary: Workers often lose their leases on payout
               description: >-
-                Within 30 minutes, 60 items of payout went to another worker, because the lease of the first one ran
-                out. Workers die, or the work takes longer than its lease.
+                Within 30 minutes, 60 items of payout went to another worker, because the first worker's lease expired.
+                Workers die, or the work takes longer than its lease.
               runbook_url: https://fencewatch.example/runbooks/many-takeovers/?type=payout
 
   - name: FencewatchHappenedTwice
@@ -451,7 +452,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: shop, job_type: payout, severity: ticket}
             exp_annotations:
-              summary: Workers of payout finish after they lost their work
+              summary: Workers of payout finish after losing their claim
               description: >-
                 60 results of payout came too late within an hour, and ended no item. Check the other system: it
                 may have acted for both workers.
@@ -468,7 +469,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: shop, severity: ticket}
             exp_annotations:
-              summary: Nothing moves on what workers left behind
+              summary: The sweep is not running
               description: >-
                 An item whose worker is gone has waited for 30m 0s for the sweep, which workers and the keeper run.
               runbook_url: https://fencewatch.example/runbooks/sweep-late/
@@ -486,8 +487,8 @@ tests:
             exp_annotations:
               summary: The audit log is not sealed and published
               description: >-
-                For 30m 0s, entries of the audit log have no published seal. Work goes on, but a change of these entries
-                would not be noticed.
+                For 30m 0s, entries of the audit log have no published seal. Work goes on, but tampering with these
+                entries would go undetected.
               runbook_url: https://fencewatch.example/runbooks/audit-log-late/
 
   - name: FencewatchOutcomesNotSent
@@ -501,7 +502,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: shop, severity: page}
             exp_annotations:
-              summary: Other systems do not hear how work ended
+              summary: Outcome messages are not sent
               description: >-
                 The outcome of an item has waited for 30m 0s to be sent. Work goes on, and no outcome is lost.
               runbook_url: https://fencewatch.example/runbooks/outcomes-not-sent/
@@ -517,9 +518,9 @@ tests:
         exp_alerts:
           - exp_labels: {channel: billing, job: shop, severity: ticket}
             exp_annotations:
-              summary: Notices by billing do not arrive
+              summary: Notifications to billing do not arrive
               description: >-
-                For 1h 0m 0s, no notice has reached billing. The people there do not hear that work waits for them.
+                For 1h 0m 0s, no notification has reached billing. Its recipients are not told that work waits for them.
               runbook_url: https://fencewatch.example/runbooks/notices-fail/
 
   - name: FencewatchRetentionOverdue

@@ -448,15 +448,13 @@ def test_the_task_tells_and_never_raises(
         path.write_text(path.read_text().replace("states", "state"))
         tasks.notify()
         assert channels_now(superuser) == {"oncall": (True, "BadNotices")}
-        assert (
-            "no notice is sent: FENCEWATCH_NOTICES: the file notices.toml is wrong in channel 1 (oncall)" in caplog.text
-        )
+        assert "FENCEWATCH_NOTICES: the file notices.toml is wrong in channel 1 (oncall)" in caplog.text
         path.write_text(path.read_text().replace("state", "states"))
         tasks.notify()
         assert channels_now(superuser) == {"oncall": (False, None)}
         superuser.execute("REVOKE EXECUTE ON FUNCTION fencewatch.keep_channels(text[]) FROM fencewatch_keeper")
         tasks.notify()
-    assert "sending notices ended early" in caplog.text
+    assert "ended early" in caplog.text
     assert SECRET not in caplog.text
 
 
@@ -531,14 +529,14 @@ def test_what_waits_for_a_persons_yes_is_told(hook: Webhook, tenants: tuple[str,
     one = channel(hook.url, states=("first_run", "second_person"))
     assert notify([one]) == 1
     (told,) = hook.texts
-    assert "for a second person, test.job: 1 waiting" in told
+    assert "for a second approver, test.job: 1 waiting" in told
     assert "waiting for approval, agent.mail: 1 waiting" in told
     assert "Next: checkout (producer team)" in told
     assert notify([one]) == 0
     protocol.complete(claim, outcome_code="done")  # what was asked for stands no more
     pass_time(superuser, hours=25)
     assert notify([one]) == 1
-    assert "for a second person" not in hook.texts[1]
+    assert "for a second approver" not in hook.texts[1]
 
 
 def test_a_batch_that_ended_or_stopped_is_told_once(hook: Webhook, tenants: tuple[str, str], superuser: Any) -> None:

@@ -130,7 +130,7 @@ def test_an_erasure_that_waits_can_be_cancelled(udo: Any, ute: Any, tenants: tup
     udo.post(f"{address}start/", {"reason": "the contract ended"})
     assert "Cancelled; nothing was erased" in text(ute.post(f"{address}cancel/", follow=True))
     refused = ute.post(f"{address}agree/", {"reason": "checked"})
-    assert (refused.status_code, "Another person decided first" in text(refused)) == (409, True)
+    assert (refused.status_code, "decided first" in text(refused)) == (409, True)
 
 
 def test_a_legal_hold_is_placed_and_ended_with_a_reason(udo: Any, tenants: tuple[str, str], superuser: Any) -> None:

@@ -59,16 +59,16 @@ METRICS = (
         name="pending_items",
         about="Queued items that are pending at their provider, counted up to 10,000 of all job types.",
     ),
-    Metric(name="claimed_items", about="Items that workers have, counted up to 50,000 of all job types."),
+    Metric(name="claimed_items", about="Items that workers have claimed, counted up to 50,000 of all job types."),
     Metric(
         name="stalled_items",
-        about="Claimed items whose lease ran out, or that made no progress for longer than their job type allows.",
+        about="Claimed items whose lease expired, or that made no progress for longer than their job type allows.",
         label="why",
         values=("lease_over", "no_progress"),
     ),
     Metric(
         name="stalled_age_seconds",
-        about="How long the oldest of them has been stalled.",
+        about="How long the oldest stalled item has been stalled.",
         label="why",
         values=("lease_over", "no_progress"),
     ),
@@ -76,66 +76,66 @@ METRICS = (
         name="unknown_items",
         about="Items with an unknown outcome that nobody has closed, counted up to 30,000 of all job types.",
     ),
-    Metric(name="unknown_age_seconds", about="How long the outcome of the oldest of them has been unknown."),
+    Metric(name="unknown_age_seconds", about="How long the oldest unknown item has been unknown."),
     Metric(
         name="quarantined_items",
-        about="Items whose payload a producer team must look at, counted up to 30,000 of all job types.",
+        about="Items quarantined for an invalid payload, counted up to 30,000 of all job types.",
     ),
-    Metric(name="quarantined_age_seconds", about="How long the oldest of them has been in quarantine."),
+    Metric(name="quarantined_age_seconds", about="How long the oldest quarantined item has been in quarantine."),
     _of_all(
         "waiting_for_people",
-        "First runs that wait for an approval, and verbs that wait for a second person, each counted up to 10,000.",
+        "First runs that wait for approval, and actions that wait for a second approver, each counted up to 10,000.",
         "kind",
         ("first_run", "second_person"),
     ),
     Metric(
         name="twins",
-        about="Items of the last hour that were probably sent twice, counted up to 10,000 of all job types.",
+        about="Suspected duplicates of the last hour, counted up to 10,000 of all job types.",
     ),
     Metric(
         name="double_effects",
         about="Items that are known to have happened twice and that nobody has closed, counted up to about 10,000.",
     ),
-    Metric(name="held", about="1 while a person has put the job type on hold."),
+    Metric(name="held", about="1 while an operator has the job type on hold."),
     Metric(
         name="paused_seconds",
-        about="For how long the provider has kept asking for a pause. It is 0 a minute after the last one has ended.",
+        about="How long the provider's rate limit has paused the job type. It is 0 a minute after the last pause.",
     ),
-    _of_all("workers", "Workers that report, and those that fell silent.", "condition", ("running", "silent")),
+    _of_all(
+        "workers", "Workers that are running, and those that stopped reporting.", "condition", ("running", "silent")
+    ),
     _of_all("worker_slots", "How many handlers the running workers can run at once."),
-    _of_all("worker_slots_held", "How many items the running workers have. It is missing under Celery."),
-    _of_all("trouble", "1 while this affects all work: see the overview.", "kind", tuple(EVERYWHERE)),
+    _of_all("worker_slots_held", "How many items the running workers hold. Absent under Celery."),
+    _of_all("trouble", "1 while this health problem affects all work.", "kind", tuple(EVERYWHERE)),
     Metric(
         name="job_trouble",
-        about="1 while this affects the job type: see the overview.",
+        about="1 while this health problem affects the job type.",
         label="kind",
         values=_JOB_TYPE_PROBLEMS,
     ),
     _of_all(
         "suspended",
-        "1 while the database is suspended for this reason, so that nothing acts.",
+        "1 while the database is suspended for this reason, so that no work runs.",
         "why",
         ("other_database", "went_back", "published_seal", "by_hand", "awaits_confirmation"),
     ),
-    _of_all("sweep_lag_seconds", "How long the oldest item waits that the sweep should have moved on."),
+    _of_all("sweep_lag_seconds", "How long the oldest item that is due for the sweep has waited."),
     _of_all("seal_lag_seconds", "The age of the oldest audit entry without a seal."),
     _of_all("publication_lag_seconds", "The age of the oldest unpublished seal. It is missing until one is published."),
     _of_all(
         "retention_overdue_seconds",
-        "For how long the oldest finished item should have been removed. Up to three hours are usual.",
+        "How long the oldest expired item has been due for removal. Up to three hours is normal.",
         "kind",
         ("work",),
     ),
-    _of_all("outbox_items", "Outcomes that other systems have not been told yet, counted up to 10,000."),
-    _of_all("outbox_age_seconds", "The age of the oldest of them."),
-    _of_all(
-        "notices_failing_seconds", "For how long the messages of a channel have failed; 0: they arrive.", "channel"
-    ),
-    _of_all("counted_until_timestamp_seconds", "Up to when the counters and histograms have counted."),
-    _of_all("build_info", "The version of these pages; always 1.", "version"),
+    _of_all("outbox_items", "Outcome messages that have not been sent yet, counted up to 10,000."),
+    _of_all("outbox_age_seconds", "The age of the oldest unsent outcome message."),
+    _of_all("notices_failing_seconds", "How long a channel's notifications have been failing, or 0.", "channel"),
+    _of_all("counted_until_timestamp_seconds", "The time up to which counters and histograms are complete."),
+    _of_all("build_info", "Always 1, with the dashboard's version as a label.", "version"),
     Metric(
         name="events_total",
-        about="Changes and reports of items, by verb as in their history.",
+        about="History events of items, by kind of event.",
         kind="counter",
         label="verb",
         values=_VERBS,
@@ -143,7 +143,7 @@ METRICS = (
     Metric(
         name="waited_seconds", about="How long items waited from when they were due to their claim.", kind="histogram"
     ),
-    Metric(name="ran_seconds", about="How long claims ran that their worker ended.", kind="histogram"),
+    Metric(name="ran_seconds", about="The duration of claims that their own worker ended.", kind="histogram"),
 )
 
 

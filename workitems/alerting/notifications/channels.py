@@ -118,7 +118,7 @@ def _channel(entry: Mapping[str, Any]) -> Channel:
     urls = _words(entry, "urls", most=MAX_URLS)
     for place, url in enumerate(urls, start=1):
         if _scheme(url) == "?" or apprise.Apprise.instantiate(url, asset=_ASSET) is None:
-            raise BadFile(f"has an address, number {place} of its urls, that apprise does not accept.")
+            raise BadFile(f"has a URL, number {place} of its urls, that apprise does not accept.")
     states = _words(entry, "states", most=len(STATES))
     if set(states) - set(STATES):
         raise BadFile(f"has a state that is none of {', '.join(STATES)}.")

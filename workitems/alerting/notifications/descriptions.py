@@ -24,13 +24,13 @@ EVERYWHERE = {
     ),
     "no_worker": Description(
         title="No worker is running",
-        meanwhile="No work is done. New work is accepted and waits. These pages still work.",
+        meanwhile="No work is done. New work is accepted and waits. The dashboard still works.",
         next_step="Start a worker. The log of the last one says why it ended.",
         runbook="no-worker",
     ),
     "no_broker": Description(
         title="The broker does not answer",
-        meanwhile="Nothing wakes the workers, so queued work waits. New work is accepted. These pages still work.",
+        meanwhile="Nothing wakes the workers, so queued work waits. New work is accepted. The dashboard still works.",
         next_step="Check the broker that FENCEWATCH_BROKER_URL names.",
         runbook="nothing-wakes-workers",
     ),
@@ -42,13 +42,13 @@ EVERYWHERE = {
     ),
     "no_seal": Description(
         title="The audit log is not sealed",
-        meanwhile="Work goes on, and every decision is logged. A change of unsealed entries would not be noticed.",
+        meanwhile="Work goes on, and every decision is logged. Tampering with unsealed entries would go undetected.",
         next_step="Start `fencewatch keeper`, or read in its log why sealing fails.",
         runbook="audit-log-late",
     ),
     "half_moved": Description(
-        title="A tenant's move has broken off",
-        meanwhile="Its work may stand still, and its items may be missing on these pages. Other tenants go on.",
+        title="A tenant's move was interrupted",
+        meanwhile="Its work may be paused, and its items may be missing from the dashboard. Other tenants continue.",
         next_step="Run the same `fencewatch tenant move` again. `fencewatch doctor` names the tenant.",
         runbook="move-broken-off",
     ),
@@ -83,7 +83,7 @@ ONE_JOB_TYPE = {
     "check_failed": Description(
         title="A failed check has stopped {job_type}",
         meanwhile="Its queued items wait until the check passes. Claimed items go on.",
-        next_step="Mend what the page “Go or no-go” names. Then press “Check now” there.",
+        next_step="Fix what the page “Go or no-go” reports. Then click “Check now” there.",
     ),
     "held": Description(
         title="{job_type} is on hold",
@@ -110,7 +110,7 @@ PAUSES = {
         runbook="",
     ),
     "long_pause": Description(
-        title="The provider of {job_type} has long asked for a pause",
+        title="The provider of {job_type} keeps asking for a pause",
         meanwhile="Its queued items wait, and lose no attempt. More workers do not help.",
         next_step="Ask the provider why it limits your calls, or for a higher limit.",
         runbook="long-pause",
@@ -133,8 +133,8 @@ NO_FILE_KEEPER = Description(
 # Shown only by the overview and the doctor, during the resend period set by `fencewatch restored`.
 RESEND = Description(
     title="After a restore, new operations are in doubt",
-    meanwhile="A producer may send again what ran in the lost time. So workers ask the other system first. Where"
-    " nobody can be asked, the item becomes unknown.",
+    meanwhile="A producer may send again what ran in the lost time. So workers look it up in the target first. Where"
+    " no lookup is possible, the item becomes unknown.",
     next_step="Decide about the unknown items. When no producer sends old operations again, run"
     " `fencewatch restored --end-resend`.",
     runbook="database-restored",
@@ -142,7 +142,7 @@ RESEND = Description(
 # Shown only by the overview.
 UNDONE = Description(
     title="The adoption of the work table is undone",
-    meanwhile="Its workers go on without Fencewatch, so these pages show no work. The audit log is still here.",
+    meanwhile="Its workers run without Fencewatch, so the dashboard shows no work. The audit log is still here.",
     next_step="Nothing to do. `fencewatch adopt` takes the table over again.",
     runbook="",
 )
@@ -151,6 +151,6 @@ UNREACHABLE = "away "
 DATABASE_UNREACHABLE = Description(
     title="The database {} does not answer",
     meanwhile="The work of its tenants waits, and no new work is accepted for them. The other databases go on.",
-    next_step="Check its server, and the network to it. Workers and intakes go on by themselves when it is back.",
+    next_step="Check its server, and the network to it. Workers and intakes resume automatically when it is back.",
     runbook="",
 )

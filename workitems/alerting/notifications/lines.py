@@ -23,7 +23,7 @@ WORDS = {
     "quarantined": "quarantined",
     "failed_terminal": "failed",
     "stalled": "stalled",
-    "second_person": "waiting for a second person",
+    "second_person": "waiting for a second approver",
     "first_run": "waiting for approval",
     "key_record": "with an old key record",
     "statement": "to confirm again",
@@ -124,7 +124,7 @@ class AttestationsLine:
         owners = ", ".join(dict.fromkeys(plain_words(line.owner) for line in self.lines))
         number = sum(line.waiting for line in self.lines)
         return (
-            f"statements, {', '.join(names[:NAMED])}{more}: {number:,} to confirm again, the first {ends} on"
+            f"attestations, {', '.join(names[:NAMED])}{more}: {number:,} to confirm again, the first {ends} on"
             f" {first.oldest_at:%Y-%m-%d}. Next: {owners}."
         )
 

@@ -152,7 +152,7 @@ def message_of(channel: Channel, lines: Sequence[AnyLine]) -> Message:
     wrong = [line.title for line in first if not isinstance(line, Line)]
     named = [
         *wrong[:PROBLEMS_IN_SUBJECT],
-        *([f"{len(wrong) - PROBLEMS_IN_SUBJECT} more troubles"] if len(wrong) > PROBLEMS_IN_SUBJECT else []),
+        *([f"{len(wrong) - PROBLEMS_IN_SUBJECT} more problems"] if len(wrong) > PROBLEMS_IN_SUBJECT else []),
         *counted,
     ]
     origin = f" from {shards.current_shard()}" if shards.is_sharded() else ""
@@ -199,7 +199,7 @@ def _open(
 
 def _close(channel: Channel, fence: int, lines: Sequence[AnyLine], sent: Sent, *, using: str) -> None:
     if sent.failure is not None:
-        log.warning("notices by %s did not reach everybody (%s)", channel.name, sent.failure)
+        log.warning("notifications to %s did not reach every URL (%s)", channel.name, sent.failure)
     result = [channel.name, fence, sent.took > 0, sent.failure, json.dumps([line.facts for line in lines])]
     execute("SELECT fencewatch.close_notice(%s, %s, %s, %s, %s::jsonb)", result, using=using)
 
@@ -210,7 +210,7 @@ def _owner(state: str, owner: str | None, producer_team: str | None, system_owne
     if state == "stalled":
         return "On-call: a worker does not make progress"
     if state == "second_person":
-        return "Another person with this right"
+        return "Another user with this permission"
     if state == "first_run":
         return f"{producer_team} (producer team)"
     if state in ("key_record", ATTESTATION):

@@ -21,9 +21,9 @@ def notify() -> None:
         try:
             configured = channels.read(Path(settings.NOTICES))
         except channels.BadNotices as error:
-            log.error("no notice is sent: %s", error)
+            log.error("no notification is sent: %s", error)
             notifier.unreadable()
         else:
             notifier.notify(configured)
     except Exception as error:
-        log.error("sending notices ended early", exc_info=error)
+        log.error("sending notifications ended early", exc_info=error)

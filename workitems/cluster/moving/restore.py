@@ -65,7 +65,7 @@ def learn(*, using: str, epoch: Epoch) -> list[str]:
         ) from None
     if others:
         names = ", ".join(other.name for other in others)
-        lines.insert(0, f"People, rights, job types, holds and the places of tenants are as new as in {names}.")
+        lines.insert(0, f"Users, permissions, job types, holds and tenant locations are synced from {names}.")
     if without:
         lines.append(
             f"Not asked: {', '.join(sorted(without))}. A tenant that has moved there since the backup now runs here"
@@ -104,7 +104,7 @@ def _open(stack: ExitStack, here: Session, name: str) -> Session:
         here.run("UPDATE decided SET version = 0")
     if not theirs or theirs != here.run(key).fetchone():
         raise NotMoved(
-            f"the database {name} is not of this installation. Correct its address, or restore it first."
+            f"the database {name} is not of this installation. Correct its DSN, or restore it first."
             f" {_WAY_OUT.format(name)}"
         )
     other.lock_out_other_movers()  # so that no earlier mover can still commit there

@@ -175,7 +175,7 @@ def session(name: str, *, tenant_id: str = "", reason: str = "") -> Iterator[Ses
         )
         made.run(f"SELECT set_config('fencewatch.moves_digest', {_OWN_DIGEST}, false)")
         if (called := made.value("SELECT name FROM this_database")) != name:
-            raise NotMoved(f"the address of {name} leads to {called}. Correct FENCEWATCH_OTHER_DATABASES.")
+            raise NotMoved(f"the DSN of {name} leads to {called}. Correct FENCEWATCH_OTHER_DATABASES.")
         yield made
 
 

@@ -46,7 +46,7 @@ class Unfit(enum.StrEnum):
     SUSPENDED = "is not read while the database is suspended"
     BEHIND = "is behind"
     FAILED = "could not finish this page"
-    LACKS_PERMISSIONS = "does not have the newest rights or tenants yet"
+    LACKS_PERMISSIONS = "does not have the newest permissions or tenants yet"
     LACKS_ACTION = "may not have your last action yet"
     LACKS_PAGE = "does not have this page"
 

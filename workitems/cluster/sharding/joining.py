@@ -32,7 +32,7 @@ def require_free(name: str) -> None:
             fetch_value("SELECT to_regclass('fencewatch.tenant')", using="owner")
             and fetch_value(f"SELECT {_IS_USED}", using="owner")
         ):
-            raise FencewatchError("this database has tenants or people of its own. Name an empty database.")
+            raise FencewatchError("this database has tenants or users of its own. Name an empty database.")
         elif _has_tenants(name):
             raise FencewatchError(
                 f"tenants live in {name}, but this database is empty. Restore the backup of {name}, or take another"

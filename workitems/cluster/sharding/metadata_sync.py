@@ -21,15 +21,15 @@ log = logging.getLogger(__name__)
 SECONDS = 10.0  # the timeout of each step
 # The reasons why a shard cannot be used, each with its description and the next step.
 FAULTS = {
-    "away": ("does not answer", "Check its server and its address."),
+    "away": ("does not answer", "Check its server and its DSN."),
     "slow": ("does not answer in time", "Check its server and the network."),
-    "not_added": ("was not added to this installation", "Correct its address, or run `fencewatch database add`."),
-    "misnamed": ("has another name", "Correct its address in FENCEWATCH_OTHER_DATABASES."),
+    "not_added": ("was not added to this installation", "Correct its DSN, or run `fencewatch database add`."),
+    "misnamed": ("has another name", "Correct its DSN in FENCEWATCH_OTHER_DATABASES."),
     "behind": ("differs from the others", "Run `fencewatch database sync`."),
     "refuses": ("refuses what the others send", "Run `fencewatch migrate`."),
-    "suspended": ("is suspended, and tells the others nothing", "`fencewatch doctor` says why."),
+    "suspended": ("is suspended, and does not sync to the others", "`fencewatch doctor` says why."),
     "expired": (
-        "has not heard from main for too long, and refuses all people, since a right may have been withdrawn",
+        "has not heard from main for too long, and refuses all users, since a permission may have been revoked",
         (
             "Its workers go on. Check that a keeper reaches both, and that their clocks agree. If main stays"
             " unreachable, raise the limit: `fencewatch database limit --minutes N --reason WHY`."
@@ -171,7 +171,7 @@ def _log_refusal(error: DatabaseError) -> None:
     code = getattr(error.__cause__, "sqlstate", None) or ""
     if not code.startswith(("FW", "25", "42")):  # our own errors, a read-only standby, or another version's functions
         raise error
-    log.error("the database %s refused a parcel (%s)", shards.current_shard(), code)
+    log.error("the database %s refused a sync bundle (%s)", shards.current_shard(), code)
 
 
 def about(faults: Mapping[str, str]) -> str:

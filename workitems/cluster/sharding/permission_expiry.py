@@ -38,7 +38,7 @@ class Lease:
         limit = f"the limit is {self.limit.total_seconds() // 60:,.0f} min"
         if self.age is None:
             return limit
-        return f"main confirmed its rights {self.age.total_seconds() // 60:,.0f} min ago, and {limit}"
+        return f"main confirmed its permissions {self.age.total_seconds() // 60:,.0f} min ago, and {limit}"
 
 
 def leases(among: list[str]) -> dict[str, Lease]:

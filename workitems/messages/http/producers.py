@@ -70,7 +70,7 @@ def add_producer(
     if not 1 <= days <= LONGEST_DAYS:
         raise ValueError(f"a producer's token lasts 1 to {LONGEST_DAYS} days.")
     if not 1 <= len(label) <= LABEL_CHARS or not is_storable(label):
-        raise ValueError(f"a label is a text of 1 to {LABEL_CHARS} characters: what people call this producer.")
+        raise ValueError(f"a label is a text of 1 to {LABEL_CHARS} characters: a name for this producer.")
     if not is_storable(job_type):
         raise UnknownJobType
     token = TOKEN_PREFIX + secrets.token_urlsafe(_SECRET_BYTES)

@@ -117,7 +117,7 @@ class RedisList:
                 del self._lists[1:]
                 self._take(0)
                 log.warning(
-                    "messages of %s with a priority are not read: let the user of Redis reach the keys %s*",
+                    "messages of %s with a priority are not read: give the Redis user access to the keys %s*",
                     self._source.name,
                     self._source.queue,
                 )
