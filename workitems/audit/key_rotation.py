@@ -7,7 +7,7 @@ from fencewatch.workitems.audit.signing_keys import SigningKey, make_key, read_k
 from fencewatch.workitems.db import shards
 
 
-def rotate_key(path: Path, place: publication.Place) -> SigningKey:
+def rotate_key(path: Path, place: publication.Target) -> SigningKey:
     """Publish a new key for each shard, signed by the old and the new one, then store it in `path` and return it."""
     following = path.with_name(path.name + ".next")
     old = read_key(path)
