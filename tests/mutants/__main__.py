@@ -1,4 +1,4 @@
-"""The command behind `make mutate` and `make mutate ARGS=workitems/operations/reconcile.sql`. See docs/internals/mutation.md."""
+"""The command behind `make mutate`. See docs/internals/mutation.md."""
 
 import argparse
 import hashlib
@@ -47,7 +47,7 @@ def main() -> int:
         Trying.seconds = arguments.seconds
         return _work(step, share, Ledger(sql=sql), all_mutants if step == "record" else wanted, tests=arguments.tests)
     for step in STEPS:
-        if not _side_by_side(
+        if not _run_in_parallel(
             step,
             jobs=arguments.jobs,
             options=[*arguments.files, f"--seconds={arguments.seconds}", "--tests", *arguments.tests],
@@ -63,7 +63,7 @@ def _of_files(mutants: Sequence[Mutant], files: Sequence[str]) -> list[Mutant]:
     return [mutant for name in names for mutant in mutants if mutant.definition.file == name]
 
 
-def _side_by_side(step: str, *, jobs: int, options: Sequence[str]) -> bool:
+def _run_in_parallel(step: str, *, jobs: int, options: Sequence[str]) -> bool:
     command = [sys.executable, "-m", "tests.mutants", *options, "--step", step]
     processes = [subprocess.Popen([*command, f"{number}/{jobs}"]) for number in range(1, jobs + 1)]
     return [process.wait() for process in processes] == [0] * jobs
@@ -84,25 +84,25 @@ def _work(step: str, share: str, ledger: Ledger, mutants: Sequence[Mutant], *, t
 
 
 def _report(ledger: Ledger, mutants: Sequence[Mutant], *, is_all: bool) -> int:
-    """Print the number of mutants and those that no test notices, and compare these with docs/internals/mutation.md."""
+    """Print the number of mutants and those that no test notices, and compare these with accepted.toml."""
     found = [(mutant, ledger.findings(mutant.key)) for mutant in mutants]
     refused = [mutant for mutant, findings in found if findings.refused]
     noticed = [mutant for mutant, findings in found if findings.noticed_by and not findings.refused]
     surviving = {mutant.place: f for mutant, f in found if not f.refused and not f.noticed_by}
-    argued = accepted()
+    allowed = accepted()
     files = {mutant.definition.file for mutant in mutants}
-    for place in sorted(surviving.keys() - argued):
+    for place in sorted(surviving.keys() - allowed):
         tests, untried = len(surviving[place].tests), len(surviving[place].untried)
-        reached = f"{tests - untried} of {tests} tests" if tests else "in no test does it decide"
+        reached = f"{tests - untried} of {tests} tests" if tests else "decisive in no test"
         print(f"SURVIVES  {' | '.join(place)}  ({reached})")
-    gone = sorted(place for place in argued - surviving.keys() if is_all or place[0] in files)
+    gone = sorted(place for place in allowed - surviving.keys() if is_all or place[0] in files)
     for place in gone:
-        print(f"NOT A SURVIVOR ANY MORE, but in docs/internals/mutation.md  {' | '.join(place)}")
+        print(f"NOT A SURVIVOR ANY MORE, but in tests/mutants/accepted.toml  {' | '.join(place)}")
     print(
         f"{len(mutants)} mutants: {len(noticed)} noticed, {len(surviving)} survive,"
-        f" {len(surviving.keys() & argued)} of them with an argument, {len(refused)} refused by PostgreSQL"
+        f" {len(surviving.keys() & allowed)} of them accepted, {len(refused)} refused by PostgreSQL"
     )
-    return 1 if gone or surviving.keys() - argued else 0
+    return 1 if gone or surviving.keys() - allowed else 0
 
 
 if __name__ == "__main__":

@@ -1,20 +1,19 @@
-"""Reads the table in docs/internals/mutation.md. It lists the conditions that may be removed without an effect, and the reasons."""
+"""Reader for accepted.toml, the list of SQL conditions that can be removed without changing any result."""
 
-import re
+import tomllib
 from pathlib import Path
 
-FILE = Path(__file__).parents[2] / "docs/internals/mutation.md"
-ROW = re.compile(r"^\| `([^`]+)` \| (`.+`) \| (`.+`) \| [^\s|]", re.MULTILINE)
+FILE = Path(__file__).with_name("accepted.toml")
 
 
 def accepted(text: str | None = None) -> set[tuple[str, str, str]]:
-    """
-    The file, definition and condition of every row with a reason. A row may name several definitions and conditions.
-    """
-    found = ROW.findall(FILE.read_text(encoding="utf-8") if text is None else text)
+    """Return (file, definition, condition) for every entry that gives a reason."""
+    files = tomllib.loads(FILE.read_text(encoding="utf-8") if text is None else text)
     return {
-        (file, name, condition.replace("\\|", "|"))
-        for file, names, conditions in found
-        for name in re.findall(r"`([^`]+)`", names)
-        for condition in re.findall(r"`([^`]+)`", conditions)
+        (file, name, condition)
+        for file, entries in files.items()
+        for entry in entries
+        if entry.get("reason")
+        for name in entry["definitions"]
+        for condition in entry["conditions"]
     }

@@ -16,7 +16,7 @@ FUNCTION = re.compile(
 )
 POLICY = re.compile(r"^CREATE (POLICY (\w+ ON \w+))(?: FOR \w+)?( [^;]*;)", re.MULTILINE)
 READ_BY_PAGES = re.compile(r"\bFOR SELECT TO fencewatch_(web|accounts)\b")
-# This includes `FOR UPDATE`, which locks rows for a later change, and `INOUT press`, the parameter of people's actions.
+# This includes `FOR UPDATE`, which locks rows for a later change, and `INOUT press`, the parameter of operator actions.
 CHANGES = re.compile(r"\b(INSERT|UPDATE|DELETE|RETURNS trigger|ALTER POLICY|INOUT press)\b")
 CALL = re.compile(r"fencewatch\.(\w+)\(")
 MAX_CHARACTERS = 100  # of a longer condition only the beginning and the end are shown
@@ -53,7 +53,7 @@ class Mutant:
 
     @property
     def place(self) -> tuple[str, str, str]:
-        """The file, definition and condition, as docs/internals/mutation.md names them."""
+        """The file, definition and condition, as accepted.toml names them."""
         return self.definition.file, self.definition.name, self.shown
 
     @property

@@ -52,16 +52,17 @@ def test_functions_that_change_items_are_mutated_and_those_of_the_pages_are_not(
     assert ("operations/standing.sql", "offers") not in names
 
 
-def test_a_row_of_the_table_counts_only_with_a_reason() -> None:
-    rows = "| `f.sql` | `f` | `a \\|\\| b = c` | It is the same. |\n| `f.sql` | `f` | `d` | |\n"
-    assert accepted(rows) == {("f.sql", "f", "a || b = c")}
+def test_an_accepted_entry_counts_only_with_a_reason() -> None:
+    entry = '[["f.sql"]]\ndefinitions = ["f"]\nconditions = ["a = 1"]\n'
+    assert accepted(entry + 'reason = "It is the same."') == {("f.sql", "f", "a = 1")}
+    assert accepted(entry + 'reason = ""') == accepted(entry) == set()
 
 
-def test_a_row_accepts_each_of_its_conditions_in_each_of_its_definitions() -> None:
-    row = "| `f.sql` | `f`, `g` | `a = 1`, `b` | They are the same. |\n"
-    assert accepted(row) == {("f.sql", name, condition) for name in "fg" for condition in ("a = 1", "b")}
+def test_an_entry_accepts_each_of_its_conditions_in_each_of_its_definitions() -> None:
+    entry = '[["f.sql"]]\ndefinitions = ["f", "g"]\nconditions = ["a = 1", "b"]\nreason = "They are the same."'
+    assert accepted(entry) == {("f.sql", name, condition) for name in "fg" for condition in ("a = 1", "b")}
 
 
-def test_each_row_of_the_table_names_a_condition_that_exists() -> None:
+def test_each_accepted_entry_names_a_condition_that_exists() -> None:
     """Otherwise a changed condition would lose its reason unnoticed, until the next complete run."""
     assert accepted() - {mutant.place for definition in definitions() for mutant in definition.mutants()} == set()
