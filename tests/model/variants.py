@@ -24,16 +24,21 @@ NOTHING_KNOWN = {**API, "UNDECLARED": 1, "NO_LOOK_UP": 1}
 
 # SPARE limits how often something may happen that costs no attempt. With 0 the model has a tenth of the states.
 DESIGN: dict[str, dict[str, object]] = {
-    "A, beside an old worker, with a failover": {"TARGET": "A", "OLD_WORKER": 1, "FAILOVER": 1},
+    "A, with a foreign worker and a failover": {"TARGET": "A", "OLD_WORKER": 1, "FAILOVER": 1},
     "B": {"TARGET": "B"},
     "B, with a failover": {"TARGET": "B", "FAILOVER": 1, "SPARE": 0},
-    "C, beside an old worker": {"TARGET": "C", "OLD_WORKER": 1},
+    "C, with a foreign worker": {"TARGET": "C", "OLD_WORKER": 1},
     "C, with a failover": {"TARGET": "C", "FAILOVER": 1, "SPARE": 0},
-    "C, beside an old worker, with a failover": {"TARGET": "C", "OLD_WORKER": 1, "FAILOVER": 1, "SPARE": 0},
+    "C, with a foreign worker and a failover": {"TARGET": "C", "OLD_WORKER": 1, "FAILOVER": 1, "SPARE": 0},
     "C, an API": {**API, "SPARE": 0},
-    "C, an API without a look-up, with webhooks": {**API, "NO_LOOK_UP": 1, "WEBHOOKS": 1},
-    "C, an API that drops no repeats, with webhooks": {**API, "UNDECLARED": 1, "WEBHOOKS": 1, "SPARE": 0},
-    "C, an API with neither, with webhooks and a failover": {**NOTHING_KNOWN, "WEBHOOKS": 1, "FAILOVER": 1, "SPARE": 0},
+    "C, an API without a lookup, with webhooks": {**API, "NO_LOOK_UP": 1, "WEBHOOKS": 1},
+    "C, an API without deduplication, with webhooks": {**API, "UNDECLARED": 1, "WEBHOOKS": 1, "SPARE": 0},
+    "C, an API without lookup or deduplication, with webhooks and a failover": {
+        **NOTHING_KNOWN,
+        "WEBHOOKS": 1,
+        "FAILOVER": 1,
+        "SPARE": 0,
+    },
     "C, moves to another C": {"TARGET": "C", "MOVES_TO": "C", "SPARE": 0},
     "C, moves to A": {"TARGET": "C", "MOVES_TO": "A", "SPARE": 0},
     "C, moves to D": {"TARGET": "C", "MOVES_TO": "D", "SPARE": 0},
