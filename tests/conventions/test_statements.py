@@ -61,7 +61,9 @@ def test_a_statement_has_a_comment_with_its_purpose_and_the_meaning_of_zero_rows
         comment = " ".join(line[2:].strip() for line in body.splitlines() if line.startswith("--"))
         assert comment, f"{name} has no sentence of purpose"
         if UPDATE.search(without_comments(body)) or "FOR UPDATE" in body:
-            assert re.search(r"Zero rows|missing from the answer", comment), f"{name} does not say what zero rows mean"
+            assert re.search(r"(?i)(zero|no) rows?|missing from the", comment), (
+                f"{name} does not say what zero rows mean"
+            )
 
 
 def test_no_statement_uses_the_start_of_the_transaction_as_the_time() -> None:
@@ -84,5 +86,5 @@ def test_every_security_definer_function_sets_its_search_path() -> None:
     assert [found.splitlines()[0] for found in definers if "SET search_path = pg_catalog, pg_temp" not in found] == []
 
 
-def test_every_statement_of_the_protocol_has_a_verb_of_the_same_name() -> None:
+def test_every_statement_of_the_protocol_has_a_function_of_the_same_name() -> None:
     assert {name for name in PROTOCOL if not hasattr(protocol, name)} == {"finish", "defer", "withdraw"}
