@@ -1,4 +1,4 @@
-"""Rules for the modules: docstrings, and a row in the documents."""
+"""Rules for modules: public names have docstrings, and the manual covers every state and folder."""
 
 import ast
 import re
@@ -37,7 +37,7 @@ def test_every_state_has_a_next_owner_and_a_row_in_the_documents() -> None:
         )
 
 
-def test_every_target_type_has_a_name_and_a_duplicate_risk_that_promises_too_little() -> None:
+def test_every_target_type_has_a_name_and_a_duplicate_risk_without_overpromising() -> None:
     assert set(DUPLICATE_RISK) == set(TARGET_NAME) == set(Target)
     assert not any(word in risk for risk in DUPLICATE_RISK.values() for word in ("never", "exactly once"))
     assert "may send it again" in DUPLICATE_RISK[Target.D]
@@ -45,8 +45,9 @@ def test_every_target_type_has_a_name_and_a_duplicate_risk_that_promises_too_lit
 
 def test_the_documents_name_every_folder() -> None:
     page = (ROOT / "docs/internals/architecture.md").read_text()
-    for top in FOLDERS:
-        for folder in sorted({path.parent for path in (ROOT / top).rglob("*.py")} - {ROOT / top}):
-            relative = str(folder.relative_to(ROOT))
-            if not any(part in {"commands", "management", "migrations", "templatetags"} for part in folder.parts):
-                assert f"`{relative}/`" in page, f"docs/internals/architecture.md does not name {relative}/"
+    folders = {path.parent.relative_to(ROOT) for path in MODULES}
+    of_django = {"commands", "management", "migrations", "templatetags"}
+    missing = sorted(
+        f"{folder}/" for folder in folders if not of_django & set(folder.parts) and f"`{folder}/`" not in page
+    )
+    assert not missing, f"docs/internals/architecture.md does not name {missing}"

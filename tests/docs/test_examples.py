@@ -144,5 +144,5 @@ def test_the_documents_name_every_function_that_locks_an_item_before_it_writes()
             locks = re.findall(r"work_item w\b[^;]*?FOR (?:UPDATE|SHARE)(?! TO)[^;\n]*", text)
             found |= {name for lock in locks if "SKIP LOCKED" not in lock}
     page = " ".join((ROOT / "docs/internals/architecture.md").read_text().split())
-    (names,) = re.findall(r"Nine functions lock the row first and write later in the same transaction:(.*?)\.", page)
+    (names,) = re.findall(r"lock the row first and write later in the same transaction:(.*?)\.", page)
     assert found == set(re.findall(r"`(\w+)`", names))

@@ -1,4 +1,4 @@
-"""Links lead somewhere, and what the documents say of files is so."""
+"""The manual's links resolve, and the files and names that it mentions exist."""
 
 import re
 from pathlib import Path
@@ -51,6 +51,8 @@ def test_the_readme_leads_to_every_page() -> None:
 
 def test_every_answer_of_where_to_find_it_is_there() -> None:
     answers = SEARCHED.findall((ROOT / "docs/internals/where-to-find-it.md").read_text())
-    assert len(answers) > 40
-    wrong = [(path, name) for path, name in answers if name not in (ROOT / path).read_text()]
+    assert len(answers) > 200
+    wrong = [
+        (path, name) for path, name in answers if not (ROOT / path).is_file() or name not in (ROOT / path).read_text()
+    ]
     assert not wrong, f"these files do not hold these names: {wrong}"
