@@ -6,10 +6,12 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
 
+from fencewatch import workitems
 from fencewatch.workitems.db.statements import statements
 from tests.mutants.conditions import Condition, conditions
 
-FOLDER = Path(__file__).parents[2] / "workitems"
+# The path through the package's link: `statements` caches by path, and a mutant must replace the product's own entry.
+FOLDER = Path(workitems.__file__).parent
 FUNCTION = re.compile(
     r"^CREATE OR REPLACE FUNCTION fencewatch\.(\w+)\(.*?(?:\$\$.*?\$\$[^;]*|\bRETURN\b[^;]*|^END);",
     re.DOTALL | re.MULTILINE,

@@ -3,9 +3,10 @@
 import psycopg
 import pytest
 
+from fencewatch.workitems.protocol.lease import PROTOCOL
 from tests.fixtures.cluster import Cluster, Database
 from tests.mutants.definitions import Definition, definitions
-from tests.mutants.runs import WATCH, watched
+from tests.mutants.runs import WATCH, put, watched
 
 CALL = "SELECT fencewatch.verdict_fault('happened', '')"
 
@@ -51,3 +52,13 @@ def test_postgresql_accepts_every_definition_with_its_conditions_watched(databas
         except psycopg.Error as error:
             refused.append(f"{definition.file} {definition.name}: {error}")
     assert refused == []
+
+
+def test_a_replaced_statement_is_the_one_that_the_product_runs() -> None:
+    claim = next(found for found in definitions() if (found.file, found.name) == ("protocol/protocol.sql", "claim"))
+    original = PROTOCOL["claim"]
+    try:
+        put(claim, "SELECT 'mutant'")
+        assert PROTOCOL["claim"] == "SELECT 'mutant'"
+    finally:
+        put(claim, original)
