@@ -3,6 +3,7 @@
 import psycopg
 import pytest
 
+from fencewatch.workitems.protocol import writes
 from fencewatch.workitems.protocol.lease import PROTOCOL
 from tests.fixtures.cluster import Cluster, Database
 from tests.mutants.definitions import Definition, definitions
@@ -55,10 +56,10 @@ def test_postgresql_accepts_every_definition_with_its_conditions_watched(databas
 
 
 def test_a_replaced_statement_is_the_one_that_the_product_runs() -> None:
-    claim = next(found for found in definitions() if (found.file, found.name) == ("protocol/protocol.sql", "claim"))
-    original = PROTOCOL["claim"]
+    finish = next(found for found in definitions() if (found.file, found.name) == ("protocol/protocol.sql", "finish"))
+    original = writes._text("finish", waits=False)
     try:
-        put(claim, "SELECT 'mutant'")
-        assert PROTOCOL["claim"] == "SELECT 'mutant'"
+        put(finish, "SELECT 'mutant'")
+        assert PROTOCOL["finish"] == writes._text("finish", waits=False) == "SELECT 'mutant'"
     finally:
-        put(claim, original)
+        put(finish, original)
