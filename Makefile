@@ -8,7 +8,7 @@ DJADE := find templates -name '*.html' -print0 | xargs -0 .venv/bin/djade --targ
 # Python's bytecode is stored outside the source tree. Without it each process that a test starts compiles Django again.
 unexport PYTHONDONTWRITEBYTECODE
 export PYTHONPYCACHEPREFIX := $(CURDIR)/.venv/bytecode
-# A new checkout is compiled once, while mypy runs, and not by each of the test runners at the same time.
+# Compile a new checkout once, while mypy runs, instead of in every test process at the same time.
 COMPILE = $(if $(wildcard $(PYTHONPYCACHEPREFIX)$(CURDIR)/tests),,bytecode)
 
 help: ## list the targets
@@ -63,7 +63,7 @@ bench-reports: venv ## measure the reading of providers' reports in each format:
 sizing: venv ## measure what one item costs, for docs/scale/sizing.md: ten minutes, 10 GB of disk; ARGS="--sizes 10000" is quicker
 	@exec $(PYTHON) -m tests.benchmarks.sizing $(ARGS)
 
-# The other queues have an environment of their own, since their packages need other versions of ours.
+# The queues that we benchmark against get their own environment, because their dependencies conflict with ours.
 .venv-peers/installed: requirements/peers.txt | venv
 	.uv/bin/uv venv --quiet --no-project --clear --python $(PYTHON) .venv-peers
 	UV_SYSTEM_CERTS=1 .uv/bin/uv pip sync --quiet --link-mode copy --python .venv-peers/bin/python --require-hashes \
@@ -109,7 +109,7 @@ format: venv ## format code and templates
 	@$(DJADE)
 
 manifest: venv ## write the generated files: the catalog, checksums of migrations, the public surface, tables in the documents
-	@FENCEWATCH_TEST_WRITE_MANIFEST=1 $(PYTHON) -m pytest -n 0 -q tests/db/guards/test_drift.py -k fresh_database  # the rest reads it
+	@FENCEWATCH_TEST_WRITE_MANIFEST=1 $(PYTHON) -m pytest -n 0 -q tests/db/guards/test_drift.py -k fresh_database  # the next step reads it
 	@FENCEWATCH_TEST_WRITE_MANIFEST=1 exec $(PYTHON) -m pytest -n 0 -q \
 		tests/upgrades/test_released_schemas.py tests/docs tests/conventions/test_verbs.py -k 'checksums or documents'
 	@git --no-pager diff --stat workitems/db/guards/manifest.txt

@@ -19,7 +19,7 @@ stamp=.venv/.fencewatch
 say() { printf '%s\n' "$*" >&2; }
 fail() { say "Fencewatch cannot set up: $*"; exit 1; }
 
-# A source zip, or a clone without symbolic links, has a text file with the target in the place of each link.
+# In a source zip, or a clone without symlinks, each link is a text file that holds its target. Recreate the links.
 for link in deploy/package/fencewatch/*; do
     case ${link##*/} in *.*) continue ;; esac
     [ -f "$link" ] || continue
@@ -127,11 +127,11 @@ fi
 .uv/bin/uv pip sync --quiet --no-progress --python .venv/bin/python --require-hashes --only-binary :all: \
     "requirements/$wanted.txt" ||
     fail "the packages of requirements/$wanted.txt could not be installed; the lines above say why."
-# With this line Python finds the package `fencewatch`. The path is relative to site-packages.
+# This .pth file puts the package `fencewatch` on the import path. The path is relative to site-packages.
 for packages in .venv/lib/python3*/site-packages; do
     echo ../../../../deploy/package > "$packages/fencewatch.pth"
 done
-# The command `fencewatch`, as an installed Fencewatch has it.
+# Create the `fencewatch` command, which an installed package gets from its entry point.
 printf '#!/bin/sh\nexec "%s/.venv/bin/python" -m fencewatch "$@"\n' "$(pwd)" > .venv/bin/fencewatch
 chmod 755 .venv/bin/fencewatch
 { echo "$wanted"; checksum "$wanted"; } > "$stamp"

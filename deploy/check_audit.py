@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Format 1's path of workitems/audit/check_audit.py. Like that file, it runs with any Python 3."""
+"""Format 1's path for workitems/audit/check_audit.py, kept as an alias. Both run with any Python 3."""
 
 import runpy
 import sys

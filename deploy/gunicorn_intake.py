@@ -1,4 +1,4 @@
-"""Format 1's path of the gunicorn configuration `python:fencewatch.dashboard.gunicorn_intake`."""
+"""Format 1's path for the HTTP intake's gunicorn configuration, kept as an alias."""
 
 import sys
 from pathlib import Path

@@ -1,8 +1,7 @@
-"""
-The build hook that puts the folders of the repository into the package `fencewatch`.
+"""The hatch build hook that assembles the package `fencewatch` from the repository's directories.
 
-In a checkout the package has symbolic links to them. A source zip, or a clone without symbolic links, has small text
-files instead. So a build never reads the links, and takes each folder from its real place.
+In a checkout the package holds symlinks to them, but a source zip or a clone without symlinks has small text files
+instead. So the build never follows the links, and reads each directory from its real location.
 """
 
 import os
@@ -26,10 +25,10 @@ LINKS = {
 
 
 class WholePackage(BuildHookInterface[Any]):
-    """Select the files of a wheel or an sdist. An sdist keeps the layout of the repository, without the links."""
+    """A hook that selects the files of a wheel or sdist. An sdist keeps the repository's layout, without symlinks."""
 
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
-        """Raise RuntimeError if the package would be incomplete."""
+        """Add the package's files to the build. Raises: RuntimeError if the package would be incomplete."""
         files = sorted(self._files())  # so that the same source gives the same archive
         if version == "editable":
             self._restore_links()
@@ -39,7 +38,7 @@ class WholePackage(BuildHookInterface[Any]):
             build_data["force_include"][str(self.root / source)] = target.as_posix()
 
     def _files(self) -> Iterator[tuple[Path, Path]]:
-        """Each file's path in the repository, and in the package."""
+        """Yield each file's path in the repository and its path in the package."""
         sources, ignored = dict(LINKS), self.build_config.exclude_spec  # bytecode, and what .gitignore names
         for entry in Path(self.root, PACKAGE).iterdir():
             if entry.name not in LINKS:
@@ -57,7 +56,7 @@ class WholePackage(BuildHookInterface[Any]):
         return [found.relative_to(self.root) for found in (path, *path.rglob("*")) if found.is_file()]
 
     def _restore_links(self) -> None:
-        """An editable install imports from the checkout, through the links."""
+        """Recreate missing symlinks, through which an editable install imports from the checkout."""
         for name, folder in LINKS.items():
             link = Path(self.root, PACKAGE, name)
             if not link.is_dir():

@@ -1,1 +1,4 @@
-"""The demo's company, its outside world and its faults. Imported by nothing else; no part of a production install."""
+"""The demo: a fictional company, the external services that it calls, and injected faults. Start with run.py.
+
+The product never imports this package.
+"""

@@ -1,4 +1,4 @@
-"""The demo's company: its tenants, its people, and the addresses of the servers that its programs call."""
+"""The demo company's tenants and users, and the URLs of the services that its programs call."""
 
 import os
 from dataclasses import dataclass
@@ -9,7 +9,7 @@ TABLES = Path(__file__).with_name("company.sql")
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Tenant:
-    """A tenant: its raw id, which no page shows, and its label, which pages show instead."""
+    """A tenant's raw id, which the dashboard never shows, and the label that it shows instead."""
 
     tenant_id: str
     label: str
@@ -38,7 +38,7 @@ PEOPLE = (
     Person(username="ute", role="auditor", tenants=("acme-eu", "borealis-us", "cygnus-apac")),
     Person(username="omar", role="operator"),
 )
-# The variables of these people in .demo/env are FENCEWATCH_DEMO_<name>_USER and FENCEWATCH_DEMO_<name>_PASSWORD.
+# .demo/env exports each user's credentials as FENCEWATCH_DEMO_<name>_USER and FENCEWATCH_DEMO_<name>_PASSWORD.
 SHELL_NAMES = {
     "vera": "VIEWER",
     "otto": "OPERATOR",
@@ -55,5 +55,5 @@ ANY_KEY = "demo"  # the ledger's store requires an access key and accepts any
 
 
 def url_of(name: str) -> str:
-    """The URL of `payments`, `gateway` or `ledger`, which the demo passes to its programs in the environment."""
+    """Return the URL of `payments`, `gateway` or `ledger`, which the demo passes to its programs in the environment."""
     return os.environ[f"FENCEWATCH_DEMO_{name.upper()}_URL"]

@@ -22,7 +22,7 @@ CREATE TABLE IF NOT EXISTS demo.refund (
     fence        bigint NOT NULL
 );
 
--- Each tenant numbers its own operations, each series from 1001: so equal ids in all tenants are the rule.
+-- Each tenant numbers each series of operations from 1001, so the same ids occur in all tenants.
 CREATE TABLE IF NOT EXISTS demo.numbering (
     tenant_id text NOT NULL,
     series    text NOT NULL,

@@ -1,4 +1,4 @@
-"""What the demo prints: the steps of its set-up, who may sign in, and a report every few seconds."""
+"""The demo's console output: setup steps, sign-in credentials, and a report every few seconds."""
 
 import shutil
 import sys
@@ -40,7 +40,7 @@ def count_items(connection: psycopg.Connection) -> ItemCounts:
 
 
 class Console:
-    """Prints to a terminal, where a new report replaces the last one, or to a file, where it is appended."""
+    """Console writer. On a terminal each report replaces the previous one; in a file, reports are appended."""
 
     def __init__(self, *, out: TextIO = sys.stdout) -> None:
         self._out = out
@@ -76,7 +76,7 @@ class Console:
         self.say(f"{start}{seconds:6.1f} s")
 
     def welcome(self, *, url: str, provider: str, folder: str, passwords: Mapping[str, str]) -> None:
-        """Print the address of the pages, who may sign in, and where the payment provider has its report."""
+        """Print the dashboard's URL, the users with their passwords, and the URL of the payment provider's report."""
         labels = {tenant.tenant_id: tenant.label for tenant in TENANTS}
         rows = [("user", "role", "sees", "password")]
         for person in PEOPLE:
@@ -107,7 +107,7 @@ class Console:
 
 
 def _items(items: ItemCounts) -> tuple[str, str]:
-    """Two lines: the items that workers handle or have completed, and those that wait for a person."""
+    """Return two lines of counts: items that workers handle or have completed, and items that need an operator."""
 
     def counts(*states: str) -> str:
         return "  ".join(f"{state.removesuffix('_terminal')} {items.by_state.get(state, 0)}" for state in states)

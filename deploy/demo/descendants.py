@@ -1,4 +1,4 @@
-"""Finds the descendants of a process, because the demo may signal only processes that it started itself."""
+"""Process tree lookups, which ensure that the demo signals only processes that it started."""
 
 import subprocess
 import sys
@@ -8,7 +8,7 @@ from pathlib import Path
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class ProcessInfo:
-    """A process, its parent, and whether it is a zombie: it has ended, but nobody has waited for it yet."""
+    """A process, its parent, and whether it is a zombie."""
 
     pid: int
     parent: int
@@ -16,13 +16,13 @@ class ProcessInfo:
 
 
 def all_processes() -> dict[int, ProcessInfo]:
-    """Every process that is visible now, by pid."""
+    """Return all visible processes, by pid."""
     found = _from_proc() if sys.platform.startswith("linux") else _from_ps()
     return {process.pid: process for process in found}
 
 
 def descendants(pid: int) -> list[int]:
-    """The pids of a process's descendants. Parents come before their children."""
+    """Return the pids of a process's descendants, parents before their children."""
     processes = all_processes()
     found = [pid]
     for parent in found:  # the list grows during the loop
@@ -31,7 +31,7 @@ def descendants(pid: int) -> list[int]:
 
 
 def descends(pid: int, *, from_pid: int) -> bool:
-    """Whether a process is a descendant of another one."""
+    """Return whether the process `pid` is a descendant of `from_pid`."""
     processes = all_processes()
     while (process := processes.get(pid)) is not None and process.parent > 1:
         pid = process.parent

@@ -1,4 +1,4 @@
-"""How the company drills its jobs: with which arguments, and where it counts their effects."""
+"""Drill definitions for the demo's jobs: the arguments to use, and how to count each job's effects."""
 
 import json
 import os
@@ -13,7 +13,7 @@ from fencewatch.workitems.db.statements import execute, fetch_value
 
 
 def recorded(server: str) -> Callable[[Operation], int]:
-    """Count in the file in which a server of the outside world records its effects."""
+    """Return a function that counts an operation's effects in the record file of an external service."""
 
     def count(operation: Operation) -> int:
         path: Path = getattr(Records(folder=Path(os.environ["FENCEWATCH_DEMO_DIR"])), server)
@@ -30,7 +30,7 @@ drill(jobs.notify, arguments={"pace": 20, "number": "+10000000", "template": "dr
 
 
 def new_invoice(operation: Operation) -> dict[str, Any]:
-    """The arguments of a refund: each operation has a paid invoice of its own."""
+    """Create a paid invoice for this operation, and return the arguments that refund it."""
     statement = "INSERT INTO demo.invoice (tenant_id, invoice_no, amount) VALUES (%s, %s, 100)"
     execute(statement, [operation.tenant_id, operation.key], using="worker")
     return {"pace": 20, "invoice": operation.key, "amount": 100}
@@ -38,6 +38,6 @@ def new_invoice(operation: Operation) -> dict[str, Any]:
 
 @drill(jobs.refund, arguments=new_invoice)
 def refunds(operation: Operation) -> int:
-    """Count the rows of this operation."""
+    """Return the number of refunds that this operation made."""
     query = "SELECT count(*) FROM demo.refund WHERE tenant_id = %s AND operation_id = %s"
     return int(fetch_value(query, [operation.tenant_id, operation.operation_id], using="worker"))

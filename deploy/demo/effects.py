@@ -1,4 +1,4 @@
-"""Counts the effects per identity. It reads them at the targets, not from the work table."""
+"""Effect counts per identity (tenant and operation id), read from the targets and not from the work table."""
 
 import json
 from collections import Counter
@@ -26,7 +26,7 @@ class Tally:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Effects:
-    """The counts of the four targets."""
+    """The effect counts for each of the four target types."""
 
     refunds: Tally  # A: rows of demo.refund
     postings: Tally  # B: writes that the ledger's store accepted
@@ -61,7 +61,7 @@ class Record:
 
 
 class EffectCounter:
-    """Counts the effects at all targets."""
+    """A counter of the effects at all targets."""
 
     def __init__(self, *, records: Records) -> None:
         self._postings = Record(path=records.postings)
@@ -69,7 +69,7 @@ class EffectCounter:
         self._texts = Record(path=records.gateway)
 
     def count(self, connection: psycopg.Connection) -> Effects:
-        """Count at every target. `connection` must be able to read demo.refund."""
+        """Count the effects at every target. `connection` must be able to read demo.refund."""
         row = connection.execute(
             "SELECT coalesce(sum(times), 0), count(*) FROM"
             " (SELECT count(*) AS times FROM demo.refund GROUP BY tenant_id, operation_id) AS identity"

@@ -1,4 +1,4 @@
-"""Ends the children of a Celery worker when it is killed. A paused child would otherwise stay for ever."""
+"""Kills a Celery worker's children when the worker dies, because a paused child would otherwise never exit."""
 
 import ctypes
 import os
@@ -13,7 +13,7 @@ PR_SET_PDEATHSIG = 1
 
 @worker_process_init.connect
 def tie_to_parent(**_: Any) -> None:
-    """Let the kernel kill this child when its parent ends, for whatever reason (Linux only)."""
+    """Have the kernel kill this child when its parent exits for any reason (Linux only)."""
     if not sys.platform.startswith("linux"):
         return
     ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, int(signal.SIGKILL), 0, 0, 0)

@@ -1,8 +1,7 @@
-"""The fault driver: it pauses and kills workers at critical moments, and plans outages of the payment API, gateway and
-ledger.
+"""Fault injection: pauses and kills workers at critical moments, and schedules outages of the external services.
 
-It reads the work table as superuser to find which process holds which item. It signals only descendants of the demo's
-own process.
+The driver reads the work table as a superuser to find which process holds which item. It signals only descendants of
+the demo's own process.
 """
 
 import contextlib
@@ -25,7 +24,7 @@ from fencewatch.demo.descendants import descendants, descends
 from fencewatch.demo.schedule import Interval
 
 SEARCH_SECONDS = 12.0  # how long a fault waits for an item at the right moment
-MAX_UNKNOWN = 150  # people resolve unknown items, and the demo may run for days without a person
+MAX_UNKNOWN = 150  # unknown items need an operator, and the demo may run unattended for days
 
 FIND_RUNNING_CLAIM = """
 SELECT tenant_id, operation_id, fence, lease_owner FROM fencewatch.work_item
@@ -59,7 +58,7 @@ class RunningClaim:
 
 
 class FaultDriver:
-    """Runs each kind of fault in its own thread, at its own interval."""
+    """A driver that injects each kind of fault from its own thread, at its own interval."""
 
     def __init__(self, *, database_url: str, demo_pid: int, pids: Path) -> None:
         self._database_url = database_url
@@ -83,7 +82,7 @@ class FaultDriver:
             self.slow_posting: Interval(first=12, every=50),
             self.kill_old_worker: Interval(first=34, every=110),
         }
-        # These rest while a person clears up with a batch: after an outage, payments work again.
+        # These faults are skipped while an operator's batch runs, so that payments work again after an outage.
         self._of_payments = (
             self.freeze_payouts,
             self.kill_after_payment,
@@ -94,7 +93,7 @@ class FaultDriver:
         )
 
     def run(self) -> None:
-        """Cause faults until SIGTERM, then continue every paused process."""
+        """Inject faults until SIGTERM, then resume every paused process."""
         signal.signal(signal.SIGTERM, lambda *_: self._stopping.set())
         threads = [threading.Thread(target=self._repeat, args=item, daemon=True) for item in self._faults.items()]
         for thread in threads:
@@ -108,7 +107,7 @@ class FaultDriver:
         while not self._stopping.wait(0.3):
             if not interval.is_due():
                 continue
-            # The database or a server may be starting or stopping. The fault is tried again at its next turn.
+            # The database or a service may be starting or stopping. The fault is retried at its next interval.
             with (
                 contextlib.suppress(psycopg.Error, httpx.HTTPError, OSError),
                 psycopg.connect(self._database_url, autocommit=True) as connection,
@@ -118,17 +117,15 @@ class FaultDriver:
 
     # -- pauses -------------------------------------------------------------------------------------------------------
     def pause_posting(self, connection: psycopg.Connection[Any]) -> None:
-        """
-        Type B: pause a worker beyond its lease. Another claim finishes the item, and then the first one is refused.
-        """
+        """Pause a type B worker beyond its lease. Another claim finishes the item, and the first worker is fenced out."""
         self._pause(connection, job_type="ledger.post", seconds=25)
 
     def pause_refund(self, connection: psycopg.Connection[Any]) -> None:
-        """Type A: pause a worker within its transaction. Its row lock prevents other claims, so the item is stalled."""
+        """Pause a type A worker inside its transaction. Its row lock blocks other claims, so the item stalls."""
         self._pause(connection, job_type="billing.refund", seconds=22)
 
     def pause_text(self, connection: psycopg.Connection[Any]) -> None:
-        """Type D: pause a worker before its only call. The sweep queues the item again, because no call was made."""
+        """Pause a type D worker before its only call. The sweep requeues the item, because no call was made."""
         self._pause(connection, job_type="sms.notify", seconds=16)
 
     def _pause(self, connection: psycopg.Connection[Any], *, job_type: str, seconds: float) -> None:
@@ -167,11 +164,11 @@ class FaultDriver:
 
     # -- kills --------------------------------------------------------------------------------------------------------
     def kill_after_payment(self, connection: psycopg.Connection[Any]) -> None:
-        """Type C: kill a worker after its payment and before the answer. The next claim has to look the payment up."""
+        """Kill a type C worker after its payment but before the response. The next claim must look the payment up."""
         self._kill_after_effect(connection, server="payments")
 
     def kill_after_text(self, connection: psycopg.Connection[Any]) -> None:
-        """Type D: kill a worker after its text was sent. Nobody can find out afterwards whether it was."""
+        """Kill a type D worker after its text was sent. The gateway has no lookup, so the outcome stays unknown."""
         if not self._has_enough_unknown(connection):
             self._kill_after_effect(connection, server="gateway")
 
@@ -191,43 +188,37 @@ class FaultDriver:
                     return
 
     def kill_old_worker(self, connection: psycopg.Connection[Any]) -> None:
-        """Kill the old worker while it holds items. It starts again only after a while."""
+        """Kill the legacy worker while it holds items. The supervisor restarts it after a delay."""
         pid = json.loads(self._pids.read_text())["old worker"]
         if self._is_ours(pid):
             self._signal(pid, signal.SIGKILL)
 
     # -- outages ------------------------------------------------------------------------------------------------------
     def silence_payments(self, connection: psycopg.Connection[Any]) -> None:
-        """
-        Type C: neither the call nor the look-up gets an answer, so the item becomes unknown until a later look-up.
-        """
+        """Make a payment call and its lookup both time out, so that the item is unknown until a later lookup."""
         if not self._has_enough_unknown(connection):
             self._plan(server="payments", kind="stall", seconds=4)
             self._plan(server="payments", kind="silent", seconds=4)
 
     def slow_payments(self, connection: psycopg.Connection[Any]) -> None:
-        """
-        Type C: the answer comes after the client's time-out, so a second call may start before the first one ends.
-        """
+        """Delay a payment beyond the client's timeout, so that a retry may overlap with the first call."""
         self._plan(server="payments", kind="slow", seconds=5)
 
     def review_payment(self, connection: psycopg.Connection[Any]) -> None:
-        """Type C: the API takes a payment and finishes it minutes later. Until then the item is pending."""
+        """Make the payment API accept a payment but settle it minutes later. Until then the item is pending."""
         self._plan(server="payments", kind="review", seconds=240)
 
     def limit_payments(self, connection: psycopg.Connection[Any]) -> None:
-        """Type C: the API asks for a pause, in which no worker claims a payout."""
+        """Make the payment API respond with a rate limit, during which no worker claims a payout."""
         self._plan(server="payments", kind="limit", seconds=20)
 
     def drop_text(self, connection: psycopg.Connection[Any]) -> None:
-        """Type D: the text is sent and then the connection breaks, so the item becomes unknown."""
+        """Make the gateway send a text and then drop the connection, so that the item becomes unknown."""
         if not self._has_enough_unknown(connection):
             self._plan(server="gateway", kind="drop", seconds=0)
 
     def slow_posting(self, connection: psycopg.Connection[Any]) -> None:
-        """
-        Type B: a posting takes longer than its lease. The next claim raises the fence, and the posting is refused.
-        """
+        """Delay a ledger posting beyond its lease. The next claim raises the fence, so the ledger refuses the posting."""
         self._plan(server="ledger", kind="slow", seconds=16)
 
     def _plan(self, *, server: str, kind: str, seconds: float) -> None:
@@ -250,7 +241,7 @@ class FaultDriver:
         return descends(pid, from_pid=self._demo_pid)
 
     def _stop_process(self, pid: int) -> bool:
-        """Pause a process. False if another fault has paused it already."""
+        """Pause a process. Return False if it is already paused, or is not one of the demo's."""
         with self._lock:
             if pid in self._paused or not self._is_ours(pid):
                 return False

@@ -1,16 +1,16 @@
-"""`python -m fencewatch.demo.first_drill`: drill the postings, soon after the demo's start."""
+"""A program that drills the job type `ledger.post` shortly after the demo starts."""
 
 import signal
 import subprocess
 import sys
 import time
 
-START_SECONDS = 20.0  # until then, the first work has the processors
-TRIES = 50  # the demo's own faults may hit a drill, and one that was killed is in the way for 15 minutes
+START_SECONDS = 20.0  # leave the CPUs to the first jobs until then
+TRIES = 50  # injected faults may hit a drill, and a killed drill blocks the next one for 15 minutes
 
 
 def main() -> None:
-    """Drill until it passes."""
+    """Run the drill until it passes."""
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
     for _ in range(TRIES):
         time.sleep(START_SECONDS)
@@ -20,7 +20,7 @@ def main() -> None:
                 if drill.wait() == 0:
                     return
             finally:
-                drill.terminate()  # so that it removes what it has made
+                drill.terminate()  # lets the drill clean up
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""The company's job types at targets A, B and D. Each job takes a moment, so that faults can interrupt it."""
+"""The demo's job types for target types A, B and D. Each job takes a moment, so that injected faults can interrupt it."""
 
 import time
 from datetime import timedelta
@@ -34,7 +34,7 @@ from fencewatch.workitems.states import SideEffect, Target
     schema=schema(invoice=TEXT, amount=MONEY),
 )
 def refund(work: Work) -> str:
-    """Refund an invoice, once. The condition on its standing prevents a second refund in addition to the fence."""
+    """Refund an invoice. Besides the fence, the condition on the invoice's status also prevents a second refund."""
     time.sleep(work.payload["pace"] / 1000)
     with connections[work.using].cursor() as cursor:
         cursor.execute(
@@ -52,9 +52,7 @@ def refund(work: Work) -> str:
 
 
 def ledger_client() -> Any:
-    """
-    The ledger's store. Its time-out is longer than a lease, so that a late posting reaches the store and is refused.
-    """
+    """Return a ledger client. Its timeout exceeds the lease, so that a late posting reaches the store and is refused."""
     return dynamodb(region=REGION, endpoint=url_of("ledger"), access_key=ANY_KEY, secret_key=ANY_KEY, read_timeout=25.0)
 
 
@@ -100,7 +98,7 @@ def post(work: Work) -> str:
 
 
 def send_text(work: Work) -> str:
-    """Wait a moment, as real work would take it, then call the text gateway once."""
+    """Sleep briefly to simulate work, then call the text gateway once."""
     time.sleep(work.payload["pace"] / 1000)
     text = {"tenant": work.tenant_id, "operation": work.operation_id, "to": work.payload["number"]}
     with http(base_url=url_of("gateway"), timeout=20.0) as client:
@@ -123,7 +121,7 @@ def send_text(work: Work) -> str:
     schema=schema(number=TEXT, template=TEXT),
 )
 def notify(work: Work) -> str:
-    """Send one text. The gateway has no key and no look-up, so a call without an answer stays unknown."""
+    """Send one text. The gateway has no idempotency key and no lookup, so a call without a response stays unknown."""
     return send_text(work)
 
 
@@ -143,7 +141,7 @@ def notify(work: Work) -> str:
     schema=schema(number=TEXT, template=TEXT, amount=MONEY),
 )
 def voucher(work: Work) -> str:
-    """Send a voucher that a customer asked for in the app. If it was probably sent twice, a person decides first."""
+    """Send a voucher that a customer requested in the app. A suspected duplicate waits for an operator's decision."""
     return send_text(work)
 
 
@@ -163,5 +161,5 @@ def voucher(work: Work) -> str:
     schema=schema(number=TEXT, template=TEXT, percent={"type": "integer", "minimum": 1, "maximum": 30}),
 )
 def offer(work: Work) -> str:
-    """Send an offer that the shop's assistant wrote. A person has approved it before this runs."""
+    """Send an offer that the shop's assistant wrote. An operator must approve it before it runs."""
     return send_text(work)

@@ -1,4 +1,4 @@
-"""The demo's passwords and keys. They are random, made once, and stored in a file that only its owner can read."""
+"""The demo's random passwords and keys, generated once and stored in a file that only its owner can read."""
 
 import json
 import os
@@ -25,7 +25,7 @@ class Keys:
 
 
 def load(*, folder: Path) -> Keys:
-    """Read the keys of a folder. The first call makes them."""
+    """Load the keys from `folder`, generating them on the first call."""
     path = folder / "keys.json"
     if path.exists():
         stored = json.loads(path.read_text())
@@ -42,7 +42,7 @@ def load(*, folder: Path) -> Keys:
 
 
 def write_private(path: Path, text: str) -> None:
-    """Write a file that is at no moment readable by anyone but its owner."""
+    """Write a file atomically, so that it is never readable by anyone but its owner."""
     new = path.with_name(path.name + ".new")
     new.unlink(missing_ok=True)
     with os.fdopen(os.open(new, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w") as file:
@@ -51,6 +51,6 @@ def write_private(path: Path, text: str) -> None:
 
 
 def new_password() -> str:
-    """Four groups of four characters, without those that look alike. That is 76 bits and easy to type."""
+    """Return a random password of four groups of four unambiguous characters, which is easy to type."""
     letters = "abcdefghjkmnpqrstuvwxyz23456789"
     return "-".join("".join(secrets.choice(letters) for _ in range(4)) for _ in range(4))

@@ -1,5 +1,5 @@
-# Limits for a Prometheus that watches the demo. Its workers die all the time, and nobody decides about its unknown texts.
-# With these limits, its alerts are silent until `make outage`.
+# Alert thresholds for a Prometheus that monitors the demo, where workers die constantly and nobody resolves unknown
+# texts. With these thresholds, no alert fires until `make outage`.
 groups:
   - name: limits of the demo
     rules:

@@ -1,7 +1,6 @@
-"""For people who only want to look: a PostgreSQL and pages that end with their command.
+"""An embedded PostgreSQL and a dashboard that run for the duration of `fencewatch shadow` or `fencewatch watch`.
 
-`fencewatch shadow` keeps what it found in its folder, so that the next start goes on with it. watching.py has
-`fencewatch watch`.
+`shadow` keeps its findings in its directory, and resumes from them at the next start. `watch` is in watching.py.
 """
 
 import contextlib
@@ -39,7 +38,7 @@ class Installation:
 
 
 def run_shadow(broker_url: str, *, folder: Path, port: int, say: Say) -> None:
-    """Watch the application of this broker until Ctrl-C. Raises: ServerFailed."""
+    """Observe the Celery application that uses this broker until Ctrl-C. Raises: ServerFailed."""
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     variables = {"FENCEWATCH_SHADOW_URL": broker_url}
     with until_signal(), installation(folder, port=port, say=say, variables=variables) as installed:
@@ -54,7 +53,7 @@ def run_shadow(broker_url: str, *, folder: Path, port: int, say: Say) -> None:
 
 @contextlib.contextmanager
 def until_signal() -> Iterator[None]:
-    """Leave the block in order on Ctrl-C, on SIGTERM, and when the terminal is closed."""
+    """Exit the block cleanly on Ctrl-C, SIGTERM or SIGHUP."""
     for number in (signal.SIGTERM, signal.SIGHUP):
         if signal.getsignal(number) != signal.SIG_IGN:  # as under nohup
             signal.signal(number, signal.default_int_handler)
@@ -66,7 +65,7 @@ def until_signal() -> Iterator[None]:
 def installation(
     folder: Path, *, port: int, say: Say, variables: Mapping[str, str], postgres: Mapping[str, str] | None = None
 ) -> Iterator[Installation]:
-    """Start PostgreSQL with these settings, set it up as for any installation, and end it. Raises: ServerFailed."""
+    """Run an embedded PostgreSQL, prepared by `fencewatch setup`, for the duration of the block. Raises: ServerFailed."""
     if not 1 <= port <= 65_535:
         raise servers.ServerFailed(f"{port} is no port. Choose one from 1024 to 65535.")
     if servers.port_is_taken(port):
@@ -83,7 +82,7 @@ def installation(
 
 
 def set_password(connection: psycopg.Connection[Any], name: str, hasher: BasePasswordHasher) -> str:
-    """Give a person a new password, and return it."""
+    """Give a user a new random password, and return it."""
     password = new_password()
     hashed = hasher.encode(password, hasher.salt())
     connection.execute("UPDATE fencewatch.auth_user SET password = %s WHERE username = %s", [hashed, name])
@@ -91,7 +90,7 @@ def set_password(connection: psycopg.Connection[Any], name: str, hasher: BasePas
 
 
 def serve(programs: Mapping[str, Program], *, url: str, passwords: Mapping[str, str], say: Say) -> None:
-    """Run the programs until Ctrl-C, and say how to sign in. Raises: ServerFailed."""
+    """Run the programs until Ctrl-C, and print how to sign in. Raises: ServerFailed."""
     Thread(target=_welcome, args=(url, passwords, say), daemon=True).start()
     try:
         run(programs, tell=say)
@@ -100,7 +99,7 @@ def serve(programs: Mapping[str, Program], *, url: str, passwords: Mapping[str, 
 
 
 def _environment(folder: Path, *, port: int) -> dict[str, str]:
-    """The caller's environment without settings of Fencewatch, and ours. Everybody can read arguments, but not this."""
+    """Return the caller's environment with our own Fencewatch settings. Unlike arguments, it is hidden from other users."""
     inherited = {
         name: value for name, value in os.environ.items() if not name.startswith(("FENCEWATCH_", "DJANGO_", "PG"))
     }
@@ -129,7 +128,7 @@ def _set_up(server: servers.Postgres, environment: Mapping[str, str], *, folder:
 
 
 def _welcome(url: str, passwords: Mapping[str, str], say: Say) -> None:
-    """Say how to sign in, as soon as the pages answer."""
+    """Print how to sign in, as soon as the dashboard responds."""
     deadline = time.monotonic() + READY_SECONDS
     while time.monotonic() < deadline and not servers.answers_http(url):
         time.sleep(0.3)

@@ -1,4 +1,4 @@
-"""The files with which a Prometheus can watch the demo: `prometheus --config.file=.demo/prometheus.yml`."""
+"""Prometheus configuration for monitoring the demo. Run `prometheus --config.file=.demo/prometheus.yml`."""
 
 from pathlib import Path
 from urllib.parse import urlsplit
@@ -20,7 +20,7 @@ scrape_configs:
 
 
 def write_monitoring(*, folder: Path, url: str, token: str) -> None:
-    """Write the alert rules with links to the demo's pages, and the configuration that reads them."""
+    """Write the alert rules, with links to the demo's dashboard, and a Prometheus configuration that loads them."""
     alerts, limits, token_file = folder / "alerts.yml", Path(__file__).with_name("limits.yml"), folder / "metrics-token"
     alerts.write_text(monitoring_file("alerts", site=f"{url}/"))
     write_private(token_file, token)

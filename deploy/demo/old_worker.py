@@ -1,7 +1,7 @@
-"""A worker as it was before Fencewatch: it runs plain SQL statements, without an effect stamp and without progress.
+"""A legacy worker that predates Fencewatch. It uses plain SQL, and records neither effect stamps nor progress.
 
-Now and then one of its jobs hangs on a dead connection while the loop still renews the lease: a
-heartbeat without progress. The lease is only 10 seconds, so that stalled items appear within the demo's first minute.
+Occasionally a job hangs, as if on a dead connection, while the loop keeps renewing its lease. The lease is only 10
+seconds, so that stalled items appear within the demo's first minute.
 """
 
 import os
@@ -58,7 +58,7 @@ class Job:
 
 
 def worker_id() -> str:
-    """The value of lease_owner. The fault driver takes the pid from its second part."""
+    """Return the value for lease_owner. The fault driver reads the pid from its second part."""
     return f"{socket.gethostname()}/{os.getpid()}/old"
 
 
@@ -76,7 +76,7 @@ def _claim(connection: psycopg.Connection, jobs: list[Job]) -> Job | None:
     row = connection.execute(CLAIM, {"worker": worker_id()}).fetchone()
     if row is None:
         return None
-    # The first job of a new process always hangs, so that the pages show a heartbeat without progress within a minute.
+    # A new process's first job always hangs, so that the dashboard shows a heartbeat without progress within a minute.
     hanging = sum(job.hangs for job in jobs)
     hangs = hanging < MAX_HANGING and (not jobs or random.random() < 0.1)
     seconds = HANG_SECONDS if hangs else random.uniform(1, 4)

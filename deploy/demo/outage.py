@@ -1,6 +1,6 @@
-"""An outage in the running demo: the payment API is down while payouts are sent, and then works again.
+"""`make outage`, which takes the running demo's payment API down while payouts are sent, and then restores it.
 
-`make outage` runs this. Afterwards the overview shows the payouts whose outcome is unknown.
+Afterwards the dashboard's overview shows the payouts whose outcome is unknown.
 """
 
 import os
@@ -25,7 +25,7 @@ def main() -> None:
     if "FENCEWATCH_DEMO_PAYMENTS_URL" not in os.environ:
         sys.exit("No demo runs. Start it with `make demo`, and use another terminal for this.")
     for name in [name for name in os.environ if name.startswith("FENCEWATCH_") and not name.startswith(NEEDED)]:
-        del os.environ[name]  # with the settings of the pages, it would need their keys too
+        del os.environ[name]  # with the dashboard's settings, this process would also need its keys
     os.environ.setdefault("DJANGO_SETTINGS_MODULE", "fencewatch.dashboard.settings")
     django.setup()
     control = f"{url_of('payments')}/control"
@@ -44,11 +44,11 @@ def send(payouts: int) -> None:
     for _ in range(payouts):
         producer.send(producer.order(series="payout"))
     while unknown() < before + payouts and time.monotonic() < until:
-        time.sleep(0.5)  # between two looks at the table
+        time.sleep(0.5)  # polling interval
 
 
 def unknown() -> int:
-    """How many payouts are unknown."""
+    """Return the number of payouts in the state `unknown`."""
     return int(fetch_value(COUNT, using=USING))
 
 

@@ -15,7 +15,7 @@ from fencewatch.workitems.jobs.targets.idempotent_api import http, idempotent_ca
 from fencewatch.workitems.jobs.work import Work
 from fencewatch.workitems.states import SideEffect, Target, Verdict
 
-API_SECONDS = 2.5  # the client's time-out, so short that a call and a look-up fit into one lease
+API_SECONDS = 2.5  # the client's timeout, short enough that a call and a lookup fit into one lease
 
 
 def payments_client() -> httpx.Client:
@@ -23,7 +23,7 @@ def payments_client() -> httpx.Client:
 
 
 def find_payment(work: Work) -> Answer:
-    """Look a payout up at the payment API by its key."""
+    """Look up a payout at the payment API by its idempotency key."""
     with payments_client() as client:
         found = look_up(client=client, url=f"/payments/by-key/{work.identity_key}")
     if found is None:
@@ -60,7 +60,7 @@ def find_payment(work: Work) -> Answer:
     schema=schema(account=TEXT, amount=MONEY),
 )
 def send(work: Work) -> str:
-    """Pay out once. All attempts use the same key, so the provider recognises a repeated call."""
+    """Send a payout. All attempts use the same idempotency key, so the provider recognises a retry."""
     time.sleep(work.payload["pace"] / 1000)
     payment = {"tenant": work.tenant_id, "operation": work.operation_id, "amount": work.payload["amount"]}
     with payments_client() as client:

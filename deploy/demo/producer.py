@@ -1,7 +1,7 @@
-"""The producer: the company's shops enqueue their work. Most of it is correct, some has errors.
+"""The demo's producer, which enqueues work for the company's shops. Some of the work is deliberately invalid.
 
-It runs as the worker role. An operation is enqueued in one transaction with its business row and its payload. Texts to
-customers are ordered by messages, which the intake accepts.
+It connects as the worker role, and enqueues each operation in one transaction with its business row and payload. Texts
+to customers are instead sent as broker messages, which the intake consumes.
 """
 
 import hashlib
@@ -26,13 +26,13 @@ from fencewatch.workitems.errors import UnknownTenant
 from fencewatch.workitems.telemetry import export as trace_export
 
 USING = "worker"
-# A new demo gets more operations per second at first, so that its pages fill.
+# A new demo starts at a higher rate, so that the dashboard fills quickly.
 FILLING_SECONDS = 40.0
 FILLED_ITEMS = 150
 PER_SECOND_WHILE_FILLING = 3.5
 PER_SECOND = 1.0
 MAX_QUEUED = 400  # with more queued items the shops send nothing
-MAX_WAITING_FOR_USERS = 150  # per state, since the demo may run for days without a person
+MAX_WAITING_FOR_USERS = 150  # per state, because the demo may run unattended for days
 SERIES = {"refund": "billing.refund", "posting": "ledger.post", "payout": "payout.send", "text": "sms.notify"}
 ASSISTANT = "assistant.offer"
 APP = "voucher.send"
@@ -64,7 +64,7 @@ def main() -> None:
 
 
 class Producer:
-    """Chooses operations and sends them."""
+    """A generator of random operations, which it enqueues or sends to the broker."""
 
     def __init__(self) -> None:
         self._random = random.Random()
@@ -101,7 +101,7 @@ class Producer:
             time.sleep(self._random.expovariate(PER_SECOND_WHILE_FILLING if is_filling else PER_SECOND))
 
     def send_next(self) -> None:
-        """Send one correct operation, and the special ones that are due."""
+        """Send one valid operation, plus any special cases that are due."""
         if self._count_interval.is_due():
             self._count_items()
         if self._is_full.get("queued"):
@@ -117,7 +117,7 @@ class Producer:
                 send()
 
     def _count_items(self) -> None:
-        """Find the states that have enough items. If the query fails, every state counts as full."""
+        """Record which states have reached their item limit. If the query fails, every state counts as full."""
         self._is_full = {"queued": True, "quarantined": True, "failed_terminal": True}
         with connections[USING].cursor() as cursor:
             cursor.execute(
@@ -136,7 +136,7 @@ class Producer:
 
     # -- correct operations -------------------------------------------------------------------------------------------
     def _tenant(self) -> str:
-        """One of the tenants that nobody has erased."""
+        """Return a random tenant that has not been erased."""
         query = "SELECT t FROM unnest(%s::text[]) t WHERE fencewatch.takes_work(t)"
         found = fetch_all(query, [[tenant.tenant_id for tenant in TENANTS]], using=USING)
         if not found:
@@ -144,7 +144,7 @@ class Producer:
         return str(self._random.choice(found)[0])
 
     def order(self, *, series: str | None = None) -> Order:
-        """Make the next operation of a tenant. Each tenant has its own numbers, so several tenants use the same ids."""
+        """Create a random tenant's next operation. Numbering is per tenant, so the same ids occur in several tenants."""
         series = series or self._random.choices(list(SERIES), weights=[30, 25, 25, 20])[0]
         tenant_id = self._tenant()
         number = self._next_number(tenant_id, series)
@@ -182,7 +182,7 @@ class Producer:
         stored: bool = True,
         standing: str = "paid",
     ) -> None:
-        """Enqueue an order with its payload and business row in one transaction. The keyword arguments make errors."""
+        """Enqueue an order with its payload and business row in one transaction. The keyword arguments inject errors."""
         from fencewatch.workitems import protocol
         from fencewatch.workitems.jobs import stores
         from fencewatch.workitems.worker import tasks
@@ -223,7 +223,7 @@ class Producer:
             )
 
     def send_offer(self) -> None:
-        """Send an offer that the shop's assistant wrote. A person has to approve it before its first run."""
+        """Send an offer that the shop's assistant wrote. An operator must approve it before its first run."""
         if self._is_full.get("queued"):
             return
         tenant_id = self._tenant()
@@ -274,12 +274,12 @@ class Producer:
             self.send(self.order(series="refund"), standing="disputed")
 
     def send_again(self) -> None:
-        """Send the last operation again with the same payload, as a client does that got no answer: a replay."""
+        """Replay the last operation with the same payload, like a client that got no response."""
         if self._last is not None:
             self.send(self._last)
 
     def send_with_new_id(self) -> None:
-        """Send a voucher and its retry under a new operation id, as a client does that makes one each time: a twin."""
+        """Send a voucher, then retry it under a new operation id, which creates a suspected duplicate."""
         tenant_id = self._tenant()
         number = self._next_number(tenant_id, "voucher")
         payload = {"version": 1, "pace": 50, "number": f"+4900{number:07d}", "template": "voucher", "amount": 500}
@@ -287,7 +287,7 @@ class Producer:
             self.send(Order(tenant_id=tenant_id, operation_id=name, job_type=APP, payload=payload))
 
     def send_conflict(self) -> None:
-        """Send the last identity with another payload: a conflict, which changes nothing."""
+        """Send the last operation id with a different payload. This is a conflict, and changes nothing."""
         if self._last is not None:
             self.send(self._last, digest_of=self._last.body + b" ")
 

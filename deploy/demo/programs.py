@@ -1,4 +1,4 @@
-"""The programs that the demo runs. The environment of each holds only the addresses and passwords that it needs."""
+"""The programs that the demo runs. Each one's environment holds only the URLs and passwords that it needs."""
 
 import os
 import shlex
@@ -18,12 +18,12 @@ from fencewatch.workitems.onboarding.project.database_setup import VARIABLES
 OLD_WORKER_RESTART_SECONDS = 30.0  # long enough for the items that it held to be stalled
 ONCE = float("inf")
 WORKER_PROCESSES, PAYOUT_WORKER_PROCESSES = 5, 2
-QUEUE = "orders"  # of the messages in which the shops order texts to customers
+QUEUE = "orders"  # the broker queue on which the shops order texts to customers
 
 
 @dataclass(frozen=True, kw_only=True)
 class Addresses:
-    """Where the servers of this run listen. `database` is the superuser's URL."""
+    """The URLs and ports of this run's servers. `database` is the superuser's DSN."""
 
     folder: Path
     url: str
@@ -46,10 +46,7 @@ class Addresses:
 
 @dataclass(frozen=True, kw_only=True)
 class Programs:
-    """
-    The servers that jobs call, the product itself, and the programs that use and disturb it, in the order of their
-    start.
-    """
+    """The demo's programs in start order: external services, Fencewatch itself, then producers and fault injection."""
 
     world: tuple[Program, ...]
     product: tuple[Program, ...]
@@ -57,7 +54,7 @@ class Programs:
 
 
 def programs(addresses: Addresses, *, keys: Keys, records: Records) -> Programs:
-    """Every program of the demo."""
+    """Return every program of the demo."""
     shared = _shared(addresses)
     servers = _world(addresses)
     broker = {"FENCEWATCH_BROKER_URL": addresses.broker}
@@ -129,7 +126,7 @@ def programs(addresses: Addresses, *, keys: Keys, records: Records) -> Programs:
 
 
 def seed_environment(addresses: Addresses, *, keys: Keys) -> dict[str, str]:
-    """The environment of the program that sets the database up. Only this one holds the URLs of all roles."""
+    """Return the environment for seed.py, the only program that gets the DSNs of all roles."""
     return {
         **_shared(addresses),
         **_pages(addresses, keys),
@@ -141,7 +138,7 @@ def seed_environment(addresses: Addresses, *, keys: Keys) -> dict[str, str]:
 
 
 def shell_exports(addresses: Addresses, *, keys: Keys) -> str:
-    """The exports in .demo/env, for people and scripts while the demo runs."""
+    """Return the content of .demo/env, which a shell can source while the demo runs."""
     exported = {
         **_pages(addresses, keys),
         "FENCEWATCH_DEMO": "1",
@@ -164,7 +161,7 @@ def _world(addresses: Addresses) -> dict[str, str]:
 
 
 def _shared(addresses: Addresses) -> dict[str, str]:
-    """What every program gets: the caller's environment without settings of Fencewatch or libpq, and the demo's own."""
+    """Return the environment common to all programs: the caller's, minus Fencewatch and libpq settings, plus the demo's."""
     inherited = {
         name: value
         for name, value in os.environ.items()
@@ -194,7 +191,7 @@ def _pages(addresses: Addresses, keys: Keys) -> dict[str, str]:
 
 
 def _audit(addresses: Addresses) -> dict[str, str]:
-    """The key that signs checkpoints, and the folder that they are published to. In production that is another disk."""
+    """Return the variables for signing and publishing audit checkpoints. Production would publish to another disk."""
     published, key = addresses.folder / "published", addresses.folder / "audit.key"
     published.mkdir(exist_ok=True)
     if not key.exists():
@@ -203,7 +200,7 @@ def _audit(addresses: Addresses) -> dict[str, str]:
 
 
 def _messages(addresses: Addresses) -> dict[str, str]:
-    """Write the file of queues, which holds the broker's password."""
+    """Write the queue configuration, which contains the broker's password, and return the variable that names it."""
     file = addresses.folder / "messages.toml"
     write_private(file, f'[[source]]\nname = "{QUEUE}"\nurl = "{addresses.broker}"\nqueue = "{QUEUE}"\n')
     return {"FENCEWATCH_MESSAGES": str(file)}

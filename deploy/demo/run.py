@@ -1,4 +1,4 @@
-"""Runs the demo: sets it up, watches its programs until Ctrl-C, and ends all of them."""
+"""The demo's main loop, which sets everything up, supervises the programs until Ctrl-C, and then stops them."""
 
 import contextlib
 import fcntl
@@ -30,18 +30,15 @@ DATABASE = "fencewatch"
 
 
 class CannotRun(Exception):
-    """The demo cannot start or continue. The message is one or two sentences for the person who started it."""
+    """The demo cannot start or continue. The message is meant for the user."""
 
 
 class EndRequested(BaseException):
-    """Ctrl-C, SIGTERM or SIGHUP. Not an Exception, so that no handler of errors catches it."""
+    """Raised on Ctrl-C, SIGTERM or SIGHUP. It is not an Exception, so that error handlers do not catch it."""
 
 
 def run(*, folder: Path, port: int, fresh: bool, console: Console) -> None:
-    """Run the demo until Ctrl-C.
-
-    Raises: CannotRun.
-    """
+    """Run the demo until Ctrl-C. Raises: CannotRun."""
     folder.mkdir(parents=True, exist_ok=True)
     with _sole_user(folder, port=port), _end_on_signals():
         if servers.port_is_taken(port):
@@ -195,7 +192,7 @@ class _Demo:
             signal.signal(how, signal.SIG_IGN)
         (self._folder / "env").unlink(missing_ok=True)
         self._supervisor.stop()
-        # The servers end last: programs that are still ending need them.
+        # Stop the servers last, because programs that are shutting down still need them.
         pids = {server.process.pid for server in (self._postgres, self._valkey) if server is not None}
         kill_descendants(spare=pids.union(*(descendants(pid) for pid in pids)))
         for server in (self._valkey, self._postgres):
@@ -257,7 +254,7 @@ def _next_free(port: int) -> int:
 
 
 def _shown(folder: Path) -> str:
-    """The folder relative to the current one, where it is below that."""
+    """Return the path relative to the working directory if it lies below it, else unchanged."""
     with contextlib.suppress(ValueError):
         return str(folder.relative_to(Path.cwd()))
     return str(folder)

@@ -1,6 +1,4 @@
-"""
-The intervals of what the demo's programs do: short at first, so that the pages fill, and longer after ten minutes.
-"""
+"""Timers for the demo's recurring events. Intervals start short, to fill the dashboard, and grow after ten minutes."""
 
 import random
 import time
@@ -24,7 +22,7 @@ class Interval:
         self._due = self._started + self.first
 
     def is_due(self) -> bool:
-        """Whether the event is due. If it is, the next one is scheduled."""
+        """Return whether the event is due, and if so schedule the next one."""
         now = time.monotonic()
         if now < self._due:
             return False

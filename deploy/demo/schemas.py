@@ -9,6 +9,6 @@ PACE = {"type": "integer", "minimum": 0, "maximum": 60_000}
 
 
 def schema(**properties: dict[str, Any]) -> dict[int, dict[str, Any]]:
-    """The schema of a payload's version 1: these members and no others."""
+    """Return the JSON Schema for version 1 of a payload that has exactly these properties, plus `version` and `pace`."""
     members = {"version": {"const": 1}, "pace": PACE, **properties}
     return {1: {"type": "object", "properties": members, "required": list(members), "additionalProperties": False}}

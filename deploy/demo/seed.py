@@ -1,6 +1,7 @@
-"""Sets the demo's database up: roles, tables, tenants, people and job types. Running it again changes nothing.
+"""Idempotent setup of the demo's database: roles, tables, tenants, users and job types.
 
-It is a separate program because it needs the settings of every role, and the demo knows these only after its own start.
+It is a separate program because it needs Django settings for every role, which are known only once the demo has
+started.
 """
 
 import json
@@ -22,8 +23,8 @@ from fencewatch.demo.company import ANY_KEY, LEDGER_TABLE, PEOPLE, REGION, TABLE
 if TYPE_CHECKING:
     from types_boto3_dynamodb import DynamoDBClient
 
-# What the company's people stated about their job types. Nobody has reviewed the data of the newest one yet, so it is a
-# no-go until udo confirms that he did.
+# The readiness attestations of the company's job types. The newest job type lacks its data flow review, so it is a
+# no-go until the auditor udo confirms one.
 ATTESTATIONS = {
     "end_to_end_owner": "{owner}",
     "runbook": "{runbooks}",

@@ -1,4 +1,4 @@
-"""Starts the demo's programs, each in its own process group, restarts those that end, and ends all of them."""
+"""A supervisor that runs each of the demo's programs in its own process group, and restarts those that exit."""
 
 import contextlib
 import ctypes
@@ -21,7 +21,7 @@ END_SECONDS = 6.0
 
 @dataclass(frozen=True, kw_only=True)
 class Program:
-    """A program that this Python runs with `arguments`. If it ends, it starts again after `restart_seconds`."""
+    """A Python program, given by the interpreter's `arguments`. If it exits, it is restarted after `restart_seconds`."""
 
     name: str
     arguments: tuple[str, ...]
@@ -31,7 +31,7 @@ class Program:
 
 
 class Supervisor:
-    """The running programs. The fault driver reads their pids from `pids.json` in the demo's folder."""
+    """The supervisor of the running programs. It writes their pids to `pids.json` for the fault driver."""
 
     def __init__(self, *, folder: Path) -> None:
         self._folder = folder
@@ -59,7 +59,7 @@ class Supervisor:
         return self._processes[name]
 
     def restart_ended(self) -> list[str]:
-        """Restart the programs whose delay is over. Returns the names of those that have ended since the last call."""
+        """Restart the programs whose delay has passed. Return the names of those that exited since the last call."""
         now = time.monotonic()
         ended = []
         for name, process in self._processes.items():
@@ -75,7 +75,7 @@ class Supervisor:
         return ended
 
     def stop(self) -> None:
-        """End every program. All get their signal first, so that they end at the same time."""
+        """Stop every program. Signal all of them first, so that they shut down concurrently."""
         for process in self._processes.values():
             if process.poll() is None:
                 signal_group(process.pid, signal.SIGCONT)
@@ -99,7 +99,7 @@ def become_subreaper() -> None:
 
 
 def reap_orphans(*, known: set[int]) -> None:
-    """Wait for orphans that have ended. The `known` processes are left to the Popen objects that started them."""
+    """Reap orphans that have exited. Leave the `known` pids to the Popen objects that started them."""
     for process in all_processes().values():
         if process.parent == os.getpid() and process.is_zombie and process.pid not in known:
             with contextlib.suppress(ChildProcessError):

@@ -1,6 +1,6 @@
-"""`fencewatch watch`: an embedded database as the mirror of a work table, and the pages on it.
+"""`fencewatch watch`, which mirrors a work table into an embedded database and serves the dashboard from the mirror.
 
-Each start has a new mirror in a private folder, and deletes it at the end.
+Each run creates a new mirror in a private directory, and deletes it on exit.
 """
 
 import contextlib
@@ -50,7 +50,7 @@ END_SECONDS = 3.0
 
 
 def parse_users(options: Sequence[str]) -> dict[str, list[str]]:
-    """The tenants of each person, from options of the form NAME=TENANT. Raises: CannotWatch."""
+    """Parse NAME=TENANT options into the tenants of each user. Raises: CannotWatch."""
     people: dict[str, list[str]] = {}
     for option in options:
         name, _, tenant = option.partition("=")
@@ -103,7 +103,7 @@ def watch(
 
 
 def _take_libpq_variables() -> dict[str, str]:
-    """Remove PGPASSWORD and its like from the environment. They are meant for the source, and not for the mirror."""
+    """Remove and return libpq's variables, such as PGPASSWORD. They are meant for the source database, not the mirror."""
     options = psycopg.pq.Conninfo.get_defaults()
     named = {option.keyword.decode(): option.envvar.decode() for option in options if option.envvar}
     return {keyword: os.environ.pop(variable) for keyword, variable in named.items() if variable in os.environ}
@@ -111,10 +111,10 @@ def _take_libpq_variables() -> dict[str, str]:
 
 @contextlib.contextmanager
 def _private_folder(home: Path) -> Iterator[Path]:
-    """A new folder, which is locked while it is in use. Folders of commands that were killed are deleted."""
+    """Create a private directory, and lock it while in use. First delete directories left by killed commands."""
     home.mkdir(mode=0o700, parents=True, exist_ok=True)
     with contextlib.ExitStack() as held:
-        with _locked(home, fcntl.LOCK_EX):  # so that nobody takes the new folder for an old one
+        with _locked(home, fcntl.LOCK_EX):  # so that no other run mistakes the new directory for a leftover
             for old in home.glob("mirror-*"):
                 with contextlib.suppress(OSError, servers.ServerFailed), _locked(old, fcntl.LOCK_EX | fcntl.LOCK_NB):
                     _erase(old)
@@ -140,7 +140,7 @@ def _erase(folder: Path) -> None:
 
 
 def _add_users(connection: psycopg.Connection[Any], people: Mapping[str, Sequence[str]]) -> dict[str, str]:
-    """Add people who may only look at their tenants. Returns new passwords for all, also for the first person."""
+    """Add users who may only view their tenants. Return new passwords for them and for the default operator."""
     for name, tenants in people.items():
         connection.execute(
             "WITH person AS (INSERT INTO fencewatch.auth_user (username, password, is_superuser, is_staff, is_active,"
@@ -154,7 +154,7 @@ def _add_users(connection: psycopg.Connection[Any], people: Mapping[str, Sequenc
 
 @contextlib.contextmanager
 def _polling(poller: Poller, *, ends: threading.Event) -> Iterator[None]:
-    """Poll in a thread. If that fails, the command ends, since its pages would never change again."""
+    """Run the poller in a thread. If it fails, stop the command, because the dashboard would never update again."""
     faults: list[Exception] = []
 
     def poll() -> None:

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Puts the files of this folder in their places, for one kind of host. It starts nothing. See docs/scale/many-hosts.md.
+# Installs this directory's files for one kind of host. It starts no service. See docs/scale/many-hosts.md.
 set -eu
 here=$(dirname "$0")
 kind=${1:-}
@@ -11,7 +11,7 @@ needs() { [ -d "/etc/$1" ] || fail "There is no /etc/$1. Install the package fir
 
 python() { "$(realpath /opt/fencewatch)/bin/python" -P -X utf8 -c "$@"; }
 
-# Each variable of the file in one plain line, however the file was written and saved.
+# Print the environment file as one NAME=value line per variable, whatever its encoding and quoting.
 read_lines() {
     python '
 import pathlib, sys
@@ -26,7 +26,8 @@ except BadText as error:
 
 lines() { printf '%s\n' "$plain"; }
 
-# The variables without any secret but those named. The units say where they listen, and the proxy has https.
+# Print the variables, without secrets except those named in $1. The units set the listen addresses; the proxy handles
+# TLS.
 variables() {
     lines | grep -Ev '^[A-Z0-9_]*(DATABASE_URL|_KEY|_TOKEN|_BIND|_INSECURE_HTTP)=' || true
     lines | grep -E "^FENCEWATCH_($1)="

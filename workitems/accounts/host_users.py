@@ -1,8 +1,9 @@
-"""The people of the project whose database Fencewatch shares: the host. They sign in with the accounts that they have.
+"""Sign-in with the existing accounts of the host, the Django project whose database Fencewatch shares.
 
-Fencewatch reads some columns of the host's user table, as the role of accounts, and never writes there. Whoever signs in
-or gets a role also has a row in fencewatch.auth_user, because roles and the audit log refer to it. The host's primary
-key links the two. So a renamed person keeps the roles, and a new person with an old name gets none.
+Fencewatch reads a few columns of the host's user table as fencewatch_accounts, and never writes to that table. A user
+who signs in or receives a role also gets a row in fencewatch.auth_user, because roles and the audit log refer to it.
+The host's primary key links the two rows, so a renamed user keeps their roles, and a new user with a reused name gets
+none.
 """
 
 import hashlib
@@ -19,9 +20,9 @@ from fencewatch.workitems.db.statements import execute, fetch_all, fetch_value
 from fencewatch.workitems.errors import PeopleUnreadable
 
 NAME_LENGTH = 150  # of fencewatch.auth_user.username
-SECONDS = 2.0  # for another database
+SECONDS = 2.0  # timeout for a query to another shard
 
-# A name belongs to whoever has it in the host now. The former bearer gets it back with a number.
+# A username belongs to its current holder in the host. The former holder's row gets its id appended to the name.
 FREE_NAME = """
 UPDATE fencewatch.auth_user SET username = left(username, 120) || ' (' || id || ')'
  WHERE username = %s AND (host_table, host_id) IS DISTINCT FROM (%s, %s)
@@ -53,29 +54,26 @@ class HostUser:
 
     @property
     def copy(self) -> tuple[str, str, bool]:
-        """Name, password and whether the account is open, as fencewatch.auth_user has them.
+        """The username, password placeholder and active flag to store in fencewatch.auth_user.
 
-        Nobody can sign in with that password. It changes with the host's hash, which ends sessions and tokens. It tells
-        nothing about the password, because each hash has a random salt.
+        Nobody can sign in with the placeholder. It changes with the host's password hash, which invalidates sessions
+        and tokens. It reveals nothing about the password, because each hash has a random salt.
         """
         mark = "!" + hashlib.sha256(self.password.encode()).hexdigest()
         return self.name[:NAME_LENGTH], mark, self.is_active
 
 
 def find(name: str) -> HostUser | None:
-    """The account with this name. None: there is none, or more than one.
-
-    Raises: PeopleUnreadable.
-    """
+    """Return the host account with this name, or None unless exactly one exists. Raises: PeopleUnreadable."""
     found = _read(1, [name])
     return found[0] if len(found) == 1 else None
 
 
 def upsert(user: HostUser) -> int:
-    """Make this person's row in fencewatch.auth_user, or bring it up to date. Returns the user's number."""
+    """Create or update this user's row in fencewatch.auth_user, and return the row's id."""
     name, password, is_active = user.copy
     with transaction.atomic(using="accounts"), connections["accounts"].cursor() as cursor:
-        # Else two first sign-ins of one person at the same moment would both make the row.
+        # Without the lock, two concurrent first sign-ins of one user would both insert the row.
         cursor.execute("LOCK TABLE fencewatch.auth_user IN SHARE ROW EXCLUSIVE MODE")
         cursor.execute(FREE_NAME, [name, settings.PEOPLE_TABLE, user.host_id])
         cursor.execute(UPSERT, [settings.PEOPLE_TABLE, user.host_id, name, password, is_active])
@@ -83,10 +81,10 @@ def upsert(user: HostUser) -> int:
 
 
 def refresh(user_id: int | None = None) -> bool:
-    """Bring one person's row in fencewatch.auth_user up to date with the host, or all rows. False: there is none.
+    """Refresh one user's row in fencewatch.auth_user from the host, or all rows. Return False if there is no such row.
 
-    A closed or deleted account becomes inactive there. The host's table is in the database main. While that is away,
-    the rows stay as they are. Raises: PeopleUnreadable.
+    A deactivated or deleted host account makes the row inactive. The host's table is on the shard `main`; while that
+    shard is unreachable, the rows stay unchanged. Raises: PeopleUnreadable.
     """
     if shards.current_shard() == shards.MAIN:
         exists, is_changed = _refresh(user_id)
@@ -104,7 +102,7 @@ def _copies(user_id: int | None) -> dict[str, tuple[Any, ...]]:
 
 
 def _refresh(user_id: int | None) -> tuple[bool, bool]:
-    """Returns whether there is such a row, and whether one was changed."""
+    """Refresh the rows on this shard. Return whether any row exists, and whether any row changed."""
     copies = _copies(user_id)
     users = {user.host_id: user for user in _read(0, list(copies))}
     changed = [user for user in users.values() if user.copy != copies[user.host_id]]
@@ -116,10 +114,10 @@ def _refresh(user_id: int | None) -> tuple[bool, bool]:
 
 
 def user_id_of(name: str, *, also_deleted: bool = False) -> int | None:
-    """The number of the user with this name, for commands of the owner. None: there is no such user.
+    """Return the id of the user with this name, or None. For management commands that run as the owner role.
 
-    With people of the host, it is whoever has the name there now, even before the first sign-in. `also_deleted` finds
-    users whom only fencewatch.auth_user still knows. Raises: PeopleUnreadable.
+    With host accounts, this finds the name's current holder in the host, even before their first sign-in.
+    `also_deleted` also finds users who remain only in fencewatch.auth_user. Raises: PeopleUnreadable.
     """
     if settings.PEOPLE_TABLE:
         if user := find(name):
@@ -131,14 +129,14 @@ def user_id_of(name: str, *, also_deleted: bool = False) -> int | None:
 
 
 def any_password_hash() -> str:
-    """The hash of anybody. Unknown names are checked against it, so that they take as long as known ones."""
+    """Return any user's password hash. Checking unknown names against it makes them take as long as known names."""
     columns = [sql.Identifier(name) for name in settings.PEOPLE_COLUMNS]
     found = _query(sql.SQL("SELECT {0}::text FROM {1} WHERE {0} LIKE '%%$%%' LIMIT 1").format(columns[2], _table()), [])
     return str(found[0][0]) if found else ""
 
 
 def _read(column: int, values: list[str]) -> list[HostUser]:
-    """The accounts with one of these values in this column of PEOPLE_COLUMNS."""
+    """Return the host accounts that have one of `values` in the column PEOPLE_COLUMNS[column]."""
     columns = [sql.Identifier(name) for name in settings.PEOPLE_COLUMNS]
     is_active = sql.SQL("{} IS TRUE").format(columns[3]) if len(columns) > 3 else sql.SQL("true")
     query = sql.SQL("SELECT {}::text, coalesce({}::text, ''), coalesce({}::text, ''), {} FROM {} WHERE {} = ANY (%s)")
@@ -159,7 +157,7 @@ def _query(query: sql.Composed, parameters: list[Any]) -> list[tuple[Any, ...]]:
         with connections["accounts"].cursor() as cursor:
             cursor.execute(query, parameters)
             return list(cursor.fetchall())
-    except DataError:  # no name has a NUL, and no number has letters
+    except DataError:  # a NUL in a name, or letters in a numeric id, can match no account
         return []
     except ProgrammingError as error:
         reason = str(error).partition("\n")[0]

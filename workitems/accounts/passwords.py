@@ -1,4 +1,4 @@
-"""Passwords of people who have their accounts here: how they are hashed."""
+"""Password hashing for Fencewatch's own user accounts."""
 
 import re
 import threading
@@ -9,23 +9,24 @@ HASHING = threading.Lock()  # held while a password is hashed
 
 
 class OneAtATime(Argon2PasswordHasher):
-    """Argon2 with one hash at a time in each process, because each needs 100 MB and a processor.
+    """Argon2 hasher that computes one hash at a time per process, because each needs 100 MB and a CPU.
 
-    With few processors, one thread takes no longer than Django's eight, and leaves the other processors to the pages.
+    On a machine with few CPUs, one thread is as fast as Django's default of eight, and leaves the rest to the
+    dashboard.
     """
 
     parallelism = 1
 
     def encode(self, password: str, salt: str) -> str:
-        """The hash to store."""
+        """Return the password's hash."""
         with HASHING:
             return super().encode(password, salt)
 
     def verify(self, password: str, encoded: str) -> bool:
-        """Whether this is the password."""
+        """Return whether `password` matches the hash `encoded`."""
         with HASHING:
             return super().verify(password, encoded)
 
     def must_update(self, encoded: str) -> bool:
-        """Whether the hash is weaker than today's. More threads are no reason: a new hash ends the person's tokens."""
+        """Return whether the hash is outdated. Ignore parallelism, because rehashing invalidates the user's tokens."""
         return super().must_update(re.sub(r",p=\d+\$", f",p={self.parallelism}$", encoded))

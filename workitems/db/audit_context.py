@@ -1,6 +1,6 @@
-"""Audit context: what a command tells the audit log about itself.
+"""Context that a command adds to its audit log entries.
 
-The log also has the database role, which proves it.
+These values are self-reported. Each entry also records the database role, which PostgreSQL has authenticated.
 """
 
 import contextlib
@@ -15,7 +15,7 @@ from fencewatch.workitems.db.statements import execute
 
 @contextlib.contextmanager
 def audit_context(*, reason: str = "", using: str = "owner") -> Iterator[None]:
-    """A transaction whose audit entries name the system user, this version and the reason."""
+    """Open a transaction whose audit entries record the OS user, the Fencewatch version and `reason`."""
     with transaction.atomic(using=using):
         execute(
             "SELECT set_config('fencewatch.os_user', %s, true), set_config('fencewatch.software_version', %s, true),"
@@ -27,7 +27,7 @@ def audit_context(*, reason: str = "", using: str = "owner") -> Iterator[None]:
 
 
 def system_user() -> str:
-    """Who runs this process."""
+    """Return the name of the OS user that runs this process, or "unknown"."""
     try:
         return getpass.getuser()
     except (OSError, KeyError):  # a user id without a name, as in many containers

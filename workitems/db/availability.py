@@ -1,7 +1,7 @@
-"""Which databases are away, as far as this process knows.
+"""A per-process record of unreachable shards, maintained by background probes.
 
-One slow question says little: it may be a large one. So a database counts as away only while it does not answer the
-smallest question on a new connection.
+One slow query proves little, because it may just be expensive. A shard counts as unreachable only while an empty SELECT
+on a new connection fails or times out.
 """
 
 import contextlib
@@ -31,17 +31,17 @@ _in_use: dict[object, tuple[str, list[Any]]] = {}
 
 
 def is_unreachable(name: str) -> bool:
-    """Whether the database did not answer when it was last tried."""
+    """Return whether the last probe of this shard failed."""
     return name in _unreachable
 
 
 def is_suspect(name: str) -> bool:
-    """Whether the database is away, or this process is just finding that out."""
+    """Return whether this shard is unreachable, or is being probed after a failed query."""
     return name in _probing
 
 
 def start_probe(name: str, *, lost_connection: bool) -> None:
-    """Find out in the background whether the database is away, and go on trying until it is back."""
+    """Probe the shard in a background thread until it responds. Do nothing if a probe is already running."""
     with _lock:
         if name not in _probing:
             _probing.add(name)
@@ -52,7 +52,7 @@ def start_probe(name: str, *, lost_connection: bool) -> None:
 
 @contextlib.contextmanager
 def interruptible(name: str, used: list[Any]) -> Iterator[None]:
-    """End these connections of Django if the database turns out to be silent. TCP would wait for a minute."""
+    """Shut down the Django connections in `used` if a probe of the shard times out. TCP alone would wait a minute."""
     key = object()
     _in_use[key] = (name, used)
     try:
@@ -72,7 +72,7 @@ def _probe_until_reachable(name: str, lost_connection: bool) -> None:
             time.sleep(RETRY_SECONDS)
         if lost_connection or name in _unreachable:
             for alias in aliases:
-                # Its connections are dead, and it waits longer and longer before it makes new ones.
+                # The pooled connections are dead, and the pool would reconnect only after a growing backoff.
                 connections[alias].close_pool()  # type: ignore[attr-defined]
         if name in _unreachable:
             log.warning("the database %s is back", name)
@@ -90,7 +90,7 @@ def _probe(alias: str) -> Literal["ok", "refused", "silent"]:
     try:
         with contextlib.closing(psycopg.connect(**given)) as connection, selectors.DefaultSelector() as selector:
             session = connection.pgconn
-            session.send_query(b"SELECT")  # a pooler takes connections also while its server is away
+            session.send_query(b"SELECT")  # a pooler accepts connections even while its server is down
             selector.register(session.socket, selectors.EVENT_READ)
             while session.is_busy():
                 if not selector.select(SILENT_SECONDS):

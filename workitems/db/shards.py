@@ -1,6 +1,6 @@
-"""How a process reaches several databases: one at a time with `inside`, or all side by side with `ask_each`.
+"""Access to shards: one at a time with `on_shard`, or all concurrently with `query_each`.
 
-The ordinary aliases, such as `worker`, lead to the process's own database. `worker@east` leads to another one.
+A plain Django alias, such as `worker`, connects to the process's own shard. `worker@east` connects to the shard `east`.
 """
 
 import contextlib
@@ -32,35 +32,35 @@ __all__ = [
     "watched",
 ]
 
-SHORT_GRACE_SECONDS = 0.5  # a `grace` for questions that take no time
-MAX_THREADS = 64  # for each database; with so many open questions it counts as slow
-IDLE_SECONDS = 30  # after which a thread ends, with its connections
+SHORT_GRACE_SECONDS = 0.5  # a `grace` for `query_each` that suits fast queries
+MAX_THREADS = 64  # per shard; while all are busy, further queries report the shard as slow
+IDLE_SECONDS = 30  # after this long, an idle thread exits and closes its connections
 
 _thread = threading.local()
 
 
 def names() -> tuple[str, ...]:
-    """All databases, the main one first."""
+    """Return the names of all shards, with `main` first."""
     return tuple(dict.fromkeys([MAIN, *sorted(one.get(NAME_KEY, MAIN) for one in connections.settings.values())]))
 
 
 def is_sharded() -> bool:
-    """Whether there is more than the main database."""
+    """Return whether any shard besides `main` is configured."""
     return len(names()) > 1
 
 
 def current_shard() -> str:
-    """The database to which the ordinary aliases lead in this thread."""
+    """Return the name of the shard that the plain aliases connect to in this thread."""
     return getattr(_thread, "shard", "") or _own()
 
 
 def shown_name() -> str:
-    """What pages call the database of this thread: nothing, if it is the only one."""
+    """Return the current shard's name for display in the dashboard, or "" if there is only one shard."""
     return current_shard() if is_sharded() else ""
 
 
 def alias(role: str, name: str) -> str:
-    """The alias of a role, such as `worker`, in this database."""
+    """Return the Django alias that connects to the shard `name` as `role`, for example `worker@east`."""
     if name == _own() != current_shard():
         raise RuntimeError(f"no alias reaches {name} while on shard {current_shard()}: use on_shard({name!r})")
     return role if name == _own() else f"{role}@{name}"
@@ -68,7 +68,7 @@ def alias(role: str, name: str) -> str:
 
 @contextlib.contextmanager
 def on_shard(name: str) -> Iterator[None]:
-    """In this thread, let all ordinary aliases lead to this database. It can be nested."""
+    """Point all plain aliases at this shard, in the current thread only. Calls can be nested."""
     before = current_shard()
     if name == before:
         yield
@@ -86,7 +86,7 @@ def on_shard(name: str) -> Iterator[None]:
 
 @contextlib.contextmanager
 def watched(name: str) -> Iterator[None]:
-    """As `inside`. A statement ends with an error as soon as this process finds that the database is silent."""
+    """Like `on_shard`, but abort running statements as soon as a probe of the shard times out."""
     with on_shard(name), availability.interruptible(name, [connections[role] for role in _roles()]):
         yield
 
@@ -109,7 +109,7 @@ def _own() -> str:
 
 @dataclass(frozen=True)
 class ShardResults[Found]:
-    """What each database answered, and why the others did not. Both are in the order in which they were named."""
+    """The result of each shard that responded, and why the other shards did not. Both keep the order of the request."""
 
     found: dict[str, Found]
     missing: dict[str, Literal["slow", "away"]]
@@ -123,16 +123,15 @@ def query_each[Found](
     grace: float | None = None,
     suffices: Callable[[Found], bool] = lambda _: True,
 ) -> ShardResults[Found]:
-    """Call a function inside each database, side by side, and wait for at most `seconds`.
+    """Call `function` on each shard concurrently, and wait at most `seconds` for the results.
 
-    `grace`: how long to wait for the others after the first answer that `suffices`. A database that is known to be away
-    is not asked. A function that is too late still runs to its end.
-
-    Raises: what the function raises, unless a lost connection or a time limit caused it.
+    `grace` limits the wait for the other shards after the first result for which `suffices` is true. Shards known to be
+    unreachable are skipped. A call that misses the deadline still runs to completion.
+    Raises: whatever `function` raises, except errors from a lost connection or a timeout.
     """
     for own in connections.all(initialized_only=True):
         if own.settings_dict["OPTIONS"].get("pool") and not own.in_atomic_block:
-            own.close()  # back into the pool: if all who wait kept one, none would be left to answer them
+            own.close()  # release it: if every waiting thread kept a connection, the queries would find the pool empty
     wanted = tuple(names() if among is None else among)
     futures = {
         name: _pools.setdefault(name, _ThreadPool(name)).submit(function)
@@ -159,7 +158,7 @@ def query_each[Found](
 
 
 class _ThreadPool:
-    """The threads that ask one database. Unlike those of an executor, they do not keep the process from ending."""
+    """The threads that query one shard. Unlike those of ThreadPoolExecutor, they do not block the process's exit."""
 
     def __init__(self, name: str) -> None:
         self._name = name
@@ -181,7 +180,7 @@ class _ThreadPool:
             try:
                 self._call(*self._tasks.get(timeout=IDLE_SECONDS))
             except queue.Empty:
-                if self._idle.acquire(blocking=False):  # otherwise a question is on its way
+                if self._idle.acquire(blocking=False):  # otherwise a task is about to arrive
                     break
         self._unstarted.release()
         connections.close_all()

@@ -1,4 +1,4 @@
-"""Tenants, their keys, people's roles, and which database role reads which model."""
+"""Administration of tenants, their keys, user roles and worker scopes, plus the Django database router."""
 
 import secrets
 from typing import Any
@@ -16,7 +16,7 @@ _KEY_BYTES = 32
 
 
 class Router:
-    """A separate database role reads and writes users and sessions. Only the owner migrates."""
+    """Django router that sends users and sessions to the `accounts` alias, and allows migrations only as the owner."""
 
     def db_for_read(self, model: type[models.Model], **hints: Any) -> str:
         return "accounts" if model._meta.app_label in _ACCOUNT_APPS else DASHBOARD
@@ -32,7 +32,7 @@ class Router:
 
 
 def add_tenant(*, tenant_id: str, label: str = "", using: str = "owner") -> bytes:
-    """Add a tenant with a random key, and return its digest. Pages call the tenant by its `label`, never by its id.
+    """Add a tenant with a random key, and return its digest. The dashboard shows `label`, never the tenant id.
 
     Raises: BadIdentifier; django.db.IntegrityError if the tenant exists.
     """
@@ -44,18 +44,18 @@ def add_tenant(*, tenant_id: str, label: str = "", using: str = "owner") -> byte
 
 
 def label_tenant(*, tenant_id: str, label: str, using: str = "owner") -> bool:
-    """Change what pages call a tenant; '' shows its digest. False: there is no such tenant.
+    """Set a tenant's label in the dashboard; "" shows the digest instead. Return False if there is no such tenant.
 
-    Raises: BadIdentifier; django.db.IntegrityError for a label that is the id or is longer than 60 characters.
+    Raises: BadIdentifier; django.db.IntegrityError if the label equals the id or is longer than 60 characters.
     """
     check_tenant_id(tenant_id)
     return execute("UPDATE fencewatch.tenant SET label = %s WHERE tenant_id = %s", [label, tenant_id], using=using) > 0
 
 
 def add_membership(*, user_id: int, tenant_id: str | None, role: str, reason: str = "", using: str = "owner") -> bool:
-    """Give a person a role in one tenant, or in all of them (None). False: the person has it already.
+    """Give a user a role in one tenant, or in all tenants (None). Return False if the user already has that role.
 
-    The change and its audit entry are one statement. Raises: ValueError for an unknown role.
+    One statement makes the change and its audit entry. Raises: ValueError for an unknown role.
     """
     if role not in ROLES:
         raise ValueError(f"role must be one of {', '.join(ROLES)}.")
@@ -65,51 +65,50 @@ def add_membership(*, user_id: int, tenant_id: str | None, role: str, reason: st
 def remove_membership(
     *, user_id: int, tenant_id: str | None, role: str, reason: str = "", using: str = "owner"
 ) -> bool:
-    """Take a role away, with an audit entry. False: the person did not have it."""
+    """Remove a role from a user, with an audit entry. Return False if the user did not have the role."""
     return bool(_administer("remove_membership", [user_id, tenant_id, role], reason=reason, using=using))
 
 
 def add_to_team(*, user_id: int, team: str, reason: str = "", using: str = "owner") -> bool:
-    """Add a person to a producer team, with an audit entry. False: the person is a member already.
+    """Add a user to a producer team, with an audit entry. Return False if the user is already a member.
 
-    As soon as any team has a member, only its team decides about a job type's payloads, in the tenants of the members'
-    roles.
+    Once any team has a member, only a job type's own team may decide about its payloads, and each member only in the
+    tenants where they have a role.
     """
     return bool(_administer("add_to_team", [user_id, team], reason=reason, using=using))
 
 
 def remove_from_team(*, user_id: int, team: str, reason: str = "", using: str = "owner") -> bool:
-    """Remove a person from a producer team, with an audit entry. False: the person was no member."""
+    """Remove a user from a producer team, with an audit entry. Return False if the user was not a member."""
     return bool(_administer("remove_from_team", [user_id, team], reason=reason, using=using))
 
 
 def give_right(*, role: str, verb: str, reason: str = "", using: str = "owner") -> bool:
-    """Let a role use a verb, with an audit entry. False: it may already. Raises: ValueError for an unknown role."""
+    """Permit a user role to perform the action `verb`, with an audit entry. Return False if it is already permitted.
+
+    Raises: ValueError for an unknown role.
+    """
     if role not in ROLES:
         raise ValueError(f"role must be one of {', '.join(ROLES)}.")
     return bool(_administer("give_right", [role, verb], reason=reason, using=using))
 
 
 def take_right(*, role: str, verb: str, reason: str = "", using: str = "owner") -> bool:
-    """Take a verb from a role, with an audit entry. False: the role did not have it."""
+    """Revoke a user role's permission for the action `verb`, with an audit entry. Return False if it had none."""
     return bool(_administer("take_right", [role, verb], reason=reason, using=using))
 
 
 def allow_worker(*, role: str, tenant_id: str | None, reason: str = "", using: str = "owner") -> bool | None:
-    """Let a role of workers see one tenant, or all of them (None), with an audit entry. False: it does already.
+    """Give a worker's database role access to one tenant, or to all tenants (None), with an audit entry.
 
-    The role has to be a member of fencewatch_worker, which itself sees all tenants. None: the database has no such
-    role.
-    Raises: django.db.IntegrityError for an unknown tenant.
+    The role must be a member of fencewatch_worker, which itself sees all tenants. Return False if the role already has
+    access, and None if there is no such role. Raises: django.db.IntegrityError for an unknown tenant.
     """
     return _administer("allow_worker", [role, tenant_id], reason=reason, using=using)
 
 
 def withdraw_worker(*, role: str, tenant_id: str | None, reason: str = "", using: str = "owner") -> bool:
-    """Take one tenant, or all of them (None), from a role of workers, with an audit entry.
-
-    False: it did not have that.
-    """
+    """Undo `allow_worker` for the same role and tenant, with an audit entry. Return False if there was no such grant."""
     return bool(_administer("withdraw_worker", [role, tenant_id], reason=reason, using=using))
 
 
@@ -121,7 +120,7 @@ def _administer(function: str, arguments: list[Any], *, reason: str, using: str)
 
 
 def install_context_key(*, key: bytes, using: str = "owner") -> None:
-    """Let the database accept signed contexts of this key, and of no earlier one."""
+    """Install the HMAC key that verifies the dashboard's signed user contexts, and retire all earlier keys."""
     inner, outer = pads(key)
     with transaction.atomic(using=using), connections[using].cursor() as cursor:
         cursor.execute("SELECT inner_pad FROM fencewatch.context_key WHERE retired_at IS NULL FOR UPDATE")

@@ -1,7 +1,7 @@
-"""Operations for migrations that run while work goes on (docs/internals/migrations.md).
+"""Django migration operations that run online, while workers keep working (docs/internals/migrations.md).
 
-Released migrations import them from here, so their names and arguments never change. Each can be killed at any moment
-and run again.
+Start with tables.py. Each operation can be killed at any moment and run again. Released migrations import the
+operations from here, so their names and arguments never change.
 """
 
 from fencewatch.workitems.migrating.backfill import Backfill

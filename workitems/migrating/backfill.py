@@ -1,4 +1,4 @@
-"""Backfills: give each row a value in a new column, in small steps, past the guard of whichever release is installed."""
+"""Backfills, which fill a new column in small transactions and bypass the installed release's guard triggers."""
 
 import re
 import time
@@ -12,10 +12,10 @@ from fencewatch.workitems.db.statements import fetch_row, fetch_value
 from fencewatch.workitems.migrating.dependents import TRIGGERS
 from fencewatch.workitems.migrating.tables import OnlineOperation, with_archive, with_work_table_locked
 
-PAGES = 32  # of the table in each transaction: some hundred items, for which workers wait meanwhile
-PAUSE = 0.25  # after a step, as a part of its duration
+PAGES = 32  # table pages per transaction: a few hundred rows, which stay locked until it commits
+PAUSE = 0.25  # pause after each transaction, as a fraction of its duration
 _SETTING = "fencewatch.backfill"
-# Everybody can make the first setting. The second one takes a member of the owner's role.
+# Any role can set the first setting. The second condition requires membership in the owner role.
 _IS_BACKFILL = (
     f"(coalesce(current_setting('{_SETTING}', true), '') = 'on' AND current_setting('role') = 'fencewatch_owner')"
 )
@@ -32,11 +32,11 @@ SELECT max(pg_relation_size(c.oid)) / current_setting('block_size')::int
 
 
 class Backfill(OnlineOperation):
-    """Set a new column to `value`, an SQL expression that depends on the row alone. The work table includes its archive.
+    """Set a new column to `value`, an SQL expression over the row alone. Filling `work_item` also fills its archive.
 
-    The running release knows nothing of the column, so a trigger fills it in each row that is written. The table's
-    own triggers and row security let this session pass. Both last until the new rules are installed, which from then on
-    must fill the column.
+    The running release does not know the column, so a temporary trigger fills it in each row that is written. The
+    backfill is exempted from the table's triggers and row-level security. The trigger and the exemption last until the
+    new release's SQL files are installed, which must fill the column from then on.
     """
 
     def __init__(self, table: str, column: str, value: str) -> None:
@@ -68,7 +68,7 @@ class Backfill(OnlineOperation):
             )
 
     def _fill(self, table: str, value: str, *, using: str) -> None:
-        """Go through the table until no row is left. A locked row is skipped, so that no worker waits behind its holder."""
+        """Scan the table until every row is filled. Skip locked rows, because waiting for one would also block workers."""
         unfilled = f"{self.column} IS DISTINCT FROM {value}"
         deadline = None
         while _as_backfill(f"SELECT FROM {table} WHERE {unfilled} LIMIT 1", using=using):
@@ -93,7 +93,7 @@ class Backfill(OnlineOperation):
 
 
 def drop_triggers(cursor: Any) -> None:
-    """Drop the triggers that backfills have left. For a first install of the rules, which clears nothing by itself."""
+    """Drop the triggers left by backfills. Needed before the first install of the SQL files, which skips clear.sql."""
     cursor.execute(
         "SELECT oid::regprocedure::text FROM pg_proc"
         " WHERE pronamespace = 'fencewatch'::regnamespace AND proname ~ '^backfill_.*_[0-9]+$'"
@@ -103,7 +103,7 @@ def drop_triggers(cursor: Any) -> None:
 
 
 def _let_backfills_pass(cursor: Any, table: str, column: str) -> None:
-    """Exempt a backfill from the table's triggers, row security and rights. Installing the rules ends all three."""
+    """Exempt backfills from the table's triggers, row-level security and privileges until the SQL files are installed."""
     triggers = (
         f"SELECT dropped, made FROM ({TRIGGERS}) t WHERE tgrelid = '{table}'::regclass AND tgtype & {_ON_UPDATE} > 0"  # noqa: S608
     )
@@ -123,7 +123,7 @@ def _let_backfills_pass(cursor: Any, table: str, column: str) -> None:
 
 
 def _as_backfill(statement: str, *, using: str) -> int:
-    """Run a statement in a transaction of its own, and return its count of rows."""
+    """Run a statement as a backfill, in its own transaction, and return its row count."""
     with transaction.atomic(using=using), connections[using].cursor() as cursor:
         execute_script(cursor, f"SET LOCAL {_SETTING} = on")
         rows = int(execute_script(cursor, statement).rowcount)

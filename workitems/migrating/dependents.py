@@ -1,10 +1,10 @@
-"""The installed rules that depend on columns: PostgreSQL refuses to change a column while one of them names it."""
+"""Temporary removal of the functions, policies and triggers that stop PostgreSQL from altering a column they use."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
-# Each trigger of our tables with the statements that drop it and make it again. That of a partition follows its table's.
+# Each trigger, with the statements that drop and recreate it. A partition's triggers follow those of its parent table.
 TRIGGERS = """
 SELECT t.oid, t.tgrelid, t.tgtype, format('DROP TRIGGER %I ON %s', t.tgname, t.tgrelid::regclass) AS dropped,
        pg_get_triggerdef(t.oid)
@@ -16,7 +16,8 @@ SELECT t.oid, t.tgrelid, t.tgtype, format('DROP TRIGGER %I ON %s', t.tgname, t.t
   FROM pg_trigger t
  WHERE NOT t.tgisinternal AND t.tgparentid = 0
 """
-# A function is replaced by an empty one and not dropped, so it keeps its rights, and sessions that wait in it go on.
+# A function is replaced by a stub instead of being dropped, so it keeps its privileges and waiting sessions do not
+# fail.
 _DEPENDENTS = f"""
 WITH dependent AS (
     SELECT d.classid, d.objid
@@ -44,9 +45,9 @@ SELECT t.dropped, t.made FROM ({TRIGGERS}) t WHERE ('pg_trigger'::regclass, t.oi
 
 @contextmanager
 def without_dependents(cursor: Any) -> Iterator[None]:
-    """Take them off, and put them back afterwards, within the caller's transaction.
+    """Remove the objects that depend on our columns for the duration of the block, in the caller's transaction.
 
-    That fails if one needs a column that is gone, and then the transaction changes nothing.
+    Recreating them fails if one needs a column that was dropped. The transaction then rolls back.
     """
     run = cursor.connection.execute
     found = run(_DEPENDENTS.encode()).fetchall()

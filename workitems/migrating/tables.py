@@ -1,4 +1,4 @@
-"""Changes of a table's definition: columns, indexes, and other short DDL."""
+"""Online changes to a table's definition: columns, indexes and other short DDL."""
 
 from collections.abc import Callable
 from typing import Any
@@ -11,12 +11,12 @@ from psycopg.errors import DependentObjectsStillExist, FeatureNotSupported
 from fencewatch.workitems.db.guards import execute_script, locks
 from fencewatch.workitems.migrating.dependents import without_dependents
 
-# Tells a column that an interrupted run has added from one that an adopted table had under the same name.
+# This comment distinguishes a column added by an interrupted run from an adopted table's own column of the same name.
 _OUR_COLUMN = "Added by a migration of Fencewatch"
 
 
 class OnlineOperation(Operation):
-    """An operation that commits by itself. Django's model state has no columns of our tables, so it stays as it is."""
+    """Base class of migration operations that manage their own transactions and leave Django's model state unchanged."""
 
     reversible = False
     reduces_to_sql = False
@@ -32,14 +32,14 @@ class OnlineOperation(Operation):
         self.run(using=schema_editor.connection.alias)
 
     def run(self, *, using: str) -> None:
-        """Make the change, or finish what an interrupted run has begun."""
+        """Apply the change, or finish it after an interrupted run."""
         raise NotImplementedError
 
 
 class AlterTable(OnlineOperation):
-    """Run repeatable DDL that reads no rows, in one short transaction.
+    """Run idempotent DDL that scans no rows, in one short transaction.
 
-    Installed functions, policies and triggers that block a change of their column are taken off and put back.
+    Functions, policies and triggers that block a change to a column are removed and then recreated.
     """
 
     def __init__(self, sql: str) -> None:
@@ -58,7 +58,7 @@ class AlterTable(OnlineOperation):
 
 
 class AddColumn(OnlineOperation):
-    """Add a column that may be null or has a constant default. The archive gets each column of the work table too."""
+    """Add a column that is nullable or has a constant default. A column of `work_item` is also added to the archive."""
 
     def __init__(self, table: str, column: str, definition: str) -> None:
         self.table, self.column, self.definition = table, column, definition
@@ -84,7 +84,7 @@ class AddColumn(OnlineOperation):
 
 
 class AddIndex(OnlineOperation):
-    """Build an index while workers write. `definition` is what follows ON, as in `work_item (priority)`."""
+    """Build an index without blocking writes. `definition` is the text after ON, such as `work_item (priority)`."""
 
     def __init__(self, name: str, definition: str) -> None:
         self.name, self.definition = name, definition
@@ -94,12 +94,12 @@ class AddIndex(OnlineOperation):
 
 
 def create_index(name: str, statement: str, *, using: str) -> bool:
-    """Run a CREATE INDEX concurrently, unless a valid index has this name. Returns whether it did.
+    """Run a CREATE INDEX concurrently, unless a valid index of this name exists. Return whether the index was built.
 
-    Inside a transaction, where PostgreSQL has no concurrent build, this is a plain one.
+    Inside a transaction, where PostgreSQL cannot build concurrently, this does a plain build.
     """
     way = "INDEX " if connections[using].in_atomic_block else "INDEX CONCURRENTLY "
-    # A concurrent build waits for all older transactions, and no worker waits behind it.
+    # No lock timeout: a concurrent build waits for all older transactions, but blocks no worker meanwhile.
     with locks.timeout("0", using=using), connections[using].cursor() as cursor:
         cursor.execute("SELECT indisvalid FROM pg_index WHERE indexrelid = to_regclass(%s)", [f"fencewatch.{name}"])
         found = cursor.fetchone()
@@ -112,12 +112,12 @@ def create_index(name: str, statement: str, *, using: str) -> bool:
 
 
 def with_archive(table: str) -> tuple[str, ...]:
-    """Return the qualified name of a table, and that of the archive if it is the work table."""
+    """Return a table's qualified name. For `work_item`, also return the name of the archive table."""
     return tuple(f"fencewatch.{name}" for name in ((table, "archived_item") if table == "work_item" else (table,)))
 
 
 def with_work_table_locked(step: Callable[[Any], None], *, using: str) -> None:
-    """Run a step in a transaction that locks the work table first, as db/guards/clear.sql does and explains."""
+    """Run a step in a transaction that locks the work table first, to avoid deadlocks (see db/guards/clear.sql)."""
 
     def attempt() -> None:
         with transaction.atomic(using=using), connections[using].cursor() as cursor:

@@ -1,4 +1,4 @@
-"""Characters that a terminal obeys instead of showing them."""
+"""Escaping of control characters, so that untrusted text is safe to print in a terminal."""
 
 import re
 
@@ -7,10 +7,10 @@ _CONTROLS = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u
 
 
 def escaped(text: str) -> str:
-    r"""The text with `\u001b` for ESC, and so on. These are the escapes of JSON, so JSON keeps its values."""
+    r"""Escape control characters, such as ESC as `\u001b`. The escapes are valid JSON, so JSON text keeps its values."""
     return _CONTROLS.sub(lambda found: f"\\u{ord(found[0]):04x}", text.replace("\r\n", "\n"))
 
 
 def one_line(text: str) -> str:
-    """The same with escaped line feeds, so that a value cannot pose as another line of a list or a log."""
+    """Escape control characters and also line feeds, so that a value cannot forge a line of a list or a log."""
     return escaped(text).replace("\n", "\\n")

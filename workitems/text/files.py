@@ -1,4 +1,4 @@
-"""Text as editors, shells and spreadsheets save it: UTF-8 or UTF-16, with or without a byte order mark."""
+"""Decoding of text files as editors, shells and spreadsheets save them: UTF-8 or UTF-16, with or without a BOM."""
 
 import codecs
 import os
@@ -16,11 +16,11 @@ _MARKS = {
 
 
 class BadText(FencewatchError):
-    """A file is no text, or too large. The message continues a sentence that begins with the file's name."""
+    """A file is not valid text, or is too large. The message is meant to follow the file's name."""
 
 
 def encoding_of(start: bytes) -> str:
-    """The encoding of a file that begins with these four or more bytes. Without any sign of another, it is UTF-8."""
+    """Detect a file's encoding from its first four or more bytes. The default is UTF-8."""
     marked = next((name for name, marks in _MARKS.items() if start.startswith(marks)), "")
     if not marked and len(start) > 1 and start[:2].count(0) == 1:  # UTF-16 without a mark
         return "utf-16-le" if start[0] else "utf-16-be"
@@ -28,7 +28,7 @@ def encoding_of(start: bytes) -> str:
 
 
 def read_text(file: IO[bytes], *, most_bytes: int) -> str:
-    """The text of a file, without a byte order mark, and with a line feed for each line end. Raises: BadText."""
+    """Read and decode a file, drop the byte order mark, and normalise line endings to LF. Raises: BadText."""
     data = file.read(most_bytes + 1)
     if len(data) > most_bytes:
         size = f"{most_bytes >> 20} MiB" if most_bytes >= 1 << 20 else f"{most_bytes >> 10} KiB"
@@ -43,9 +43,9 @@ def read_text(file: IO[bytes], *, most_bytes: int) -> str:
 
 
 def read_path(path: Path, *, most_bytes: int) -> str:
-    """As `read_text`, of a file or a pipe. Raises: BadText."""
+    """Open the regular file or named pipe at `path`, and decode it with `read_text`. Raises: BadText."""
     try:
-        # Without O_NONBLOCK, a pipe that nobody writes to would never open.
+        # Without O_NONBLOCK, opening a pipe that has no writer would block forever.
         with open(path, "rb", opener=lambda name, flags: os.open(name, flags | os.O_NONBLOCK)) as file:
             mode = os.fstat(file.fileno()).st_mode
             if not (stat.S_ISREG(mode) or stat.S_ISFIFO(mode)):

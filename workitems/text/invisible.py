@@ -1,4 +1,4 @@
-"""Characters that nobody sees or tells apart, which copying from a page, a PDF or a spreadsheet brings along."""
+"""Handling of invisible and look-alike characters, as found in text pasted from a web page, PDF or spreadsheet."""
 
 import re
 import unicodedata
@@ -11,37 +11,37 @@ _INVISIBLE = re.compile(
 _SPACES = "\u00a0\u1680\u2000\u2001\u2002\u2003\u2004\u2005\u2006\u2007\u2008\u2009\u200a\u202f\u205f\u2800\u3000"
 _HYPHENS = "\u2010\u2011\u2012\u2013\u2014\u2015\u2212\ufe58\ufe63\uff0d"
 _PLAIN = str.maketrans(dict.fromkeys(_SPACES, " ") | dict.fromkeys(_HYPHENS, "-"))
-# Also control characters, line separators, and what stands for a character that was lost.
+# Also matches unusual spaces, control characters, line separators and replacement characters.
 _HIDDEN = re.compile(f"{_INVISIBLE.pattern}|[{_SPACES}\x00-\x1f\x7f-\x9f\u2028\u2029\ufff9-\ufffd]")
 _QUOTES = "\"'`\u00ab\u00bb\u2018\u2019\u201a\u201c\u201d\u201e"
 
 
 def visible(text: str) -> str:
-    """The text without invisible characters, and without spaces of any kind around it."""
+    """Remove invisible characters, and strip surrounding whitespace."""
     return (text if text.isascii() else _INVISIBLE.sub("", text)).strip()
 
 
 def plain(text: str) -> str:
-    """The visible text with ordinary spaces and hyphens, and without quotation marks around it."""
+    """Remove invisible characters and enclosing quotation marks, and convert Unicode spaces and dashes to ASCII."""
     seen = visible(text).translate(_PLAIN)
     return (seen[1:-1] if len(seen) > 2 and seen[0] in _QUOTES and seen[-1] in _QUOTES else seen).strip()
 
 
 def hidden_in(text: str) -> str:
-    """The first character that a person cannot see, in words that follow "has". Empty: there is none."""
+    """Describe the text's first invisible character, as a phrase to follow "has". Return "" if there is none."""
     found = _HIDDEN.search(text)
     return f"an invisible character, {_named(found)}" if found else ""
 
 
 def with_codes(text: str) -> str:
-    """The text with `<U+200B>` for a zero-width space, and so on. It is safe for a terminal."""
+    """Replace invisible characters with their code points, such as `<U+200B>`. The result is safe for a terminal."""
     return _HIDDEN.sub(lambda found: f"<U+{ord(found[0]):04X}>", text)
 
 
 def misleading_in(text: str) -> str:
-    """The first invisible or misleading character of a new id, in words that follow "has". Empty: nothing.
+    """Describe a new id's first invisible or misleading character, as a phrase to follow "has", or return "".
 
-    It is not removed, because a program may have stored the id with it. Without it, that id would seem to be free.
+    The character is not removed: a program may have stored the id with it, and the cleaned id would look unused.
     """
     if "\n" in text or "\r" in text:
         return "a second line"

@@ -1,4 +1,4 @@
-"""Comma-separated values for spreadsheets, which run some texts as formulas."""
+"""CSV output that is safe from formula injection in spreadsheets."""
 
 import csv
 import io
@@ -6,13 +6,13 @@ import re
 from collections.abc import Iterable, Sequence
 from typing import Any
 
-# What a spreadsheet would run as a formula. It skips white space and invisible characters, and it may read a full-width
-# sign as the plain one.
+# Matches text that a spreadsheet would run as a formula. Spreadsheets skip leading whitespace and invisible characters,
+# and may read a full-width sign as its ASCII form.
 _FORMULA = re.compile(r"[\t\r]|[\s\x00-\x20\u200b-\u200f\u2060\ufeff]*[=+\-@\uff1d\uff0b\uff0d\uff20]")
 
 
 def csv_lines(rows: Iterable[Sequence[Any]]) -> str:
-    """Lines of comma-separated values. Every cell is quoted, and a spreadsheet runs none of them as a formula."""
+    """Format rows as CSV. Every cell is quoted, and a cell that looks like a formula is prefixed with an apostrophe."""
     text = io.StringIO(newline="")
     writer = csv.writer(text, quoting=csv.QUOTE_ALL, lineterminator="\r\n")
     writer.writerows([_without_formula(cell) for cell in row] for row in rows)

@@ -1,4 +1,4 @@
-"""Times and durations as people type them into forms, addresses and flags."""
+"""Parsing of times and durations as users type them in forms, URLs and command-line flags."""
 
 import re
 from argparse import ArgumentTypeError
@@ -28,9 +28,9 @@ _SECONDS = {"seconds": 1, "minutes": 60, "hours": 3_600, "days": 86_400, "weeks"
 
 
 def parse_time(typed: str) -> datetime:
-    """A time in ISO 8601 or in another spelling that has one meaning. It has a time zone only if the text names one.
+    """Parse a time in ISO 8601 or another unambiguous format. The result is naive unless the text gives a time zone.
 
-    Raises: ValueError, also if day and month could be swapped.
+    Raises: ValueError, including when day and month are ambiguous.
     """
     text = " ".join(visible(typed).lower().split())
     bare = _WEEKDAY.sub("", text)
@@ -43,7 +43,7 @@ def parse_time(typed: str) -> datetime:
 
 
 def in_utc(moment: datetime) -> datetime:
-    """The time in UTC. One without a time zone is taken for UTC. Raises: OverflowError."""
+    """Convert a time to UTC. A naive time is assumed to be in UTC already. Raises: OverflowError."""
     return moment.astimezone(UTC) if moment.tzinfo else moment.replace(tzinfo=UTC)
 
 
@@ -67,7 +67,7 @@ def _time(parts: dict[str, str]) -> str:
 
 
 def duration_in(unit: str, *, example: int, whole: bool = True) -> Callable[[str], float]:
-    """The type of a flag that takes a number of `unit`, such as days, or a number with a unit of its own: `36h`."""
+    """Return an argparse type that parses a duration into a number of `unit`. Input may have its own unit, as in `36h`."""
 
     def read(typed: str) -> float:
         with suppress(ValueError):
@@ -80,7 +80,7 @@ def duration_in(unit: str, *, example: int, whole: bool = True) -> Callable[[str
             elif not whole:
                 return float(typed)
             else:
-                return int(typed)  # the command says which range it takes
+                return int(typed)  # the command validates the range
         kind = "a whole number" if whole else "a number"
         raise ArgumentTypeError(f"must be {kind} of {unit}, such as {example} or {example}{unit[0]}")
 

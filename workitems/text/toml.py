@@ -1,4 +1,4 @@
-"""TOML as people write it: a fault is told with its place and its likely cause. No message repeats a value."""
+"""TOML parsing with size limits. Errors give the position and the likely cause, and never quote a value."""
 
 import re
 import tomllib
@@ -11,7 +11,7 @@ from fencewatch.workitems.text.invisible import visible
 MAX_DEPTH = 64  # tomllib recurses for each bracket, and needs quadratic memory for the parts of a key
 MAX_TABLES = 50_000  # each may take a kilobyte
 MAX_WORD_CHARS = 1_000
-# A text or comment may be unfinished, so that no part is searched twice.
+# Unterminated strings and comments match too, so that no part of the input is scanned twice.
 _TOKEN = re.compile(
     r'"""(?:[^"\\]++|\\.|"(?!""))*+"{0,5}|"(?:[^"\\\n]++|\\.)*+"?'
     r"|'''(?:[^']++|'(?!''))*+'{0,5}|'[^'\n]*+'?|#[^\n]*+"
@@ -22,7 +22,7 @@ _PLACE = re.compile(r"(.*) \(at (?:line (\d+), column (\d+)|end of document)\)",
 
 
 class BadToml(FencewatchError):
-    """A text is no TOML. The message is the cause. `line` and `column` are 0 for a value that never ends."""
+    """A text is not valid TOML. The message gives the cause. `line` and `column` are 0 for an unterminated value."""
 
     def __init__(self, cause: str, line: int = 0, column: int = 0) -> None:
         super().__init__(cause)
@@ -30,7 +30,7 @@ class BadToml(FencewatchError):
 
 
 def parse(text: str) -> dict[str, Any]:
-    """The content of a TOML text. Raises: BadToml."""
+    """Parse a TOML document. Raises: BadToml."""
     _require_limits(text)
     try:
         return tomllib.loads(text)

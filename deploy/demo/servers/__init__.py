@@ -1,8 +1,7 @@
-"""
-Starts PostgreSQL and Valkey from their wheels, for the demo and the tests. They listen on the loopback address only.
+"""Embedded PostgreSQL and Valkey servers from Python wheels, for the demo and the tests. They listen on loopback only.
 
-Each server has its own session, so that Ctrl-C reaches only the program that started it. On Linux the kernel ends a
-server when the thread that started it ends, for whatever reason. So start servers from the main thread.
+Each server runs in its own session, so that Ctrl-C reaches only the program that started it. On Linux the kernel stops
+a server when the thread that started it exits, so start servers from the main thread.
 """
 
 from fencewatch.demo.servers.postgres import SUPERUSER, Postgres, erase_postgres, start_postgres

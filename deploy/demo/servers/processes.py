@@ -1,4 +1,4 @@
-"""Starts and ends programs. Only programs that were started here get a signal."""
+"""Helpers that start and stop child processes. They signal only processes that they started."""
 
 import contextlib
 import ctypes
@@ -21,7 +21,7 @@ PR_SET_PDEATHSIG = 1
 
 
 class ServerFailed(Exception):
-    """A server did not start or stop. The message is one sentence for the person who started the demo or the tests."""
+    """A server failed to start or stop. The message is meant for the user."""
 
 
 def _first_outgoing_port() -> int:
@@ -31,8 +31,8 @@ def _first_outgoing_port() -> int:
         return 32_768
 
 
-# The ports of servers. They lie below the range that the kernel uses for outgoing connections, so that no client that
-# tries to reconnect takes the port while its server restarts. Browsers refuse a few ports, up to 10080.
+# Ports for servers. They lie below the kernel's ephemeral range, so that a reconnecting client cannot take a port while
+# its server restarts. Browsers refuse some ports up to 10080.
 PORTS = range(10_081, max(_first_outgoing_port(), 20_000))
 
 
@@ -45,7 +45,7 @@ def free_port() -> int:
 
 
 def answers_http(url: str) -> bool:
-    """Whether a web server answers at this address, whatever it says."""
+    """Return whether a web server responds at this URL, with any status."""
     try:
         urllib.request.urlopen(url, timeout=5).close()  # noqa: S310  # loopback http
     except urllib.error.HTTPError:
@@ -56,7 +56,7 @@ def answers_http(url: str) -> bool:
 
 
 def port_is_taken(port: int) -> bool:
-    """Whether a server cannot listen on this port."""
+    """Return whether this loopback port cannot be bound."""
     with socket.socket() as probe:
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:
@@ -89,7 +89,7 @@ def spawn(
     os_user: str | None = None,
     ending: signal.Signals = signal.SIGTERM,
 ) -> subprocess.Popen[bytes]:
-    """Start a program. Its output is appended to ``log``. It gets the signal ``ending`` when this process ends."""
+    """Start a program, and append its output to `log`. It receives the signal `ending` when this process exits."""
     log.parent.mkdir(parents=True, exist_ok=True)
     with log.open("ab") as output:
         return subprocess.Popen(
@@ -106,11 +106,9 @@ def spawn(
 
 
 def end(process: subprocess.Popen[bytes], *, how: signal.Signals = signal.SIGTERM, seconds: float = 20) -> None:
-    """
-    End a spawned program. If it does not end in time, it is killed. The rest of its process group is killed in any
-    case.
+    """Stop a spawned program, and kill it after `seconds`. Always kill the rest of its process group.
 
-    This does nothing if the program is known to have ended, because its pid may belong to another program by now.
+    Do nothing if the program is known to have exited, because its pid may have been reused.
     """
     if process.returncode is not None:
         return
@@ -137,7 +135,7 @@ def _ended(pid: int, *, seconds: float) -> bool:
 
 
 def as_user(name: str | None) -> dict[str, Any]:
-    """Arguments for subprocess that run a program as this OS user, in no group but the user's own."""
+    """Return subprocess arguments that run a program as this OS user, without supplementary groups."""
     if name is None:
         return {}
     import pwd
@@ -146,9 +144,7 @@ def as_user(name: str | None) -> dict[str, Any]:
 
 
 def wheel(name: str) -> Path:
-    """
-    Find a package's folder without importing it, because importing these two makes folders and registers exit handlers.
-    """
+    """Return a package's directory without importing it. The server wheels create directories and exit hooks on import."""
     found = importlib.util.find_spec(name)
     if found is None or found.origin is None:
         raise ServerFailed(f"The package {name.replace('_', '-')} is missing; install requirements/demo.txt.")
@@ -156,7 +152,7 @@ def wheel(name: str) -> Path:
 
 
 def await_answer(process: subprocess.Popen[bytes], answers: Callable[[], bool], *, name: str, log: Path) -> None:
-    """Wait until a started server answers. If it does not, end it and raise ServerFailed."""
+    """Wait until a started server responds. If it does not, stop it and raise ServerFailed."""
     deadline = time.monotonic() + START_SECONDS
     try:
         while not answers():
@@ -171,5 +167,5 @@ def await_answer(process: subprocess.Popen[bytes], answers: Callable[[], bool], 
 
 
 def last_lines(log: Path, *, lines: int = 1) -> str:
-    """The last lines of a log."""
+    """Return the last lines of a log file."""
     return "\n".join(log.read_text(errors="replace").strip().splitlines()[-lines:])

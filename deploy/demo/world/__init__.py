@@ -1,3 +1,1 @@
-"""
-The outside world: the servers that jobs call. They do not know Fencewatch and import neither Django nor workitems.
-"""
+"""Fake external services that the demo's jobs call. They import neither Django nor workitems. Start with payments.py."""

@@ -1,10 +1,9 @@
-"""A text gateway without idempotency keys and without a look-up. A repeated request sends a second text.
+"""A fake SMS gateway without idempotency keys or a lookup, so a repeated request sends a second text.
 
-`POST /texts` sends one text and appends a line to the record. Only the demo's counter reads the record: callers of the
-gateway have no access to it.
+`POST /texts` sends one text and appends a line to the record file, which only the demo's effect counter reads.
 
-Outages: `drop` sends the text and then breaks the connection without an answer. `stall` sends it and delays the answer.
-`refuse` answers 503 and sends nothing.
+Outages: `drop` sends the text, then closes the connection without a response. `stall` sends it and delays the response.
+`refuse` responds with 503 and sends nothing.
 """
 
 import json
@@ -34,7 +33,7 @@ class TextRecord:
 
 
 class TextHandler(JsonHandler):
-    """Answers the gateway's requests."""
+    """The gateway's request handler."""
 
     record: TextRecord
 
@@ -74,7 +73,7 @@ class TextHandler(JsonHandler):
 
 
 def make_server(port: int, record: Path) -> LoopbackServer:
-    """Make the gateway's server on the loopback address. Port 0 chooses a free one."""
+    """Create the gateway's server on loopback. Port 0 chooses a free port."""
     handler = type("BoundTextHandler", (TextHandler,), {"record": TextRecord(path=record), "outages": Outages()})
     return LoopbackServer(("127.0.0.1", port), handler)
 

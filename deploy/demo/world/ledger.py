@@ -1,12 +1,11 @@
-"""The ledger's store: moto's DynamoDB with a journal on disk, because moto keeps its data in memory only.
+"""A fake ledger: moto's DynamoDB plus a journal on disk, because moto keeps its data only in memory.
 
-Every write that moto accepted is appended to the journal before it is answered. A start replays the journal and then
-replaces it by the content of the tables, so that it does not grow with each write.
+Every accepted write is appended to the journal before the response. Startup replays the journal, then compacts it.
 
-Each accepted posting also adds a line to `<journal>.postings`, which is never shortened. An item that is written twice
+Each accepted posting also adds a line to `<journal>.postings`, which is never compacted. An item that is written twice
 is one item in the table, but two lines there.
 
-Outage `slow`: a posting is delayed before the store handles it.
+The outage `slow` delays a posting before the store handles it.
 """
 
 import argparse
@@ -66,7 +65,7 @@ class Journal:
         return [content]
 
     def replay(self) -> None:
-        """Repeat all writes of the journal at the store, then shorten the journal."""
+        """Replay the journal's writes into the store, then compact the journal."""
         whole_lines(postings_of(self._path))
         lines = [json.loads(line) for line in whole_lines(self._path)]
         for line in lines:
@@ -120,7 +119,7 @@ class Journal:
 
 
 class _Answer:
-    """The start_response of the wrapped application, which stores its status and headers."""
+    """A WSGI `start_response` callable that captures the status and headers."""
 
     status = ""
     headers: list[tuple[str, str]] = []

@@ -1,6 +1,4 @@
-"""
-What the payment API and the text gateway share: JSON over HTTP on the loopback address, and `/control` for outages.
-"""
+"""The HTTP base of the payment API and the text gateway: JSON on loopback, and `/control` for scheduling outages."""
 
 import argparse
 import json
@@ -13,24 +11,24 @@ from fencewatch.demo.world.outages import Outages
 
 
 class LoopbackServer(ThreadingHTTPServer):
-    """A threaded HTTP server that can end while answers are delayed."""
+    """A threaded HTTP server that can exit while responses are still delayed."""
 
     daemon_threads = True
     request_queue_size = 64
 
 
 class JsonHandler(BaseHTTPRequestHandler):
-    """Reads and answers JSON. It handles `/control`, and a subclass handles the other paths."""
+    """A base request handler for JSON. It serves `/control`, and subclasses serve the other paths."""
 
     protocol_version = "HTTP/1.1"
     outages: ClassVar[Outages]
 
     def answer(self, code: int, body: dict[str, object], **headers: str) -> None:
-        """Send a JSON answer."""
+        """Send a JSON response."""
         self.send(code, json.dumps(body).encode(), "application/json", **headers)
 
     def send(self, code: int, content: bytes, kind: str, **headers: str) -> None:
-        """Send an answer. A client that has closed the connection meanwhile is not an error."""
+        """Send a response. Ignore a client that has already closed the connection."""
         try:
             self.send_response(code)
             self.send_header("Content-Type", kind)
@@ -47,7 +45,7 @@ class JsonHandler(BaseHTTPRequestHandler):
         return self.rfile.read(int(self.headers.get("Content-Length") or 0))
 
     def control(self) -> bool:
-        """Answer a request for `/control`: GET reports, POST plans and DELETE clears outages. False for other paths."""
+        """Serve `/control`: GET lists outages, POST schedules one, DELETE clears all. Return False for other paths."""
         if self.path != "/control":
             return False
         if self.command == "POST":

@@ -1,4 +1,4 @@
-"""Outages that the fault driver plans at a server, and that affect the next requests to it."""
+"""Outages that the fault driver schedules on a fake service. They affect the service's next requests."""
 
 import threading
 import time
@@ -8,7 +8,7 @@ from dataclasses import asdict, dataclass
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Held:
-    """A request whose effect is recorded and whose answer is delayed."""
+    """A request that an outage is currently delaying."""
 
     tenant: str
     operation: str
@@ -25,7 +25,7 @@ class Outages:
         self._cleared = 0
 
     def plan(self, *, kind: str, times: int, seconds: float) -> None:
-        """Plan an outage of `seconds` for each of the next `times` requests that can have this kind."""
+        """Schedule an outage of `seconds` for each of the next `times` requests to which this kind applies."""
         with self._changed:
             self._planned.setdefault(kind, deque()).extend([seconds] * times)
 
@@ -36,7 +36,7 @@ class Outages:
             return planned.popleft() if planned else None
 
     def hold(self, *, seconds: float, held: Held) -> None:
-        """Delay an answer for `seconds`, or until the outages are cleared."""
+        """Delay a response for `seconds`, or until the outages are cleared."""
         until = time.monotonic() + seconds
         with self._changed:
             self._held.append(held)
@@ -52,7 +52,7 @@ class Outages:
             self._changed.notify_all()
 
     def report(self) -> dict[str, object]:
-        """The planned outages and the delayed answers, for the fault driver."""
+        """Return the scheduled outages and the delayed requests, for the fault driver."""
         with self._changed:
             return {
                 "planned": {kind: len(planned) for kind, planned in self._planned.items() if planned},

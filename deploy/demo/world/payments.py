@@ -1,14 +1,14 @@
 """A payment API with idempotency keys.
 
-`POST /payments` needs an `Idempotency-Key`. If a key is used again within 24 hours, the answer is the first payment
+`POST /payments` needs an `Idempotency-Key`. If a key is used again within 24 hours, the response is the first payment
 with `Idempotent-Replayed: true`, or 422 if the body differs. After 24 hours the key is forgotten, and the same request
 pays again. `GET /payments/by-key/<key>` looks a payment up. `GET /report.csv` is the settlement report.
 
-Each payment is written to the record on disk before the answer. The record shows what was really paid.
+Each payment is written to the record on disk before the response. The record shows what was really paid.
 
-Outages: `stall` delays the answer after the payment was recorded. `slow` delays the request before it is handled.
-`silent` delays a look-up. `down` answers everything with 503; half of the payments are made all the same.
-`review` keeps a new payment pending for some seconds. `limit` answers a payment with 429 and `Retry-After`.
+Outages: `stall` delays the response after the payment was recorded. `slow` delays the request before it is handled.
+`silent` delays a lookup. `down` always responds with 503; half of the payments are made anyway.
+`review` keeps a new payment pending for some seconds. `limit` rejects a payment with 429 and `Retry-After`.
 """
 
 import csv
@@ -44,7 +44,7 @@ class Payment:
 
     @property
     def answer(self) -> dict[str, object]:
-        """What the API says about it. `id` is the API's own name of the payment."""
+        """The payment as the API returns it. `id` is the provider's own identifier."""
         return {"id": f"pay_{self.number:06}", "payment": self.number, "amount": self.amount}
 
 
@@ -89,24 +89,24 @@ class Payments:
             return 201, payment
 
     def look_up(self, *, key: str, now: float) -> Payment | None:
-        """The payment with this key, if it was made in the last 24 hours."""
+        """Return the payment with this idempotency key, if it was made in the last 24 hours."""
         with self._lock:
             return self._live(key=key, now=now)
 
     def review(self, payment: Payment, *, until: float) -> None:
-        """Keep a payment pending until then."""
+        """Keep a payment pending until the Unix time `until`."""
         self._in_review[payment.key] = until
 
     def is_pending(self, payment: Payment) -> bool:
-        """True while the payment is in review, and so pending."""
+        """Return whether the payment is still in review."""
         return self._in_review.get(payment.key, 0.0) > time.time()
 
     def answer(self, payment: Payment) -> dict[str, object]:
-        """The body of the API's reply about a payment, with its present status."""
+        """Return the API's response body for a payment, with its current status."""
         return payment.answer | ({"status": "pending"} if self.is_pending(payment) else {})
 
     def report(self) -> str:
-        """All payments as CSV."""
+        """Return all payments as CSV."""
         with self._lock:
             payments = sorted(self._by_key.values(), key=lambda payment: payment.at)
         text = io.StringIO()
@@ -124,7 +124,7 @@ class Payments:
 
 
 class PaymentHandler(JsonHandler):
-    """Answers the API's requests."""
+    """The payment API's request handler."""
 
     payments: Payments
 
@@ -198,7 +198,7 @@ class PaymentHandler(JsonHandler):
 
 
 def make_server(port: int, record: Path) -> LoopbackServer:
-    """Make the API's server on the loopback address. Port 0 chooses a free one."""
+    """Create the payment API's server on loopback. Port 0 chooses a free port."""
     payments, outages = Payments(record=record), Outages()
     handler = type("BoundPaymentHandler", (PaymentHandler,), {"payments": payments, "outages": outages})
     return LoopbackServer(("127.0.0.1", port), handler)

@@ -1,16 +1,16 @@
-"""The files in which the servers of the outside world record their effects, in the demo's folder."""
+"""The files in the demo's directory in which the fake external services record their effects."""
 
 from dataclasses import dataclass
 from pathlib import Path
 
 
 def postings_of(journal: Path) -> Path:
-    """The file with one line per posting that the ledger's store accepted."""
+    """Return the path of the file that has one line per posting accepted by the ledger."""
     return journal.with_name(journal.name + ".postings")
 
 
 def whole_lines(path: Path) -> list[str]:
-    """The lines of an append-only file. An incomplete last line, left by a power cut, is removed from the file."""
+    """Return the lines of an append-only file. First truncate an incomplete last line, as left by a power cut."""
     if not path.exists():
         return []
     content = path.read_bytes()

@@ -1,9 +1,7 @@
-"""
-Fencewatch as one package: `from fencewatch import job`.
+"""The public API of Fencewatch, for example `from fencewatch import job`.
 
-The folders beside this file are links to the folders of the repository, so that everything is imported as
-`fencewatch.…`. Django imports this module before its models are ready, so the names below are loaded when they are
-first used.
+The directories next to this file are symlinks to the repository's directories, so that everything is imported as
+`fencewatch.…`. Django imports this module before its models are ready, so the names below are loaded on first use.
 """
 
 from importlib import import_module

@@ -1,4 +1,4 @@
-"""`python -m fencewatch` is the command `fencewatch`."""
+"""The entry point of `python -m fencewatch`, which is equivalent to the `fencewatch` command."""
 
 from fencewatch.workitems.management.command_line import main
 

@@ -1,11 +1,11 @@
-"""The app `fencewatch` for INSTALLED_APPS of a project that has jobs. It has no tables there."""
+"""The Django app `fencewatch`, for a host project's INSTALLED_APPS. It has no models of its own."""
 
 from django.apps import AppConfig
 from django.db.models.signals import post_migrate
 
 
 class FencewatchConfig(AppConfig):
-    """Lets `manage.py check` look at the jobs, and `manage.py migrate` bring our own tables up to date."""
+    """Makes `manage.py check` validate the jobs, and `manage.py migrate` upgrade Fencewatch's tables."""
 
     name = "fencewatch"
     verbose_name = "Fencewatch"

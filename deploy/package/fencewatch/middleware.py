@@ -1,4 +1,4 @@
-"""Middleware for a project whose tenant is known from the request."""
+"""Middleware for projects that derive the tenant from the HTTP request."""
 
 from collections.abc import Awaitable, Callable
 from inspect import iscoroutinefunction
@@ -10,7 +10,7 @@ from django.utils.decorators import sync_and_async_middleware
 
 @sync_and_async_middleware
 def request_of_jobs(get_response: Callable[[HttpRequest], Any]) -> Callable[[HttpRequest], Any]:
-    """Let the function that the option TENANT names get the request in which a job is enqueued."""
+    """Make the current request available to the function named by the TENANT option when a job is enqueued."""
     from fencewatch.workitems.jobs.producer import request_is
 
     if iscoroutinefunction(get_response):

@@ -1,1 +1,1 @@
-"""There are no models here. Django tells only apps with this module when migrations have run (see apps.py)."""
+"""An empty module. Django sends post_migrate only to apps that have a models module (see apps.py)."""

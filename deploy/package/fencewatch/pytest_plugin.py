@@ -1,6 +1,7 @@
-"""The pytest plugin: `drill` in the arguments of a test drills a job type in the test database.
+"""The pytest plugin. Its `drill` fixture runs fault injection against a job type in the test database.
 
-pytest loads this module in every project of the environment, so it imports nothing of Fencewatch before a test asks.
+pytest loads this module for every project in the environment, so Fencewatch is imported only when a test uses the
+fixture.
 """
 
 from collections.abc import Callable
@@ -10,7 +11,7 @@ import pytest
 
 @pytest.fixture
 def drill(request: pytest.FixtureRequest) -> Callable[[str], None]:
-    """`drill("billing.pay_back")`: try all faults, and fail with what was found. See docs/guides/drills.md."""
+    """Return a function that drills a job type by name, and fails the test on any finding. See docs/guides/drills.md."""
     if request.config.pluginmanager.hasplugin("django"):
         request.getfixturevalue("transactional_db")  # workers are processes, and see only what is committed
     from fencewatch.testing import drill_in_tests

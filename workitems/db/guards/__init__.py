@@ -1,4 +1,8 @@
-"""The database's own rules: roles, tables, guard and policies. The SQL files are installed after each migration."""
+"""The rules that PostgreSQL itself enforces: roles, triggers, row-level security policies and privileges.
+
+Start with guard.sql, which validates every change to a work item. install.py installs the SQL files after each
+migration, and drift.py checks that the database still matches them.
+"""
 
 from pathlib import Path
 from typing import Any
@@ -7,7 +11,7 @@ PACKAGE = Path(__file__).parents[2]  # workitems/
 
 
 def sql(name: str) -> str:
-    """The text of an SQL file, by its path below workitems/, for example `db/guards/guard.sql`."""
+    """Return the text of an SQL file, given its path below workitems/, such as `db/guards/guard.sql`."""
     return (PACKAGE / name).read_text(encoding="utf-8")
 
 

@@ -1,4 +1,4 @@
--- What an adopted table has beyond the manifest, because its programs had it: the names as catalog.sql gives them.
+-- Lists the objects that an adopted table brought with it, which are not drift. Names match those of catalog.sql.
 WITH work AS (
     SELECT t.oid, t.relacl, v.oid AS view, w.oid AS rule
       FROM pg_class t, pg_class v
@@ -43,7 +43,7 @@ SELECT 'view ' || w.ev_class::regclass || ' over work_item'
   JOIN pg_rewrite w ON w.oid = d.objid
  WHERE NOT has_any_column_privilege('fencewatch_web', w.ev_class, 'SELECT')
 UNION ALL
--- rights on columns of the view, and DELETE, of roles that have the same right on the view
+-- privileges on the view's columns, and DELETE, of roles that have the same privilege on the view
 SELECT 'rights of ' || r.rolname || ' on work_item'
   FROM work,
        LATERAL (SELECT work.relacl, 0 UNION ALL

@@ -1,6 +1,6 @@
-"""The rights of the role fencewatch_backup, which exists only after `fencewatch backup allow`.
+"""Privileges of the role fencewatch_backup, which exists only after `fencewatch backup allow`.
 
-It reads by policies, because only some administrators can give BYPASSRLS.
+The role reads through row-level security policies, because not every administrator can grant BYPASSRLS.
 """
 
 from typing import Any
@@ -8,7 +8,7 @@ from typing import Any
 ROLE = "fencewatch_backup"
 POLICY = "backup_read"
 
-# Roles belong to the whole server. USAGE on our schema shows that this database is meant.
+# Roles are server-wide. USAGE on our schema shows that backups were allowed for this particular database.
 _MISSING_GRANTS = f"""
 SELECT concat_ws('; ',
            CASE WHEN NOT has_schema_privilege(b.oid, n.oid, 'USAGE')
@@ -29,13 +29,13 @@ SELECT concat_ws('; ',
 
 
 def missing_grants(cursor: Any) -> list[str]:
-    """For each of our tables that a backup cannot read whole, the statements of the owner that let it."""
+    """Return the statements that the owner must run so that the backup role can read all rows of every table."""
     cursor.execute(_MISSING_GRANTS)
     return [statements for (statements,) in cursor.fetchall() if statements]
 
 
 def is_expected(name: str, detail: str) -> bool:
-    """Return whether `fencewatch backup allow` makes this line of the catalog."""
+    """Return whether this catalog entry was created by `fencewatch backup allow`, and so is not drift."""
     if name.startswith(f"rights of {ROLE} on "):
         return detail == ("USAGE" if " on schema " in name else "SELECT")
     if name.startswith(f"policy {POLICY} on "):

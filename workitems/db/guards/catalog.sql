@@ -1,6 +1,5 @@
--- What the server's catalog says about tables, functions, rights and everything else that decides: one line of text for
--- each object and aspect. drift.py compares it with manifest.txt. It lists everything in the schema fencewatch, and
--- whatever else in the database can affect it.
+-- Describes the database's tables, functions, privileges and other rules, as one line of text per object and aspect.
+-- drift.py compares the result with manifest.txt. It covers the schema fencewatch and anything else that can affect it.
 WITH role AS (
     SELECT oid, rolname AS name FROM pg_roles WHERE rolname LIKE 'fencewatch\_%%'),
 ours AS (
@@ -15,7 +14,7 @@ ours AS (
                         WHERE i.inhrelid = c.oid))),
 relation AS (
     SELECT * FROM ours WHERE relkind <> 'S'),
--- rights on a table, or on some of its columns
+-- privileges on a table, or on some of its columns
 given AS (
     SELECT r.name, a.grantee,
            a.privilege_type || CASE WHEN a.is_grantable THEN ' with grant option' ELSE '' END AS privilege,
@@ -28,7 +27,7 @@ given AS (
       FROM relation r
       JOIN pg_attribute t ON t.attrelid = r.oid AND NOT t.attisdropped, aclexplode(t.attacl) a
      GROUP BY r.name, a.grantee, a.privilege_type, a.is_grantable),
--- settings that could change what a statement means or whom a rule binds; the DBA may choose all others
+-- settings that could change a statement's meaning or bypass a rule; the DBA is free to choose all others
 setting AS (
     SELECT s.setrole, split_part(entry, '=', 1) AS name, substr(entry, strpos(entry, '=') + 1) AS value,
            s.setdatabase <> 0 AS here
@@ -46,20 +45,20 @@ description (object, detail) AS (
       FROM pg_roles r
       JOIN role USING (oid)
     UNION ALL
-    -- This leaves out a membership with ADMIN alone. A role that made the others without being a superuser has it, and
-    -- cannot act by it.
+    -- Ignore memberships that have only ADMIN. A non-superuser who created the roles holds those, and cannot act as the
+    -- roles through them.
     SELECT 'membership of ' || pg_get_userbyid(m.member) || ' in ' || pg_get_userbyid(m.roleid),
            concat_ws(', ', 'member', CASE WHEN m.inherit_option THEN 'inherits' END,
                      CASE WHEN m.set_option THEN 'may SET ROLE' END, CASE WHEN m.admin_option THEN 'may hand it on' END)
       FROM pg_auth_members m
      WHERE (m.member IN (SELECT oid FROM role) OR m.roleid IN (SELECT oid FROM role))
        AND (m.inherit_option OR m.set_option)
-       -- roles of workers that see some tenants: the table worker_scope lists them
+       -- tenant-scoped worker roles, which the table worker_scope lists
        AND NOT (pg_get_userbyid(m.roleid) = 'fencewatch_worker'
                 AND m.inherit_option
                 AND NOT m.set_option
                 AND pg_get_userbyid(m.member) = ANY ((SELECT fencewatch.scoped_roles())::text[]))
-       -- projects that enqueue, as `fencewatch setup` lets them
+       -- roles that `fencewatch setup` allowed to enqueue
        AND NOT (pg_get_userbyid(m.roleid) = 'fencewatch_producer'
                 AND m.inherit_option
                 AND NOT m.set_option
@@ -75,7 +74,7 @@ description (object, detail) AS (
                      'session_preload_libraries', 'local_preload_libraries')
             OR name LIKE 'default\_transaction\_%%'
             OR name LIKE 'fencewatch.%%')
-       -- `fencewatch setup` lets workers find the tables of their project by plain names
+       -- `fencewatch setup` sets this path so that workers find their project's tables by unqualified names
        AND NOT (here
                 AND name = 'search_path'
                 AND value ~ '(^|, )fencewatch$'
@@ -194,7 +193,7 @@ description (object, detail) AS (
       FROM relation r
       JOIN pg_inherits i ON i.inhparent = r.oid
     UNION ALL
-    -- views of other owners: they read our tables with the rights of their owner unless they say otherwise
+    -- views of other owners, which read our tables with their owner's privileges unless they are security_invoker
     SELECT DISTINCT 'view ' || w.ev_class::regclass || ' over ' || r.name,
                     'owner ' || pg_get_userbyid(v.relowner)
                     || CASE WHEN v.reloptions @> '{security_invoker=true}' THEN ', with its reader''s rights'
@@ -243,7 +242,7 @@ description (object, detail) AS (
      WHERE n.nspname = 'fencewatch' AND a.grantee <> p.proowner
      GROUP BY p.oid, p.proname, a.grantee
     UNION ALL
-    -- functions and languages of the server that roles.sql took from everybody and gave to a role of ours
+    -- built-in functions and languages that roles.sql revoked from PUBLIC and granted to one of our roles
     SELECT 'rights of ' || CASE a.grantee WHEN 0 THEN 'PUBLIC' ELSE pg_get_userbyid(a.grantee) END
            || ' on what the server brings',
            string_agg(DISTINCT s.name, ', ' ORDER BY s.name)

@@ -1,16 +1,16 @@
--- Remove all our policies, triggers, functions and rights, so that nothing of an earlier version is left when the files
--- after this one are run. Both happen in one transaction, so nobody sees the state in between.
+-- Remove all our policies, triggers, functions and privileges, so that nothing of an earlier version survives an
+-- install. The other files run in the same transaction, so no session sees the intermediate state.
 
--- All this locks the tables. The work table comes first, since workers lock it before the others. In another order, a
--- worker would wait for us, and we for the worker. For the work table this waits until the transactions that have it
--- are over, while later ones queue up. For each of the others it waits less than a second, after which PostgreSQL would
--- look for deadlocks and end somebody's statement. The caller tries again after a timeout.
+-- Lock the work table first, as workers do; any other order could deadlock with a worker. This waits for the
+-- transactions that hold the work table, while later ones queue. The wait for each other table is under a second,
+-- because after that PostgreSQL would check for deadlocks and abort a statement. The caller retries after a timeout.
 SET LOCAL lock_timeout = '3s';
 LOCK TABLE fencewatch.work_item;
 SET LOCAL lock_timeout = '300ms';
 DO $lock$
 BEGIN
-    -- This only locks them. For LOCK TABLE, PostgreSQL 16 wants a right to write, which the owner gave up for some.
+    -- This only takes the locks. In PostgreSQL 16, LOCK TABLE needs a write privilege, which the owner lacks on some
+    -- tables.
     EXECUTE (SELECT coalesce(string_agg(format('ALTER TABLE %s OWNER TO fencewatch_owner', c.oid::regclass), '; '
                                         ORDER BY c.relname), 'SELECT')
                FROM pg_class c
@@ -38,20 +38,19 @@ BEGIN
                    FROM pg_trigger t
                    JOIN pg_class c ON c.oid = t.tgrelid
                   WHERE NOT t.tgisinternal
-                    AND t.tgparentid = 0   -- that of a partition goes with that of its table
+                    AND t.tgparentid = 0   -- a partition's trigger is dropped with its parent's
                     AND pg_get_userbyid(c.relowner) = 'fencewatch_owner' LOOP
         EXECUTE format('DROP TRIGGER %I ON %s', found.tgname, found.tab);
     END LOOP;
-    -- The owner of a schema may drop everything in it. This has to be one statement: functions depend on each other, so
-    -- that dropping one would also drop others that the list still names.
+    -- A schema's owner may drop everything in it. Use one statement, because CASCADE would otherwise drop functions
+    -- that are still on the list.
     EXECUTE (SELECT coalesce('DROP FUNCTION ' || string_agg(p.oid::regprocedure::text, ', ') || ' CASCADE', 'SELECT')
                FROM pg_proc p
               WHERE p.pronamespace = 'fencewatch'::regnamespace
                 AND NOT (keeps_functions AND pg_get_userbyid(p.proowner) = 'fencewatch_owner'));
     DROP TYPE IF EXISTS fencewatch.press CASCADE;
-    -- A session that waits for a table may be calling one of the others at this moment. It goes on if the function is
-    -- replaced, and fails if it is dropped. So these only lose their rights and get a mark, which they keep if no file
-    -- replaces them. Then they are dropped at the end.
+    -- A blocked session may be inside one of the remaining functions. It survives a replacement, but fails after a
+    -- drop. So only revoke their privileges and mark them. install.py finally drops those that no file has replaced.
     FOR found IN SELECT p.oid::regprocedure AS called,
                         (SELECT string_agg(DISTINCT CASE a.grantee WHEN 0 THEN 'PUBLIC'
                                                     ELSE quote_ident(pg_get_userbyid(a.grantee)) END, ', ')

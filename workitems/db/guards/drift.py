@@ -1,4 +1,4 @@
-"""Drift: whether the database still has the rules of this version. It compares the live catalog with manifest.txt."""
+"""Drift detection, which compares the live database catalog with this version's manifest.txt."""
 
 import re
 from dataclasses import dataclass
@@ -32,7 +32,7 @@ OPEN_TO_ALL = (
 
 @dataclass(frozen=True, kw_only=True)
 class Difference:
-    """One object that differs from the repository. `live` or `wanted` is None if it is missing there."""
+    """A database object that differs from the manifest. `live` or `wanted` is None if that side lacks the object."""
 
     object: str
     live: str | None
@@ -40,7 +40,7 @@ class Difference:
 
     @property
     def sentence(self) -> str:
-        """The difference, for a person who knows the database but not this project."""
+        """The difference as a sentence for a DBA."""
         if self.live is None:
             return f"{self.object}: missing. The repository says: {self.wanted}"
         if self.wanted is None:
@@ -50,30 +50,30 @@ class Difference:
 
 @dataclass(frozen=True, kw_only=True)
 class Manifest:
-    """What the catalog of a fresh database says about each object, and the major version of its server."""
+    """A description of every object in a database's catalog, plus the server's major version."""
 
     server: int
     objects: dict[str, str]
 
     @property
     def text(self) -> str:
-        """The text of the manifest's file."""
+        """The content in the format of manifest.txt."""
         return HEAD.format(server=self.server) + "".join(
             f"{name}{SEPARATOR}{detail}\n" for name, detail in sorted(self.objects.items())
         )
 
 
 def manifest() -> Manifest:
-    """The manifest of this version."""
+    """Load this version's manifest.txt."""
     head, *lines = MANIFEST.read_text(encoding="utf-8").splitlines()
     parts = (line.partition(SEPARATOR) for line in lines if not line.startswith("#"))
     return Manifest(server=int(head.rpartition(" ")[2]), objects={name: detail for name, _, detail in parts})
 
 
 def live(*, using: str = "owner") -> Manifest:
-    """What the catalog of this database says. This reads only system tables, so it locks nothing."""
+    """Describe the live database's catalog. This reads only system tables, so it locks no Fencewatch table."""
     with transaction.atomic(using=using), connections[using].cursor() as cursor:
-        # What expressions are worded by, whatever the role's own settings are.
+        # These settings affect how PostgreSQL prints expressions, so override the role's own values.
         cursor.execute("SET LOCAL search_path = fencewatch; SET LOCAL timezone = 'UTC'")
         cursor.execute(sql("db/guards/catalog.sql"), {})
         found = dict(cursor.fetchall())
@@ -82,14 +82,14 @@ def live(*, using: str = "owner") -> Manifest:
 
 
 def differences(*, using: str = "owner") -> tuple[Difference, ...]:
-    """Every object of this database that differs from the manifest, by name."""
+    """Return every object of this database that differs from the manifest, sorted by name."""
     return compare(using=using)[0]
 
 
 def compare(*, using: str = "owner") -> tuple[tuple[Difference, ...], list[str]]:
-    """The differences, and a sentence for each protection that is missing since it needs a superuser.
+    """Return the differences from the manifest, and a warning for each missing protection that needs a superuser.
 
-    Neither those protections are differences, nor what came with an adopted table or with a role for backups.
+    Those protections do not count as differences. Nor do objects that belong to an adopted table or to the backup role.
     """
     wanted = manifest().objects
     with transaction.atomic(using=using), connections[using].cursor() as cursor:
@@ -108,13 +108,13 @@ def compare(*, using: str = "owner") -> tuple[tuple[Difference, ...], list[str]]
 
 
 def _excuse_superuser_objects(cursor: Any, found: dict[str, str], wanted: dict[str, str]) -> list[str]:
-    """If no superuser has run the script of the roles here, take the objects that only they can make as found."""
+    """If no superuser has run roles.sql here, add the superuser-only objects to `found` and return warnings instead."""
     if any("()" in found.get(name, "") for name in _OF_SERVER):
         return []
     of_log = {name: match[1] for name in wanted if (match := _OF_LOG.fullmatch(name))}
     unset = {name: setting for name, setting in of_log.items() if name not in found}
     cursor.execute(_HAS_PLAIN_ADMINISTRATOR)
-    if not (unset or cursor.fetchone()[0]):  # a superuser made the roles, so somebody has undone their work here
+    if not (unset or cursor.fetchone()[0]):  # a superuser created the roles, so anything missing is real drift
         return []
     found |= {name: wanted[name] for name in (*_OF_SERVER, *unset)}
     cursor.execute("SELECT name, boot_val, setting, source FROM pg_settings WHERE name = ANY (%s)", [[*unset.values()]])

@@ -1,5 +1,6 @@
--- Foreign job types: only workers of other programs run them, with plain statements. These are `legacy` and the job
--- types that a file declares (docs/migrate/job-types-file.md). Their rows name no job type, and get it by a prefix.
+-- Foreign job types, which only other programs' workers run, with plain SQL. They are `legacy` and the job types
+-- declared in a file (docs/migrate/job-types-file.md). Their rows arrive without a job type, and are assigned one by
+-- prefix.
 
 CREATE OR REPLACE FUNCTION fencewatch.is_foreign(of_type text) RETURNS boolean
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -8,7 +9,7 @@ BEGIN
            OR EXISTS (SELECT FROM fencewatch.job_type t WHERE t.name = of_type AND t.declared_at IS NOT NULL);
 END $$;
 
--- The job type of a row that names none: the one with the longest prefixes that fit.
+-- Return the job type for a row that names none: the one with the longest matching prefixes, else `legacy`.
 CREATE OR REPLACE FUNCTION fencewatch.type_of_row(of_operation text, of_ref text) RETURNS text
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -19,17 +20,18 @@ BEGIN
                       LIMIT 1), 'legacy');
 END $$;
 
--- Whether an enqueue names the job type that the operation has. The file may have given it another one since.
+-- Return whether a repeated enqueue matches the stored job type. All foreign types match, as the file may reassign a
+-- row.
 CREATE OR REPLACE FUNCTION fencewatch.is_same_type(stored text, offered text) RETURNS boolean
 LANGUAGE sql STABLE
 RETURN stored = offered OR fencewatch.is_foreign(offered) AND fencewatch.is_foreign(stored);
 
--- Whether no process of ours can read the payloads of a job type.
+-- Return whether Fencewatch has no way to read this job type's payloads.
 CREATE OR REPLACE FUNCTION fencewatch.has_unread_payloads(t fencewatch.job_type) RETURNS boolean
 LANGUAGE sql IMMUTABLE PARALLEL SAFE
 RETURN coalesce(t.name = 'legacy' OR NOT t.reads_payloads, false);
 
--- What the audit entry of an approval says beside the persons; null: nothing.
+-- Return extra details for the audit entry of an approval, or null if there are none.
 CREATE OR REPLACE FUNCTION fencewatch.about_approval(of_type text) RETURNS jsonb
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT '{"payload": "not read by Fencewatch"}'::jsonb
@@ -37,20 +39,21 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
      WHERE t.name = of_type AND fencewatch.has_unread_payloads(t)
 $$;
 
--- Whether people may grant no further attempt. Nobody has chosen a ceiling for `legacy`: there, each attempt beyond
--- the row's own max_attempts takes two persons.
+-- Return whether operators may grant no further attempt. `legacy` has no ceiling: there, each attempt beyond the row's
+-- own max_attempts needs two-person approval.
 CREATE OR REPLACE FUNCTION fencewatch.is_at_ceiling(t fencewatch.job_type, attempts int) RETURNS boolean
 LANGUAGE sql IMMUTABLE PARALLEL SAFE
 RETURN t.name <> 'legacy' AND attempts >= t.attempts_ceiling;
 
--- How long an answer or a payload check counts. At `legacy` a second person has to agree within that time.
+-- Return how long a reconcile result or payload check stays valid. For `legacy` it is at least four hours, because a
+-- second approver has to agree within that time.
 CREATE OR REPLACE FUNCTION fencewatch.answer_valid(t fencewatch.job_type) RETURNS interval
 LANGUAGE sql IMMUTABLE PARALLEL SAFE
 RETURN make_interval(secs => greatest(coalesce(t.answer_valid_seconds, 300),
                                       CASE t.name WHEN 'legacy' THEN 14400 END));
 
--- From when on the schedule looks for parked items: a day back. For a day after a file has declared a job type, it
--- looks at all of them.
+-- Return how far back scheduled reconciles search for parked items: one day, or without limit during the first day
+-- after a file has declared a job type.
 CREATE OR REPLACE FUNCTION fencewatch.schedule_horizon() RETURNS timestamptz
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT CASE WHEN EXISTS (SELECT FROM fencewatch.job_type t WHERE t.declared_at > since) THEN '-infinity'
@@ -58,8 +61,8 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
       FROM (SELECT clock_timestamp() - interval '24 hours') day (since)
 $$;
 
--- Write all job types of a file, and return the names of those that changed. The keys are columns of job_type. A job
--- type that the file no longer has loses its rows and all that was declared about it.
+-- Store all job types of a file, and return the names of those that changed. The JSON keys are columns of job_type. A
+-- job type that is no longer in the file loses its prefixes, and so its rows, and is reset to the defaults.
 CREATE OR REPLACE FUNCTION fencewatch.declare_job_types(definitions jsonb) RETURNS text[]
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -100,8 +103,8 @@ BEGIN
     RETURN changed;
 END $$;
 
--- Give at most max_rows rows of foreign workers the job type that their prefixes say, and return how many got another
--- one. Rows that have succeeded keep theirs. It skips locked rows, and leaves the fence alone: a worker may hold it.
+-- Reassign at most max_rows foreign rows to the job type that their prefixes select, and return how many changed. Skip
+-- succeeded and locked rows. Leave the fence unchanged, because a worker may hold it.
 CREATE OR REPLACE FUNCTION fencewatch.assign_job_types(max_rows int) RETURNS bigint
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -128,7 +131,7 @@ BEGIN
     RETURN assigned;
 END $$;
 
--- Whether a write is that of assign_job_types. The guard lets no other one change a job type.
+-- Return whether an update comes from assign_job_types. The guard allows no other change of a job type.
 CREATE OR REPLACE FUNCTION fencewatch.is_assignment(was fencewatch.work_item, is_now fencewatch.work_item)
 RETURNS boolean
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$

@@ -1,7 +1,7 @@
-"""Formats: which release made a database. This only reads, so that an unknown one is refused before any change.
+"""Detection of a database's storage format. It only reads, so an unknown format is refused before anything changes.
 
-Format 1 has its tables in the schema public. From format 2 on they are in the schema fencewatch, and migrations lead
-from each format to the next.
+Format 1 keeps its tables in the schema `public`. From format 2 on they are in the schema `fencewatch`, and migrations
+upgrade each format to the next.
 """
 
 import re
@@ -25,7 +25,7 @@ IS_FORMAT_1 = (
     " changed."
 )
 
-# Another project may have a table public.django_migrations too. That of format 1 belongs to our owner.
+# Another project may also have a table public.django_migrations. Format 1's table is owned by fencewatch_owner.
 _TABLES = """
 SELECT n.nspname || '.' || c.relname,
        ARRAY(SELECT a.attname::text FROM pg_attribute a WHERE a.attrelid = c.oid AND a.attnum > 0),
@@ -51,9 +51,9 @@ class _Table:
 
 
 def is_format_1(cursor: Any) -> bool:
-    """Whether the database has format 1. False: it has a later one, or none yet, or its first set-up broke off.
+    """Return whether the database has format 1, rather than a later format, none, or an interrupted first setup.
 
-    Any role can ask. One that cannot read the list of migrations judges by the catalog alone.
+    Any role can call this. If the role cannot read the migrations table, only the catalog is checked.
     Raises: UnknownFormat.
     """
     version = versions.read(cursor)
@@ -76,7 +76,7 @@ def is_format_1(cursor: Any) -> bool:
 
 
 def why_not_migrate(cursor: Any) -> str | None:
-    """Why neither `migrate` nor `adopt` may change a database of this format, or None."""
+    """Return why the database's format forbids `migrate` and `adopt`, or None if they may run."""
     try:
         return IS_FORMAT_1 if is_format_1(cursor) else None
     except UnknownFormat as error:
@@ -85,7 +85,7 @@ def why_not_migrate(cursor: Any) -> str | None:
 
 @cache
 def format_2_columns() -> frozenset[str]:
-    """The columns that the first migration creates, as `table.column`. Its files never change."""
+    """Return the columns that the first migration creates, as `table.column`. That migration's files never change."""
     text = "".join(path.read_text(encoding="utf-8") for path in (PACKAGE / "migrations/0001").glob("*.sql"))
     return frozenset(
         f"{table}.{column}"
@@ -113,7 +113,10 @@ def _require_format_1(cursor: Any, tables: dict[str, _Table]) -> None:
 
 
 def _require_format_2(tables: dict[str, _Table]) -> None:
-    """Users may have added columns, and an unfinished adoption has not added all of ours to the work table yet."""
+    """Raise UnknownFormat if a column of format 2 is missing.
+
+    Extra columns are allowed. The work table is exempt during an unfinished adoption, which has not added all ours yet.
+    """
     found = {
         f"{name.removeprefix('fencewatch.')}.{column}" for name, table in tables.items() for column in table.columns
     }
@@ -125,7 +128,7 @@ def _require_format_2(tables: dict[str, _Table]) -> None:
 
 
 def _applied(cursor: Any, tables: dict[str, _Table], table: str) -> set[str] | None:
-    """The names of our migrations in this table. None: there is no such table that this role can read."""
+    """Return the names of our migrations recorded in `table`, or None if the table is missing or unreadable."""
     if table not in tables or not tables[table].is_readable:
         return None
     cursor.execute(f"SELECT name FROM {table} WHERE app = 'workitems'")  # noqa: S608 - one of two fixed names

@@ -1,14 +1,14 @@
--- The guard: it checks each change of an item, and gives out the fences. Its triggers also run where
+-- The guard: triggers that validate every change to a work item and issue the fencing tokens. They also run when
 -- session_replication_role is `replica` (ENABLE ALWAYS).
 
--- What the present epoch adds to each fence: its upper half to the timeline, its lower half to the first fence on a
--- timeline. It is a function and not a table, because the guard asks for it at each claim. db/restore/epochs.sql sets it.
--- If it were IMMUTABLE, prepared statements would keep its former value.
+-- Return the current epoch's offset for fences: the upper 32 bits are added to the timeline, the lower 32 to a
+-- timeline's first fence. It is a function, not a table, because the guard reads it on every claim;
+-- db/restore/epochs.sql rewrites it. If it were IMMUTABLE, prepared statements would keep the old value.
 CREATE OR REPLACE FUNCTION fencewatch.epoch_base() RETURNS bigint
 LANGUAGE sql STABLE PARALLEL SAFE RETURN 0::bigint;
 
--- The number of the timeline. It rises when a standby is promoted, and with each epoch. A standby cannot tell it, so
--- the pages give it the number of its primary.
+-- Return the timeline number, which rises when a standby is promoted and with each epoch. A standby cannot compute it,
+-- so there the dashboard passes in the primary's number.
 CREATE OR REPLACE FUNCTION fencewatch.timeline() RETURNS bigint
 LANGUAGE sql VOLATILE PARALLEL SAFE
 RETURN CASE WHEN pg_is_in_recovery() AND current_setting('fencewatch.timeline', true) <> ''
@@ -16,17 +16,18 @@ RETURN CASE WHEN pg_is_in_recovery() AND current_setting('fencewatch.timeline', 
             ELSE ('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::bigint
                  + (fencewatch.epoch_base() >> 32) END;
 
--- No new fence is at or below this number. A DBA may raise it, for a store that has seen higher fences.
+-- Return the floor for new fences. A DBA may raise it if an external store has already seen higher fencing tokens.
 CREATE OR REPLACE FUNCTION fencewatch.fence_base() RETURNS bigint
 LANGUAGE sql IMMUTABLE PARALLEL SAFE RETURN 0::bigint;
 
--- The fence after this one, on a timeline. Callers pass fence_base() in, so that their plans notice when it changes.
+-- Return the fence that follows `fence` on a timeline. Callers pass fence_base() in, so a change invalidates their
+-- plans.
 CREATE OR REPLACE FUNCTION fencewatch.next_fence(fence bigint, timeline bigint, base bigint) RETURNS bigint
 LANGUAGE sql STABLE PARALLEL SAFE
 RETURN greatest(fence, (timeline << 32) + (fencewatch.epoch_base() & 4294967295), base) + 1;
 
--- The job types of which nothing is claimed now: they are on hold, their key record ran out, their provider has asked
--- for a pause, or the database is suspended.
+-- Return the job types that must not be claimed now: those on hold, with an expired key record, or rate limited by
+-- their provider. While the database is suspended, return all job types.
 CREATE OR REPLACE FUNCTION fencewatch.held_types() RETURNS text[]
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT ARRAY(SELECT name FROM fencewatch.job_type
@@ -36,18 +37,19 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
                  SELECT job_type FROM fencewatch.rate_limit WHERE until > clock_timestamp())
 $$;
 
--- The job types that workers may claim which stamp no effects. Both lists are small, and are read once for a statement.
+-- Return the job types open to foreign workers, which do not stamp effects. Like held_types(), it runs once per
+-- statement.
 CREATE OR REPLACE FUNCTION fencewatch.foreign_types() RETURNS text[]
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT coalesce(array_agg(name), '{}') FROM fencewatch.job_type WHERE foreign_claims
 $$;
 
--- Each change of an item is checked by one of the functions below; triggers.sql says which. They check each change of
--- state and fill in what a statement may leave out. They run with the rights of the writer, so that current_user is the
--- writer. Within the function of a verb, that is the owner of the function.
+-- Each update of an item is validated by one of the functions below; triggers.sql says which. They check the state
+-- transition and fill in columns that a statement may omit. They run with the writer's privileges, so current_user is
+-- the writer. Inside an action's function, that is the function's owner.
 
--- The identity and the payload of an item never change. Only a rotation of keys (operations/rotation.sql) writes a new
--- digest, and it changes nothing else. Only a row of foreign workers gets another job type (foreign.sql).
+-- Reject changes to an item's identity or payload. Only key rotation (operations/rotation.sql) may write a new digest,
+-- and nothing else with it. Only a foreign row may get another job type (foreign.sql).
 CREATE OR REPLACE FUNCTION fencewatch.guard_identity() RETURNS trigger
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -69,8 +71,9 @@ BEGIN
     RETURN NEW;
 END $$;
 
--- A worker from before schema 3 does not say `knows_pending` in its claim. It sends keys of the old form, and takes a
--- pending reply for a success. If nothing was sent yet, the item gets such a key. Otherwise the worker must not act.
+-- Adapt a claim by a worker older than schema 3, recognised by the missing `knows_pending`. Such a worker sends
+-- idempotency keys in the old format, and mistakes a pending response for success. If nothing was sent yet, switch the
+-- item to the old key format. Otherwise mark the item so that the worker does not act.
 CREATE OR REPLACE FUNCTION fencewatch.for_old_worker(item fencewatch.work_item) RETURNS fencewatch.work_item
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -87,9 +90,9 @@ BEGIN
     RETURN item;
 END $$;
 
--- A claim of a queued item, or a takeover of a claimed item whose lease ran out. If nothing may be claimed, the row is
--- left out without an error, because the statements of a foreign worker expect no other answer. An item that was
--- enqueued before its job type was registered gets its max_attempts at the first claim.
+-- Validate a claim of a queued item, or a takeover after an expired lease. If the row must not be claimed, skip it
+-- without an error, because a foreign worker's statements expect none. An item that was enqueued before its job type
+-- was registered gets its max_attempts at the first claim.
 CREATE OR REPLACE FUNCTION fencewatch.guard_claim() RETURNS trigger
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -171,10 +174,9 @@ BEGIN
     RETURN NEW;
 END $$;
 
--- A change that leaves state and fence as they are. If the item is claimed, this is a heartbeat or the stamp of an
--- effect. If it is not, it can only begin later (fencewatch.hold_first_runs, fencewatch.put_off). A superuser, who
--- could lift the guard as well, may change more. The programs of an adopted table may change max_attempts and their own
--- columns.
+-- Validate an update that keeps state and fence. For a claimed item this is a heartbeat or an effect stamp. Any other
+-- item can only be postponed (fencewatch.hold_first_runs, fencewatch.put_off), except by a superuser, who could disable
+-- the guard anyway. Programs that use an adopted table may also change max_attempts and their own columns.
 CREATE OR REPLACE FUNCTION fencewatch.guard_heartbeat() RETURNS trigger
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -235,7 +237,7 @@ BEGIN
     RETURN NEW;
 END $$;
 
--- The end of a claim, by its worker or by the sweep. An item leaves no other state without a new fence.
+-- Validate the end of a claim, by its worker or by the sweep. Leaving any other state requires a new fence.
 CREATE OR REPLACE FUNCTION fencewatch.guard_leave() RETURNS trigger
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -289,9 +291,9 @@ BEGIN
     RETURN NEW;
 END $$;
 
--- A verb of a person, a reconcile (operations/) or a webhook (jobs/webhooks.sql). It raises the fence, so that the
--- former worker can no longer write. The guard checks the same rule as the verb's function, so that no other way to the
--- table allows more.
+-- Validate an operator action, a reconcile (operations/) or a webhook (jobs/webhooks.sql). Each raises the fence, so
+-- that the former worker can no longer write. The guard repeats the rule that the action's function checks, so that
+-- writing to the table directly allows nothing more.
 CREATE OR REPLACE FUNCTION fencewatch.guard_verb() RETURNS trigger
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE

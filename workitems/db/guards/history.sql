@@ -1,6 +1,6 @@
--- The history of items: triggers write it, together with the audit entry and the message about an outcome.
+-- Triggers that record each item's history, along with audit entries and outbox messages.
 
--- The part of the history that takes new events (retention/history_parts.sql).
+-- Return the history partition that receives new events (retention/history_parts.sql).
 CREATE OR REPLACE FUNCTION fencewatch.open_part() RETURNS smallint
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -10,8 +10,8 @@ BEGIN
     RETURN coalesce(found_part, 0);
 END $$;
 
--- One event for each new item, and the row that leads from its digest to it. A replayed enqueue inserts no item, and so
--- neither of them. Where a job type asks for it, twins wait for a person (operations/duplicates/duplicates.sql).
+-- Insert an event and a digest lookup row (item_key) for each new item. A replayed enqueue inserts no item, so it gets
+-- neither. If the job type opts in, hold suspected duplicates for an operator (operations/duplicates/duplicates.sql).
 CREATE OR REPLACE FUNCTION fencewatch.record_enqueued() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -38,8 +38,8 @@ BEGIN
     RETURN NULL;
 END $$;
 
--- What an event tells about a person's or a reconcile's change. It is a function, so that the statement below stays
--- small: PostgreSQL prepares all of it for each write, and most writes are those of workers.
+-- Return the event details for an operator action or a reconcile. A separate function keeps the statement below small:
+-- PostgreSQL initialises all of that statement on every write, and most writes come from workers.
 CREATE OR REPLACE FUNCTION fencewatch.event_detail(action jsonb, lease_until timestamptz) RETURNS jsonb
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT nullif(jsonb_strip_nulls(coalesce(action -> 'detail', '{}')
@@ -47,9 +47,9 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
                   '{}')
 $$;
 
--- One event for each row whose state, fence or effect stamp changed. A heartbeat and a withdrawn stamp leave none. A
--- change by a person, a reconcile or a webhook also gets an audit entry: only such a change raises the fence of an item
--- that is not claimed afterwards.
+-- Insert an event for each row whose state, fence or effect stamp changed; heartbeats and withdrawn stamps get none. A
+-- change by an operator, a reconcile or a webhook also gets an audit entry. Only those changes raise the fence and
+-- leave the item unclaimed.
 --
 -- Without enable_nestloop = off, PostgreSQL would keep the plan that it made for a statement of one row. For a batch of
 -- 200 rows that plan compares 40,000 pairs.
@@ -124,8 +124,7 @@ BEGIN
     RETURN NULL;
 END $$;
 
--- Refuse a change of rows that stay as they are. The trigger may name the one role that removes them, by the functions
--- of retention.
+-- Reject changes to append-only rows. The trigger's argument may name one role that can delete them, for retention.
 CREATE OR REPLACE FUNCTION fencewatch.refuse_removal() RETURNS trigger
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN

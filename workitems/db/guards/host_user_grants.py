@@ -1,4 +1,4 @@
-"""What Fencewatch may read of the people of another project, if they sign in with their accounts there."""
+"""Read privileges on a host project's user table, for users who sign in with their accounts in that project."""
 
 from collections.abc import Sequence
 
@@ -6,9 +6,9 @@ from psycopg import sql
 
 
 def grant_statements(table: str, columns: Sequence[str]) -> str:
-    """The statements that let the role of accounts read these columns of the table, and nothing else of it.
+    """Return SQL that lets fencewatch_accounts read only these columns of `table`, given as `schema.table`.
 
-    The table's owner runs them, or a DBA. `table` has the form schema.table.
+    The table's owner or a DBA must run the SQL.
     """
     schema, name = table.split(".")
     return (

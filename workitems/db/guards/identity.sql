@@ -1,16 +1,17 @@
--- Digests stand for tenants and operations outside the database. workitems/identifiers.py computes the same ones.
+-- Digests, which replace tenant and operation ids outside the database. workitems/identifiers.py computes the same
+-- values.
 
--- One part of the text that is hashed: its length in bytes comes first, so that nobody can forge a separator.
+-- Prefix one part of a hashed message with its length in bytes, so that the boundary between parts cannot be forged.
 CREATE OR REPLACE FUNCTION fencewatch.length_prefixed(part text) RETURNS bytea
 LANGUAGE sql STABLE STRICT PARALLEL SAFE
 RETURN int4send(octet_length(part)) || convert_to(part, 'UTF8');
 
--- HMAC-SHA256, from the two pads of its key (RFC 2104).
+-- Return HMAC-SHA256 of a message, given the key's inner and outer pads (RFC 2104).
 CREATE OR REPLACE FUNCTION fencewatch.keyed_digest(inner_pad bytea, outer_pad bytea, message bytea) RETURNS bytea
 LANGUAGE sql IMMUTABLE STRICT PARALLEL SAFE
 RETURN sha256(outer_pad || sha256(inner_pad || message));
 
--- The digest of an operation, under one of its tenant's keys.
+-- Return the digest of an operation under one of its tenant's keys.
 CREATE OR REPLACE FUNCTION fencewatch.item_digest(inner_pad bytea, outer_pad bytea, of_tenant text, of_operation text)
 RETURNS bytea
 LANGUAGE sql STABLE STRICT PARALLEL SAFE
@@ -40,9 +41,10 @@ BEGIN
     RETURN digest;
 END $$;
 
--- The signed context: which person looks, and at which tenants. Every role may set this variable, but only the holder
--- of the key can sign it. Its form is `1|user|scope|digest,digest|expiry|pid|hmac`: the pid binds it to one connection,
--- and the expiry to some seconds. Null: there is no valid context, or this database's copy of the rights has expired.
+-- Verify the signed context, which names the dashboard user and the tenants they may see, and return its fields. Any
+-- role can set the variable, but only the key's holder can sign it. The format is
+-- `1|user|scope|digest,digest|expiry|pid|hmac`: the pid binds it to one connection, and the expiry to a few seconds.
+-- Return null if there is no valid context, or if this shard's copy of the permissions has expired.
 CREATE OR REPLACE FUNCTION fencewatch.context_parts() RETURNS text[]
 LANGUAGE plpgsql STABLE PARALLEL RESTRICTED SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -77,44 +79,45 @@ BEGIN
     RETURN parts;
 END $$;
 
--- The person of the signed context. A page calls this function and the next ones a hundred times. They are in PL/pgSQL,
--- which computes one expression without planning a statement.
+-- Return the user id in the signed context. One page calls this function and the next ones about a hundred times, so
+-- they use PL/pgSQL, which evaluates a simple expression without planning a statement.
 CREATE OR REPLACE FUNCTION fencewatch.context_user() RETURNS bigint
 LANGUAGE plpgsql STABLE PARALLEL RESTRICTED SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     RETURN (fencewatch.context_parts())[2]::bigint;
 END $$;
 
--- Whether that person sees every tenant.
+-- Return whether the signed context covers every tenant.
 CREATE OR REPLACE FUNCTION fencewatch.context_sees_all() RETURNS boolean
 LANGUAGE plpgsql STABLE PARALLEL RESTRICTED SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     RETURN coalesce((fencewatch.context_parts())[3] = 'all', false);
 END $$;
 
--- The tenants that the person sees otherwise.
+-- Return the tenant digests listed in the signed context.
 CREATE OR REPLACE FUNCTION fencewatch.context_tenants() RETURNS bytea[]
 LANGUAGE plpgsql STABLE PARALLEL RESTRICTED SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     RETURN ARRAY(SELECT decode(digest, 'hex') FROM string_to_table((fencewatch.context_parts())[4], ',') digest);
 END $$;
 
--- Whether the person sees this tenant. Policies call the two functions above instead, once for a whole statement.
+-- Return whether the signed context covers this tenant. Policies instead call the two functions above, once per
+-- statement.
 CREATE OR REPLACE FUNCTION fencewatch.context_sees(of_tenant bytea) RETURNS boolean
 LANGUAGE plpgsql STABLE PARALLEL RESTRICTED SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     RETURN fencewatch.context_sees_all() OR of_tenant = ANY (fencewatch.context_tenants());
 END $$;
 
--- The primary key of an item, by its digest; nulls if there is none. Runs with its owner's rights, for functions that
--- then read the item with the rights of their caller.
+-- Return an item's primary key by its digest, or nulls. It is SECURITY DEFINER, for functions that then read the item
+-- with their caller's privileges.
 CREATE OR REPLACE FUNCTION fencewatch.key_of(of_item bytea, OUT tenant_id text, OUT operation_id text)
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT k.tenant_id, k.operation_id FROM fencewatch.item_key k WHERE k.op_digest = of_item
 $$;
 
--- Where the items with these digests are in the table, for pages, which may not read primary keys. It uses the snapshot
--- of its caller's statement, and in that snapshot the rows stay there. Items of other tenants are left out.
+-- Return the ctids of the items with these digests, for the dashboard, which may not read primary keys. The ctids are
+-- valid in the snapshot of the calling statement. Items of tenants outside the signed context are omitted.
 CREATE OR REPLACE FUNCTION fencewatch.places_of(items bytea[]) RETURNS tid[]
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT array_agg(w.ctid)
@@ -128,7 +131,8 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
             OR k.tenant_digest = ANY ((SELECT fencewatch.context_tenants())::bytea[]))
 $$;
 
--- The digest of an item's payload reference, for its page. The reference itself often holds an id or a name.
+-- Return the digest of an item's payload reference, for the dashboard. The raw reference often contains an id or a
+-- name.
 CREATE OR REPLACE FUNCTION fencewatch.reference_digest(of_item bytea) RETURNS bytea
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT fencewatch.keyed_digest(k.inner_pad, k.outer_pad,
@@ -140,7 +144,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
        AND fencewatch.context_sees(w.tenant_digest)
 $$;
 
--- The digests of what the provider calls an item's effect, the newest first, and the fences that noted them.
+-- Return the digests of the provider's ids for an item's effect, newest first, and the fences that recorded them.
 CREATE OR REPLACE FUNCTION fencewatch.provider_digests(of_item bytea, OUT digests bytea[], OUT fences bigint[])
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT coalesce(array_agg(fencewatch.keyed_digest(k.inner_pad, k.outer_pad,

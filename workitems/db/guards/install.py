@@ -1,4 +1,4 @@
-"""Install the SQL files: functions, triggers, policies and rights are all replaced, in one transaction."""
+"""Installer for the SQL files. It replaces all functions, triggers, policies and privileges in one transaction."""
 
 import hashlib
 import re
@@ -14,7 +14,7 @@ from fencewatch.workitems.db.statements import execute
 from fencewatch.workitems.verbs.rules import verb_functions_rights, verbs_function
 
 _CLEAR = "db/guards/clear.sql"
-# In this order; each leaves what it says, whatever an earlier version left. Tables are made by the migrations.
+# The files run in this order, and replace whatever an earlier version installed. Tables come from the migrations.
 FILES = (
     _CLEAR,
     "db/guards/identity.sql",
@@ -101,13 +101,14 @@ FILES = (
 
 
 def make_schema(*, using: str) -> None:
-    """Make the schema for all tables of Fencewatch and Django. The owner's search_path names no other schema."""
+    """Create the schema that holds all Fencewatch and Django tables. It is the only schema in the owner's search_path."""
     execute("CREATE SCHEMA IF NOT EXISTS fencewatch", using=using)
 
 
 def fingerprint() -> str:
-    """A hash that differs between versions of the files."""
-    # The manifest has the rights of the pages. They come from our models, which workers in other projects do not load.
+    """Return a hash of the SQL files, the manifest and the migration names, which identifies the installed version."""
+    # The manifest stands for the dashboard's privileges, which derive from models that workers in a host project do not
+    # load.
     manifest = drift.MANIFEST.read_text(encoding="utf-8")
     # Each migration is followed by an install, which also removes what a backfill has set up.
     migrations = sorted(path.name for path in (PACKAGE / "migrations").glob("0*.py"))
@@ -116,7 +117,7 @@ def fingerprint() -> str:
 
 
 def is_current(*, using: str = "owner") -> bool:
-    """Whether the database has exactly this version of the files. False if it was never migrated."""
+    """Return whether exactly this version of the SQL files is installed. Return False if never migrated."""
     with connections[using].cursor() as cursor:
         return _is_migrated(cursor) and _installed_version(cursor) == fingerprint()
 
@@ -136,16 +137,15 @@ def _installed_version(cursor: Any) -> str | None:
 
 
 def install(*, using: str = "owner", again: bool = False) -> bool:
-    """Install functions, triggers, policies and rights, unless the database has this version or a newer one.
+    """Install the SQL files unless the database has this version or a newer one. Return whether they were installed.
 
-    Returns whether it did so. `again` also installs them over the same version. This locks the tables for a moment.
-    While others use them, it tries again, for a minute.
-    Raises: CommandError if it then gives up. It has changed nothing.
+    `again` reinstalls over the same version. Installing locks the tables briefly, and retries for a minute while other
+    transactions hold them. Raises: CommandError, with nothing changed, if the locks cannot be acquired.
     """
 
     def attempt(*, keeps_functions: bool) -> bool:
         with transaction.atomic(using=using), connections[using].cursor() as cursor:
-            # Another version may install at this moment. Those who only read do not wait for this lock.
+            # Serialise with other versions that install concurrently. This lock does not block readers.
             execute_script(cursor, "SET LOCAL lock_timeout = '3s'; LOCK TABLE fencewatch.installed IN EXCLUSIVE MODE")
             if versions.is_newer(using=using):
                 return False
@@ -164,7 +164,7 @@ def install(*, using: str = "owner", again: bool = False) -> bool:
 
 
 def _raised_fence_base(cursor: Any) -> str:
-    """The statement that keeps the base of fences, if a DBA has raised it. The files would set it back to 0."""
+    """Return the definition of fence_base() if a DBA has raised its value, else "". The files would reset it to 0."""
     cursor.execute("SELECT pg_get_functiondef(to_regprocedure('fencewatch.fence_base()'))")
     (definition,) = cursor.fetchone()
     if definition is None:
@@ -173,9 +173,8 @@ def _raised_fence_base(cursor: Any) -> str:
     return str(definition) if cursor.fetchone()[0] else ""
 
 
-# Statements for which PostgreSQL locks the work table, or one that is read while a worker writes to it, so that nobody
-# else reads or writes it. They come last and lock the work table first. In another order, a worker that has locked the
-# work table would wait for us, and we for the worker.
+# Statements that take an exclusive lock on the work table, or on a table that is read during a worker's write. They run
+# last and lock the work table first. Any other order could deadlock with a worker that has locked the work table.
 _ON_ITEMS = re.compile(
     r"^(?:CREATE POLICY \w+ ON|CREATE TRIGGER \w+ [^;]*? ON|ALTER TABLE)"
     r" (?:work_item|item_key|tenant|tenant_key)\b[^;]*;",
@@ -183,7 +182,7 @@ _ON_ITEMS = re.compile(
 )
 
 
-# The files replaced all other functions, which thereby lost this mark of db/guards/clear.sql.
+# Drops obsolete functions. clear.sql marks every function, and a function loses the mark when a file replaces it.
 _DROP_FORMER = """
 DO $former$
 BEGIN
@@ -195,7 +194,8 @@ $former$
 """
 
 
-# Functions that cannot be replaced, since this version has none with the same arguments and result.
+# Builds the DROP for functions that cannot be replaced, because this version has none with the same arguments and
+# result.
 _DROP_CHANGED = """
 SELECT 'DROP FUNCTION ' || string_agg(p.oid::regprocedure::text, ', ') || ' CASCADE'
   FROM pg_proc p
@@ -207,9 +207,10 @@ _SIGNATURE = re.compile(r"^function (.*) :: .*?, returns (.*), body ", re.MULTIL
 
 
 def install_files(cursor: Any, *, keeps_functions: bool) -> None:
-    """Run every file on a cursor of the owner, within the caller's transaction.
+    """Run every SQL file on the owner's cursor, in the caller's transaction.
 
-    `keeps_functions`: replace each function that keeps its signature, so that a session that calls it goes on.
+    With `keeps_functions`, a function whose signature is unchanged is replaced instead of dropped, so that sessions
+    that are calling it do not fail.
     """
     known = rights.known_verbs(cursor)
     cursor.execute("SELECT set_config('fencewatch.keeps_functions', %s, true)", ["on" if keeps_functions else ""])
@@ -237,7 +238,7 @@ def install_while_written(cursor: Any) -> None:
 
 
 def install_on_work_table(cursor: Any) -> None:
-    """Install the triggers and policies of the work table and of what its triggers read, after everything else."""
+    """Install the triggers and policies of the work table and of the tables that those triggers read. Call this last."""
     execute_script(cursor, "\n".join(found[0] for name in FILES[1:] for found in _ON_ITEMS.finditer(sql(name))))
     execute_script(cursor, ";\n".join(backup.missing_grants(cursor)))
     cursor.execute(
@@ -248,13 +249,13 @@ def install_on_work_table(cursor: Any) -> None:
     versions.write(cursor)
 
 
-# Set by adopt on its own connection, for the migrations that it runs.
+# A session setting that `adopt` turns on for the migrations that it runs.
 ADOPTING = "fencewatch.adopting"
 UNADOPTED = (
     "This database has a work table that is not Fencewatch's yet: `fencewatch adopt` takes it over with its rows, while"
     " its workers go on. `fencewatch help adopt` says how."
 )
-# A table of another program that only has the same name is left alone: it lacks these columns.
+# The column check excludes an unrelated table that is also named work_item.
 _ADOPTABLE = """
 SELECT EXISTS (
     SELECT FROM pg_class c
@@ -268,20 +269,20 @@ SELECT EXISTS (
 
 
 def awaits_adoption(cursor: Any) -> bool:
-    """Whether there is a work table that adopt has not taken over yet, or not completely."""
+    """Return whether the database has a work table whose adoption has not started or not finished."""
     cursor.execute(_ADOPTABLE)
     return bool(cursor.fetchone()[0])
 
 
 def pending_migrations(*, using: str = "owner") -> list[str]:
-    """Return the names of our migrations that this database lacks, in their order."""
+    """Return the names of the unapplied Fencewatch migrations, in order."""
     executor = MigrationExecutor(connections[using])
     plan = executor.migration_plan(executor.loader.graph.leaf_nodes("workitems"))
     return [migration.name for migration, _ in plan if migration.app_label == "workitems"]
 
 
 def after_migrate(*, using: str, **ignored: Any) -> None:
-    """Install the files after the last migration. Receiver of post_migrate."""
+    """Install the SQL files once all migrations are applied. This is a post_migrate receiver."""
     if using.partition("@")[0] != "owner":
         return
     with connections[using].cursor() as cursor:

@@ -1,4 +1,4 @@
-"""Locks for changes of the schema while work goes on: short waits, retries, and one change at a time."""
+"""Locking for online schema changes: short lock timeouts, retries, and an advisory lock that serialises changes."""
 
 import time
 from collections.abc import Callable, Iterator
@@ -10,9 +10,10 @@ from psycopg.errors import DeadlockDetected, LockNotAvailable
 
 from fencewatch.workitems.db.statements import execute, fetch_all, fetch_value
 
-PATIENCE_SECONDS = 60.0  # for the tables, while others use them
+PATIENCE_SECONDS = 60.0  # how long to retry while other transactions hold the tables
 LOCK_ERRORS = (LockNotAvailable, DeadlockDetected)
-# Open transactions that have one of our tables. Autovacuum has no user, and gives way by itself.
+# Open transactions that hold a lock on one of our tables. Autovacuum, which has no user, is left out: it cancels
+# itself.
 _HOLDERS = """
 SELECT DISTINCT l.virtualtransaction, coalesce(l.pid::text, 'a prepared transaction')
   FROM pg_locks l
@@ -30,9 +31,9 @@ def is_lock_failure(error: Exception) -> bool:
 
 
 def retrying[T](step: Callable[[], T], *, using: str) -> T:
-    """Run a step that sets a lock timeout. After a timeout, wait for the transactions in its way and run it again.
+    """Run a step that sets a lock timeout. After a timeout, wait for the blocking transactions to finish, and retry.
 
-    Raises: CommandError, which names their sessions, if they outlast PATIENCE_SECONDS.
+    Raises: CommandError, with the blocking pids, if they outlast PATIENCE_SECONDS.
     """
     deadline = None
     while True:
@@ -46,7 +47,7 @@ def retrying[T](step: Callable[[], T], *, using: str) -> T:
 
 
 def _let_others_finish(*, using: str, deadline: float) -> None:
-    """Wait for the transactions that have our tables now. This asks for no lock, so nobody waits behind it."""
+    """Poll until the transactions that now hold our tables have finished. This requests no lock, so it blocks nobody."""
     holders = set(fetch_all(_HOLDERS, using=using))
     while time.monotonic() < deadline:
         time.sleep(0.5)  # let the sessions that queued behind the last attempt go first
@@ -62,7 +63,7 @@ def _let_others_finish(*, using: str, deadline: float) -> None:
 
 @contextmanager
 def timeout(duration: str, *, using: str) -> Iterator[None]:
-    """Give the session this lock_timeout for a while. "0" waits without a limit."""
+    """Set the session's lock_timeout for the duration of the block. "0" disables the timeout."""
     before = fetch_value("SHOW lock_timeout", using=using)
     execute("SELECT set_config('lock_timeout', %s, false)", [duration], using=using)
     try:
@@ -73,9 +74,9 @@ def timeout(duration: str, *, using: str) -> Iterator[None]:
 
 @contextmanager
 def advisory_lock(name: str, *, using: str, while_waiting: Callable[[], None]) -> Iterator[None]:
-    """Hold a session's advisory lock. `while_waiting` is called twice a second until then, and may raise.
+    """Hold a session-level advisory lock. Until it is acquired, call `while_waiting` twice a second, which may raise.
 
-    This polls: a statement that waits for the lock would deadlock with the holder's CREATE INDEX CONCURRENTLY.
+    This polls, because a statement that waits for the lock would deadlock with the holder's CREATE INDEX CONCURRENTLY.
     """
     while not fetch_value("SELECT pg_try_advisory_lock(hashtextextended(%s, 0))", [name], using=using):
         while_waiting()
@@ -87,6 +88,6 @@ def advisory_lock(name: str, *, using: str, while_waiting: Callable[[], None]) -
 
 
 def _finally(statement: str, value: str, *, using: str) -> None:
-    # A lost session has nothing left to undo, and the error that ended it says more than this one.
+    # If the connection is lost there is nothing to undo, and a second error would hide the original one.
     with suppress(Error):
         execute(statement, [value], using=using)

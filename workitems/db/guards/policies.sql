@@ -1,4 +1,4 @@
--- Who may see and write what. Row security is FORCEd, so that it binds the owner too, by policies of its own.
+-- Row-level security policies and privileges. Security is FORCEd, so the owner needs policies too.
 
 ALTER TABLE work_item ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
 ALTER TABLE work_event ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
@@ -6,8 +6,7 @@ ALTER TABLE tenant ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
 ALTER TABLE membership ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
 ALTER TABLE payload ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
 
--- The owner migrates, and owns the functions and triggers that run with its rights. It can add to the history, but not
--- change it.
+-- The owner runs migrations and owns the SECURITY DEFINER functions. It can append to the history, but not change it.
 CREATE POLICY owner_all ON work_item TO fencewatch_owner USING (true) WITH CHECK (true);
 CREATE POLICY owner_append ON work_event FOR INSERT TO fencewatch_owner WITH CHECK (true);
 CREATE POLICY owner_read ON work_event FOR SELECT TO fencewatch_owner USING (true);
@@ -15,9 +14,8 @@ CREATE POLICY owner_all ON tenant TO fencewatch_owner USING (true) WITH CHECK (t
 CREATE POLICY owner_read ON membership FOR SELECT TO fencewatch_owner USING (true);
 CREATE POLICY owner_all ON payload TO fencewatch_owner USING (true) WITH CHECK (true);
 
--- Pages see the tenants of the signed context. Each function is called in a sub-select, so that it runs once for a
--- statement and not for each row. A person who sees every tenant has a branch of their own, without a list of a
--- thousand tenants.
+-- The dashboard sees the tenants in the signed context. Each function is called in a subquery, so that it runs once per
+-- statement and not per row. A separate branch for users who see every tenant avoids a list of a thousand tenants.
 CREATE POLICY web_by_context ON work_item FOR SELECT TO fencewatch_web
     USING ((SELECT fencewatch.context_sees_all())
            OR tenant_digest = ANY ((SELECT fencewatch.context_tenants())::bytea[]));
@@ -29,13 +27,14 @@ CREATE POLICY web_by_context ON tenant FOR SELECT TO fencewatch_web
            OR tenant_digest = ANY ((SELECT fencewatch.context_tenants())::bytea[]));
 CREATE POLICY web_own ON membership FOR SELECT TO fencewatch_web USING (user_id = (SELECT fencewatch.context_user()));
 
--- Workers see every tenant, or those that worker_scope names. One sub-select asks for both: PostgreSQL prepares each
--- sub-select of a policy for every statement, which is most of what row security costs a write of one row.
+-- Workers see every tenant, or those listed in worker_scope. One subquery covers both cases: PostgreSQL initialises
+-- each subquery of a policy for every statement, which is most of the cost of row-level security for a single-row
+-- write.
 --
--- What may not be claimed is hidden from every UPDATE and FOR UPDATE, so also from a plain claim: items that are not
--- due or whose job type is on hold. Workers that stamp no effects see only the job types that are open to them, and no
--- item on which one of our workers may have acted: they would act again, under a key of their own. After a
--- restore, neither do they see what they may have run themselves (db/restore/foreign_rows.sql).
+-- Items that are not due, or whose job type is on hold, are hidden from UPDATE and FOR UPDATE, and so from a plain SQL
+-- claim too. Foreign workers, which stamp no effects, see only the job types that are open to them. They see no item on
+-- which one of our workers may have acted, because they would repeat the effect under their own idempotency key. After
+-- a restore, they also do not see rows that they may have run themselves (db/restore/foreign_rows.sql).
 CREATE POLICY worker_read ON work_item FOR SELECT TO fencewatch_worker
     USING (coalesce(tenant_id = ANY ((SELECT fencewatch.worker_tenants())::text[]), true));
 CREATE POLICY worker_enqueue ON work_item FOR INSERT TO fencewatch_worker
@@ -60,20 +59,20 @@ CREATE POLICY worker_write ON work_item FOR UPDATE TO fencewatch_worker
 CREATE POLICY worker_all ON payload TO fencewatch_worker
     USING (coalesce(tenant_id = ANY ((SELECT fencewatch.worker_tenants())::text[]), true));
 
--- The keeper changes only items without lease and attempts.
+-- The keeper may update only claimed items whose lease has expired and that have no attempts left.
 CREATE POLICY keeping_read ON work_item FOR SELECT TO fencewatch_keeping USING (true);
 CREATE POLICY keeping_sweep ON work_item FOR UPDATE TO fencewatch_keeping
     USING (state = 'claimed' AND attempts >= max_attempts AND lease_expires_at < (SELECT clock_timestamp()))
     WITH CHECK (state IN ('queued', 'unknown', 'failed_terminal'));
 
--- Only ended items leave the work table, and only after their tombstone. Only functions read tombstones.
+-- Only finished items may be deleted, and only once they have a tombstone. Only functions read tombstones.
 ALTER TABLE tombstone ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
 CREATE POLICY owner_read ON tombstone FOR SELECT TO fencewatch_owner USING (true);
 CREATE POLICY keeping_bury ON tombstone TO fencewatch_keeping USING (true) WITH CHECK (true);
 CREATE POLICY keeping_retire ON work_item FOR DELETE TO fencewatch_keeping
     USING (state IN ('succeeded', 'failed_terminal'));
 
--- The archive. Workers never read it: the tombstone answers an enqueue.
+-- Workers never read the archive: a repeated enqueue is checked against the tombstone.
 ALTER TABLE archived_item ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
 CREATE POLICY owner_all ON archived_item TO fencewatch_owner USING (true) WITH CHECK (true);
 CREATE POLICY keeping_all ON archived_item TO fencewatch_keeping USING (true) WITH CHECK (true);
@@ -81,7 +80,7 @@ CREATE POLICY by_context ON archived_item FOR SELECT TO fencewatch_web, fencewat
     USING ((SELECT fencewatch.context_sees_all())
            OR tenant_digest = ANY ((SELECT fencewatch.context_tenants())::bytea[]));
 
--- The keys of items by their digests. Pages read no raw key.
+-- item_key maps digests to primary keys. The dashboard cannot read the raw keys.
 ALTER TABLE item_key ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
 CREATE POLICY owner_all ON item_key TO fencewatch_owner USING (true) WITH CHECK (true);
 CREATE POLICY by_context ON item_key FOR SELECT TO fencewatch_web, fencewatch_actions
@@ -89,18 +88,18 @@ CREATE POLICY by_context ON item_key FOR SELECT TO fencewatch_web, fencewatch_ac
            OR tenant_digest = ANY ((SELECT fencewatch.context_tenants())::bytea[]));
 CREATE POLICY keeping_all ON item_key TO fencewatch_keeping USING (true);
 
--- Errors of handlers. Only functions write them and hand them out.
+-- Handler errors are written and returned only through functions.
 ALTER TABLE handler_error ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
 CREATE POLICY owner_all ON handler_error TO fencewatch_owner USING (true) WITH CHECK (true);
 CREATE POLICY keeping_remove ON handler_error FOR DELETE TO fencewatch_keeping USING (true);
 CREATE POLICY keeping_read ON handler_error FOR SELECT TO fencewatch_keeping USING (true);
 
--- What providers call the effects of items. Only functions write these texts and hand them out.
+-- Providers' ids for effects are written and returned only through functions.
 ALTER TABLE provider_reference ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
 CREATE POLICY owner_all ON provider_reference TO fencewatch_owner USING (true) WITH CHECK (true);
 CREATE POLICY keeping_all ON provider_reference TO fencewatch_keeping USING (true);
 
--- Tokens for the command line belong to the role that keeps users and sessions.
+-- Command-line tokens belong to the accounts role, like users and sessions.
 ALTER TABLE personal_token ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
 CREATE POLICY accounts_all ON personal_token TO fencewatch_accounts USING (true) WITH CHECK (true);
 CREATE POLICY owner_read ON personal_token FOR SELECT TO fencewatch_owner USING (true);
@@ -108,19 +107,19 @@ CREATE POLICY owner_end ON personal_token FOR UPDATE TO fencewatch_owner
     USING (true)
     WITH CHECK (revoked_at IS NOT NULL);
 
--- The same role keeps the limits and failures of signing in.
+-- The accounts role also stores sign-in rate limits and failures.
 ALTER TABLE sign_in_limit ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
 ALTER TABLE sign_in_failure ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
 CREATE POLICY accounts_all ON sign_in_limit TO fencewatch_accounts USING (true) WITH CHECK (true);
 CREATE POLICY accounts_all ON sign_in_failure TO fencewatch_accounts USING (true) WITH CHECK (true);
 
--- Rights on tables and functions. The files of the functions give out the others.
+-- Privileges on tables and functions. Other SQL files grant the privileges for their own functions.
 GRANT USAGE ON SCHEMA fencewatch
     TO fencewatch_web, fencewatch_accounts, fencewatch_worker, fencewatch_keeper, fencewatch_keeping,
        fencewatch_actions, fencewatch_reconciling, fencewatch_reconciler, fencewatch_intake,
        fencewatch_producer;
 
--- Trigger functions and policies call these in the name of the writer.
+-- Triggers and policies call these functions with the writer's privileges.
 GRANT EXECUTE ON FUNCTION fencewatch.scoped_tenants(), fencewatch.worker_tenants() TO fencewatch_worker;
 GRANT EXECUTE ON FUNCTION
     fencewatch.fence_base(), fencewatch.timeline(), fencewatch.held_types(), fencewatch.foreign_types(),
@@ -175,20 +174,20 @@ GRANT SELECT (op_digest, tenant_digest, job_type, state, fence) ON archived_item
 GRANT SELECT, DELETE ON item_key TO fencewatch_keeping;
 GRANT EXECUTE ON FUNCTION fencewatch.hold_first_runs(int), fencewatch.times_swept(bigint) TO fencewatch_keeping;
 GRANT EXECUTE ON FUNCTION fencewatch.sweep(int) TO fencewatch_keeper;
--- These functions run with the rights of a role that owns nothing else, so that the policy keeping_sweep binds them.
--- Their new owner needs CREATE on the schema, for this moment only.
+-- These functions are owned by a role that owns no table, so the policy keeping_sweep applies to them. The new owner
+-- needs CREATE on the schema only for the transfer.
 GRANT CREATE ON SCHEMA fencewatch TO fencewatch_keeping;
 ALTER FUNCTION fencewatch.sweep(int) OWNER TO fencewatch_keeping;
 ALTER FUNCTION fencewatch.bury(text[], text[]) OWNER TO fencewatch_keeping;
 REVOKE CREATE ON SCHEMA fencewatch FROM fencewatch_keeping;
 
--- The keeper's functions for batches run as the owner, and use the verbs through the entrance for people. Only the
--- role that owns this function can let others call it.
+-- The keeper's batch functions run as the owner, and perform actions through fencewatch.act, as users do. Only the role
+-- that owns that function can grant it.
 SET LOCAL ROLE fencewatch_actions;
 GRANT EXECUTE ON FUNCTION fencewatch.act TO fencewatch_owner;
 SET LOCAL ROLE fencewatch_owner;
 
--- The owner needs this to make the trigger of the function (retention/deletes.sql).
+-- The owner needs this privilege to create the function's trigger (retention/deletes.sql).
 SET LOCAL ROLE fencewatch_keeping;
 GRANT EXECUTE ON FUNCTION fencewatch.bury_deleted TO fencewatch_owner;
 SET LOCAL ROLE fencewatch_owner;

@@ -1,4 +1,4 @@
-"""What a migration needs. It is checked first, since a migration that stops half-way leaves an unusable database."""
+"""Checks that run before migrating, because a migration that stops halfway leaves the database unusable."""
 
 import re
 from contextlib import suppress
@@ -16,7 +16,7 @@ ROLES = tuple(re.findall(r"^ +\('(fencewatch_\w+)', (?:true|false)\)", sql("db/g
 (_FUNCTIONS,) = re.findall(r"DO \$functions\$.*?\$functions\$", sql("db/guards/roles.sql"), re.DOTALL)
 _ASK_DBA = "`fencewatch roles` prints a script: have a DBA run it in this database, then migrate again."
 
-# Each row is one thing that is missing. This comes after the check of the version, since an older server cannot answer.
+# Returns one row per missing prerequisite. Check the server version first: the query fails on older servers.
 _MISSING = """
 SELECT 'the role ' || r FROM unnest(%(roles)s::text[]) r WHERE r NOT IN (SELECT rolname FROM pg_roles)
 UNION ALL
@@ -29,10 +29,7 @@ SELECT 'the right to create schemas in this database' WHERE NOT has_database_pri
 
 
 def require(*, using: str) -> None:
-    """Refuse a migration that could not finish.
-
-    Raises: CommandError, with one sentence that names what is missing and what to do.
-    """
+    """Raise CommandError if a migration could not finish. The message says what is missing and how to fix it."""
     if using != "owner" or using not in connections.settings:
         raise CommandError(
             "Migrations run as the owner of the tables and under no other role: set FENCEWATCH_OWNER_DATABASE_URL, and"
@@ -45,7 +42,7 @@ def require(*, using: str) -> None:
             "FENCEWATCH_OWNER_DATABASE_URL leads to no database that accepts its role. Check that the server runs and"
             f" the role exists: {_ASK_DBA}"
         ) from error
-    except DatabaseError as error:  # it signed in, and SET ROLE failed
+    except DatabaseError as error:  # authentication succeeded, but SET ROLE failed
         raise CommandError(
             f"The role of FENCEWATCH_OWNER_DATABASE_URL cannot become fencewatch_owner. {_ASK_DBA}"
         ) from error
@@ -56,9 +53,9 @@ def require(*, using: str) -> None:
 
 
 def refused_function(connection: psycopg.Connection[Any]) -> str | None:
-    """A sentence about the first function of PostgreSQL that Fencewatch needs and this server refuses, or None."""
+    """Return an error message if the server refuses a built-in function that Fencewatch needs, else None."""
     try:
-        # A role that may not use DO cannot ask, and its next step says so.
+        # A role that may not use DO cannot run this check. The caller's next step reports that problem.
         with suppress(psycopg.errors.InsufficientPrivilege), connection.transaction():
             connection.execute(_FUNCTIONS.encode())
     except psycopg.errors.RaiseException as error:
@@ -73,7 +70,7 @@ def _why_not(cursor: Any) -> str | None:
         return (
             f"This server is PostgreSQL {server}. Fencewatch needs {OLDEST_SERVER} or newer: upgrade the server first."
         )
-    if wrong_format := formats.why_not_migrate(cursor):  # first: the script of the roles is no step for such a database
+    if wrong_format := formats.why_not_migrate(cursor):  # checked first, because the roles script would not help here
         return wrong_format
     cursor.execute(_MISSING, {"roles": list(ROLES)})
     if missing := [what for (what,) in cursor.fetchall()]:

@@ -1,6 +1,6 @@
-"""The rights that come with a verb (`Verb.roles`). A database gets them once, with the verb.
+"""Default permissions for actions (`Verb.roles`). A database receives them once, when an action is first installed.
 
-Later changes are made by `fencewatch right`.
+After that, only `fencewatch right` changes them.
 """
 
 from typing import Any
@@ -11,22 +11,22 @@ RIGHTS = tuple((role, verb.code) for verb in VERBS.values() for role in verb.rol
 
 
 def known_verbs(cursor: Any) -> set[str]:
-    """The verbs for which this database has a function."""
+    """Return the actions whose SQL function is installed in this database."""
     cursor.execute("SELECT p.proname FROM pg_proc p WHERE p.pronamespace = 'fencewatch'::regnamespace")
     return {name for (name,) in cursor.fetchall()} & VERBS.keys()
 
 
 def give_first(cursor: Any) -> None:
-    """Give out all rights in a new database. This comes before its triggers, since nobody has decided anything yet."""
+    """Insert a new database's default permissions. Runs before the triggers exist, as there is nothing to audit."""
     cursor.executemany("INSERT INTO fencewatch.verb_right (role, verb) VALUES (%s, %s) ON CONFLICT DO NOTHING", RIGHTS)
 
 
 def give_new(cursor: Any, *, known: set[str]) -> None:
-    """After an upgrade, give out the rights of verbs that are new to the database, with audit entries. Others stay."""
+    """After an upgrade, grant the default permissions of the actions that are not in `known`, with audit entries."""
     cursor.execute("SELECT set_config('fencewatch.reason', 'comes with the new verb', true)")
     for role, verb in RIGHTS:
         if verb not in known:
-            # Other databases get them from main.
+            # The other shards receive the permissions from `main` by metadata sync.
             cursor.execute(
                 "SELECT fencewatch.give_right(%s, %s) FROM fencewatch.this_database WHERE name = 'main'", [role, verb]
             )

@@ -1,8 +1,8 @@
--- Who may use which verb: roles of people give rights in tenants (verb_right, membership).
+-- Permission checks. A user has roles in tenants (membership), and each role permits some actions (verb_right).
 
--- Whether a person may use a verb on the work of a tenant: the account is active, and a role of the person in that
--- tenant has the right. Null: the decision concerns every tenant, so only a role in all of them counts. This reads the
--- rights of this moment, not those of the time when the context was signed.
+-- Return whether a user may perform an action in a tenant: the account is active, and one of the user's roles there has
+-- the permission. A null tenant means that the action affects all tenants, so only a role in all tenants counts. This
+-- reads the current permissions, not those from when the context was signed.
 CREATE OR REPLACE FUNCTION fencewatch.is_entitled(person bigint, of_verb text, of_tenant bytea) RETURNS boolean
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT EXISTS (SELECT FROM fencewatch.membership m
@@ -12,12 +12,12 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
            AND NOT fencewatch.rights_expired()
 $$;
 
--- The same for the person of the signed context.
+-- Return whether the user in the signed context may perform an action in a tenant.
 CREATE OR REPLACE FUNCTION fencewatch.person_may(of_verb text, of_tenant bytea) RETURNS boolean
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$ SELECT fencewatch.is_entitled(fencewatch.context_user(), of_verb, of_tenant) $$;
 
--- The tenants in which the person of the signed context may use a verb.
+-- Return the tenants in which the user in the signed context may perform an action.
 CREATE OR REPLACE FUNCTION fencewatch.tenants_open_to(of_verb text) RETURNS bytea[]
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT coalesce(array_agg(t.tenant_digest), '{}')
@@ -32,7 +32,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
                       AND (m.tenant_id IS NULL OR m.tenant_id = t.tenant_id))
 $$;
 
--- Whether the person of the signed context may use a verb in any tenant.
+-- Return whether the user in the signed context may perform an action in at least one tenant.
 CREATE OR REPLACE FUNCTION fencewatch.may_somewhere(of_verb text) RETURNS boolean
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT EXISTS (SELECT FROM fencewatch.membership m

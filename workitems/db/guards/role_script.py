@@ -1,4 +1,4 @@
-"""The script that makes the database roles, with their passwords as hashes."""
+"""Generator of the SQL script that creates the database roles, with their passwords as SCRAM hashes."""
 
 import base64
 import hashlib
@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.guards import sql
 
-# Which alias holds the password of which role in roles.sql.
+# For each role in roles.sql, the Django alias whose settings hold its password.
 ALIASES = {
     "migrator": "owner",
     "web": DASHBOARD,
@@ -24,10 +24,9 @@ ITERATIONS = 4096  # PostgreSQL's own default
 
 
 def verifier(password: str, *, iterations: int = ITERATIONS, salt: bytes | None = None) -> str:
-    """
-    The hash that PostgreSQL stores for a password (RFC 5803), so that no script and no log contains the password.
+    """Return the SCRAM verifier (RFC 5803) of a password, so that no script or log contains the password itself.
 
-    Raises ValueError for other than printable ASCII characters, which clients would have to normalise (RFC 4013).
+    Raises: ValueError unless the password is printable ASCII. Clients would normalise other characters (RFC 4013).
     """
     if not re.fullmatch(r"[!-~]{1,200}", password):
         raise ValueError("A role's password must be 1 to 200 printable ASCII characters without spaces.")
@@ -40,7 +39,7 @@ def verifier(password: str, *, iterations: int = ITERATIONS, salt: bytes | None 
 
 
 def script(*, passwords: Mapping[str, str | None], iterations: int = ITERATIONS) -> str:
-    """roles.sql with these passwords. The other roles keep theirs."""
+    """Return roles.sql with these passwords filled in. Roles without an entry keep their current password."""
 
     def fill(found: re.Match[str]) -> str:
         password = passwords.get(found[2])
@@ -52,5 +51,5 @@ def script(*, passwords: Mapping[str, str | None], iterations: int = ITERATIONS)
 
 
 def without_passwords(text: str) -> str:
-    """A script without the statements that set passwords."""
+    """Return the script without the statements that set passwords."""
     return re.sub(r"^ALTER ROLE \w+ PASSWORD '.*';$", "", text, flags=re.MULTILINE)

@@ -1,9 +1,8 @@
--- The database roles. They belong to the whole server, so a DBA runs this script once for each server and database: as
--- a superuser, or as a role with CREATEROLE that owns the database. `fencewatch roles` prints it with the passwords
--- filled in for the {{names}}; the demo and the tests run the same text. A second run changes only the passwords that
--- it gets.
+-- Creates the database roles. A DBA runs this script once in each database, as a superuser or as a role with CREATEROLE
+-- that owns the database. `fencewatch roles` prints it with passwords filled in for the {{names}}; the demo and the
+-- tests run the same text. Running it again changes only the passwords that it contains.
 
--- Fences and the notice of restores need these functions, which some services refuse.
+-- Fencing tokens and restore detection need these functions, which some managed services refuse.
 DO $functions$
 DECLARE
     called text;
@@ -21,13 +20,13 @@ BEGIN
 EXCEPTION WHEN OTHERS THEN
     RAISE EXCEPTION 'Fencewatch needs the function %(), and this server refuses it: %',
         split_part(called, '(', 1), SQLERRM
-        USING HINT = 'On Aurora, set rds.logical_replication to 1. docs/scale/sizing.md lists the services that should work.';
+        USING HINT = 'On Aurora, set rds.logical_replication to 1. docs/scale/managed-postgres.md lists suitable services.';
 END
 $functions$;
 
--- Format 1 has its tables in the schema public, and knows no role fencewatch_producer. The search paths below hold for
--- the whole server. So each database of format 1 gets paths of its own, with which that release goes on working until
--- `fencewatch setup` upgrades it and removes them. Handlers keep a path that a DBA gave them.
+-- Format 1 has its tables in the schema public, and has no role fencewatch_producer. The search paths below are
+-- server-wide, so each format 1 database gets its own paths. They keep that release working until `fencewatch setup`
+-- upgrades the database and removes them. Workers and reconcilers keep a path that a DBA gave them.
 DO $format_1$
 DECLARE
     found record;
@@ -70,7 +69,7 @@ BEGIN
     IF current_setting('server_version_num')::int < 160000 THEN
         RAISE EXCEPTION 'Fencewatch needs PostgreSQL 16 or newer; this server is %', current_setting('server_version');
     END IF;
-    PERFORM set_config('createrole_self_grant', '', true);   -- or the DBA might get the rights of each new role
+    PERFORM set_config('createrole_self_grant', '', true);   -- or the DBA might inherit each new role's privileges
     FOR wanted IN SELECT * FROM (VALUES
         -- role, may log in
         ('fencewatch_owner', false),        -- owns every object
@@ -79,20 +78,19 @@ BEGIN
         ('fencewatch_reconciling', false),  -- owns the reconcilers' functions; no table, no BYPASSRLS
         ('fencewatch_producer', false),     -- enqueues, by functions: for the roles of other programs
         ('fencewatch_migrator', true),      -- becomes fencewatch_owner to migrate
-        ('fencewatch_web', true),           -- reads what pages show
+        ('fencewatch_web', true),           -- reads what the dashboard shows
         ('fencewatch_accounts', true),      -- users and sessions, nothing else
         ('fencewatch_worker', true),        -- enqueues and works
         ('fencewatch_reconciler', true),    -- verdicts and payload checks
         ('fencewatch_keeper', true),        -- sweeps
-        ('fencewatch_intake', true)         -- takes messages in, by functions
+        ('fencewatch_intake', true)         -- consumes messages, through functions
     ) AS r (name, logs_in) LOOP
         IF NOT EXISTS (SELECT FROM pg_roles WHERE rolname = wanted.name) THEN
             EXECUTE format('CREATE ROLE %I', wanted.name);
         END IF;
         EXECUTE format('ALTER ROLE %I %s NOINHERIT', wanted.name,
                        CASE WHEN wanted.logs_in THEN 'LOGIN' ELSE 'NOLOGIN' END);
-        -- A DBA who is no superuser may not even name these attributes, so they are named only if a role has one of
-        -- them.
+        -- A non-superuser may not mention these attributes at all, so reset them only if the role has one.
         IF EXISTS (SELECT FROM pg_roles
                     WHERE rolname = wanted.name
                       AND (rolsuper OR rolcreatedb OR rolcreaterole OR rolbypassrls OR rolreplication)) THEN
@@ -110,22 +108,21 @@ ALTER ROLE fencewatch_reconciler PASSWORD '{{reconciler_password}}';
 ALTER ROLE fencewatch_keeper PASSWORD '{{keeper_password}}';
 ALTER ROLE fencewatch_intake PASSWORD '{{intake_password}}';
 
--- Settings for every session of a role. They also hold behind a pooler, which does not pass on the options of its
--- clients.
+-- Session defaults for each role. They also apply behind a pooler, which does not forward its clients' options.
 DO $sessions$
 DECLARE
     role text;
 BEGIN
     FOREACH role IN ARRAY ARRAY['fencewatch_web', 'fencewatch_accounts', 'fencewatch_worker', 'fencewatch_reconciler',
                                 'fencewatch_keeper', 'fencewatch_intake', 'fencewatch_migrator'] LOOP
-        -- Under REPEATABLE READ a claim fails where under READ COMMITTED it takes the next row.
+        -- Under REPEATABLE READ a contended claim fails; under READ COMMITTED it takes the next row.
         EXECUTE format('ALTER ROLE %I SET default_transaction_isolation = ''read committed''', role);
         EXECUTE format('ALTER ROLE %I SET timezone = ''UTC''', role);
-        -- Our statements name the schema. Those of Django on users and sessions do not.
+        -- Our statements are schema-qualified. Django's statements on users and sessions are not.
         EXECUTE format('ALTER ROLE %I SET search_path = fencewatch', role);
     END LOOP;
-    -- Handlers and reconcilers also use the tables of their own project, which may have the same names as ours. Workers
-    -- that know only `work_item` find ours if the project has no such table.
+    -- Handlers and reconcilers also use their own project's tables, which may have the same names as ours. An
+    -- unqualified `work_item` finds our table if the project has none of that name.
     ALTER ROLE fencewatch_worker SET search_path = public, fencewatch;
     ALTER ROLE fencewatch_reconciler SET search_path = public, fencewatch;
     FOREACH role IN ARRAY ARRAY['fencewatch_web', 'fencewatch_accounts'] LOOP
@@ -133,17 +130,18 @@ BEGIN
         EXECUTE format('ALTER ROLE %I SET lock_timeout = ''2s''', role);
         EXECUTE format('ALTER ROLE %I SET idle_in_transaction_session_timeout = ''15s''', role);
     END LOOP;
-    -- Producers wait for an answer, and a broker gives a message that nobody acknowledges to another process.
+    -- Producers wait for a response, and a broker redelivers an unacknowledged message to another process.
     ALTER ROLE fencewatch_intake SET statement_timeout = '20s';
     ALTER ROLE fencewatch_intake SET lock_timeout = '5s';
     ALTER ROLE fencewatch_intake SET idle_in_transaction_session_timeout = '30s';
-    -- An intake waits while an open transaction enqueues the same operation, and its whole queue waits with it.
+    -- An open transaction that enqueued the same operation blocks an intake, and with it the intake's whole queue.
     ALTER ROLE fencewatch_worker SET idle_in_transaction_session_timeout = '60s';
 END
 $sessions$;
 
--- Pages and intakes must leave connections for workers and keepers: each of these three roles may have a quarter of the
--- server's. To set another limit, run ALTER ROLE fencewatch_web CONNECTION LIMIT 60. This script keeps it.
+-- The dashboard and the intakes must leave connections for workers and keepers, so each of these three roles gets a
+-- quarter of max_connections. To override that, run ALTER ROLE fencewatch_web CONNECTION LIMIT 60; this script keeps
+-- your value.
 DO $connections$
 DECLARE
     role text;
@@ -157,8 +155,8 @@ BEGIN
 END
 $connections$;
 
--- The server's own log must not hold what these roles work on: neither the row that a violated constraint quotes, nor
--- failed statements and their parameters. Only a superuser can set this.
+-- Keep tenant data out of the server log: rows quoted by constraint violations, and failed statements with their
+-- parameters. Only a superuser can set this.
 DO $server_log$
 DECLARE
     role text;
@@ -170,7 +168,7 @@ BEGIN
         EXECUTE format('ALTER ROLE %I SET log_parameter_max_length = 0', role);
         EXECUTE format('ALTER ROLE %I SET log_parameter_max_length_on_error = 0', role);
     END LOOP;
-    -- A sort without an end cannot fill the disk either.
+    -- Stop a runaway sort from filling the disk.
     ALTER ROLE fencewatch_web SET temp_file_limit = '1GB';
     ALTER ROLE fencewatch_accounts SET temp_file_limit = '1GB';
     ALTER ROLE fencewatch_intake SET temp_file_limit = '1GB';
@@ -187,17 +185,17 @@ GRANT fencewatch_actions TO fencewatch_owner WITH INHERIT FALSE, SET TRUE;
 GRANT fencewatch_keeping TO fencewatch_owner WITH INHERIT FALSE, SET TRUE;
 GRANT fencewatch_reconciling TO fencewatch_owner WITH INHERIT FALSE, SET TRUE;
 
--- In a new database everybody may do the following, and one such statement is enough to stop all others:
+-- By default any role can do the following, and one such statement can block all other sessions:
 --   fill the server's lock table: by advisory locks, or by pg_get_object_address, which keeps a lock on each object;
 --   fill the disk: by messages in the WAL, large objects, files of exported snapshots, or the queue of notifications;
---   end the other sessions of its own role;
+--   terminate the other sessions of its own role;
 --   use up the transaction ids: by COMMIT in a loop, which needs DO;
---   hide our tables behind temporary ones, or behind its own in schema public.
--- This script takes these rights from everybody. Other programs keep them, as members of the role beside_fencewatch. A
--- role that is made later becomes a member by
+--   shadow our tables with temporary tables, or with its own in the schema public.
+-- This script revokes these privileges from PUBLIC. Other programs keep them, as members of the role beside_fencewatch.
+-- Add a role that is created later with
 --     GRANT beside_fencewatch TO its_name;
--- If this script runs again, it names the roles that are no members. If no other program in this database needs these
--- rights, take them from all by
+-- Running this script again lists the roles that are not members. If no other program in this database needs these
+-- privileges, revoke them completely with
 --     DROP OWNED BY beside_fencewatch;
 DO $everybody$
 DECLARE
@@ -254,7 +252,7 @@ BEGIN
             left_open := left_open || given.permission;
             CONTINUE;
         END IF;
-        -- Only roles that existed before may depend on a right that everybody had.
+        -- Only roles that existed before may depend on a privilege of PUBLIC.
         FOREACH neighbour IN ARRAY neighbours LOOP
             EXECUTE format('GRANT beside_fencewatch TO %I WITH INHERIT TRUE, SET FALSE', neighbour);
         END LOOP;
@@ -269,7 +267,7 @@ BEGIN
         RAISE NOTICE 'made since this script ran first, so without what other programs may do here; if they need it: %',
             (SELECT string_agg(format('GRANT beside_fencewatch TO %I;', n), ' ' ORDER BY n) FROM unnest(neighbours) n);
     END IF;
-    IF left_open = '{}' THEN   -- what our functions need: search and export take one lock for each person
+    IF left_open = '{}' THEN   -- what our functions need: search and export take one lock per user
         GRANT EXECUTE ON FUNCTION pg_advisory_xact_lock(bigint), pg_try_advisory_xact_lock(bigint)
             TO fencewatch_actions;
     ELSE
@@ -289,13 +287,14 @@ BEGIN
     END IF;
 END
 $database$;
--- All our tables are in the schema fencewatch. The schema public is for the tables of handlers' projects. `manage.py
--- adopt` leaves a view there, so that old workers still find the table that it took over.
+-- All our tables are in the schema fencewatch; public is for the host project's tables. `fencewatch adopt` leaves a
+-- view in public, so that old workers still find the adopted table.
 GRANT USAGE, CREATE ON SCHEMA public TO fencewatch_owner;
 GRANT USAGE ON SCHEMA public TO fencewatch_worker, fencewatch_reconciler;
-GRANT USAGE ON SCHEMA public TO fencewatch_accounts;   -- people may have their accounts in a table there
+GRANT USAGE ON SCHEMA public TO fencewatch_accounts;   -- the host project's user table may be there
 
--- Format 1 gave more roles the schema public, which they need only until the upgrade, and took large objects from all.
+-- Format 1 granted the schema public to more roles, which need it only until the upgrade. It also revoked large objects
+-- from everybody, including the owner.
 DO $rights_of_format_1$
 DECLARE
     role text;

@@ -1,7 +1,7 @@
-"""Safe roles: a process must not use a database role that can bypass the database's rules, such as a superuser.
+"""Check that a process does not connect with a role that can bypass the database's rules, such as a superuser.
 
-The role is checked at the start (by Django's checks, gunicorn and Celery), and again at the first connection, because
-the database may have been down at the start.
+The check runs at startup (in Django's checks, gunicorn and Celery). It runs again on the first connection, because the
+database may have been down at startup.
 """
 
 import logging
@@ -17,7 +17,7 @@ from django.db.backends.signals import connection_created
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.guards import versions
 
-# The variable of each database alias. The owner's alias is missing, because migrations need more rights.
+# The environment variable of each database alias. `owner` is left out, because migrations need more privileges.
 VARIABLES = {
     DASHBOARD: "FENCEWATCH_WEB_DATABASE_URL",
     "accounts": "FENCEWATCH_ACCOUNTS_DATABASE_URL",
@@ -28,7 +28,7 @@ VARIABLES = {
 }
 READERS = (DASHBOARD, "accounts")  # roles that must not write the work table
 
-# A member of a role counts as that role, because SET ROLE is always possible. The most serious answer comes first.
+# A member of a role counts as that role, because it could use SET ROLE. The most serious problem is reported.
 ROLE = """
 WITH me AS (SELECT * FROM pg_roles WHERE rolname = session_user),
      work AS (SELECT c.* FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
@@ -60,10 +60,10 @@ _passed: set[tuple[str, ...]] = set()  # roles and databases that passed the che
 
 
 def role_problem(alias: str) -> str | None:
-    """Why the role of an alias must not be used, or None if it is fine.
+    """Return why the database role of an alias is unsafe, or None if it is safe.
 
-    It connects without the connection pool. A pool starts threads, and the server forks later: a lock that such a
-    thread holds at that moment would stay locked forever in the new process.
+    This bypasses the connection pool. A pool starts threads, and the server forks later: a lock that such a thread
+    holds during the fork would stay locked forever in the child.
     """
     connection = connections[alias].copy()
     connection.settings_dict["OPTIONS"].pop("pool", None)
@@ -83,10 +83,7 @@ def _role_problem(alias: str, cursor: Any) -> str | None:
 
 
 def refuse_bad_role(connection: BaseDatabaseWrapper, **ignored: Any) -> None:
-    """Check the role at the first connection of an alias. Receiver of the signal `connection_created`.
-
-    Raises: ImproperlyConfigured.
-    """
+    """Raise ImproperlyConfigured on an alias's first connection if its role is unsafe. Receives `connection_created`."""
     alias = connection.alias
     if alias not in VARIABLES:
         return
@@ -102,14 +99,14 @@ def refuse_bad_role(connection: BaseDatabaseWrapper, **ignored: Any) -> None:
 
 
 def listen() -> None:
-    """Connect the signal receiver."""
+    """Connect `refuse_bad_role` to Django's `connection_created` signal."""
     connection_created.connect(refuse_bad_role, dispatch_uid=__name__)
 
 
 def require_safe_roles(*aliases: str) -> None:
-    """End the process if the role of one of these aliases fails the check, or the schema does not fit this code.
+    """Exit if the role of any of these aliases is unsafe, or if the schema version is incompatible with this code.
 
-    If the database does not answer, the process continues, and the first connection checks the role.
+    If the database is unreachable, the process continues, and the role is checked on the first connection.
     """
     for alias in aliases:
         try:

@@ -1,9 +1,8 @@
--- Which functions guard which table.
+-- The triggers that attach the guard and history functions to the tables.
 
--- The guard. Each update fits exactly one of the conditions below. A state or a fence that is null fits none, and the
--- table refuses it. `OF` saves the server a condition that cannot be true, since a column that a statement does not set
--- stays as it is.
--- fencewatch.enqueue_many runs as the owner and fills in the digest, and all else with it.
+-- Each update matches exactly one of the guard's conditions below. A null state or fence matches none, and the table's
+-- constraints reject it. `OF` lets the server skip a condition when the statement does not set that column.
+-- fencewatch.enqueue_many skips guard_insert: it runs as the owner, and fills in the digest and other columns itself.
 CREATE TRIGGER guard_insert BEFORE INSERT ON work_item FOR EACH ROW
     WHEN (NEW.op_digest IS NULL OR current_user <> 'fencewatch_owner')
     EXECUTE FUNCTION fencewatch.guard_insert();
@@ -60,8 +59,8 @@ CREATE TRIGGER identify_member BEFORE INSERT OR UPDATE ON membership FOR EACH RO
     EXECUTE FUNCTION fencewatch.identify_member();
 ALTER TABLE membership ENABLE ALWAYS TRIGGER identify_member;
 
--- Retention deletes events, and moves them to another part. It has the right to update no other column. A move
--- deletes the events and tombstones that row security shows it (cluster/moving/move.sql).
+-- Retention deletes events and moves them between partitions; it may update no other column. A tenant move deletes the
+-- events and tombstones that row-level security shows it (cluster/moving/move.sql).
 CREATE TRIGGER append_only BEFORE UPDATE OR DELETE ON work_event FOR EACH ROW
     WHEN (current_user <> 'fencewatch_keeping'
           AND (current_user <> 'fencewatch_owner' OR coalesce(current_setting('fencewatch.moves', true), '') = ''))

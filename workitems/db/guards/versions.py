@@ -1,6 +1,6 @@
-"""Versions: which code may run with which schema. docs/internals/migrations.md has the rule.
+"""Schema version numbers, which decide what code may run against a database (docs/internals/migrations.md).
 
-The numbers of a database stand in the comment of its schema. Every role can read that, and never waits for a lock.
+A database stores its numbers in the comment on the `fencewatch` schema, which any role can read without taking a lock.
 """
 
 import re
@@ -11,42 +11,42 @@ from typing import Any
 from django.db import connections
 
 SCHEMA = 6  # rises with each release that changes anything in the database
-SERVES_FROM = 1  # code that was made for this schema, or for a later one, can run with ours; it never rises
+SERVES_FROM = 1  # the oldest code, by its SCHEMA number, that can run against this schema; never raise it
 
-# Every other release reads this text, so its form never changes.
+# All releases parse this text, so its format never changes.
 _COMMENT = "Fencewatch schema {}, serves code from {}"
 NEWER = "a newer version has upgraded this database. This version works with it, and leaves it as it is."
 
 
 @dataclass(frozen=True, kw_only=True)
 class Version:
-    """The number of a schema, and that of the oldest code that it serves."""
+    """A database's schema number, and the schema number of the oldest code that can run against it."""
 
     schema: int
     serves_from: int
 
 
 def read(cursor: Any) -> Version | None:
-    """The version of this database. None: it is not set up, or came from a dump without comments."""
+    """Return the database's schema version, or None if it is not set up or was restored from a dump without comments."""
     cursor.execute("SELECT obj_description(to_regnamespace('fencewatch'), 'pg_namespace')")
     found = re.fullmatch(_COMMENT.format(r"(\d+)", r"(\d+)"), cursor.fetchone()[0] or "")
     return Version(schema=int(found[1]), serves_from=int(found[2])) if found else None
 
 
 def write(cursor: Any) -> None:
-    """Note that the database has the schema of this version."""
+    """Record this code's schema version in the database."""
     cursor.execute(f"COMMENT ON SCHEMA fencewatch IS '{_COMMENT.format(SCHEMA, SERVES_FROM)}'")
 
 
 def is_newer(*, using: str = "owner") -> bool:
-    """Whether a newer version has upgraded this database."""
+    """Return whether a newer version of Fencewatch has upgraded this database."""
     with connections[using].cursor() as cursor:
         found = read(cursor)
     return found is not None and found.schema > SCHEMA
 
 
 def why_not_run(alias: str) -> str | None:
-    """Why this code cannot work with a database, or None. Like the check of roles, it starts no pool."""
+    """Return why this code cannot run against the database, or None. Bypasses the pool, so it is safe before a fork."""
     connection = connections[alias].copy()
     connection.settings_dict["OPTIONS"].pop("pool", None)
     with closing(connection), connection.cursor() as cursor:
@@ -60,7 +60,7 @@ def why_not_run(alias: str) -> str | None:
 
 
 def why_not_migrate(cursor: Any) -> str | None:
-    """Why this code must not migrate a database now, or None."""
+    """Return why this code must not migrate the database now, or None."""
     found = read(cursor)
     if found and found.schema < SERVES_FROM:
         cursor.execute("SELECT EXISTS (SELECT FROM fencewatch.present_workers() WHERE slots > 0)")

@@ -1,1 +1,4 @@
-"""Restores: notice that the database went back or is another one, and start a new epoch. Begin with marks.py."""
+"""Restore handling: detect that the database was restored or replaced, suspend work, and start a new epoch.
+
+Start with marks.py, which does the detection. epochs.py resumes work.
+"""

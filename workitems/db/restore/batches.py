@@ -1,14 +1,14 @@
-"""The step of `fencewatch restored` for batches."""
+"""The step of `fencewatch restored` that pauses operators' batches."""
 
 from fencewatch.workitems.db.restore.epochs import Epoch
 from fencewatch.workitems.db.statements import execute
 
 
 def pause(*, using: str, epoch: Epoch) -> list[str]:
-    """Pause the batches that ran at the time of the backup.
+    """After a restore that lost data, pause the batches that were running when the backup was taken.
 
-    Their persons decided without knowing the lost time. A batch of verdicts would otherwise record "did not happen" anew
-    for items that have run since.
+    Their operators decided without knowing what happened after the backup. A batch of verdicts would otherwise record
+    "did not happen" again for items that have run since.
     """
     if epoch.kind != "lossy":
         return []

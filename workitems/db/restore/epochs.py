@@ -1,4 +1,4 @@
-"""Start a new epoch after a restore, a copy or a move of the database (epochs.sql)."""
+"""Epochs, which let work resume after the database was restored, copied or moved. The SQL side is in epochs.sql."""
 
 import json
 from collections.abc import Sequence
@@ -16,8 +16,9 @@ from fencewatch.workitems.db.statements import execute, fetch_row, fetch_value
 type Kind = Literal["first", "lossy", "proved", "claimed"]
 
 RESEND_HOURS = 24.0
-# Other packages mend their part in the transaction that starts an epoch, and so before any claim. Each function takes
-# `using` and `epoch`, and returns lines for the administrator. An error undoes everything.
+# Import paths of the functions by which other packages repair their data. They run in the transaction that starts an
+# epoch, and so before any claim. Each takes `using` and `epoch`, and returns lines to print. An error rolls everything
+# back.
 STEPS: tuple[str, ...] = (
     "fencewatch.workitems.audit.new_epoch.step",
     "fencewatch.workitems.cluster.moving.restore.learn",
@@ -47,20 +48,20 @@ class Epoch:
 
 
 def current(*, using: str = "owner") -> Epoch:
-    """The present epoch."""
+    """Return the current epoch."""
     names = [one.name for one in fields(Epoch)]
     row = fetch_row(f"SELECT {', '.join(names)} FROM fencewatch.epoch ORDER BY number DESC LIMIT 1", using=using)  # noqa: S608
     return Epoch(**dict(zip(names, row, strict=True)))
 
 
 def began_on_this_server(*, using: str = "owner") -> bool:
-    """True if somebody has started an epoch since the server started."""
+    """Return whether a new epoch was started since the PostgreSQL server last started."""
     query = "SELECT EXISTS (SELECT FROM fencewatch.epoch WHERE number > 1 AND started_at > pg_postmaster_start_time())"
     return bool(fetch_value(query, using=using))
 
 
 def why_unproved(*, using: str = "owner") -> str:
-    """Why the file of marks does not prove that the database has lost no work; empty if it does."""
+    """Return why the high-water mark file does not prove that the database lost no work, or "" if it does prove that."""
     file = MarkFile(fetch_value("SELECT installation FROM fencewatch.this_run()", using=using) or "", creates=False)
     if not file.marks or not file.is_original:
         return _UNPROVED["copied" if file.marks else "no_mark"]
@@ -79,10 +80,9 @@ def start(
     without: Sequence[str] = (),
     using: str = "owner",
 ) -> tuple[Epoch, list[str]]:
-    """Start the epoch after number `after`, or after the present one. Returns it, and what the steps have to say.
+    """Start the epoch after number `after` (default: the current one). Return it with the output lines of STEPS.
 
-    `without`: other databases of the installation that are not asked.
-    Raises: IntegrityError if that epoch has begun already.
+    `without` names other shards that the steps must not query. Raises: IntegrityError if that epoch already exists.
     """
     with audit_context(reason=reason, using=using):
         execute(
@@ -93,17 +93,17 @@ def start(
         execute("SELECT set_config('fencewatch.without', %s, true)", [" ".join(without)], using=using)
         epoch = current(using=using)
         lines = [line for step in STEPS for line in import_string(step)(using=using, epoch=epoch)]
-    marks.check_in(using=using, force=True)  # so that the next restore is noticed, even before a worker has run
+    marks.check_in(using=using, force=True)  # so the next restore is detected even if no worker has run yet
     return epoch, lines
 
 
 def suspend(*, reason: str = "", using: str = "owner") -> None:
-    """Let nothing act until a new epoch starts."""
+    """Suspend the database, so that no work runs until a new epoch starts."""
     with audit_context(reason=reason, using=using):
         execute("SELECT fencewatch.suspend('by_hand')", using=using)
 
 
 def end_resend_period(*, reason: str = "", using: str = "owner") -> bool:
-    """Take new operations as new from now on. Returns False if no resend period runs."""
+    """End the period after a restore in which new operations count as possible resends. Return False if none is active."""
     with audit_context(reason=reason, using=using):
         return bool(fetch_value("SELECT fencewatch.end_resend_period()", using=using))

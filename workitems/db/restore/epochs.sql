@@ -1,7 +1,8 @@
--- Epochs (docs/operate/backup-and-restore.md). A restore may set the server's timeline back, or leave it as it is. So each
--- epoch adds an offset to it. To the rest of the protocol a restore is then a failover to a new timeline.
+-- Epochs (docs/operate/backup-and-restore.md). A restore may lower the server's timeline or leave it unchanged, so each
+-- epoch adds an offset to the timeline. The rest of the protocol then treats a restore like a failover.
 
--- A dump, a copy and pg_upgrade each change a part of this. A standby has the same as its primary.
+-- Return a string that identifies this database. A dump, a copy and pg_upgrade each change it; a standby has its
+-- primary's.
 CREATE OR REPLACE FUNCTION fencewatch.database_identity() RETURNS text
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -10,7 +11,7 @@ BEGIN
                      'fencewatch.epoch'::regclass::oid);
 END $$;
 
--- Why nothing may act; null: all is well. Each claim asks this.
+-- Return why the database is suspended, or null if it is not. Every claim calls this.
 CREATE OR REPLACE FUNCTION fencewatch.suspension() RETURNS text
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -27,7 +28,7 @@ BEGIN
     RETURN NULL;
 END $$;
 
--- Stop everything until somebody starts a new epoch. The first reason stays.
+-- Suspend all work until a new epoch starts. If the database is already suspended, keep the first reason.
 CREATE OR REPLACE FUNCTION fencewatch.suspend(because text) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -39,8 +40,8 @@ BEGIN
     END IF;
 END $$;
 
--- The timeline that a new item remembers. In the resend period it is one from before the restore, since the item may
--- have been enqueued, and run, in the lost time.
+-- Return the timeline to record on a new item. During the resend period this is a timeline from before the restore,
+-- because the item may have been enqueued and run in the interval that the restore lost.
 CREATE OR REPLACE FUNCTION fencewatch.enqueue_timeline() RETURNS bigint
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -51,7 +52,7 @@ BEGIN
                     fencewatch.timeline());
 END $$;
 
--- Copy the base of the present epoch into fencewatch.epoch_base().
+-- Rewrite fencewatch.epoch_base() to return the current epoch's base.
 CREATE OR REPLACE FUNCTION fencewatch.write_epoch_base() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -61,7 +62,7 @@ BEGIN
 END $$;
 SELECT fencewatch.write_epoch_base();
 
--- The last moment that this database is known to have whole: the last check-in from before the restore.
+-- Return the time up to which this database is known to be complete: the last check-in before the restore.
 CREATE OR REPLACE FUNCTION fencewatch.whole_until(e fencewatch.epoch) RETURNS timestamptz
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT coalesce(max(r.seen_at), (SELECT max(o.started_at) FROM fencewatch.epoch o WHERE o.kind <> 'claimed'))
@@ -71,11 +72,11 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
        AND (r.started_at <> pg_postmaster_start_time() OR e.identity <> fencewatch.database_identity())
 $$;
 
--- Start the epoch that follows number `after`. If somebody else was quicker, the primary key refuses it.
+-- Start the epoch that follows number `after`. The primary key rejects a concurrent second attempt.
 --
--- Its first timeline lies above every one that this database or a high-water mark knows. Nobody may know of an epoch
--- that was itself lost, so the clock counts too: the timeline is at least the number of hours since 2026, and the lower
--- half of each fence starts at the millisecond of that hour. Fences then stay below 2^53 for two centuries.
+-- The epoch's first timeline exceeds every timeline known to this database or to a high-water mark. An earlier epoch
+-- may itself have been lost without trace, so the clock is used too: the timeline is at least the number of hours since
+-- 2026, and a fence's lower half starts at the millisecond of that hour. Fences stay below 2^53 for two centuries.
 CREATE OR REPLACE FUNCTION fencewatch.start_epoch(after int, of_kind text, resend interval, since timestamptz)
 RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '10s' AS $$
@@ -119,7 +120,7 @@ BEGIN
                                          'lost_until', made.lost_until, 'resend_until', made.resend_until));
 END $$;
 
--- From now on new operations are new. False: no resend period runs.
+-- Stop treating new operations as possible resends. Return false if no resend period is active.
 CREATE OR REPLACE FUNCTION fencewatch.end_resend_period() RETURNS boolean
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN

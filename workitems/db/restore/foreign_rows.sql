@@ -1,8 +1,8 @@
--- Rows of foreign workers after a restore. These workers ask no system before they act, so they would run again what
--- ran in the lost time. Such rows are hidden from their claim (policies.sql), and the sweep makes them unknown.
+-- Foreign workers' rows after a restore. These workers do not reconcile before they act, so they would repeat work that
+-- ran after the backup. Such rows are hidden from their claims (policies.sql), and the sweep marks them unknown.
 
--- The first timeline after the last restore that may have lost something. If there was none, a number below all
--- timelines: those of a tenant that came from another server may be negative.
+-- Return the first timeline after the last restore that may have lost data. If there was none, return a number below
+-- all timelines, which can be negative for a tenant that moved from another server.
 CREATE OR REPLACE FUNCTION fencewatch.restored_timeline() RETURNS bigint
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT coalesce(max(e.first_timeline), -4294967296)
@@ -10,8 +10,8 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
      WHERE e.kind <> 'first' AND NOT fencewatch.nothing_lost(e.from_timeline, e.first_timeline)
 $$;
 
--- Whether a row of foreign workers may have run in the time that a restore lost, and nobody has found out since. A row
--- of the resend period has the timeline from before the restore, too.
+-- Return whether a foreign row may have run in the interval that a restore lost, and has not been cleared since. This
+-- includes rows enqueued in the resend period, which carry a timeline from before the restore.
 CREATE OR REPLACE FUNCTION fencewatch.may_have_run(item fencewatch.work_item, restored bigint) RETURNS boolean
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT item.enqueue_timeline < restored
@@ -20,9 +20,9 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
            AND NOT EXISTS (SELECT FROM fencewatch.job_type t WHERE t.name = item.job_type AND t.target IN ('A', 'E'))
 $$;
 
--- Make such rows unknown when they are due, or when their lease has run out; at most max_rows of each state and job
--- type. Of the queued rows it reads only the oldest, so that a backlog costs nothing: no worker takes a hidden row, so
--- each of them gets there.
+-- Mark the rows for which may_have_run is true as unknown, once they are due or their lease has expired. Handle at most
+-- max_rows per state and job type. Only the oldest queued rows are read, so a backlog costs nothing; no worker claims a
+-- hidden row, so each eventually is among the oldest.
 CREATE OR REPLACE FUNCTION fencewatch.park_restored(max_rows int) RETURNS SETOF bytea
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
 DECLARE
@@ -67,7 +67,8 @@ BEGIN
     PERFORM set_config('fencewatch.action', '', true);
 END $$;
 
--- The guard of that write. The new fence shows pages that a claim may be lost, and is one that no earlier worker has.
+-- Validate an update by park_restored. No earlier worker has the new fence, which also shows the dashboard that a claim
+-- may have been lost.
 CREATE OR REPLACE FUNCTION fencewatch.guard_restored(was fencewatch.work_item, item fencewatch.work_item)
 RETURNS fencewatch.work_item
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$

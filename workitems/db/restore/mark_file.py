@@ -1,7 +1,7 @@
-"""The file of high-water marks: one line of fixed length for each database.
+"""The high-water mark file, which holds one fixed-length line per database.
 
-The processes of a host share it without a lock, since a frozen process would keep a lock. Each replaces a line by one
-write, which costs a claim some microseconds.
+All processes on a host share the file without locking, because a frozen process would hold a lock forever. A line is
+replaced with a single write, which adds a few microseconds to a claim.
 """
 
 import hashlib
@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from fencewatch.workitems.conf import environment
 
-LINE_BYTES = 512  # a sector, which a disk writes whole
+LINE_BYTES = 512  # one sector, which a disk writes atomically
 MAX_BYTES = 4 * 2**20
 _LINE = re.compile(
     rb"([0-9a-f-]{36}) (\d{1,18}) (\d{1,18}) (\d{1,18}) ([0-9a-f]{32}) (\d{1,20}) (\d{1,17})"
@@ -26,7 +26,7 @@ _PROCESS = secrets.token_hex(16)
 
 
 class Mark(NamedTuple):
-    """How far a database has come (marks.sql). `item` and `fence` name the last claim."""
+    """The latest database position that a process has seen (marks.sql). `item` and `fence` identify the last claim."""
 
     installation: str
     timeline: int
@@ -45,7 +45,7 @@ def _mark_of(line: re.Match[bytes]) -> Mark:
 
 
 def path() -> Path | None:
-    """The file that FENCEWATCH_MARK_FILE names, or one beside fencewatch.env. None if there is neither."""
+    """Return the path in FENCEWATCH_MARK_FILE, else a path next to fencewatch.env, else None."""
     if named := environment.text("FENCEWATCH_MARK_FILE"):
         return None if named == "none" else Path(named)
     beside = Path(os.environ.get("FENCEWATCH_ENV_FILE") or "fencewatch.env")
@@ -53,10 +53,10 @@ def path() -> Path | None:
 
 
 class MarkFile:
-    """The line of one installation. Without a file, or with one that cannot be used, it keeps nothing.
+    """One installation's line in the mark file. Writes are ignored if there is no usable file; `error` then says why.
 
-    `marks`: what the file had when it was opened. `host`: a name for this very file on this machine.
-    `is_original`: nobody has copied or restored the file since its last mark. `fault`: why no mark is kept.
+    `marks` holds the marks found on opening. `host` identifies this particular file on this machine. `is_original` is
+    true if the file has not been copied or restored since its last mark was written.
     """
 
     def __init__(self, installation: str, *, creates: bool) -> None:
@@ -75,18 +75,18 @@ class MarkFile:
                 self._fail(error)
 
     def __del__(self) -> None:
-        if self._descriptor >= 0:  # only now, since another thread may still write
+        if self._descriptor >= 0:  # close no earlier, because another thread may still be writing
             os.close(self._descriptor)
 
     def read(self) -> Mark | None:
-        """The line as it is now, since another process may have replaced it."""
+        """Reread the mark, which another process may have replaced. Return None if there is none."""
         with suppress(OSError):
             if self._offset >= 0 and (line := _LINE.match(os.pread(self._descriptor, LINE_BYTES, self._offset))):
                 return _mark_of(line)
         return None
 
     def write(self, mark: Mark, *, syncs: bool = False) -> None:
-        """Replace the line. `syncs`: wait until the disk has it."""
+        """Overwrite the line with `mark`. With `syncs`, also fsync the file."""
         if self.error or self._descriptor < 0:
             return
         words = (*mark._replace(item=mark.item or "-"), int(time.time()))  # noqa: TID251 (the clock of files)
@@ -105,7 +105,7 @@ class MarkFile:
         try:
             self._descriptor = os.open(file, os.O_RDWR | (os.O_CREAT if creates else 0), 0o600)
         except OSError as error:
-            self._descriptor = os.open(file, os.O_RDONLY) if file.is_file() else -1  # its marks still count
+            self._descriptor = os.open(file, os.O_RDONLY) if file.is_file() else -1  # a read-only file still provides marks
             if self._descriptor < 0:
                 raise
             self._fail(error)
@@ -121,7 +121,7 @@ class MarkFile:
             newest = max(newest, int(line[10]))
             if line[1].decode() == installation:
                 self.marks.append(_mark_of(line))
-                self._offset = line.start() if len(line[0]) == LINE_BYTES else -1  # an editor may have cut it
+                self._offset = line.start() if len(line[0]) == LINE_BYTES else -1  # an editor may have trimmed it
         self.is_original = abs(found.st_ctime - newest) < 2
 
     def _append(self, line: bytes) -> int:

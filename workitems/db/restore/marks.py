@@ -1,7 +1,7 @@
-"""High-water marks: each process remembers how far its database has come, in memory and in a file.
+"""Restore detection by high-water marks. Each process keeps the latest database position in memory and in a file.
 
-It shows these marks to the database on each new connection and every few seconds. A database that is behind a mark has
-gone back, and suspends itself (marks.sql).
+The process sends its marks to the database on each new connection and every few seconds. A database that is behind a
+mark must have been restored, and suspends itself (marks.sql).
 """
 
 import json
@@ -23,7 +23,7 @@ CHECK_IN_SECONDS = 5.0
 
 @dataclass(slots=True)
 class _Known:
-    """One database, as all threads of this process know it."""
+    """The mark and suspension state of one database, shared by all threads of this process."""
 
     mark: Mark | None = None
     file: MarkFile | None = None
@@ -41,10 +41,10 @@ _by_connection: WeakKeyDictionary[Any, tuple[_Known, int]] = WeakKeyDictionary()
 
 
 def check_in(*, using: str, advance: bool = True, force: bool = False, when_due: bool = True) -> str | None:
-    """Compare the marks with the database, and move them on. Returns why it is suspended, or None.
+    """Compare the marks with the database and advance them. Return why the database is suspended, or None.
 
-    Without `force`, the answer may be five seconds old. Without `advance`, or inside a transaction, no mark moves.
-    Without `when_due`, it asks only on a new connection.
+    Without `force`, the result may be five seconds old. Without `advance`, or inside a transaction, no mark advances.
+    Without `when_due`, the database is queried only on a new connection.
     """
     wrapper = connections[using]
     wrapper.ensure_connection()
@@ -88,7 +88,7 @@ def _keep(known: _Known, mark: Mark, file: MarkFile) -> None:
 
 
 def note(lsn: int, *, using: str, item: bytes = b"", fence: int = 0) -> None:
-    """Move the mark on to a committed claim or `begin`. Call this before the effect."""
+    """Advance the high-water mark to a committed claim or `begin`. Call this before the job's side effect."""
     known, run = _by_connection.get(connections[using].connection, (None, 0))
     if known is None or known.mark is None or known.file is None or known.mark.run != run:
         return
@@ -98,7 +98,7 @@ def note(lsn: int, *, using: str, item: bytes = b"", fence: int = 0) -> None:
 
 
 def _merged(own: Mark, filed: Mark | None, *, is_claim: bool) -> Mark:
-    """Keep the newer check-in and the last claim of another process. Without them an older dump would seem whole."""
+    """Merge with the file's mark, keeping the newer check-in and last claim. Otherwise an old dump could look complete."""
     if filed is None or (filed.installation, filed.timeline, filed.run) != (own.installation, own.timeline, own.run):
         return own
     newest, claim = max(own, filed, key=lambda mark: mark.serial), own if is_claim else filed
@@ -106,11 +106,11 @@ def _merged(own: Mark, filed: Mark | None, *, is_claim: bool) -> Mark:
 
 
 def forget() -> None:
-    """Drop the marks in this process's memory."""
+    """Discard the marks in this process's memory."""
     _by_installation.clear()
     _by_connection.clear()
 
 
 def file_error() -> str:
-    """Why this process cannot keep a file of marks; empty if it can. A missing file is created."""
+    """Return why this process cannot write the mark file, or "" if it can. Create the file if it is missing."""
     return MarkFile("", creates=True).error

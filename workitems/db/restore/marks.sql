@@ -1,12 +1,12 @@
--- High-water marks: processes keep outside the database how far it has come, and show this to it again (marks.py).
--- A mark is a JSON object. The database gives out and signs `timeline`, `run` and `serial`. The process moves `lsn` and
--- `at` on with each claim and each `begin`, so that the mark is never behind an effect. Times are microseconds.
+-- Restore detection. Processes keep a high-water mark outside the database, and send it back for comparison (marks.py).
+-- A mark is a JSON object. The database issues and signs `timeline`, `run` and `serial`. The process advances `lsn` and
+-- `at` with each claim and each `begin`, so that the mark is never behind an effect. Times are in microseconds.
 
 CREATE OR REPLACE FUNCTION fencewatch.microseconds(moment timestamptz) RETURNS bigint
 LANGUAGE sql IMMUTABLE PARALLEL SAFE
 RETURN (extract(epoch FROM moment - 'epoch'::timestamptz) * 1000000)::bigint;
 
--- A damaged file, or a role that makes up a mark, must not stop everybody's work.
+-- Return a mark's signature. It prevents a damaged file or a forged mark from suspending the database.
 CREATE OR REPLACE FUNCTION fencewatch.mark_signature(of_mark jsonb) RETURNS text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT left(encode(sha256('fencewatch/mark/1'::bytea || uuid_send(n.namespace) || convert_to(
@@ -15,7 +15,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
       FROM fencewatch.key_namespace n
 $$;
 
--- The installation, and the run of its server. While both stay the same, the database has not gone back.
+-- Return the installation's id and the server's start time (`run`). While both are unchanged, no restore has happened.
 CREATE OR REPLACE FUNCTION fencewatch.this_run(OUT installation text, OUT run bigint, OUT suspension text)
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT e.installation::text, fencewatch.microseconds(pg_postmaster_start_time()), fencewatch.suspension()
@@ -24,10 +24,10 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
      LIMIT 1
 $$;
 
--- True if the database lacks what a mark has seen, and neither a new epoch nor a failover accounts for that.
+-- Return whether the database is behind a mark, and neither a new epoch nor a failover explains that.
 --
--- A promoted standby and a recovered backup both have a new timeline. But the standby ran while the lost work was done,
--- and it was not minutes behind when it started.
+-- A promoted standby and a recovered backup both have a new timeline. The difference is that the standby was already
+-- running while the lost work was done, and was less than five minutes behind when it started.
 CREATE OR REPLACE FUNCTION fencewatch.is_behind(of_mark jsonb, this_run fencewatch.server_run) RETURNS boolean
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     WITH run AS (SELECT * FROM fencewatch.server_run UNION ALL SELECT this_run.* WHERE this_run.run_id IS NOT NULL),
@@ -49,7 +49,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
       LEFT JOIN LATERAL (SELECT * FROM run p WHERE p.timeline > m.timeline ORDER BY p.run_id LIMIT 1) promoted ON true
 $$;
 
--- The row that this run of the server would get; all null if it has one.
+-- Return the server_run row to insert for the running server, or all nulls if that row exists.
 CREATE OR REPLACE FUNCTION fencewatch.new_run(of_epoch int) RETURNS fencewatch.server_run
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -75,8 +75,8 @@ BEGIN
     RETURN made;
 END $$;
 
--- Compare marks with the database, and suspend it if one is ahead. Otherwise give out a new mark to `of_host`, which
--- names the caller's file of marks; null: it wants none. A transaction that cannot write only gets the reason.
+-- Compare marks with the database, and suspend it if a mark is ahead. Otherwise issue a new mark to `of_host`, which
+-- identifies the caller's mark file; null requests no mark. A read-only transaction gets only the suspension reason.
 CREATE OR REPLACE FUNCTION fencewatch.check_in(marks jsonb, of_host text, OUT suspension text, OUT mark jsonb)
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -133,7 +133,7 @@ BEGIN
     mark := mark || jsonb_build_object('signature', fencewatch.mark_signature(mark));
 END $$;
 
--- Why a mark does not prove that this database has all the work of the one that it was made from; null: it does.
+-- Return why a mark does not prove that this database has all the work of its source, or null if it does prove that.
 CREATE OR REPLACE FUNCTION fencewatch.why_unproved(of_mark jsonb, of_host text) RETURNS text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT CASE WHEN (of_mark ->> 'signature' = fencewatch.mark_signature(of_mark)

@@ -1,4 +1,4 @@
-"""The present epoch of a database, and words for why it is suspended."""
+"""A database's current epoch and suspension status, with explanations for operators."""
 
 from dataclasses import dataclass
 from datetime import datetime
@@ -20,7 +20,7 @@ _EXPLANATIONS = {
 
 @dataclass(frozen=True, kw_only=True)
 class Status:
-    """`suspension`: why nothing acts, or None. The times of loss and resending are those of the last lossy restore."""
+    """A database's epoch, the reason for its suspension (or None), and the times of the last restore that lost data."""
 
     epoch: int
     suspension: str | None
@@ -28,11 +28,11 @@ class Status:
     lost_since: datetime | None
     lost_until: datetime | None
     resend_until: datetime | None
-    is_resending: bool  # new operations are in doubt now
+    is_resending: bool  # newly enqueued operations may already have run before the restore
 
 
 def read(*, using: str) -> Status:
-    """The status of a database, for the roles of pages, keeper and owner."""
+    """Return the status of a database. The dashboard, keeper and owner roles may call this."""
     with connections[using].cursor() as cursor:
         cursor.execute(
             "SELECT e.number AS epoch, fencewatch.suspension() AS suspension, e.suspended_at, l.lost_since,"
@@ -47,5 +47,5 @@ def read(*, using: str) -> Status:
 
 
 def explain(suspension: str) -> str:
-    """The cause of a suspension and the next step, for people."""
+    """Return a message that gives the cause of a suspension and the operator's next step."""
     return _EXPLANATIONS.get(suspension, f"The database is suspended. {_NEXT}")

@@ -12,7 +12,7 @@ from fencewatch.workitems.management.terminal import PlainCommand
 
 
 def _home() -> Path:
-    """Where the demo keeps its data: in the checkout; or in the user's folder if Fencewatch is installed."""
+    """Return the demo's data directory: in the checkout, or under ~/.cache if Fencewatch is installed."""
     is_checkout = (settings.ROOT / "pyproject.toml").exists()
     return settings.ROOT / ".demo" if is_checkout else Path.home() / ".cache" / "fencewatch-demo"
 

@@ -1,6 +1,7 @@
-"""Old spellings: what format 1 offered under other names. docs/reference/old-spellings.md lists them.
+"""Backward compatibility with the names of format 1, the first release. See docs/reference/old-spellings.md.
 
-Every process imports this module, `names` and `variables`. They import only the standard library.
+Start with imports.py, which maps old import paths. Every process imports this module, `names` and `variables`, so those
+three import only the standard library.
 """
 
 import warnings
@@ -17,11 +18,11 @@ _warned: set[str] = set()
 
 
 class OldSpellingWarning(FutureWarning):
-    """A program used a spelling of format 1. Python shows this category by default, on stderr."""
+    """Warning that a program used a name from format 1. Python prints this category on stderr by default."""
 
 
 def warn(old: str, new: str, *, in_code: bool = False) -> None:
-    """Name the new spelling, once per process. With `in_code`, point at the line of Python that used the old one."""
+    """Warn once per process that `old` is now `new`. With `in_code`, attribute the warning to the calling line."""
     if old in _warned:
         return
     _warned.add(old)

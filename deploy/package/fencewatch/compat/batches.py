@@ -1,4 +1,4 @@
-"""Format 1's batches: a worker claims several items at once, and runs them one after the other."""
+"""Format 1's batch API, in which a worker claims several items at once and runs them sequentially."""
 
 import logging
 import time
@@ -30,7 +30,7 @@ def run_batch(
     using: str = "worker",
     stop: Callable[[], bool] = never,
 ) -> list[Ran]:
-    """Claim up to `job.batch` items, and run each until it has an outcome. After `stop`, release those that wait."""
+    """Claim up to `job.batch` items and run each to an outcome. Once `stop()` is true, release the unstarted items."""
     size = min(job.batch, limit or job.batch)
     job = job_type_table.require(job, using=using)
     store = store or payload_store(using)
@@ -54,15 +54,15 @@ def run_batch(
 
 
 def take_turn(work: Work, *, in_batch: bool) -> None:
-    """Check that the claim still holds. In a batch, also write that it waits no longer. Raises: OwnershipLost."""
+    """Raise OwnershipLost if the claim is no longer held. In a batch, also record that the item has started."""
     work._still_mine()
-    if in_batch and work.job.target != Target.D:  # at type D, `start` and `begin` write this
+    if in_batch and work.job.target != Target.D:  # for target type D, `start` and `begin` record this
         work._beat(Write(Verb.HEARTBEAT, work.claim, progress=1))
         work._first_mark = 1
 
 
 def join_batch(work: Work, *, deadline: float | None, moved_on: Callable[[], None] | None) -> None:
-    """Give a work the deadline of its extended lease, and call `moved_on` after each of its heartbeats."""
+    """Set the deadline of `work` to that of its extended lease, and call `moved_on` after each of its heartbeats."""
     extended = work.extended
 
     def extend_all(heartbeat: Write, *, since: float) -> None:
@@ -75,7 +75,7 @@ def join_batch(work: Work, *, deadline: float | None, moved_on: Callable[[], Non
 
 
 class Waiting:
-    """The claims of a batch whose turn has not come."""
+    """The claims of a batch whose handlers have not started yet."""
 
     def __init__(self, claims: Iterable[Claim], *, using: str) -> None:
         self._using = using
@@ -85,12 +85,12 @@ class Waiting:
         return bool(self._deadlines)
 
     def next(self) -> tuple[Claim, float]:
-        """Take the next claim, with its deadline."""
+        """Remove and return the next claim, with its deadline."""
         claim = next(iter(self._deadlines))
         return claim, self._deadlines.pop(claim)
 
     def extend(self) -> None:
-        """Extend the leases once a third of one has passed. Forget the claims that are over."""
+        """Extend all leases once any of them is a third used up. Drop the claims that are no longer held."""
         now = time.monotonic()
         if all(deadline - now > claim.lease_seconds * 2 / 3 for claim, deadline in self._deadlines.items()):
             return

@@ -1,6 +1,6 @@
-"""Names that format 1 called in another way. In a process with old imports, they take both kinds of call.
+"""Adapters for functions whose signature changed after format 1. After an old import, they accept both signatures.
 
-Each function here changes one module, which may be loaded before the rest of its package. So imports are local.
+Each adapter patches one module, which may be loaded before the rest of its package, so imports here are local.
 """
 
 from collections.abc import Callable, Iterator
@@ -18,7 +18,7 @@ CALLS = {
     "Work(deadline=…, moved_on=…)": "Work(claim._replace(deadline=…), …)",
     "the Celery methods of jobs.tasks.wake, sweep, reconcile and check": 'app.send_task("fencewatch.wake")',
 }
-"""The replacement that a warning names, for each old call."""
+"""For each old call, the replacement that its warning recommends."""
 _TRANSACTION, _CLAIM, _WORK, _TASK = (partial(warn, old, new, in_code=True) for old, new in CALLS.items())
 
 

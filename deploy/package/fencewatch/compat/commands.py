@@ -8,9 +8,9 @@ from django.core.management import load_command_class
 from fencewatch.compat import variables, warn
 
 FLAGS = {"work": {"--ask": "--request"}, "drift": {"--lay": "--install"}}
-"""By command: the new name of each flag."""
+"""The new name of each old flag, by command."""
 STATES = {**dict.fromkeys(("check", "approve", "reject"), ("failed_terminal",)), "replace": ("queued",)}
-"""By verb of `work`: further values of --state. The database answers that the verb does not apply to them."""
+"""Extra values of --state that these `work` subcommands accept. The database then refuses the action as inapplicable."""
 KEYS = {
     "work": {"honest_claim": "duplicate_risk"},
     "runs": {"stands": "status", "counts_until": "valid_until"},
@@ -18,7 +18,7 @@ KEYS = {
     "requests": {"stands": "status", "rests_on": "evidence", "barred": "refusal"},
     "producer list": {"stands": "status"},
 }
-"""The new name of each JSON key: by command, or by the key of an object in the output of `work`."""
+"""The new name of each old JSON key, by command or by the key of a nested object in the output of `work`."""
 _STANDS = {"checks": "looks", "checked": "looked", "void": "waits"}
 
 
@@ -49,7 +49,7 @@ def run_scope_verb(options: dict[str, Any]) -> None:
 
 
 def with_old_keys(kind: str, facts: dict[str, Any]) -> dict[str, Any]:
-    """Add the old keys, with their old values, to a JSON object and to the objects in it."""
+    """Add format 1's keys, with their format 1 values, to a JSON object and its nested objects."""
     old = {name: facts[new] for name, new in KEYS.get(kind, {}).items() if new in facts}
     if "stands" in old:
         old["stands"] = _STANDS.get(old["stands"], old["stands"])
@@ -62,5 +62,8 @@ def with_old_keys(kind: str, facts: dict[str, Any]) -> dict[str, Any]:
 
 
 def condition(name: str) -> str:
-    """Spell an item's condition for the caller. Its key is the same in both formats, so the environment decides."""
+    """Return format 1's name for an item's condition if the process uses the old DATABASE_URL, else the current name.
+
+    The JSON key is the same in both formats, so the output cannot carry both values.
+    """
     return "lying" if name == "without_progress" and "DATABASE_URL" in variables.used else name

@@ -1,6 +1,6 @@
-"""The imports `workitems.…` and `dashboard.…` of a checkout. They give the modules of `fencewatch`, not copies.
+"""Import hook that resolves a checkout's old `workitems.…` and `dashboard.…` imports to the same `fencewatch` modules.
 
-The two folders call `alias` when they are imported by their old names. Until then nothing here is loaded.
+This module is loaded only when one of those two packages is imported by its old name and calls `alias`.
 """
 
 import os
@@ -40,12 +40,12 @@ MOVED = {
     "dashboard.demo": "demo",
     "dashboard.servers": "demo.servers",
 }
-"""The modules whose path changed by more than the prefix: the new path below `fencewatch`, by the old one."""
+"""Old path to new path below `fencewatch`, for the modules whose path changed by more than that prefix."""
 _SPLIT_PACKAGE = "workitems.oversight"
 
 
 def alias(package: str) -> None:
-    """Make `workitems` or `dashboard`, and everything below it, mean the package of that name in `fencewatch`."""
+    """Alias `workitems` or `dashboard`, with all submodules, to the package of the same name in `fencewatch`."""
     warn(f"import {package}", f"fencewatch.{package}", in_code=True)
     if package == "dashboard":
         # A Celery process of format 1 ran one handler at a time, so its handlers need not be thread-safe.
@@ -66,7 +66,7 @@ def _extend(module: ModuleType) -> None:
 
 
 class _Finder(MetaPathFinder):
-    """Finds old module names. It also sees new ones, because `from workitems import states` asks for the new name."""
+    """Finder for old module names. It also handles new ones, as `from workitems import states` imports by the new name."""
 
     def find_spec(self, name: str, path: Sequence[str] | None, target: ModuleType | None = None) -> ModuleSpec | None:
         if name in _EXTENDED:

@@ -1,4 +1,4 @@
-"""Import hook for modules that have moved: an old path below `fencewatch` gives the same module as the new one."""
+"""Import hook for moved modules, which resolves an old path below `fencewatch` to the module at its new path."""
 
 import sys
 from collections.abc import Sequence
@@ -38,16 +38,16 @@ MOVED = {
     **_work("adoption", "onboarding.adoption", flip="switchover"),
     **_work("protocol", "db", "statements"),
 }
-"""The new path by the old one. A package's entry also covers its modules."""
+"""Old module path to new path. A package's entry also covers its submodules."""
 
 
 def current(name: str) -> str:
-    """Return the present path of a module."""
+    """Return the current path of a module that may have moved."""
     parent, _, child = name.rpartition(".")
     return MOVED.get(name) or (f"{current(parent)}.{child}" if parent else name)
 
 
-# `from old_package import child` asks for the child under the package's new name.
+# `from old_package import child` looks the child up under the package's new name.
 _UNDER_NEW_PARENT = {f"{current(old.rpartition('.')[0])}.{old.rpartition('.')[2]}": new for old, new in MOVED.items()}
 
 
@@ -79,5 +79,5 @@ class _Finder(MetaPathFinder):
 
 
 def install() -> None:
-    """Install the hook. It precedes Python's own finder, which would load a moved package's module a second time."""
+    """Install the hook ahead of Python's own finder, which would load a moved package's modules a second time."""
     sys.meta_path.insert(0, _Finder())

@@ -1,4 +1,4 @@
-"""Names that format 1 had in a module. They are looked up when a program asks for them."""
+"""Module attributes that were renamed or moved after format 1. A module-level `__getattr__` resolves them lazily."""
 
 import sys
 from collections.abc import Callable
@@ -57,11 +57,11 @@ NAMES: dict[str, dict[str, str | tuple[str, str]]] = {
     "workitems.guards.safe_roles": {"require_bound_roles": "workitems.db.guards.safe_roles:require_safe_roles"},
     "dashboard": {"VERSION": ":__version__"},
 }
-"""By module and old name: where the object is now, below `fencewatch`; and what to use, if not that object."""
+"""By module and old name, the object's current path below `fencewatch`. A pair also names the recommended replacement."""
 
 
 def restore(module_name: str) -> None:
-    """Let a module of the package `fencewatch` answer to its old names."""
+    """Make the format 1 names of a `fencewatch` module available on that module."""
     module = sys.modules[module_name]
     key = next(old for old in NAMES if current(f"fencewatch.{old}") == module_name)
     vars(module)["__getattr__"] = partial(_find, key)

@@ -1,4 +1,4 @@
-"""The functions of format 1's protocol. Each write has the same condition on its claim as today's."""
+"""Format 1's protocol functions. Each write is fenced by its claim, exactly as in the current protocol."""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -15,7 +15,7 @@ from fencewatch.workitems.protocol.writes import keys_of
 from fencewatch.workitems.states import QuarantineReason, State
 
 # Extend the leases of claims in a batch whose handlers have not started. `is_new` marks them as waiting, so that they
-# cost no attempt if the process dies. A row is missing from the answer if its claim is over or has started.
+# cost no attempt if the process dies. No row is returned for a claim that is lost or has started.
 _WAIT = """
 WITH mine AS MATERIALIZED (
     SELECT w.tenant_id, w.operation_id, w.fence, mine.lease_seconds, mine.place
@@ -40,7 +40,7 @@ RETURNING mine.place
 def claim_batch(
     *, job_type: str, worker: str, limit: int, fingerprint: str | None = None, using: str = "worker"
 ) -> list[Claim]:
-    """Claim items that will run one after the other. Those whose lease ran out come first."""
+    """Claim items that will run sequentially. Items with an expired lease come first."""
     claims = protocol.claim(
         job_type=job_type, worker=worker, limit=limit, alone=True, fingerprint=fingerprint, using=using
     )
@@ -49,48 +49,48 @@ def claim_batch(
 
 
 def extend_waiting(claims: Sequence[Claim], *, using: str = "worker") -> set[Claim]:
-    """Extend the leases of claims in a batch whose turn has not come. Returns those that still hold."""
+    """Extend the leases of a batch's unstarted claims, and return the claims that are still held."""
     return _wait(claims, is_new=False, using=using)
 
 
 def _wait(claims: Sequence[Claim], *, is_new: bool, using: str) -> set[Claim]:
     if not claims:
         return set()
-    order = sorted(claims, key=lambda claim: (claim.tenant_id, claim.operation_id))  # as all writers lock their rows
+    order = sorted(claims, key=lambda claim: (claim.tenant_id, claim.operation_id))  # the lock order of all writers
     with connections[using].cursor() as cursor:
         cursor.execute(_WAIT, {**keys_of(order), "leases": [claim.lease_seconds for claim in order], "is_new": is_new})
         return {order[place - 1] for (place,) in cursor.fetchall()}
 
 
 def hold(claim: Claim, *, using: str = "worker") -> None:
-    """Lock the item inside the caller's transaction. Raises: as `protocol.lock`."""
+    """Lock the item in the caller's transaction. This is the old name of `protocol.lock`."""
     protocol.lock(claim, using=using)
 
 
 def heartbeat_many(marks: Sequence[tuple[Claim, int]], *, using: str = "worker") -> list[bool]:
-    """Extend several leases. False: the claim is over, or made no progress."""
+    """Extend several leases. Return False for each claim that is no longer held or made no progress."""
     return _written((Write(Verb.HEARTBEAT, claim, progress=mark) for claim, mark in marks), using=using)
 
 
 def complete_many(outcomes: Sequence[tuple[Claim, str]], *, using: str = "worker") -> list[bool]:
-    """Complete several claims. False: the claim is over."""
+    """Complete several claims. Return False for each claim that is no longer held."""
     return _written((Write(Verb.COMPLETE, claim, str(code)) for claim, code in outcomes), using=using)
 
 
 def fail_many(outcomes: Sequence[tuple[Claim, str]], *, using: str = "worker") -> list[bool]:
-    """Fail several claims. False: the claim is over."""
+    """Fail several claims. Return False for each claim that is no longer held."""
     return _written((Write(Verb.FAIL, claim, str(code)) for claim, code in outcomes), using=using)
 
 
 def park_many(outcomes: Sequence[tuple[Claim, str]], *, using: str = "worker") -> list[bool]:
-    """Park several claims. False: the claim is over."""
+    """Park several claims as `unknown`. Return False for each claim that is no longer held."""
     return _written((Write(Verb.PARK, claim, str(code)) for claim, code in outcomes), using=using)
 
 
 def quarantine_many(
     outcomes: Sequence[tuple[Claim, QuarantineReason]], *, faults: Sequence[str] = (), using: str = "worker"
 ) -> list[bool]:
-    """Quarantine several claims, each with its fault if any are given. False: the claim is over, or has begun."""
+    """Quarantine several claims, with optional payload error paths. Return False for each that is lost or has begun."""
     writes = (
         Write(Verb.QUARANTINE, claim, str(reason), detail={"path": faults[place] if faults else ""})
         for place, (claim, reason) in enumerate(outcomes)
@@ -99,7 +99,7 @@ def quarantine_many(
 
 
 def release_many(claims: Sequence[Claim], *, waiting: bool = False, using: str = "worker") -> list[State | None]:
-    """Release several claims, and return their new states. None: the claim is over, or has begun."""
+    """Release several claims. Return each item's new state, or None if its claim is lost or has begun its effect."""
     return protocol.send([Write(Verb.RELEASE, claim, waiting=waiting) for claim in claims], using=using)
 
 

@@ -1,4 +1,4 @@
-"""Addresses and forms of format 1's pages. A form that was open during the upgrade can still be sent."""
+"""URLs and forms of format 1's dashboard, so that a form that was open during the upgrade can still be submitted."""
 
 import re
 from collections.abc import Callable, Iterable
@@ -33,14 +33,14 @@ from fencewatch.workitems.queries.inbox import SHOWN
 from fencewatch.workitems.worker.tasks import ask_on_commit, check_on_commit, wake_on_commit
 
 type View = Callable[..., HttpResponseBase]
-type Act = Callable[[Any, str, int, UUID], ActionResult]  # takes a person, the key and fence of one tick, and its token
+type Act = Callable[[Any, str, int, UUID], ActionResult]  # takes the user, and a selected row's key, fence and token
 
 FILTERS = {"lying": "without_progress"}
 """The new name of each filter of `/work/`."""
 
 
 def with_old_filters(view: View) -> View:
-    """Let the list of work take its old filters."""
+    """Wrap the work list view so that it accepts the old filter names."""
 
     @wraps(view)
     def inner(request: HttpRequest) -> HttpResponseBase:
@@ -55,7 +55,7 @@ def with_old_filters(view: View) -> View:
 
 
 def _ask(request: HttpRequest, digest: bytes, verb: str) -> HttpResponseBase:
-    """Send a request to a second person. Old forms have a token for the verb `ask`."""
+    """Submit a two-person approval request from an old form, whose token was signed for the action `ask`."""
     user_id, subject = request.user.pk or 0, request_subject(digest.hex(), verb)
     seen = expected_state(request.POST, user_id=user_id, verb="ask", subject=subject)
     if seen.token is not None:
@@ -65,7 +65,7 @@ def _ask(request: HttpRequest, digest: bytes, verb: str) -> HttpResponseBase:
 
 
 def _decide(request: HttpRequest, decision: str) -> HttpResponseBase:
-    """Decide about one request, or about several that one form has made."""
+    """Decide one approval request, or several that were selected in an old form."""
     ticks = _ticks(request.POST, "[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}")
     form = _token(request, decision, request.POST.get("of", ""))
     if len(ticks) < 2 or form is None:
@@ -78,7 +78,7 @@ def _decide(request: HttpRequest, decision: str) -> HttpResponseBase:
 
 
 def _group(request: HttpRequest, verb: str) -> HttpResponseBase:
-    """Use a verb on the ticked items of a group, as the page showed them. Without a token, lead to a batch."""
+    """Perform an action on the selected items of an inbox group. Without a valid token, show the new-batch form."""
     group, ticks = inbox.group_in(request.POST), _ticks(request.POST, "[0-9a-f]{64}")
     query = inbox._query(group)
     asks = _token(request, "ask", f"group/{query}/{verb}")
@@ -98,7 +98,7 @@ def _group(request: HttpRequest, verb: str) -> HttpResponseBase:
 
 
 def _each(request: Any, ticks: dict[str, int], act: Act, *, form: UUID, then: str) -> HttpResponseBase:
-    """Act on each tick in its own transaction, with its own token. So the same form again gets the same answers."""
+    """Act on each selected row in its own transaction, with its own token, so that resubmitting the form is idempotent."""
     answers = []
     for key, fence in ticks.items():
         with operator_context(request.user.pk, username=request.user.get_username(), writes=True) as person:
@@ -150,16 +150,16 @@ ROUTES: dict[str, tuple[View, str, str]] = {
         for verb in ("check", "approve", "reject")
     },
 }
-"""By old route: its view, and the name and address of the new route."""
+"""For each old route: its view, and the name and path of the new route."""
 
 
 def spelled(route: str) -> str:
-    """Write a route as an address, without the types of its parts."""
+    """Format a route as a URL path, without Django's converter names."""
     return "/" + re.sub(r"<\w+:", "<", route)
 
 
 def patterns() -> Iterable[URLPattern]:
-    """The old routes. They have the names of the new ones and must come first, because `reverse` takes the last."""
+    """Return the old routes. They share the new routes' names, so list them first: `reverse` takes the last match."""
     return [path(old, _warns(view, old, new), name=name) for old, (view, name, new) in ROUTES.items()]
 
 

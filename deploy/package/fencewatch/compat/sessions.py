@@ -1,4 +1,4 @@
-"""Sessions that format 1 stored. Each names the authentication backend that signed its person in."""
+"""Support for sessions stored by format 1, which name an authentication backend that is no longer configured."""
 
 from typing import Any
 
@@ -8,6 +8,6 @@ BACKENDS = {"django.contrib.auth.backends.ModelBackend": "fencewatch.dashboard.p
 
 
 def with_new_backend(session: dict[str, Any]) -> dict[str, Any]:
-    """Rename a session's backend. In AUTHENTICATION_BACKENDS, the old one would check passwords without a limit."""
+    """Replace a session's old backend name. Keeping that backend configured would bypass the sign-in rate limit."""
     new = BACKENDS.get(session.get(BACKEND_SESSION_KEY, ""))
     return session | {BACKEND_SESSION_KEY: new} if new else session

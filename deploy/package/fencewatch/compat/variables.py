@@ -29,9 +29,9 @@ used: set[str] = set()
 
 
 def adopt(started_with: Collection[str] = os.environ) -> None:
-    """Copy the old variables that are ours to their new names. A new name that has a value keeps it.
+    """Copy the old variables meant for Fencewatch to their new names, unless the new name already has a value.
 
-    `started_with`: the names in the environment before fencewatch.env was loaded.
+    `started_with` holds the names that were in the environment before fencewatch.env was loaded.
     """
     rename_settings()
     for old in filter(_is_ours, RENAMED):
@@ -52,12 +52,12 @@ def drop(new: str) -> None:
 
 
 def without_old(variables: Mapping[str, str]) -> dict[str, str]:
-    """These variables without the old names, for a child that must get only the secrets that it needs."""
+    """Return `variables` without the old names, so that a child process gets only the secrets that it needs."""
     return {name: value for name, value in variables.items() if name not in RENAMED}
 
 
 def rename_settings() -> None:
-    """Give DJANGO_SETTINGS_MODULE its new name, unless `dashboard` is the package of a host project."""
+    """Prefix an old DJANGO_SETTINGS_MODULE with `fencewatch.`, unless `dashboard` is a host project's package."""
     name = _value("DJANGO_SETTINGS_MODULE")
     if name not in SETTINGS or CHECKOUT is None or _is_host_folder():
         return
@@ -68,10 +68,10 @@ def rename_settings() -> None:
 
 
 def _is_ours(old: str) -> bool:
-    """Whether this old variable is set, and is meant for Fencewatch."""
+    """Return whether this old variable is set and is meant for Fencewatch."""
     if not _value(old) or not _is_own_process():
         return False
-    # Many shells have these two for some other program.
+    # These two are often set for some other program.
     if old == "DATABASE_URL":  # format 1 did not start with this one alone
         return bool(_value("ACCOUNTS_DATABASE_URL")) or "://fencewatch_web" in _value(old)
     if old == "CELERY_BROKER_URL":
@@ -80,16 +80,16 @@ def _is_ours(old: str) -> bool:
     return True
 
 
-@cache  # the command line replaces a host's DJANGO_SETTINGS_MODULE after it has asked
+@cache  # the command line overwrites a host's DJANGO_SETTINGS_MODULE after the first call
 def _is_own_process() -> bool:
-    """Whether this process runs from a checkout, and no host project is involved."""
+    """Return whether this process runs from a checkout, with no host project involved."""
     if CHECKOUT is None or _value("FENCEWATCH_PROJECT") or _is_host_folder():
         return False
     return (_value("DJANGO_SETTINGS_MODULE") or "fencewatch.").startswith("fencewatch.") or _has_old_import()
 
 
 def _is_host_folder() -> bool:
-    """Whether the nearest manage.py, here or further up, belongs to another project."""
+    """Return whether the nearest manage.py, in this directory or above, belongs to another project."""
     folders = (Path.cwd(), *Path.cwd().parents)
     return next((folder for folder in folders if os.path.isfile(folder / "manage.py")), CHECKOUT) != CHECKOUT
 
