@@ -14,13 +14,13 @@ COMPILE = $(if $(wildcard $(PYTHONPYCACHEPREFIX)$(CURDIR)/tests),,bytecode)
 help: ## list the targets
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  make \1\t\2/p' Makefile | expand -t 20
 
-venv: ## make .venv from the hash-locked requirements
+venv: ## create .venv from the hash-locked requirements
 	$(BOOTSTRAP) dev
 
 system-packages: ## as root, install the Debian packages that tests need and this machine lacks
 	@sh deploy/system_packages.sh
 
-demo: ## run the demo until Ctrl-C; FRESH=1 begins anew, PORT=8000 chooses the port
+demo: ## run the demo until Ctrl-C; FRESH=1 deletes its data first, PORT=8000 chooses the port
 	$(BOOTSTRAP) demo
 	@FENCEWATCH_DEMO=1 exec $(PYTHON) manage.py demo $(if $(filter-out 0,$(FRESH)),--fresh) $(if $(PORT),--port $(PORT))
 
@@ -46,12 +46,12 @@ soak: venv ## run workers under random faults, and account for every effect: MIN
 	@exec $(PYTHON) -m tests.soak $(if $(MINUTES),--minutes=$(MINUTES)) $(if $(SEED),--seed=$(SEED)) \
 		$(if $(RATE),--rate=$(RATE)) $(ARGS)
 
-bench: venv .venv-peers/installed requirements/node_modules/.package-lock.json ## compare the speed with other queues, and measure the pages: 45 minutes; ARGS="--rounds 1 --share 0.2" is quicker
+bench: venv .venv-peers/installed requirements/node_modules/.package-lock.json ## compare the speed with other queues, and measure the dashboard: 45 minutes; ARGS="--rounds 1 --share 0.2" is quicker
 	@$(PYTHON) -m tests.benchmarks $(ARGS)
 	@$(if $(ARGS),,$(PYTHON) -m tests.benchmarks.pages; pages=$$?; \
 		$(PYTHON) -m pytest -n 0 -m bench -s --timeout=0 -q tests/benchmarks && exit $$pages)
 
-bench-pages: venv ## measure only the pages: 20 minutes, 30 GB of disk; ARGS="--share 0.05 --seconds 20" is quicker
+bench-pages: venv ## measure only the dashboard: 20 minutes, 30 GB of disk; ARGS="--share 0.05 --seconds 20" is quicker
 	@exec $(PYTHON) -m tests.benchmarks.pages $(ARGS)
 
 bench-watch: venv ## measure `fencewatch watch` on ten million rows: 7 minutes, 4 GB of disk; ARGS="--rows 200000 --rounds 2" is quicker

@@ -90,7 +90,7 @@ class Console:
             self.say("  " + "   ".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True)).rstrip())
         self.say()
         self.say(f"The payment provider's report for “Verdicts from a file” is {provider}/report.csv")
-        self.say(f"Shell exports are in {folder}/env, logs in {folder}/log. Ctrl-C ends it all; the data stays.")
+        self.say(f"Shell exports are in {folder}/env, logs in {folder}/log. Ctrl-C stops the demo; its data stays.")
         self.say()
 
     def report(self, *, items: ItemCounts, effects: Effects) -> None:
@@ -125,4 +125,4 @@ def _effects(effects: Effects) -> str:
 
 def _texts(effects: Effects) -> str:
     texts = effects.texts
-    return f"D {texts.effects} texts for {texts.identities} identities; only a person can start a retry"
+    return f"D {texts.effects} texts for {texts.identities} identities; only an operator can start a retry"

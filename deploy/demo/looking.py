@@ -67,10 +67,10 @@ def installation(
 ) -> Iterator[Installation]:
     """Run an embedded PostgreSQL, prepared by `fencewatch setup`, for the duration of the block. Raises: ServerFailed."""
     if not 1 <= port <= 65_535:
-        raise servers.ServerFailed(f"{port} is no port. Choose one from 1024 to 65535.")
+        raise servers.ServerFailed(f"{port} is not a valid port. Choose one from 1024 to 65535.")
     if servers.port_is_taken(port):
         raise servers.ServerFailed(f"port {port} is taken by another program. Choose another one: --port {port + 1}")
-    say("Starting a database and the pages, which can take half a minute ...")
+    say("Starting a database and the dashboard, which can take half a minute ...")
     server = servers.start_postgres(folder=folder / "postgres", settings=postgres)
     try:
         server.make_database(DATABASE)

@@ -78,11 +78,11 @@ class _Demo:
             raise CannotRun(str(error)) from None
         except EndRequested:
             self._console.say()
-            self._console.say("Ending ...")
+            self._console.say("Stopping ...")
         finally:
             self._take_down()
         self._console.say(
-            f"Every program has ended. The data stays in {_shown(self._folder)}; the same command goes on with it."
+            f"Every program has stopped. The data stays in {_shown(self._folder)}; the same command resumes with it."
         )
 
     # -- set-up -------------------------------------------------------------------------------------------------------
@@ -112,7 +112,7 @@ class _Demo:
             for name, port in addresses.world.items():
                 self._await(f"http://127.0.0.1:{port}/control", name=name)
         self._seed(addresses)
-        with self._console.step("pages and workers"):
+        with self._console.step("dashboard and workers"):
             for program in to_start.product:
                 self._supervisor.start(program)
             self._await(f"{self._url}/sign-in/", name="pages")
@@ -143,7 +143,7 @@ class _Demo:
                 self._console.begin(step)
         if seed.returncode:
             raise CannotRun(
-                f"The database could not be set up ({step or 'start'}). If its data is of an older version, begin anew:"
+                f"The database could not be set up ({step or 'start'}). If its data is of an older version, start afresh:"
                 f" make demo FRESH=1\nThe reason is at the end of {log}."
             )
         self._console.took(step, seconds=time.monotonic() - since)
@@ -166,7 +166,7 @@ class _Demo:
             self._check_servers()
             for name in self._supervisor.restart_ended():
                 if name not in ("old worker", "drill"):
-                    self._console.say(f"The {name} ended; starting again. Its log: {self._supervisor.log_of(name)}")
+                    self._console.say(f"The {name} exited; restarting. Its log: {self._supervisor.log_of(name)}")
             if time.monotonic() >= report_at:
                 report_at = time.monotonic() + self._console.report_seconds
                 with contextlib.suppress(psycopg.OperationalError), psycopg.connect(addresses.database) as connection:
@@ -175,13 +175,13 @@ class _Demo:
     def _check_servers(self) -> None:
         if self._postgres is not None and self._postgres.process.poll() is not None:
             raise CannotRun(
-                f"PostgreSQL ended by itself; its log is below {self._folder}/postgres."
-                " `make demo` goes on with the data."
+                f"PostgreSQL exited unexpectedly; its log is below {self._folder}/postgres."
+                " `make demo` resumes with the same data."
             )
         valkey = self._valkey
         if valkey is not None and valkey.process.poll() is not None:
             # The messages that it had accepted are on disk, so the new server still has them.
-            self._console.say("Valkey ended; starting again.")
+            self._console.say("Valkey exited; restarting.")
             self._valkey = servers.start_valkey(
                 folder=self._folder / "valkey", port=valkey.port, password=valkey.password, durable=True
             )
@@ -238,7 +238,7 @@ def _already_runs(folder: Path, lock_text: str) -> str:
     with contextlib.suppress(ValueError, KeyError):
         running = json.loads(lock_text)
         where = f": {running['url']}, process {running['pid']}"
-    return f"A demo already runs in {_shown(folder)}{where}. Use that one, or end it with Ctrl-C first."
+    return f"A demo already runs in {_shown(folder)}{where}. Use that one, or stop it with Ctrl-C first."
 
 
 def _erase(folder: Path) -> None:

@@ -50,7 +50,7 @@ def main() -> None:
         cursor.execute(TABLES.read_text())
         legacy = json.dumps({"name": "legacy", "progress_seconds": LEGACY_PROGRESS_SECONDS})
         cursor.execute("SELECT fencewatch.put_job_type(%s::jsonb)", [legacy])
-    _print_step("tenants, people, job types")
+    _print_step("tenants, users, job types")
     _add_company(demo_keys)
     call_command("sync_job_types", stdout=sys.stderr)
     _add_attestations()

@@ -85,9 +85,9 @@ def watch(
             raise CannotWatch(
                 f"--person needs tenants, and {table.name} has none. Name their column: --column tenant_id=…"
             )
-        say(f"Watching {table.name}. Ctrl-C ends it.")
+        say(f"Watching {table.name}. Press Ctrl-C to stop.")
         if table.absent:
-            say(f"It has no column for {', '.join(table.absent)}. Name columns that are called otherwise by --column.")
+            say(f"It has no column for {', '.join(table.absent)}. Map columns with other names by --column.")
         with (
             looking.installation(folder, port=port, say=say, variables=VARIABLES, postgres=POSTGRES) as installed,
             psycopg.connect(installed.admin_url, autocommit=True) as connection,

@@ -77,7 +77,7 @@ def test_the_demo_fills_the_pages_and_leaves_nothing_behind(demo: Demo) -> None:
     assert "A demo already runs" in run_refused(folder=demo.folder, port=servers.free_port())
     wait_until(lambda: all_targets_acted(demo), what="the counter saw effects at A, B and C", process=demo.process)
     assert {duplicates for *_, duplicates in reports(demo)} == {"0"}
-    assert "only a person can start a retry" in demo.text()
+    assert "can start a retry" in demo.text()
 
     started |= set(descendants(demo.process.pid))
     demo.process.send_signal(signal.SIGINT)

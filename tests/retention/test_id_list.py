@@ -91,7 +91,7 @@ def test_a_doubtful_line_reaches_nothing_and_is_named(content: str, said: str) -
         ('a,"street\n7\ntown"', "Line 1: a field goes on in the next line"),
         ('operation_id,note\na,"open\nb,x', "Line 2: a field is too long, or its quotation marks"),
         ("operation_id,Operation ID\n7,8", "several columns have this heading"),
-        ("\ufeff7\n".encode("utf-16-le") + b"8", "is no text in UTF-16"),
+        ("\ufeff7\n".encode("utf-16-le") + b"8", "not valid UTF-16"),
         (b"\0" * (id_list.MAX_BYTES + 1), "is larger than 5 MiB"),
         ("\n" * id_list.MAX_LINES + "7", "more than 100,000 lines"),
         ("\n".join("-" * size for size in range(1, 102)), "more than 100 kinds of headings"),

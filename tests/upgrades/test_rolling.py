@@ -84,7 +84,8 @@ def test_an_upgrade_that_is_killed_with_the_tables_locked_leaves_the_old_release
     assert [
         line
         for line in differences
-        if "nothing of the repository's" not in line and line.partition(":")[0] not in HARMLESS
+        if not any(extra in line for extra in ("nothing of the repository's", "not in the repository"))
+        and line.partition(":")[0] not in HARMLESS
     ] == []
     assert not install.is_current()
     assert hosts.start("upgrade again", "fencewatch", "migrate").wait(300) == 0, hosts.log("upgrade again")

@@ -151,7 +151,7 @@ def _table() -> sql.Identifier:
 def _query(query: sql.Composed, parameters: list[Any]) -> list[tuple[Any, ...]]:
     if "accounts" not in connections.settings:
         raise PeopleUnreadable(
-            "FENCEWATCH_ACCOUNTS_DATABASE_URL is missing. Fencewatch reads the people of your project with it."
+            "FENCEWATCH_ACCOUNTS_DATABASE_URL is missing. Fencewatch needs it to read your project's users."
         )
     try:
         with connections["accounts"].cursor() as cursor:
@@ -162,6 +162,6 @@ def _query(query: sql.Composed, parameters: list[Any]) -> list[tuple[Any, ...]]:
     except ProgrammingError as error:
         reason = str(error).partition("\n")[0]
         raise PeopleUnreadable(
-            f"Fencewatch cannot read the people in {settings.PEOPLE_TABLE}: {reason}. Check FENCEWATCH_PEOPLE_TABLE and"
+            f"Fencewatch cannot read the users in {settings.PEOPLE_TABLE}: {reason}. Check FENCEWATCH_PEOPLE_TABLE and"
             " FENCEWATCH_PEOPLE_COLUMNS, then run the script of `fencewatch roles` again."
         ) from error

@@ -65,7 +65,7 @@ def _probe_until_reachable(name: str, lost_connection: bool) -> None:
     try:
         while (aliases := _aliases(name)) and (found := _probe(aliases[0])) != "ok":
             if name not in _unreachable:
-                log.warning("the database %s is away", name)
+                log.warning("the database %s is unreachable", name)
             _unreachable.add(name)
             if found == "silent":
                 _interrupt(name)
@@ -75,7 +75,7 @@ def _probe_until_reachable(name: str, lost_connection: bool) -> None:
                 # The pooled connections are dead, and the pool would reconnect only after a growing backoff.
                 connections[alias].close_pool()  # type: ignore[attr-defined]
         if name in _unreachable:
-            log.warning("the database %s is back", name)
+            log.warning("the database %s is reachable again", name)
     finally:
         _unreachable.discard(name)
         _probing.discard(name)

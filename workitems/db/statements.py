@@ -1,8 +1,8 @@
-"""The SQL runner: executes statements on a Django connection, and loads named statements from .sql files."""
+"""The SQL runner, which executes statements on a Django connection and loads named statements from .sql files."""
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from functools import cache
 from pathlib import Path
 from typing import Any
@@ -12,7 +12,7 @@ from django.db import InterfaceError, OperationalError, connections
 from psycopg.errors import Diagnostic
 
 _NAME = re.compile(r"^-- name: (\w+)$", re.MULTILINE)
-_BROKEN_CONNECTION = ("08", "57P0")  # the beginnings of such SQLSTATEs; errors of the client itself have none
+_BROKEN_CONNECTION = ("08", "57P0")  # SQLSTATE prefixes; client-side errors have no SQLSTATE
 _UNREPLICATED = "01000"  # "canceling wait for synchronous replication": committed here, perhaps nowhere else
 
 
@@ -46,15 +46,27 @@ def fetch_value(sql: str, parameters: Parameters = None, *, using: str) -> Any:
     return rows[0][0] if rows else None
 
 
+@contextmanager
+def unpooled_cursor(alias: str) -> Iterator[Any]:
+    """Open a cursor on a temporary connection outside the pool. Use this before a server forks.
+
+    A pool starts threads, and a lock that one of them holds during a fork would stay locked forever in the child.
+    """
+    connection = connections[alias].copy()
+    connection.settings_dict["OPTIONS"].pop("pool", None)
+    with closing(connection), connection.cursor() as cursor:
+        yield cursor
+
+
 @cache
 def statements(path: Path) -> Mapping[str, str]:
-    """The statements of one file, by name. Each begins at its `-- name:` line."""
+    """Return the statements of an .sql file by name. Each begins at a `-- name:` line."""
     parts = _NAME.split(path.read_text(encoding="utf-8"))
     return {name: body.strip().rstrip(";") for name, body in zip(parts[1::2], parts[2::2], strict=True)}
 
 
 class ReplicationWatch:
-    """Whether a commit was not replicated while this watched."""
+    """A psycopg notice handler that sets `unreplicated` if a commit did not wait for synchronous replication."""
 
     def __init__(self) -> None:
         self.unreplicated = False
@@ -66,7 +78,7 @@ class ReplicationWatch:
 
 @contextmanager
 def watch_replication(using: str) -> Iterator[ReplicationWatch]:
-    """Notice if the wait for synchronous replication is cancelled: the server then reports success, with a warning."""
+    """Detect a cancelled wait for synchronous replication, which PostgreSQL reports as a success with a warning."""
     wrapper = connections[using]
     wrapper.ensure_connection()
     connection: psycopg.Connection[Any] = wrapper.connection
@@ -79,7 +91,7 @@ def watch_replication(using: str) -> Iterator[ReplicationWatch]:
 
 
 def is_cut_off(error: BaseException) -> bool:
-    """Whether a statement has no answer because its connection broke. The server may have carried it out."""
+    """Return whether the error is a broken connection, in which case the server may still have executed the statement."""
     if not isinstance(error, OperationalError | InterfaceError):
         return False
     return (getattr(error.__cause__, "sqlstate", None) or "08").startswith(_BROKEN_CONNECTION)

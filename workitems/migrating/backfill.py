@@ -76,7 +76,7 @@ class Backfill(OnlineOperation):
                 if time.monotonic() > deadline:
                     raise CommandError(
                         f"Long transactions lock rows of {table}, so {self.column} is not filled in all of them. The"
-                        " installed release goes on working. Run this command again when those are over."
+                        " installed release keeps working. Run this command again when they have finished."
                     )
                 time.sleep(0.2)
             size = fetch_value(_SIZE, {"table": table}, using=using)

@@ -38,7 +38,7 @@ def read_text(file: IO[bytes], *, most_bytes: int) -> str:
         text = data.decode(encoding)
     except UnicodeDecodeError as error:
         line = data[: error.start].decode(encoding, errors="replace").count("\n") + 1
-        raise BadText(f"is no text in {encoding.upper()} in line {line}. Save the file as UTF-8.") from None
+        raise BadText(f"is not valid {encoding.upper()} in line {line}. Save the file as UTF-8.") from None
     return text.lstrip("\ufeff").replace("\r\n", "\n").replace("\r", "\n")
 
 

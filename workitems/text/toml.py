@@ -37,7 +37,7 @@ def parse(text: str) -> dict[str, Any]:
     except tomllib.TOMLDecodeError as error:
         found = _PLACE.fullmatch(str(error))
         if not found or not found[2]:
-            raise BadToml("A text, list or table is not closed.") from None
+            raise BadToml("A string, list or table is not closed.") from None
         line, column = int(found[2]), int(found[3])
         raise BadToml(f"{found[1][:200]}.{_advice(text.split('\n')[line - 1], column)}", line, column) from None
 
@@ -70,5 +70,5 @@ def _advice(line: str, column: int) -> str:
     if re.search("[“”„‘’«»]", line):
         return ' Use straight quotes (").'
     if "\\" in line[max(column - 3, 0) : column]:
-        return " Put a text with backslashes in single quotes (')."
+        return " Put a string with backslashes in single quotes (')."
     return ""

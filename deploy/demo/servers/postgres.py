@@ -1,6 +1,7 @@
 """An embedded PostgreSQL server. It listens on loopback only, requires a password, and never runs as root."""
 
 import contextlib
+import functools
 import hashlib
 import os
 import secrets
@@ -8,7 +9,7 @@ import shutil
 import signal
 import subprocess
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -27,6 +28,9 @@ SUPERUSER = "postgres"
 OS_USER = "embedded_postgres"
 ROOT_STORE = Path("/var/lib/fencewatch")
 ORPHAN_SECONDS = 20
+INITDB_OPTIONS = (
+    "--auth=scram-sha-256", "--encoding=UTF8", "--locale-provider=builtin", "--locale=C.UTF-8", "--no-sync",
+)  # fmt: skip
 # Larger than any pid of Linux or macOS.
 NO_SUCH_PID = 99_999_999
 
@@ -91,7 +95,7 @@ def start_postgres(*, folder: Path, port: int | None = None, settings: Mapping[s
         process = spawn(command, log=log, folder=Path("/"), os_user=os_user, ending=signal.SIGINT)
         server = Postgres(folder=folder, port=port, password=password, process=process)
         try:
-            await_answer(process, _answers_postgres(server), name="PostgreSQL", log=log)
+            await_answer(process, functools.partial(_accepts_connections, server), name="PostgreSQL", log=log)
         except ServerFailed:
             # PostgreSQL does not start before the sessions of a killed server have ended, which takes them a moment.
             if "pre-existing shared memory block" not in last_lines(log, lines=3) or time.monotonic() > deadline:
@@ -189,16 +193,7 @@ def _initialise(binaries: Path, *, data: Path, secret: Path, os_user: str | None
         shutil.chown(password_file, os_user)
     try:
         initdb = subprocess.run(
-            [
-                *(str(binaries / "initdb"), "-D", str(data), "-U", SUPERUSER, f"--pwfile={password_file}"),
-                *(
-                    "--auth=scram-sha-256",
-                    "--encoding=UTF8",
-                    "--locale-provider=builtin",
-                    "--locale=C.UTF-8",
-                    "--no-sync",
-                ),
-            ],
+            [binaries / "initdb", "-D", data, "-U", SUPERUSER, f"--pwfile={password_file}", *INITDB_OPTIONS],
             cwd="/",
             capture_output=True,
             text=True,
@@ -242,14 +237,11 @@ def _runs_on(pid: int, data: Path) -> bool:
         return "postgres" in listing.stdout
 
 
-def _answers_postgres(server: Postgres) -> Callable[[], bool]:
+def _accepts_connections(server: Postgres) -> bool:
     import psycopg
 
-    def answers() -> bool:
-        try:
-            psycopg.connect(server.url(), connect_timeout=2).close()
-        except psycopg.OperationalError:
-            return False
-        return True
-
-    return answers
+    try:
+        psycopg.connect(server.url(), connect_timeout=2).close()
+    except psycopg.OperationalError:
+        return False
+    return True

@@ -8,7 +8,6 @@ is one item in the table, but two lines there.
 The outage `slow` delays a posting before the store handles it.
 """
 
-import argparse
 import base64
 import io
 import json
@@ -22,6 +21,7 @@ from typing import Any
 from moto.moto_server.werkzeug_app import DomainDispatcherApplication, MotoRequestHandler, create_backend_app
 from werkzeug.serving import make_server
 
+from fencewatch.demo.world.loopback import parse_arguments
 from fencewatch.demo.world.outages import Held, Outages
 from fencewatch.demo.world.records import postings_of, whole_lines
 
@@ -44,24 +44,26 @@ class Journal:
 
     def __call__(self, environ: Environ, start_response: StartResponse) -> Iterable[bytes]:
         if environ.get("PATH_INFO") == "/control":
-            return self._control(environ, start_response)
+            report = self._outages.control(environ["REQUEST_METHOD"], _body(environ))
+            start_response("200 OK", [("Content-Type", "application/json")])
+            return [json.dumps(report).encode()]
         target = str(environ.get("HTTP_X_AMZ_TARGET", ""))
         verb = target.rpartition(".")[2]
         if verb not in WRITES:
             return self._application(environ, start_response)
-        body = environ["wsgi.input"].read(int(environ.get("CONTENT_LENGTH") or 0))
+        body = _body(environ)
         environ["wsgi.input"] = io.BytesIO(body)
         if verb == POSTING and (seconds := self._outages.take(kind="slow")) is not None:
             self._outages.hold(seconds=seconds, held=Held(kind="slow", **_identity(body)))
         with self._lock:
-            answer = _Answer()
-            content = b"".join(self._application(environ, answer))
-            if answer.status.startswith("200"):
+            response = _Response()
+            content = b"".join(self._application(environ, response))
+            if response.status.startswith("200"):
                 self._append(target=target, body=body)
                 if verb == POSTING:
                     with postings_of(self._path).open("a") as postings:
                         postings.write(json.dumps(_identity(body)) + "\n")
-        start_response(answer.status, answer.headers)
+        start_response(response.status, response.headers)
         return [content]
 
     def replay(self) -> None:
@@ -80,17 +82,6 @@ class Journal:
                     put = json.dumps({"TableName": table, "Item": item}).encode()
                     journal.write(_line(target="DynamoDB_20120810.PutItem", body=put))
         os.replace(shorter, self._path)
-
-    def _control(self, environ: Environ, start_response: StartResponse) -> Iterable[bytes]:
-        if environ["REQUEST_METHOD"] == "POST":
-            wanted = json.loads(environ["wsgi.input"].read(int(environ.get("CONTENT_LENGTH") or 0)))
-            self._outages.plan(
-                kind=str(wanted["kind"]), times=int(wanted.get("times", 1)), seconds=float(wanted.get("seconds", 0))
-            )
-        elif environ["REQUEST_METHOD"] == "DELETE":
-            self._outages.clear()
-        start_response("200 OK", [("Content-Type", "application/json")])
-        return [json.dumps(self._outages.report()).encode()]
 
     def _append(self, *, target: str, body: bytes) -> None:
         with self._path.open("a") as journal:
@@ -115,10 +106,10 @@ class Journal:
             "wsgi.input": io.BytesIO(body), "wsgi.errors": io.StringIO(), "wsgi.url_scheme": "http",
             "wsgi.version": (1, 0), "wsgi.multithread": False, "wsgi.multiprocess": False, "wsgi.run_once": False,
         }  # fmt: skip
-        return b"".join(self._application(environ, _Answer()))
+        return b"".join(self._application(environ, _Response()))
 
 
-class _Answer:
+class _Response:
     """A WSGI `start_response` callable that captures the status and headers."""
 
     status = ""
@@ -126,6 +117,10 @@ class _Answer:
 
     def __call__(self, status: str, headers: list[tuple[str, str]], exc_info: object = None) -> None:
         self.status, self.headers = status, headers
+
+
+def _body(environ: Environ) -> bytes:
+    return bytes(environ["wsgi.input"].read(int(environ.get("CONTENT_LENGTH") or 0)))
 
 
 def _identity(body: bytes) -> dict[str, str]:
@@ -138,15 +133,12 @@ def _line(*, target: str, body: bytes) -> str:
 
 
 def main() -> None:
-    """Run the store. `--port` is its port on the loopback address, `--record` the file of its journal."""
-    parser = argparse.ArgumentParser()
-    parser.add_argument("--port", type=int, required=True)
-    parser.add_argument("--record", type=Path, required=True)
-    options = parser.parse_args()
+    """Run the store. `--record` is the path of its journal."""
+    port, record = parse_arguments()
     logging.getLogger("werkzeug").setLevel(logging.ERROR)  # otherwise it logs every request
-    store = Journal(application=DomainDispatcherApplication(create_backend_app), path=options.record)
+    store = Journal(application=DomainDispatcherApplication(create_backend_app), path=record)
     store.replay()
-    server = make_server("127.0.0.1", options.port, store, threaded=True, request_handler=MotoRequestHandler)
+    server = make_server("127.0.0.1", port, store, threaded=True, request_handler=MotoRequestHandler)
     server.serve_forever()
 
 

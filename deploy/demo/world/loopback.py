@@ -5,7 +5,7 @@ import json
 from collections.abc import Callable
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
-from typing import Any, ClassVar
+from typing import ClassVar
 
 from fencewatch.demo.world.outages import Outages
 
@@ -45,17 +45,10 @@ class JsonHandler(BaseHTTPRequestHandler):
         return self.rfile.read(int(self.headers.get("Content-Length") or 0))
 
     def control(self) -> bool:
-        """Serve `/control`: GET lists outages, POST schedules one, DELETE clears all. Return False for other paths."""
+        """Serve the request if its path is `/control`, and return whether it was."""
         if self.path != "/control":
             return False
-        if self.command == "POST":
-            wanted: dict[str, Any] = json.loads(self.body())
-            self.outages.plan(
-                kind=str(wanted["kind"]), times=int(wanted.get("times", 1)), seconds=float(wanted.get("seconds", 0))
-            )
-        elif self.command == "DELETE":
-            self.outages.clear()
-        self.answer(200, self.outages.report())
+        self.answer(200, self.outages.control(self.command, self.body()))
         return True
 
     def do_DELETE(self) -> None:
@@ -66,13 +59,18 @@ class JsonHandler(BaseHTTPRequestHandler):
         """Log no requests: the effects are in the server's record."""
 
 
-def serve(make_server: Callable[[int, Path], LoopbackServer]) -> None:
-    """Run a server. `--port` is its port on the loopback address, `--record` its append-only file."""
+def parse_arguments() -> tuple[int, Path]:
+    """Return `--port`, the server's loopback port, and `--record`, its append-only file."""
     parser = argparse.ArgumentParser()
     parser.add_argument("--port", type=int, required=True)
     parser.add_argument("--record", type=Path, required=True)
     options = parser.parse_args()
-    server = make_server(options.port, options.record)
+    return options.port, options.record
+
+
+def serve(make_server: Callable[[int, Path], LoopbackServer]) -> None:
+    """Run a server until it is interrupted."""
+    server = make_server(*parse_arguments())
     try:
         server.serve_forever(poll_interval=0.2)
     except KeyboardInterrupt:

@@ -1,5 +1,6 @@
 """Outages that the fault driver schedules on a fake service. They affect the service's next requests."""
 
+import json
 import threading
 import time
 from collections import deque
@@ -50,6 +51,16 @@ class Outages:
             self._planned.clear()
             self._cleared += 1
             self._changed.notify_all()
+
+    def control(self, method: str, body: bytes) -> dict[str, object]:
+        """Handle a request to `/control`: POST schedules an outage, and DELETE clears all. Return the report."""
+        if method == "POST":
+            wanted = json.loads(body)
+            times, seconds = int(wanted.get("times", 1)), float(wanted.get("seconds", 0))
+            self.plan(kind=str(wanted["kind"]), times=times, seconds=seconds)
+        elif method == "DELETE":
+            self.clear()
+        return self.report()
 
     def report(self) -> dict[str, object]:
         """Return the scheduled outages and the delayed requests, for the fault driver."""

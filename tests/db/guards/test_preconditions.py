@@ -14,6 +14,7 @@ from django.db import connections
 from psycopg import sql
 
 from fencewatch.workitems.db.guards import drift, preconditions
+from fencewatch.workitems.db.guards.preconditions import ASK_DBA
 from fencewatch.workitems.db.guards.role_script import script
 from fencewatch.workitems.db.tenancy import add_tenant
 from tests.fixtures.cluster import PASSWORDS, RUN, Cluster, point_aliases_at, url
@@ -52,8 +53,8 @@ def made(superuser: Any) -> list[str]:
 
 def test_without_the_rights_that_the_script_gives_nothing_is_changed(empty: Any) -> None:
     message = refusal()
-    assert "the right to create schemas in this database" in message
-    assert "`fencewatch roles` prints a script" in message
+    assert "create schemas" in message
+    assert ASK_DBA in message
     assert made(empty) == ["public"]
 
 
@@ -99,8 +100,6 @@ def test_a_missing_role_is_reported_in_one_sentence(cluster: Cluster) -> None:
         check=False,
     )
     assert ended.returncode == 1
-    assert ended.stderr.startswith(
-        "CommandError: FENCEWATCH_OWNER_DATABASE_URL leads to no database that accepts its role."
-    )
-    assert "`fencewatch roles` prints a script" in ended.stderr
+    assert ended.stderr.startswith("CommandError: FENCEWATCH_OWNER_DATABASE_URL does not reach")
+    assert ASK_DBA in ended.stderr
     assert "Traceback" not in ended.stderr

@@ -42,9 +42,9 @@ def go_back(superuser: Any) -> None:
 
 def test_the_file_lies_beside_the_environment_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
-    assert (mark_file.path(), "FENCEWATCH_MARK_FILE" in marks.file_error()) == (None, True)
+    assert (mark_file.path(), "FENCEWATCH_MARK_FILE" in MarkFile("", creates=True).error) == (None, True)
     (tmp_path / "fencewatch.env").touch()
-    assert (marks.file_error(), (tmp_path / "fencewatch.mark").exists()) == ("", True)
+    assert (MarkFile("", creates=True).error, (tmp_path / "fencewatch.mark").exists()) == ("", True)
     (tmp_path / "staging.env").touch()
     monkeypatch.setenv("FENCEWATCH_ENV_FILE", "staging.env")
     assert mark_file.path() == tmp_path / "staging.mark"

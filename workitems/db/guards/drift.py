@@ -25,8 +25,8 @@ SELECT EXISTS (SELECT FROM pg_auth_members m JOIN pg_roles r ON r.oid = m.member
                 WHERE m.roleid = 'fencewatch_owner'::regrole AND m.admin_option AND NOT r.rolsuper)
 """
 OPEN_TO_ALL = (
-    "no superuser made the roles, so each may take advisory locks and the like, and fill the disk with temporary files"
-    " unless the server sets temp_file_limit. Tenants stay apart, but whoever can run SQL here can stop all others."
+    "no superuser made the roles, so any role can take advisory locks, and fill the disk with temporary files"
+    " unless the server sets temp_file_limit. Tenants stay isolated, but any SQL session can block all others."
 )
 
 
@@ -44,7 +44,7 @@ class Difference:
         if self.live is None:
             return f"{self.object}: missing. The repository says: {self.wanted}"
         if self.wanted is None:
-            return f"{self.object}: nothing of the repository's. The database says: {self.live}"
+            return f"{self.object}: not in the repository. The database says: {self.live}"
         return f"{self.object}: changed. The database says: {self.live}. The repository says: {self.wanted}"
 
 

@@ -252,8 +252,8 @@ def install_on_work_table(cursor: Any) -> None:
 # A session setting that `adopt` turns on for the migrations that it runs.
 ADOPTING = "fencewatch.adopting"
 UNADOPTED = (
-    "This database has a work table that is not Fencewatch's yet: `fencewatch adopt` takes it over with its rows, while"
-    " its workers go on. `fencewatch help adopt` says how."
+    "This database has a work table that is not adopted yet. `fencewatch adopt` takes it over with its rows, while its"
+    " workers keep running. See `fencewatch help adopt`."
 )
 # The column check excludes an unrelated table that is also named work_item.
 _ADOPTABLE = """

@@ -56,8 +56,8 @@ def _let_others_finish(*, using: str, deadline: float) -> None:
             return
     named = f" (pid in pg_stat_activity: {', '.join(sorted(pid for _, pid in holders))})" if holders else ""
     raise CommandError(
-        f"Long transactions, such as a dump, hold tables of Fencewatch{named}. The installed release goes on working."
-        " Run this command again when those are over."
+        f"Long transactions, such as a dump, hold tables of Fencewatch{named}. The installed release keeps working."
+        " Run this command again when they have finished."
     )
 
 

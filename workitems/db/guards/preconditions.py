@@ -14,17 +14,17 @@ from fencewatch.workitems.db.guards.install import ADOPTING, UNADOPTED, awaits_a
 OLDEST_SERVER = 16
 ROLES = tuple(re.findall(r"^ +\('(fencewatch_\w+)', (?:true|false)\)", sql("db/guards/roles.sql"), re.MULTILINE))
 (_FUNCTIONS,) = re.findall(r"DO \$functions\$.*?\$functions\$", sql("db/guards/roles.sql"), re.DOTALL)
-_ASK_DBA = "`fencewatch roles` prints a script: have a DBA run it in this database, then migrate again."
+ASK_DBA = "`fencewatch roles` prints a script: have a DBA run it in this database, then migrate again."
 
 # Returns one row per missing prerequisite. Check the server version first: the query fails on older servers.
 _MISSING = """
 SELECT 'the role ' || r FROM unnest(%(roles)s::text[]) r WHERE r NOT IN (SELECT rolname FROM pg_roles)
 UNION ALL
-SELECT 'the right to become ' || r.rolname FROM pg_roles r
+SELECT 'the privilege to SET ROLE to ' || r.rolname FROM pg_roles r
  WHERE r.rolname IN ('fencewatch_actions', 'fencewatch_keeping', 'fencewatch_reconciling')
    AND NOT pg_has_role(r.oid, 'SET')
 UNION ALL
-SELECT 'the right to create schemas in this database' WHERE NOT has_database_privilege(current_database(), 'CREATE')
+SELECT 'the privilege to create schemas in this database' WHERE NOT has_database_privilege(current_database(), 'CREATE')
 """
 
 
@@ -39,12 +39,12 @@ def require(*, using: str) -> None:
         connections[using].ensure_connection()
     except OperationalError as error:
         raise CommandError(
-            "FENCEWATCH_OWNER_DATABASE_URL leads to no database that accepts its role. Check that the server runs and"
-            f" the role exists: {_ASK_DBA}"
+            "FENCEWATCH_OWNER_DATABASE_URL does not reach a database that accepts its role. Check that the server runs and"
+            f" the role exists: {ASK_DBA}"
         ) from error
     except DatabaseError as error:  # authentication succeeded, but SET ROLE failed
         raise CommandError(
-            f"The role of FENCEWATCH_OWNER_DATABASE_URL cannot become fencewatch_owner. {_ASK_DBA}"
+            f"The role of FENCEWATCH_OWNER_DATABASE_URL cannot become fencewatch_owner. {ASK_DBA}"
         ) from error
     with connections[using].cursor() as cursor:
         why = _why_not(cursor)
@@ -74,7 +74,7 @@ def _why_not(cursor: Any) -> str | None:
         return wrong_format
     cursor.execute(_MISSING, {"roles": list(ROLES)})
     if missing := [what for (what,) in cursor.fetchall()]:
-        return f"Missing: {', '.join(missing)}. {_ASK_DBA}"
+        return f"Missing: {', '.join(missing)}. {ASK_DBA}"
     if refused := refused_function(cursor.connection):
         return refused
     return UNADOPTED if adopting != "on" and awaits_adoption(cursor) else versions.why_not_migrate(cursor)

@@ -6,16 +6,16 @@ database may have been down at startup.
 
 import logging
 import sys
-from contextlib import closing
 from typing import Any, NoReturn
 
 from django.core.exceptions import ImproperlyConfigured
-from django.db import OperationalError, connections
+from django.db import OperationalError
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.signals import connection_created
 
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.guards import versions
+from fencewatch.workitems.db.statements import unpooled_cursor
 
 # The environment variable of each database alias. `owner` is left out, because migrations need more privileges.
 VARIABLES = {
@@ -60,14 +60,8 @@ _passed: set[tuple[str, ...]] = set()  # roles and databases that passed the che
 
 
 def role_problem(alias: str) -> str | None:
-    """Return why the database role of an alias is unsafe, or None if it is safe.
-
-    This bypasses the connection pool. A pool starts threads, and the server forks later: a lock that such a thread
-    holds during the fork would stay locked forever in the child.
-    """
-    connection = connections[alias].copy()
-    connection.settings_dict["OPTIONS"].pop("pool", None)
-    with closing(connection), connection.cursor() as cursor:
+    """Return why the database role of an alias is unsafe, or None if it is safe."""
+    with unpooled_cursor(alias) as cursor:
         return _role_problem(alias, cursor)
 
 
@@ -78,7 +72,7 @@ def _role_problem(alias: str, cursor: Any) -> str | None:
         return None
     return (
         f"the role {role} in {VARIABLES[alias]} {why}, so it could bypass the database's rules. Use the role that"
-        " `fencewatch roles` makes."
+        " `fencewatch roles` creates."
     )
 
 
@@ -114,7 +108,7 @@ def require_safe_roles(*aliases: str) -> None:
         except ImproperlyConfigured as error:
             _stop(str(error))
         except OperationalError:
-            log.warning("the database does not answer (%s)", alias)
+            log.warning("the database is unreachable (%s)", alias)
             continue
         if why is not None:
             _stop(why)

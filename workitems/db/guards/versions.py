@@ -4,11 +4,12 @@ A database stores its numbers in the comment on the `fencewatch` schema, which a
 """
 
 import re
-from contextlib import closing
 from dataclasses import dataclass
 from typing import Any
 
 from django.db import connections
+
+from fencewatch.workitems.db.statements import unpooled_cursor
 
 SCHEMA = 6  # rises with each release that changes anything in the database
 SERVES_FROM = 1  # the oldest code, by its SCHEMA number, that can run against this schema; never raise it
@@ -46,10 +47,8 @@ def is_newer(*, using: str = "owner") -> bool:
 
 
 def why_not_run(alias: str) -> str | None:
-    """Return why this code cannot run against the database, or None. Bypasses the pool, so it is safe before a fork."""
-    connection = connections[alias].copy()
-    connection.settings_dict["OPTIONS"].pop("pool", None)
-    with closing(connection), connection.cursor() as cursor:
+    """Return why this code cannot run against the database, or None."""
+    with unpooled_cursor(alias) as cursor:
         found = read(cursor)
     if found and found.schema < SCHEMA:
         return (

@@ -109,8 +109,3 @@ def forget() -> None:
     """Discard the marks in this process's memory."""
     _by_installation.clear()
     _by_connection.clear()
-
-
-def file_error() -> str:
-    """Return why this process cannot write the mark file, or "" if it can. Create the file if it is missing."""
-    return MarkFile("", creates=True).error

@@ -12,7 +12,7 @@ _EXPLANATIONS = {
     "published_seal": f"The database went back in time: it lacks audit entries whose seal was published. {_NEXT}",
     "by_hand": f"An administrator has suspended this database. {_NEXT}",
     "awaits_confirmation": (
-        "The database has moved, and two persons have yet to record that nothing was lost: `fencewatch failover"
+        "The database has moved, and two users have yet to record that nothing was lost: `fencewatch failover"
         " propose` and `confirm`. If something may be lost, run `fencewatch restored --lost`."
     ),
 }

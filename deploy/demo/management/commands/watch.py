@@ -17,7 +17,7 @@ YEAR_SECONDS = 365 * 24 * 60 * 60
 class Command(PlainCommand):
     help = (
         "Show the stalled, unknown and quarantined work of a table that your own workers fill. It needs only SELECT,"
-        " and changes nothing there. Its database and pages end with this command."
+        " and changes nothing there. The command runs its own embedded database and dashboard."
     )
     requires_system_checks: list[str] = []
 
@@ -26,17 +26,17 @@ class Command(PlainCommand):
         add = parser.add_argument
         add("--url", required=True, help="the database or its replica, as postgresql://role@host/shop")
         add("--table", default="work_item", metavar="NAME", help="the table, as SQL names it (default: %(default)s)")
-        add("--port", type=int, default=8101, help="where the pages listen (default: %(default)s)")
+        add("--port", type=int, default=8101, help="the dashboard's port (default: %(default)s)")
         add("--column", metavar="NAME=YOURS", help="your name for a column, such as operation_id=id", **repeated)
         add("--state", metavar="NAME=YOURS", help="your name for a state, such as claimed=running", **repeated)
-        add("--time-zone", default="", metavar="ZONE", help="of timestamps without one (default: the database's)")
-        add("--person", metavar="NAME=TENANT", help="a further person, who sees only this tenant", **repeated)
+        add("--time-zone", default="", metavar="ZONE", help="zone of naive timestamps (default: the database's)")
+        add("--person", metavar="NAME=TENANT", help="an additional user, who sees only this tenant", **repeated)
         add(
             "--longest-claim",
             type=duration_in("seconds", example=300),
             default=300,
             metavar="SECONDS",
-            help="a claim that is held for longer counts as stalled, in spite of heartbeats (default: %(default)s)",
+            help="a claim that is held for longer counts as stalled, despite heartbeats (default: %(default)s)",
         )
 
     def handle(self, *args: Any, **options: Any) -> None:
