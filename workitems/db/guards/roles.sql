@@ -20,7 +20,8 @@ BEGIN
 EXCEPTION WHEN OTHERS THEN
     RAISE EXCEPTION 'Fencewatch needs the function %(), and this server refuses it: %',
         split_part(called, '(', 1), SQLERRM
-        USING HINT = 'On Aurora, set rds.logical_replication to 1. docs/scale/managed-postgres.md lists suitable services.';
+        USING HINT = 'On Aurora, set rds.logical_replication to 1. '
+                     'docs/scale/managed-postgres.md lists the services that should work.';
 END
 $functions$;
 
