@@ -97,14 +97,14 @@ def require_worker_settings(**_: Any) -> None:
 
 @signals.beat_init.connect
 def require_beat_settings(**_: Any) -> None:
-    """Do not start beat without a broker."""
+    """Exit unless beat has a broker URL."""
     with environment.exit_if_misconfigured():
         environment.required("FENCEWATCH_BROKER_URL", because="beat wakes workers through it")
 
 
 @signals.import_modules.connect(sender=app)
 def load_job_types(**_: Any) -> None:
-    """Import the job types. An invalid definition stops the start."""
+    """Import the job modules at start-up, and exit if a job type is invalid."""
     from fencewatch.workitems.errors import BadJobType
     from fencewatch.workitems.jobs import registry
     from fencewatch.workitems.worker import tasks

@@ -20,10 +20,7 @@ for _name in _OTHERS:
 from fencewatch.dashboard.settings import *  # noqa: E402, F403
 from fencewatch.dashboard.settings import ALLOWED_HOSTS  # noqa: E402
 
-if not ALLOWED_HOSTS or "*" in ALLOWED_HOSTS:
-    raise ImproperlyConfigured(
-        "FENCEWATCH_ALLOWED_HOSTS must list the host names, separated by commas. * is not allowed."
-    )
+environment.require_host_names(ALLOWED_HOSTS)
 
 DEBUG = False
 INSTALLED_APPS = ["django_structlog", "fencewatch.workitems", "fencewatch.dashboard"]

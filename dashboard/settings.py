@@ -38,11 +38,7 @@ SERVES_PAGES = bool(environment.text("FENCEWATCH_WEB_DATABASE_URL"))
 
 # Databases: one alias per role
 _POOL = environment.number(
-    "FENCEWATCH_POOL_SIZE",
-    "dashboard: connection pool size per role and process; 0 behind PgBouncer",
-    8,
-    least=0,
-    most=100,
+    "FENCEWATCH_POOL_SIZE", "dashboard: pool size per role and process; 0 behind PgBouncer", 8, least=0, most=100
 )
 # With a pool size of 0 the dashboard keeps no session state, so it works behind a pooler in transaction mode.
 DATABASES = databases.of_all(pool=_POOL)
@@ -53,8 +49,7 @@ DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
 if SERVES_PAGES:
     environment.required("FENCEWATCH_ACCOUNTS_DATABASE_URL", because="the dashboard stores users and sessions with it")
 
-# Secrets and names
-# Workers and migrations sign nothing, so a random key is enough.
+# Secrets and names. Workers and migrations sign nothing, so a random SECRET_KEY is enough for them.
 SECRET_KEY = environment.text("FENCEWATCH_SECRET_KEY", "dashboard: Django's `SECRET_KEY`, 50 characters or more")
 if not SECRET_KEY and not SERVES_PAGES:
     SECRET_KEY = secrets.token_urlsafe(64)
@@ -72,13 +67,11 @@ if METRICS_TOKEN and len(METRICS_TOKEN) < 32:
         "FENCEWATCH_METRICS_TOKEN must have at least 32 characters. Make one with `openssl rand -hex 32`."
     )
 ALLOWED_HOSTS = environment.words("FENCEWATCH_ALLOWED_HOSTS", "dashboard, HTTP intake: host names, comma separated")
-if SERVES_PAGES and (not ALLOWED_HOSTS or "*" in ALLOWED_HOSTS):
-    raise ImproperlyConfigured(
-        "FENCEWATCH_ALLOWED_HOSTS must list the host names, separated by commas. * is not allowed."
-    )
+if SERVES_PAGES:
+    environment.require_host_names(ALLOWED_HOSTS)
 URL = environment.address(
     "FENCEWATCH_URL",
-    "dashboard, keeper, workers: the dashboard's public URL, for links",
+    "dashboard, keeper, workers: the dashboard's public URL",
     schemes=("http",) if INSECURE_HTTP else ("https",),
 )
 TRACE_URL = environment.address(
@@ -87,9 +80,7 @@ TRACE_URL = environment.address(
     schemes=("https", "http") if INSECURE_HTTP else ("https",),
     holds="{trace_id}",
 )
-FORCE_SCRIPT_NAME = environment.path_prefix(
-    "FENCEWATCH_SCRIPT_NAME", "dashboard: the path prefix under which a proxy serves it"
-)
+FORCE_SCRIPT_NAME = environment.path_prefix("FENCEWATCH_SCRIPT_NAME", "dashboard: URL path prefix behind a proxy")
 
 # Django
 INSTALLED_APPS = [
@@ -137,16 +128,12 @@ TEMPLATES = [
                 "django.template.context_processors.request",
                 "django.contrib.auth.context_processors.auth",
                 "django.contrib.messages.context_processors.messages",
-            ],
+            ]
         },
     }
 ]
 _SHARED = environment.number(
-    "FENCEWATCH_SHARED_MILLISECONDS",
-    "dashboard: how long statistics are cached for users with the same tenants",
-    1000,
-    least=0,
-    most=1000,
+    "FENCEWATCH_SHARED_MILLISECONDS", "dashboard: cache lifetime of statistics", 1000, least=0, most=1000
 )
 SHARED_SECONDS = _SHARED / 1000
 LANGUAGE_CODE = "en-gb"
@@ -208,12 +195,10 @@ X_FRAME_OPTIONS = "DENY"
 # because Django would trust this header from everybody.
 SECURE_SSL_REDIRECT = not INSECURE_HTTP
 SECURE_HSTS_SECONDS = 0 if INSECURE_HTTP else 365 * 24 * 60 * 60
-SECURE_HSTS_INCLUDE_SUBDOMAINS = not INSECURE_HTTP
-SECURE_HSTS_PRELOAD = not INSECURE_HTTP
+SECURE_HSTS_INCLUDE_SUBDOMAINS = SECURE_HSTS_PRELOAD = not INSECURE_HTTP
 SESSION_COOKIE_SECURE = CSRF_COOKIE_SECURE = not INSECURE_HTTP
 SESSION_COOKIE_HTTPONLY = CSRF_COOKIE_HTTPONLY = True
 SESSION_COOKIE_SAMESITE = CSRF_COOKIE_SAMESITE = "Lax"
-# Proxies whose X-Forwarded-For is trusted.
 PROXIES = environment.networks(
     "FENCEWATCH_PROXY_ADDRESSES", "dashboard, HTTP intake: IP addresses or networks of trusted proxies", "127.0.0.1,::1"
 )
@@ -227,14 +212,10 @@ MESSAGE_STORAGE = "django.contrib.messages.storage.session.SessionStorage"
 
 # gunicorn
 BIND = environment.text("FENCEWATCH_BIND", "dashboard, HTTP intake: the address or socket that gunicorn binds")
-WEB_PROCESSES = environment.number(
-    "FENCEWATCH_WEB_PROCESSES", "dashboard, HTTP intake: gunicorn worker processes", 2, most=64
-)
-WEB_THREADS = environment.number(
-    "FENCEWATCH_WEB_THREADS", "dashboard, HTTP intake: threads per gunicorn worker", 8, most=64
-)
+WEB_PROCESSES = environment.number("FENCEWATCH_WEB_PROCESSES", "dashboard, HTTP intake: processes", 2, most=64)
+WEB_THREADS = environment.number("FENCEWATCH_WEB_THREADS", "dashboard, HTTP intake: threads per process", 8, most=64)
 
-# Logs: one JSON object in each line, without identifiers
+# Logging
 LOGGING_CONFIG = None
 LOGGING = logs.configuration(level=environment.text("FENCEWATCH_LOG_LEVEL", "all: lowest level to log", "INFO"))
 logs.configure(LOGGING)

@@ -1,6 +1,7 @@
 """Builders of Django's DATABASES setting, with one alias per database role and shard."""
 
 import re
+from functools import partial
 from typing import Any
 
 from django.core.exceptions import ImproperlyConfigured
@@ -18,38 +19,25 @@ NAME_PATTERN = "[a-z][a-z0-9-]{0,29}"
 
 # Workers need direct connections, without a pooler. `fencewatch.worker` declares to the database's guard that this
 # worker records `begin` before each effect.
-_OF_WORKERS: dict[str, Any] = {
-    "session": {
-        "plan_cache_mode": "force_generic_plan",
-        "fencewatch.worker": "stamps",
-        "idle_in_transaction_session_timeout": "60s",
-    },
-    "prepare_threshold": 1,
+_WORKER_SESSION = {
+    "plan_cache_mode": "force_generic_plan",
+    "fencewatch.worker": "stamps",
+    "idle_in_transaction_session_timeout": "60s",
 }
 
 
 def of_workers() -> dict[str, dict[str, Any]]:
     """Return the settings of a worker's three connections, by alias. An alias whose URL is unset maps to `{}`."""
+    connect = partial(_of_role, session=_WORKER_SESSION, prepare_threshold=1)
     return {
-        "worker": database(
-            "FENCEWATCH_WORKER_DATABASE_URL",
-            "workers, producers: URL of the role `fencewatch_worker`",
-            application="worker",
-            **_OF_WORKERS,
-        ),
-        "reconciler": database(
-            "FENCEWATCH_RECONCILER_DATABASE_URL",
-            "workers, keeper with job types: URL of the role `fencewatch_reconciler`",
-            application="reconciler",
-            **_OF_WORKERS,
-        ),
-        "keeper": database(
-            "FENCEWATCH_KEEPER_DATABASE_URL",
-            "keeper, workers, beat, `fencewatch shadow`: URL of the role `fencewatch_keeper`",
-            application="keeper",
-            **_OF_WORKERS,
-        ),
+        "worker": connect("FENCEWATCH_WORKER_DATABASE_URL", "workers, producers", "worker"),
+        "reconciler": connect("FENCEWATCH_RECONCILER_DATABASE_URL", "workers, keeper with job types", "reconciler"),
+        "keeper": connect("FENCEWATCH_KEEPER_DATABASE_URL", "keeper, workers, beat, `fencewatch shadow`", "keeper"),
     }
+
+
+def _of_role(variable: str, read_by: str, role: str, **options: Any) -> dict[str, Any]:
+    return database(variable, f"{read_by}: URL of the role `fencewatch_{role}`", application=role, **options)
 
 
 def require_worker_urls() -> None:
@@ -73,27 +61,10 @@ def of_owner() -> dict[str, Any]:
 def of_all(*, pool: int = 0) -> dict[str, dict[str, Any]]:
     """Return DATABASES for every role whose URL is set, on all shards and replicas. `pool` is as in `database`."""
     by_alias = {
-        DASHBOARD: database(
-            "FENCEWATCH_WEB_DATABASE_URL",
-            "dashboard: URL of the role `fencewatch_web`",
-            application="web",
-            session=None,
-            pool=pool,
-        ),
-        "accounts": database(
-            "FENCEWATCH_ACCOUNTS_DATABASE_URL",
-            "dashboard: URL of the role `fencewatch_accounts`",
-            application="accounts",
-            session=None,
-            pool=pool,
-        ),
+        DASHBOARD: _of_role("FENCEWATCH_WEB_DATABASE_URL", "dashboard", "web", session=None, pool=pool),
+        "accounts": _of_role("FENCEWATCH_ACCOUNTS_DATABASE_URL", "dashboard", "accounts", session=None, pool=pool),
         **of_workers(),
-        "intake": database(
-            "FENCEWATCH_INTAKE_DATABASE_URL",
-            "intakes: URL of the role `fencewatch_intake`",
-            application="intake",
-            session={},
-        ),
+        "intake": _of_role("FENCEWATCH_INTAKE_DATABASE_URL", "intakes", "intake", session={}),
         "owner": of_owner(),
     }
     primaries = with_others(by_alias)

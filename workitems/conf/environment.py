@@ -50,6 +50,14 @@ def required(name: str, *, because: str) -> str:
     return value
 
 
+def require_host_names(hosts: list[str]) -> None:
+    """Raise ImproperlyConfigured if the allowed hosts are empty or contain the wildcard."""
+    if not hosts or "*" in hosts:
+        raise ImproperlyConfigured(
+            "FENCEWATCH_ALLOWED_HOSTS must list the host names, separated by commas. * is not allowed."
+        )
+
+
 def flag(name: str, about: str = "", default: bool = False) -> bool:
     """Parse a boolean: 1, true, yes or on; 0, false, no or off."""
     value = text(name, about, str(int(default))).lower()

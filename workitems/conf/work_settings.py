@@ -4,6 +4,11 @@ from django.core.exceptions import ImproperlyConfigured
 
 from fencewatch.workitems.conf import environment
 
+
+def _interval(name: str, of: str, default: int, *, most: int = 3600, read_by: str = "keeper, workers, beat") -> int:
+    return environment.number(name, f"{read_by}: seconds between {of}", default, most=most)
+
+
 JOB_MODULES = environment.words("FENCEWATCH_JOB_MODULES", "workers: modules with job types, comma separated")
 WORKER_CONCURRENCY = environment.number(
     "FENCEWATCH_WORKER_CONCURRENCY", "workers: concurrent handlers per process", 50, most=10_000
@@ -13,52 +18,24 @@ WAKE_BUDGET_SECONDS = environment.number(
     "FENCEWATCH_WAKE_BUDGET_SECONDS", "workers: seconds of work per Celery wake-up, before other tasks can run", 10
 )
 WAKE_EVERY_SECONDS = environment.number("FENCEWATCH_WAKE_EVERY_SECONDS", "beat: seconds between wake-ups", 2)
-SWEEP_EVERY_SECONDS = environment.number(
-    "FENCEWATCH_SWEEP_EVERY_SECONDS", "keeper, workers, beat: seconds between sweeps", 5
-)
-CHECK_EVERY_SECONDS = environment.number(
-    "FENCEWATCH_CHECK_EVERY_SECONDS",
-    "keeper with job types, workers, beat: seconds between rounds of payload checks",
-    5,
-)
-RECONCILE_EVERY_SECONDS = environment.number(
-    "FENCEWATCH_RECONCILE_EVERY_SECONDS",
-    "keeper with job types, workers, beat: seconds between rounds of reconciles",
-    5,
-)
-SEAL_EVERY_SECONDS = environment.number(
-    "FENCEWATCH_SEAL_EVERY_SECONDS",
-    "keeper, workers, beat: seconds between seals of the audit log",
-    10,
-    most=60,  # a seal counts as late after 120 seconds
-)
-PUBLISH_EVERY_SECONDS = environment.number(
-    "FENCEWATCH_PUBLISH_EVERY_SECONDS",
-    "keeper, workers, beat: seconds between published seals",
-    60,
-    most=300,  # publishing counts as late after 600 seconds
-)
-NOTIFY_EVERY_SECONDS = environment.number(
-    "FENCEWATCH_NOTIFY_EVERY_SECONDS", "keeper, workers, beat: seconds between rounds of notifications", 60
-)
-RELAY_EVERY_SECONDS = environment.number(
-    "FENCEWATCH_RELAY_EVERY_SECONDS", "keeper, workers, beat: seconds between runs of the outbox relay", 2
-)
+SWEEP_EVERY_SECONDS = _interval("FENCEWATCH_SWEEP_EVERY_SECONDS", "sweeps", 5)
+CHECK_EVERY_SECONDS = _interval("FENCEWATCH_CHECK_EVERY_SECONDS", "rounds of payload checks", 5)
+RECONCILE_EVERY_SECONDS = _interval("FENCEWATCH_RECONCILE_EVERY_SECONDS", "rounds of reconciles", 5)
+PROVE_EVERY_SECONDS = _interval("FENCEWATCH_PROVE_EVERY_SECONDS", "readiness polls", 5, read_by="workers, beat")
+# Each maximum is half of the age at which a seal, or its publication, is reported as late.
+SEAL_EVERY_SECONDS = _interval("FENCEWATCH_SEAL_EVERY_SECONDS", "seals of the audit log", 10, most=60)
+PUBLISH_EVERY_SECONDS = _interval("FENCEWATCH_PUBLISH_EVERY_SECONDS", "published seals", 60, most=300)
+NOTIFY_EVERY_SECONDS = _interval("FENCEWATCH_NOTIFY_EVERY_SECONDS", "rounds of notifications", 60)
+RELAY_EVERY_SECONDS = _interval("FENCEWATCH_RELAY_EVERY_SECONDS", "runs of the outbox relay", 2)
 FORGET_EVERY_SECONDS = 60
 RETAIN_EVERY_SECONDS = 2
 RETAIN_PERCENT = environment.number(
-    "FENCEWATCH_RETAIN_PERCENT",
-    "keeper, workers: percentage of time that retention may spend on removing old items",
-    10,
-    most=80,
+    "FENCEWATCH_RETAIN_PERCENT", "keeper, workers: percentage of time spent on removing old items", 10, most=80
 )
 ARCHIVE_EVERY_SECONDS = 2
 ERASE_EVERY_SECONDS = 5
 BATCHES_EVERY_SECONDS = 1
 COUNT_EVERY_SECONDS = 5
-PROVE_EVERY_SECONDS = environment.number(
-    "FENCEWATCH_PROVE_EVERY_SECONDS", "workers, beat: seconds between polls for due readiness checks", 5
-)
 STOP_ON_FAILED_CHECK = environment.flag(
     "FENCEWATCH_STOP_ON_FAILED_CHECK", "workers: 1 stops claims of a job type while one of its readiness checks fails"
 )
@@ -66,31 +43,21 @@ FIND_TWINS_EVERY_SECONDS = 300
 CARRY_EVERY_SECONDS = 3
 
 # Enqueues use a connection of the host project, with the project's own database role.
-DATABASE = environment.text(
-    "FENCEWATCH_DATABASE", "producers: the database alias on which jobs are enqueued", "default"
-)
-TENANT = environment.text(
-    "FENCEWATCH_TENANT", "producers: dotted path of a function or ContextVar that gives the current tenant"
-)
+DATABASE = environment.text("FENCEWATCH_DATABASE", "producers: database alias for enqueues", "default")
+TENANT = environment.text("FENCEWATCH_TENANT", "producers: path of a function or ContextVar with the current tenant")
 
-PAYLOADS = environment.payloads(
-    "FENCEWATCH_PAYLOADS", "workers, producers: payload store, `postgresql` or `s3://bucket/prefix`"
-)
+PAYLOADS = environment.payloads("FENCEWATCH_PAYLOADS", "workers, producers: `postgresql` or `s3://bucket/prefix`")
 PAYLOADS_ENDPOINT = environment.address(
     "FENCEWATCH_PAYLOADS_ENDPOINT", "workers, producers: URL of an S3-compatible server", schemes=("https", "http")
 )
 
 # The database holds the same key (`fencewatch context_key`).
-CONTEXT_KEY = environment.key(
-    "FENCEWATCH_CONTEXT_KEY", "dashboard: key (64 hex digits) that signs a user's identity for row-level security"
-)
+CONTEXT_KEY = environment.key("FENCEWATCH_CONTEXT_KEY", "dashboard: 64 hex digits that sign each user's context")
 
 AUDIT_PUBLISH = environment.folder_or_bucket(
     "FENCEWATCH_AUDIT_PUBLISH", "keeper, workers: directory or `s3://bucket/prefix` to which signed seals are published"
 )
-AUDIT_KEY_FILE = environment.text(
-    "FENCEWATCH_AUDIT_KEY_FILE", "keeper, workers: file with the key that signs seals, mode 600"
-)
+AUDIT_KEY_FILE = environment.text("FENCEWATCH_AUDIT_KEY_FILE", "keeper, workers: file of the signing key, mode 600")
 
 MARK_FILE = environment.text(
     "FENCEWATCH_MARK_FILE",
@@ -103,9 +70,7 @@ MESSAGES = environment.text("FENCEWATCH_MESSAGES", "intakes, keeper, workers: TO
 
 JOB_TYPES = environment.text("FENCEWATCH_JOB_TYPES", "keeper: TOML file of the job types for foreign workers")
 
-SHADOW_URL = environment.text(
-    "FENCEWATCH_SHADOW_URL", "`fencewatch shadow`: broker URL of the Celery application to observe"
-)
+SHADOW_URL = environment.text("FENCEWATCH_SHADOW_URL", "`fencewatch shadow`: broker URL of the Celery application")
 
 # Sign-in with a host project's user table (workitems/accounts/host_users.py).
 PEOPLE_TABLE = environment.table(

@@ -8,26 +8,17 @@ from fencewatch.workitems.messages import configuration
 
 def bad_files() -> list[str]:
     """Return one error message for each configured file that is invalid."""
-    return [why for why in (_bad_notices(), _bad_messages()) if why is not None]
+    errors = []
+    if options.NOTICES:
+        from fencewatch.workitems.alerting.notifications import channels  # slow: it imports apprise
 
-
-def _bad_notices() -> str | None:
-    if not options.NOTICES:
-        return None
-    from fencewatch.workitems.alerting.notifications import channels  # slow: it imports apprise
-
-    try:
-        channels.read(Path(options.NOTICES))
-    except channels.BadNotices as error:
-        return str(error)
-    return None
-
-
-def _bad_messages() -> str | None:
-    if not options.MESSAGES:
-        return None
-    try:
-        configuration.read(Path(options.MESSAGES))
-    except configuration.BadConfiguration as error:
-        return str(error)
-    return None
+        try:
+            channels.read(Path(options.NOTICES))
+        except channels.BadNotices as error:
+            errors.append(str(error))
+    if options.MESSAGES:
+        try:
+            configuration.read(Path(options.MESSAGES))
+        except configuration.BadConfiguration as error:
+            errors.append(str(error))
+    return errors

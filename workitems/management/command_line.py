@@ -65,19 +65,8 @@ def main(arguments: Sequence[str] | None = None) -> None:
         return
     try:
         _run(words)
-    except (ImproperlyConfigured, FencewatchError) as error:
-        if "--traceback" in words:
-            raise
-        sys.exit(f"Fencewatch cannot start: {error}")
-    except ConnectionDoesNotExist:
-        if "--traceback" in words:
-            raise
-        sys.exit(
-            f"A database URL is missing. Run this in the directory with {environment_file.NAME}, which `fencewatch"
-            " setup` writes."
-        )
-    except OperationalError as error:
-        message = _database_error_message(error)
+    except (ImproperlyConfigured, FencewatchError, ConnectionDoesNotExist, OperationalError) as error:
+        message = _error_message(error)
         if message is None or "--traceback" in words:
             raise
         sys.exit(message)
@@ -153,11 +142,13 @@ def is_installed() -> bool:
     return bool(os.environ.get("FENCEWATCH_KEEPER_DATABASE_URL") or environment_file.path().exists())
 
 
-def _database_error_message(error: OperationalError) -> str | None:
-    """Return a message for a failed connection or a server failure, or None for other errors.
-
-    The message names the host and the role, never the password.
-    """
+def _error_message(error: Exception) -> str | None:
+    """Return a one-line message without passwords, or None for a database error that needs its traceback."""
+    if isinstance(error, ConnectionDoesNotExist):
+        file = environment_file.NAME
+        return f"A database URL is missing. Run this in the directory with {file}, which `fencewatch setup` writes."
+    if not isinstance(error, OperationalError):
+        return f"Fencewatch cannot start: {error}"
     text = str(error).strip().partition("\n")[0].removeprefix("connection failed: ").rstrip(".")
     state = getattr(error.__cause__, "sqlstate", None) or ""
     if state in REFUSED_CONNECTION or (not state and "connect" in text):

@@ -69,7 +69,7 @@ def _create_roles(
         return
     if not admin_url:
         raise FencewatchError(
-            "the roles of Fencewatch cannot use this database. Check its address. Then name an administrator with"
+            "the roles of Fencewatch cannot use this database. Check its host and name. Then name an administrator with"
             " --admin-url, or let a DBA run the script that --print writes."
         )
     try:

@@ -72,10 +72,11 @@ class Setup(SetupSteps):
         at = self._place(self.admin_url, project, owners)
         if self.people == "project" and not (project and project.people and self.person):
             raise FencewatchError(
-                "--people project needs a project with a user model, and --user with a name from there."
+                "--accounts project needs a project with a user model, and --user with a name from there."
             )
         people = project.people if project and self.people == "project" else {}
-        place = {**at, **_place_of(project)}
+        of_project = project.connection if project else {}  # workers connect to the same host as the project
+        place = at | {name: value for name, value in of_project.items() if name not in ("user", "password")}
         is_format_1 = survey.is_format_1(at, owners=owners)
         if is_format_1:
             (self.warn if self.print_only else self.say)(format_1.NEEDS_A_STOP)
@@ -102,8 +103,8 @@ class Setup(SetupSteps):
         scripts = database_setup.statements(project, to_set, database=at["dbname"])
         if self.print_only:
             environment_file.write(format_1.storable(variables) if is_format_1 else variables)
-            rights = table_grants.script(table_grants.of_workers(project)) if project else ""
-            script = "\n".join([*scripts, rights])
+            grants = table_grants.script(table_grants.of_workers(project)) if project else ""
+            script = "\n".join([*scripts, grants])
             self.write_script(survey.unless_format_1(script) if is_format_1 is None else script)
             self.warn(backup.BEFOREHAND)
             self.warn(
@@ -133,9 +134,9 @@ class Setup(SetupSteps):
         is_new = self._first_tenant(self.tenant) or module != known.get("FENCEWATCH_PROJECT")
         if project:
             # A non-interactive upgrade must not override an earlier "no".
-            self._give_tables(project, ("yes" if is_new else "no") if tables == "ask" else tables)
-        if people:
-            self._give_people(project, self.person)
+            self._grant_tables(project, ("yes" if is_new else "no") if tables == "ask" else tables)
+        if people and project and self.person:
+            self._enable_host_users(project, self.person)
         else:
             self._add_person(self.person)
         if faults := metadata_sync.sync():
@@ -171,37 +172,33 @@ class Setup(SetupSteps):
             f"\nJobs with same_database=True write the tables of {project.settings}. May workers read and write them"
             f" ({len(project.tables)} now, and those of later migrations)?\n  {', '.join(project.tables)}"
         )
-        return self._answer() if sys.stdin.isatty() else answer
+        try:
+            return input("[Y/n] ").strip().lower() if sys.stdin.isatty() else answer
+        except EOFError:
+            raise FencewatchError("no answer. It is safe to run `fencewatch setup` again.") from None
 
-    def _give_tables(self, project: Project, answer: str) -> None:
+    def _grant_tables(self, project: Project, answer: str) -> None:
         """Grant workers access to the project's tables, connecting as the project's role, unless the answer is no."""
-        rights = table_grants.of_workers(project)
+        grants = table_grants.of_workers(project)
         if answer in ("n", "no"):
             self.say("Workers got no new privileges on them. `fencewatch setup --tables yes` grants them later.")
             return
         try:
             with psycopg.connect(make_conninfo(**project.connection), connect_timeout=5) as connection:
-                for statement in rights:
+                for statement in grants:
                     connection.execute(statement.encode())
         except psycopg.errors.InsufficientPrivilege as error:
             raise FencewatchError(
                 f"{project.role} may not grant these privileges: {error}. Let the owner of the tables or a DBA run this in the"
-                f" database {project.connection['dbname']}:\n\n{table_grants.script(rights)}"
+                f" database {project.connection['dbname']}:\n\n{table_grants.script(grants)}"
             ) from None
         self.say("Workers may use the tables of the project.")
 
-    def _answer(self) -> str:
-        try:
-            return input("[Y/n] ").strip().lower()
-        except EOFError:
-            raise FencewatchError("no answer. It is safe to run `fencewatch setup` again.") from None
-
-    def _give_people(self, project: Project | None, name: str) -> None:
+    def _enable_host_users(self, project: Project, name: str) -> None:
         """Enable sign-in with the project's user table, and give the named user all roles."""
-        assert project is not None
-        rights = grant_statements(settings.PEOPLE_TABLE, settings.PEOPLE_COLUMNS)
+        grants = grant_statements(settings.PEOPLE_TABLE, settings.PEOPLE_COLUMNS)
         with psycopg.connect(make_conninfo(**project.connection), connect_timeout=5) as connection:
-            connection.execute(rights.encode())
+            connection.execute(grants.encode())
         for role in ALL_ROLES:
             call_command("member", "add", name, role, "--all-tenants", "--reason", "added by set-up", stdout=StringIO())
         name_owner(name, reason="added by set-up")
@@ -223,9 +220,3 @@ def _refuse_plain_table(at: dict[str, str]) -> None:
 def _names(address: str | None, at: dict[str, str]) -> bool:
     """Return whether the URL is set and names the same database as `at`."""
     return conninfo_to_dict(address or "").get("dbname") == at["dbname"]
-
-
-def _place_of(project: Project | None) -> dict[str, str]:
-    """Return the project's DSN parts without user and password. Workers connect to the same place."""
-    named = project.connection if project else {}
-    return {name: value for name, value in named.items() if name not in ("user", "password")}

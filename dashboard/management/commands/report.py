@@ -33,9 +33,7 @@ class Command(PlainCommand):
     def add_arguments(self, parser: ArgumentParser) -> None:
         parser.add_argument("file", type=Path, help="CSV, xlsx, camt.053, JSON or JSON Lines")
         parser.add_argument("--job-type", required=True, type=visible)
-        parser.add_argument(
-            "--tenant", type=visible, help="the tenant whose account the file covers: its name or its digest (tn_…)"
-        )
+        parser.add_argument("--tenant", type=visible, help="the tenant that the file covers, by name or digest (tn_…)")
         parser.add_argument(
             "--complete",
             action="store_true",

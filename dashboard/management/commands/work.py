@@ -78,14 +78,10 @@ class Command(PlainCommand):
         verbs = parser.add_subparsers(dest="verb", required=True, parser_class=ActionParser)
         listing = verbs.add_parser("list", help="list unfinished items, newest first")
         listing.add_argument("--state", action="append", choices=[str(state) for state in State], default=[])
-        listing.add_argument(
-            "--stalled", action="store_true", help="only claimed items whose lease expired or that make no progress"
-        )
+        listing.add_argument("--stalled", action="store_true", help="only claims that expired or make no progress")
         listing.add_argument("--pending", action="store_true", help="only items that are pending at their provider")
         listing.add_argument(
-            "--closed",
-            action="store_true",
-            help="only items that a user closed: unresolved, rejected, replaced or abandoned",
+            "--closed", action="store_true", help="only items closed as unresolved, rejected, replaced or abandoned"
         )
         listing.add_argument("--job-type", action="append", default=[])
         listing.add_argument("--oldest", action="store_true", help="oldest first")
@@ -218,15 +214,13 @@ def _add_options(parser: ArgumentParser, verb: Verb) -> None:
     """Add an action's arguments to its subcommand."""
     states = [str(state) for state in (*verb.states, *([State.QUEUED] if verb.before_first_run else []))]
     parser.add_argument("digest", help="all 64 digits of the digest, as `list` prints them")
-    parser.add_argument(
-        "--fence", type=int, required=True, help="the fencing token that you saw. If it changed, nothing is done"
-    )
+    parser.add_argument("--fence", type=int, required=True, help="the expected fencing token; must still match")
     parser.add_argument(
         "--state",
         choices=[*states, *old.STATES.get(verb.code, ())],
         metavar=f"{{{','.join(states)}}}",
         default=states[0],
-        help="the state that you saw",
+        help="the expected state",
     )
     parser.add_argument("--reason", required=True)
     parser.add_argument("--once", type=pasted_uuid, metavar="UUID", help=ONCE_HELP)

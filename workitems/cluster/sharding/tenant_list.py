@@ -19,7 +19,7 @@ def tenant_lines() -> tuple[list[str], dict[str, str]]:
             line = f"key {versions or '?'}  {'lost ' * (lives_in == name)}in {lives_in or name}  {label or '-'}"
             lines.setdefault(bytes(digest), []).append((lives_in is None, moves, line))
     # Prefer the tenant's own shard, and then the shard that has seen the most moves.
-    return [f"{show(digest, prefix='tn')}  {max(seen)[2]}" for digest, seen in lines.items()], results.missing
+    return [f"{show(digest, prefix='tn')}  {max(seen)[2]}" for digest, seen in lines.items()], dict(results.missing)
 
 
 def _tenants() -> list[Any]:

@@ -14,7 +14,7 @@ from fencewatch.workitems.audit import publication, seals
 from fencewatch.workitems.audit.checkpoints import Published, check_signatures, numbered
 from fencewatch.workitems.audit.key_rotation import rotate_key
 from fencewatch.workitems.audit.proofs import prove
-from fencewatch.workitems.audit.signing_keys import SigningKey, make_key, read_key, read_trusted, write_key
+from fencewatch.workitems.audit.signing_keys import make_key, read_key, read_trusted, write_key
 from fencewatch.workitems.db.restore import marks, status
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.maintenance.per_shard import in_each, served
@@ -29,16 +29,11 @@ class Command(PlainCommand):
     def add_arguments(self, parser: ArgumentParser) -> None:
         verbs = parser.add_subparsers(dest="verb", required=True)
         verbs.add_parser("seal", help="seal new entries now; the keeper does this every few seconds")
-        verbs.add_parser(
-            "checkpoint",
-            help="print the newest seal, signed if there is a key, so that you can keep it elsewhere",
-        )
+        verbs.add_parser("checkpoint", help="print the newest seal, signed if there is a key, for safekeeping")
         verbs.add_parser("publish", help="publish the newest seal now; the keeper does this every minute")
         key = verbs.add_parser("key", help="create the signing key if there is none, and print its public key")
         key.add_argument("--name", default="fencewatch/audit", help="the name of the log, such as ops.example/audit")
-        verbs.add_parser(
-            "rotate-key", help="create a new signing key, publish it signed by both keys, and use it from now on"
-        )
+        verbs.add_parser("rotate-key", help="switch to a new signing key, and publish it signed by both keys")
         verify = verbs.add_parser("verify", help="check all hashes; exits with 1 if something was changed")
         verify.add_argument(
             "--published", metavar="PLACE", help="compare the log with this folder, s3://bucket/prefix or file"
@@ -46,7 +41,7 @@ class Command(PlainCommand):
         verify.add_argument("--checkpoints", metavar="FILE", help="the same as --published, for a file")
         verify.add_argument("--keys", type=Path, metavar="FILE", help="file with the trusted public keys, one per line")
         verify.add_argument(
-            "--max-lost", type=int, metavar="N", help="exit with 1 if restores have lost more than N published seals"
+            "--max-lost", type=int, metavar="N", help="exit with 1 if restores lost over N published seals"
         )
         proof = verbs.add_parser("prove", help="print a proof of one entry, for workitems/audit/check_audit.py")
         proof.add_argument("entry_id", type=int)
@@ -96,7 +91,8 @@ class Command(PlainCommand):
         self.stdout.write(rotate_key(self._key_file, self._place).public.line)
 
     def _prove(self, *, entry_id: int, **_: Any) -> None:
-        document = prove(entry_id, key=self._key_if_any)
+        signs = settings.AUDIT_KEY_FILE and not marks.check_in(using="owner", advance=False, force=True)
+        document = prove(entry_id, key=read_key(self._key_file) if signs else None)
         if document is None:
             raise CommandError(f"entry {entry_id} does not exist or is not sealed yet.")
         self.stdout.write(json.dumps(document, indent=1, ensure_ascii=False))
@@ -137,11 +133,6 @@ class Command(PlainCommand):
         if not settings.AUDIT_KEY_FILE:
             raise CommandError("FENCEWATCH_AUDIT_KEY_FILE is missing. Set it to the file of the signing key.")
         return Path(settings.AUDIT_KEY_FILE)
-
-    @property
-    def _key_if_any(self) -> SigningKey | None:
-        signs = settings.AUDIT_KEY_FILE and not marks.check_in(using="owner", advance=False, force=True)
-        return read_key(self._key_file) if signs else None
 
     @property
     def _place(self) -> publication.Target:

@@ -27,15 +27,9 @@ class Command(PlainCommand):
         add = verbs.add_parser("add", help="prepare an empty database as a shard; safe to repeat")
         add.add_argument("name", help="the shard's name, such as east")
         add.add_argument("--admin-url", metavar="URL", help="such as postgresql://postgres:...@db2:5432/fencewatch")
-        add.add_argument(
-            "--at",
-            metavar="ADDRESS",
-            help="where processes connect, such as db2:5432/fencewatch (default: from --admin-url)",
-        )
+        add.add_argument("--at", metavar="ADDRESS", help="such as db2:5432/fencewatch (default: from --admin-url)")
         add.add_argument("--print", action="store_true", help="print the SQL script for a DBA, and change no database")
-        add.add_argument(
-            "--new-passwords", action="store_true", help="replace the passwords of roles that exist on that server"
-        )
+        add.add_argument("--new-passwords", action="store_true", help="replace the passwords of existing roles")
         verbs.add_parser("list", help="list all shards; exits with 1 if one is unreachable, behind or misnamed")
         verbs.add_parser("sync", help="sync users, permissions and job types to all shards now")
         limit = verbs.add_parser(

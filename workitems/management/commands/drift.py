@@ -24,13 +24,10 @@ class Command(PlainCommand):
         parser.add_argument(
             "--install",
             action="store_true",
-            help="first install functions, triggers, policies and table privileges again; locks the work table for a"
-            " moment",
+            help="first reinstall functions, triggers, policies and table privileges; briefly locks the work table",
         )
         parser.add_argument(
-            "--write",
-            action="store_true",
-            help="for developers: write the manifest from this fresh database",
+            "--write", action="store_true", help="for developers: write the manifest from this database"
         )
         add_flags("drift", parser)
 

@@ -43,10 +43,7 @@ class Command(PlainCommand):
         )
         parser.add_argument("--yes", action="store_true", help="do not ask before real effects happen")
         parser.add_argument(
-            "--failover",
-            default="",
-            metavar="COMMAND",
-            help="also test a database failover, which this shell command triggers",
+            "--failover", default="", metavar="COMMAND", help="also test a failover, triggered by this command"
         )
         parser.add_argument("--output", type=Path, metavar="FILE", help="write the result, for --record in production")
         parser.add_argument("--record", type=Path, metavar="FILE", help="store a result from another environment")

@@ -34,11 +34,11 @@ class Command(PlainCommand):
         " With a file of job types, it also reconciles foreign workers' unknown items and checks their payloads."
     )
     requires_system_checks: list[str] = []
-    expected_errors = (BadFile,)
+    expected_errors = (BadFile, ImproperlyConfigured)
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         parser.add_argument(
-            "--job-types", metavar="FILE", help="the TOML file of job types for foreign workers (FENCEWATCH_JOB_TYPES)"
+            "--job-types", metavar="FILE", help="foreign workers' job types, as TOML (FENCEWATCH_JOB_TYPES)"
         )
         only = parser.add_mutually_exclusive_group()
         only.add_argument("--check", action="store_true", help="only validate that file, without connecting")
@@ -52,15 +52,17 @@ class Command(PlainCommand):
         if given["check"]:
             self.stdout.write("\n".join([*(job.summary for job in declared or ()), f"{file} is valid."]))
         elif given["declare"]:
-            _require("FENCEWATCH_OWNER_DATABASE_URL", because="job types are declared with it")
+            environment.required("FENCEWATCH_OWNER_DATABASE_URL", because="job types are declared with it")
             self._declare(declared or ())
         else:
             self._keep(file, declared)
 
     def _keep(self, file: str, declared: Sequence[job_types.Declared] | None) -> None:
-        _require("FENCEWATCH_KEEPER_DATABASE_URL", because="the keeper works with it")
+        environment.required("FENCEWATCH_KEEPER_DATABASE_URL", because="the keeper works with it")
         if file:
-            _require("FENCEWATCH_RECONCILER_DATABASE_URL", because="lookups and payload checks are recorded with it")
+            environment.required(
+                "FENCEWATCH_RECONCILER_DATABASE_URL", because="lookups and payload checks are recorded with it"
+            )
         for why in bad_files():
             raise CommandError(why)
         if len(served()) > 1:
@@ -113,10 +115,3 @@ class Command(PlainCommand):
                 if name in names
                 else f"{name} is no longer in the file. Its open rows go to another job type, or back to legacy."
             )
-
-
-def _require(variable: str, *, because: str) -> None:
-    try:
-        environment.required(variable, because=because)
-    except ImproperlyConfigured as error:
-        raise CommandError(str(error)) from None

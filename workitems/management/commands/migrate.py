@@ -20,7 +20,9 @@ class Command(PlainCommand, migrate.Command):
     def add_arguments(self, parser: CommandParser) -> None:
         super().add_arguments(parser)
         parser.set_defaults(database="owner")
-        parser.add_argument("--as-template", action="store_true", help=SUPPRESS)  # of onboarding/project/upgrade.py
+        parser.add_argument(
+            "--as-template", action="store_true", help=SUPPRESS
+        )  # used by onboarding/project/upgrade.py
 
     def handle(self, *args: Any, **options: Any) -> None:
         names, faults = usable()
@@ -49,9 +51,7 @@ class Command(PlainCommand, migrate.Command):
             with locks.timeout("3s", using=using):
                 locks.retrying(partial(super().handle, *args, **options), using=using)
             with connections[using].cursor() as cursor:
-                if options[
-                    "as_template"
-                ]:  # parallel tests use copies of this database, which must not count as restores
+                if options["as_template"]:  # parallel tests copy this database, which must not count as a restore
                     cursor.execute("UPDATE fencewatch.epoch SET installation = NULL, identity = NULL")
                 if options["verbosity"] and placeholder.exists(cursor):
                     self.stdout.write(placeholder.UNDONE)

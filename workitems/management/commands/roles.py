@@ -1,3 +1,5 @@
+"""`fencewatch roles`: print or run the SQL script that creates the database roles."""
+
 import os
 from collections.abc import Mapping
 from typing import Any

@@ -6,9 +6,7 @@ from typing import Any
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.management.arguments import new_name
 from fencewatch.workitems.management.terminal import PlainCommand
-from fencewatch.workitems.onboarding.project import (
-    environment_file,
-)
+from fencewatch.workitems.onboarding.project import environment_file
 from fencewatch.workitems.onboarding.setup import Setup
 from fencewatch.workitems.readiness.doctor.backups import backups
 
@@ -27,23 +25,14 @@ class Command(PlainCommand):
             metavar="URL",
             help="an administrator's URL, such as postgresql://postgres:...@host/shop (default: the project's role)",
         )
-        parser.add_argument(
-            "--print", action="store_true", help="print the SQL script for a DBA, and change no database"
-        )
+        parser.add_argument("--print", action="store_true", help="print the SQL for a DBA, and change no database")
         parser.add_argument("--tenant", type=new_name, default="main", help="the first tenant (default: %(default)s)")
+        parser.add_argument("--person", help="a user who gets all roles (default: you, if there is no user yet)")
         parser.add_argument(
-            "--person", default=None, help="a user who gets all roles (default: you, if there is no user yet)"
+            "--people", choices=("own", "project"), help="which accounts users sign in with (default: own)"
         )
         parser.add_argument(
-            "--people",
-            choices=("own", "project"),
-            help="sign in with Fencewatch's own accounts, or the project's (default: own)",
-        )
-        parser.add_argument(
-            "--tables",
-            choices=("ask", "yes", "no"),
-            default="ask",
-            help="grant workers access to the project's tables (default: ask)",
+            "--tables", choices=("ask", "yes", "no"), default="ask", help="let workers use the project's tables"
         )
         parser.add_argument("--new-passwords", action="store_true", help="replace the passwords of existing roles")
 

@@ -24,6 +24,7 @@ class Command(PlainCommand):
         " of its own."
     )
     requires_system_checks: list[str] = []
+    expected_errors = (ImproperlyConfigured,)
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         parser.add_argument(
@@ -40,10 +41,7 @@ class Command(PlainCommand):
 
         if "://" not in broker_url:
             raise CommandError("name the broker of the application, such as redis://cache:6379/0")
-        try:
-            environment.required("FENCEWATCH_KEEPER_DATABASE_URL", because="the watcher writes with it")
-        except ImproperlyConfigured as error:
-            raise CommandError(str(error)) from None
+        environment.required("FENCEWATCH_KEEPER_DATABASE_URL", because="the watcher writes with it")
         require_safe_roles("keeper")
         for name in [name for name in os.environ if name.startswith("CELERY_")]:
             del os.environ[name]  # Celery would prefer a broker that is named there

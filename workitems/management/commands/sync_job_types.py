@@ -1,3 +1,5 @@
+"""`fencewatch sync_job_types`: copy the job types of the code to the database."""
+
 from argparse import ArgumentParser
 from typing import Any
 

@@ -35,11 +35,9 @@ class Command(PlainCommand):
         verbs = parser.add_subparsers(dest="verb", required=True)
         add = verbs.add_parser("add", help="add a tenant")
         add.add_argument("tenant_id", type=new_name)
-        add.add_argument(
-            "--label", default="", help="its name on the dashboard, which must not contain the id (default: its digest)"
-        )
+        add.add_argument("--label", default="", help="display name, without the id in it (default: its digest)")
         add.add_argument("--to", metavar="DATABASE", help="the shard for the tenant (default: main)")
-        label = verbs.add_parser("label", help="change the name of a tenant on the dashboard")
+        label = verbs.add_parser("label", help="change a tenant's display name")
         label.add_argument("tenant_id")
         label.add_argument("label", help="must not contain the id; '' shows the digest")
         verbs.add_parser("list", help="list all tenants")
@@ -149,9 +147,6 @@ class Command(PlainCommand):
 
 def _add_move_verbs(verbs: Any) -> None:
     parser = verbs.add_parser("move", help="move a tenant to another shard, while its jobs keep running")
-    parser.add_argument("tenant_id")
-    parser.add_argument("--to", required=True, metavar="DATABASE", help="the destination shard")
-    parser.add_argument("--reason", required=True, help="why, for the audit log")
     tables = parser.add_mutually_exclusive_group()
     tables.add_argument(
         "--with-table",
@@ -167,15 +162,14 @@ def _add_move_verbs(verbs: Any) -> None:
         metavar="SECONDS",
         help=f"how long to wait for running jobs and for open transactions (default: {PATIENCE_SECONDS})",
     )
-    parser = verbs.add_parser(
+    recover = verbs.add_parser(
         "recover",
         help="recover a tenant that no shard holds after a restore",
         description="Use this if no backup from after the tenant's move is left. Its work is then in doubt: it is looked"
         " up at its target, or waits for an operator. The shard must be in the resend period of `fencewatch restored`.",
     )
-    parser.add_argument("tenant_id")
-    parser.add_argument("--to", required=True, metavar="DATABASE", help="the destination shard")
-    parser.add_argument("--reason", required=True, help="why, for the audit log")
-    parser.add_argument(
-        "--empty", action="store_true", help="start the tenant without items, if that shard has none of them"
-    )
+    for subparser in (parser, recover):
+        subparser.add_argument("tenant_id")
+        subparser.add_argument("--to", required=True, metavar="DATABASE", help="the destination shard")
+        subparser.add_argument("--reason", required=True, help="why, for the audit log")
+    recover.add_argument("--empty", action="store_true", help="start without items, if that shard has none of them")

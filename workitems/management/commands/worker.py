@@ -46,9 +46,7 @@ class Command(PlainCommand):
             default=options.WORKER_CONCURRENCY,
             help="the number of concurrent handlers (default: %(default)s, from FENCEWATCH_WORKER_CONCURRENCY)",
         )
-        parser.add_argument(
-            "--overdue", action="store_true", help="only run the items whose lease expired, one at a time, and exit"
-        )
+        parser.add_argument("--overdue", action="store_true", help="run items with expired leases one by one, and exit")
         commands.add_scope_verbs(parser)
 
     def handle(self, *args: Any, concurrency: int, overdue: bool, **more: Any) -> None:

@@ -12,11 +12,11 @@ PLACE = "SELECT current_database()::text, pg_postmaster_start_time()"  # equal f
 
 @dataclass(frozen=True)
 class Finding:
-    """The result of one check, and the next step."""
+    """One line of the doctor's output: a status, a message, and optionally a command that fixes the problem."""
 
     mark: Literal["ok", "note", "WRONG", "-"]  # a note is not urgent; `-` means skipped
     says: str
-    run: str = ""  # a command or a statement to copy
+    run: str = ""
 
 
 type Findings = Iterator[Finding]

@@ -258,11 +258,7 @@ def _data() -> Findings:
     if overdue > LATE.total_seconds():
         yield Finding("WRONG", "finished work is not removed in time. `fencewatch keeper` does this; read its log.")
     if any(not rule.owner and rule.kind in OTHER_KINDS for rule in rules()):
-        yield Finding(
-            "note",
-            "some retention rules have no owner. `fencewatch retention list` shows which, and this sets one:",
-            SET_OWNER,
-        )
+        yield Finding("note", "some retention rules have no owner; see `fencewatch retention list`. Then:", SET_OWNER)
 
 
 CHECKS = (
