@@ -54,7 +54,7 @@ def test_each_list_of_entries_uses_an_index(
     two_tenants: Scope, reader: str, selection: str, superuser: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     queries: list[tuple[str, Any]] = []
-    monkeypatch.setattr(entries, "run", lambda sql, params: queries.append((sql, params)) or [])
+    monkeypatch.setattr(entries, "fetch_all", lambda sql, params, using: queries.append((sql, params)) or [])
     now = datetime.datetime.now(datetime.UTC)
     day = EntryFilters(since=now - datetime.timedelta(days=20), until=now - datetime.timedelta(days=19))
     (batch,) = superuser.execute("SELECT batch FROM audit_entry WHERE entry_id > 100 LIMIT 1").fetchone()

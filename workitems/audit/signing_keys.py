@@ -9,7 +9,6 @@ import hashlib
 import os
 import re
 import secrets
-from collections.abc import Iterable
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -100,17 +99,13 @@ def read_public(line: str) -> PublicKey:
     return found
 
 
-def read_publics(lines: Iterable[str]) -> tuple[PublicKey, ...]:
-    """Parse public key lines, skipping empty lines and `#` comments. Raises BadKey."""
-    return tuple(read_public(line) for line in lines if line.strip() and not line.lstrip().startswith("#"))
-
-
 def read_trusted(path: Path) -> tuple[PublicKey, ...]:
-    """Read a file of public keys, one per line. Raises BadKey."""
+    """Read a file of public keys, one per line, skipping empty lines and `#` comments. Raises BadKey."""
     try:
-        return read_publics(read_path(path, most_bytes=MAX_BYTES).splitlines())
+        lines = read_path(path, most_bytes=MAX_BYTES).splitlines()
     except BadText as error:
         raise BadKey(f"the file of keys {error}") from None
+    return tuple(read_public(line) for line in lines if line.strip() and not line.lstrip().startswith("#"))
 
 
 def read_key(path: Path) -> SigningKey:

@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
-from typing import Any
+from typing import Any, NamedTuple
 
 from fencewatch.workitems.errors import BadIdentifier, BadItem
 from fencewatch.workitems.identifiers import (
@@ -67,8 +67,7 @@ class Unidentified:
     job_type: str = ""
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
-class _Identity:
+class _Identity(NamedTuple):
     tenant_id: str
     operation_id: str
     job_type: str
@@ -115,7 +114,7 @@ def read(body: bytes, *, tenants: Sequence[str] = (), job_types: Sequence[str] =
         # A sender must not get a message into the inbox of a tenant that it may not use.
         inbox = tenant_id if not tenants or tenant_id in tenants else tenants[0] if len(tenants) == 1 else None
         return Unidentified(reason=fault, tenant_id=_valid_tenant(inbox), job_type="" if name == NAMELESS else name)
-    identity = _Identity(tenant_id=str(tenant_id), operation_id=str(members["operation_id"]), job_type=name)
+    identity = _Identity(str(tenant_id), str(members["operation_id"]), name)
     trace = traces.valid(members.get("traceparent"))
     try:
         if broken_rule is not None:
@@ -127,14 +126,8 @@ def read(body: bytes, *, tenants: Sequence[str] = (), job_types: Sequence[str] =
 
 def _with_payload(identity: _Identity, body: bytes) -> Message:
     digest = hashlib.sha256(body).digest()
-    return Message(
-        tenant_id=identity.tenant_id,
-        operation_id=identity.operation_id,
-        job_type=identity.job_type,
-        payload_ref=content_reference(operation_id=identity.operation_id, payload_hash=digest),
-        payload_hash=digest,
-        body=body,
-    )
+    reference = content_reference(operation_id=identity.operation_id, payload_hash=digest)
+    return Message(**identity._asdict(), payload_ref=reference, payload_hash=digest, body=body)
 
 
 def _parse_leniently(body: bytes) -> Any:
@@ -202,14 +195,9 @@ def _understood(members: Mapping[str, Any], identity: _Identity) -> Message:
         raise _NotUnderstood(QuarantineReason.SCHEMA_INVALID, "/payload oneOf")
     if "payload_ref" not in members:
         raise _NotUnderstood(QuarantineReason.PAYLOAD_MISSING, "/payload exists")
+    reference, digest = _stored_reference(members), _stored_hash(members)
     return Message(
-        tenant_id=identity.tenant_id,
-        operation_id=identity.operation_id,
-        job_type=identity.job_type,
-        payload_ref=_stored_reference(members),
-        payload_hash=_stored_hash(members),
-        body=None,
-        available_at=available_at,
+        **identity._asdict(), payload_ref=reference, payload_hash=digest, body=None, available_at=available_at
     )
 
 

@@ -7,9 +7,10 @@ expires and the outcomes are sent again.
 import json
 import logging
 import time
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack, closing
 from datetime import UTC, datetime
+from functools import cache
 from typing import Any
 
 from django.db import connections
@@ -34,7 +35,9 @@ def relay(destination: Destination, *, seconds: float, stop: Callable[[], bool],
         raise RuntimeError("relay() was called inside a transaction; it needs its own commits.")
     until = time.monotonic() + seconds
     sent = 0
-    with _connecting(destination) as connection:
+    with ExitStack() as stack:
+        # Connect lazily, because the outbox is usually empty.
+        connection = cache(lambda: stack.enter_context(closing(open_destination(destination))))
         while not stop() and time.monotonic() < until and (batch := _take(destination, using=using)):
             confirmed, failure = _send(batch, connection)
             sent += _record(batch, confirmed, using=using)
@@ -44,23 +47,6 @@ def relay(destination: Destination, *, seconds: float, stop: Callable[[], bool],
             if len(batch) < AT_ONCE:
                 break
     return sent
-
-
-@contextmanager
-def _connecting(destination: Destination) -> Iterator[Callable[[], OpenDestination]]:
-    """Yield a function that connects on its first call, because the outbox is usually empty."""
-    opened: list[OpenDestination] = []
-
-    def connection() -> OpenDestination:
-        if not opened:
-            opened.append(open_destination(destination))
-        return opened[0]
-
-    try:
-        yield connection
-    finally:
-        for destination_to_close in opened:
-            destination_to_close.close()
 
 
 def _send(batch: Sequence[Message], connection: Callable[[], OpenDestination]) -> tuple[set[int], str | None]:

@@ -27,7 +27,7 @@ _SENTENCES = {
     "changed_meanwhile": "Another user decided first, so nothing was done. Reload the page.",
     "on_legal_hold": "A legal hold protects this tenant or a part of it. It must be lifted first.",
     "same_person": "You requested this yourself. Another user must agree.",
-    "requester_may_no_longer": "The user who requested this has lost the permission. Cancel it and request it yourself.",
+    "requester_may_no_longer": "The requester has lost the permission for this. Cancel it, and request it yourself.",
 }
 
 

@@ -14,8 +14,7 @@ import requests
 from django.test import override_settings
 
 from fencewatch.workitems.alerting.notifications import channels
-from fencewatch.workitems.alerting.notifications.double_effects import DoubleLine
-from fencewatch.workitems.alerting.notifications.lines import AnyLine, Line
+from fencewatch.workitems.alerting.notifications.lines import AnyLine, DoubleLine, Line
 from fencewatch.workitems.alerting.notifications.notifier import message_of
 from fencewatch.workitems.alerting.notifications.plain_text import plain_cause, plain_url, plain_words, printable
 from fencewatch.workitems.queries.double_effects import OpenDoubles

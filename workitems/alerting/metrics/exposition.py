@@ -88,10 +88,7 @@ METRICS = (
         "kind",
         ("first_run", "second_person"),
     ),
-    Metric(
-        name="twins",
-        about="Suspected duplicates of the last hour, counted up to 10,000 of all job types.",
-    ),
+    Metric(name="twins", about="Suspected duplicates of the last hour, counted up to 10,000 of all job types."),
     Metric(
         name="double_effects",
         about="Items that are known to have happened twice and that nobody has closed, counted up to about 10,000.",

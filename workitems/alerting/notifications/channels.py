@@ -60,7 +60,7 @@ class Channel:
 
     @property
     def subscriptions(self) -> tuple[str, ...]:
-        """The subscribed topics: the channel's states, and with `trouble` also key records, attestations and batches."""
+        """The channel's topics: its states, and with `trouble` also key records, attestations and batches."""
         return (*self.states, KEY_RECORD, ATTESTATION, BATCH) if self.trouble else self.states
 
     def covers(self, *, state: str, job_type: str) -> bool:

@@ -1,4 +1,8 @@
-"""The kinds of line in a notification: waiting work, health problems and ended batches."""
+"""The kinds of line in a notification: waiting work, health problems, double effects and ended batches.
+
+A line has a `text` for the body, a `title` for the subject (except waiting work), and `link` and `runbook` URLs. The
+database deduplicates lines by `key`, and compares `facts` with the last notification to tell news from a reminder.
+"""
 
 from dataclasses import dataclass, replace
 from datetime import datetime
@@ -8,11 +12,11 @@ from uuid import UUID
 
 from fencewatch.workitems.alerting.notifications.channels import ATTESTATION, BATCH, PROBLEM
 from fencewatch.workitems.alerting.notifications.descriptions import UNREACHABLE
-from fencewatch.workitems.alerting.notifications.double_effects import DoubleLine
 from fencewatch.workitems.alerting.notifications.health import HealthProblem, title_of
 from fencewatch.workitems.alerting.notifications.plain_text import plain_words, printable
 from fencewatch.workitems.alerting.runbooks import runbook_url, shard_site, site
 from fencewatch.workitems.identifiers import show
+from fencewatch.workitems.queries.double_effects import RUNBOOK, OpenDoubles
 from fencewatch.workitems.queries.rows import spell
 from fencewatch.workitems.queries.scope import CAP
 from fencewatch.workitems.states import State
@@ -53,7 +57,6 @@ class Line:
 
     @property
     def key(self) -> tuple[str, str]:
-        """The key under which the database deduplicates notifications of this line."""
         return self.job_type, self.state
 
     @property
@@ -73,7 +76,6 @@ class Line:
 
     @property
     def text(self) -> str:
-        """This line's text in the notification's body."""
         if self.state == "key_record":
             return self._of_key_record
         if self.state == ATTESTATION:
@@ -116,7 +118,6 @@ class AttestationsLine:
 
     @property
     def text(self) -> str:
-        """This line's text in the notification's body."""
         names = [printable(line.job_type) for line in self.lines]
         more = f" and {len(names) - NAMED} more job types" if len(names) > NAMED else ""
         first = min(self.lines, key=lambda line: line.oldest_at)
@@ -144,7 +145,6 @@ class ProblemLine:
 
     @property
     def key(self) -> tuple[str, str]:
-        """The key under which the database deduplicates notifications of this line."""
         return self.name, PROBLEM
 
     @property
@@ -160,14 +160,12 @@ class ProblemLine:
 
     @property
     def title(self) -> str:
-        """This line's part of the notification's subject."""
         if self.problem is None:
             return f"solved: {title_of(self.name)}"
         return replace(self.problem, job_type=printable(self.job_type)).title
 
     @property
     def text(self) -> str:
-        """This line's text in the notification's body."""
         if self.problem is None:
             return f"Solved: {title_of(self.name)}."
         reminder = "Reminder: " if self.is_reminder else ""
@@ -181,7 +179,6 @@ class ProblemLine:
 
     @property
     def link(self) -> str:
-        """The URL of the dashboard's overview."""
         return site() if self.name.startswith(UNREACHABLE) else shard_site()
 
 
@@ -201,7 +198,6 @@ class BatchLine:
 
     @property
     def key(self) -> tuple[str, str]:
-        """The key under which the database deduplicates notifications of this line."""
         return str(self.batch_id), BATCH
 
     @property
@@ -211,13 +207,11 @@ class BatchLine:
 
     @property
     def title(self) -> str:
-        """This line's part of the notification's subject."""
         end, plural = "stopped" if self.is_stopped else "ended", "" if self.items == 1 else "s"
         return f"a batch {end}: {VERBS[self.verb].button}, {self.items:,} item{plural}"
 
     @property
     def text(self) -> str:
-        """This line's text in the notification's body."""
         next_step = " Next: look at the failed items, then resume or cancel it." if self.is_stopped else ""
         return f"{self.title[:1].upper()}{self.title[1:]} ({printable(self.job_type)}). {self.done:,} done.{next_step}"
 
@@ -225,6 +219,49 @@ class BatchLine:
     def link(self) -> str:
         """The URL of the batch's page, or "" if FENCEWATCH_URL is not set."""
         return f"{shard_site()}batches/{self.batch_id}/" if shard_site() else ""
+
+
+@dataclass(frozen=True, kw_only=True)
+class DoubleLine:
+    """A notification line for a job type's open double effects. It is sent again whenever another one is found."""
+
+    doubles: OpenDoubles
+    is_reminder: bool = False
+
+    @property
+    def key(self) -> tuple[str, str]:
+        """The deduplication key, distinct from that of the job type's health problems."""
+        return f"{self.job_type} twice", PROBLEM
+
+    @property
+    def job_type(self) -> str:
+        return self.doubles.job_type
+
+    @property
+    def facts(self) -> dict[str, Any]:
+        newest = self.doubles.newest.isoformat()
+        return {"job_type": self.key[0], "state": PROBLEM, "waiting": self.doubles.count, "newest": newest}
+
+    @property
+    def title(self) -> str:
+        return self._plain.title
+
+    @property
+    def text(self) -> str:
+        known = f"known since {self.doubles.since:%d %b %H:%M} UTC"
+        return f"{'Reminder: ' * self.is_reminder}{self.title}, {known}. Next: {self._plain.next_step}"
+
+    @property
+    def _plain(self) -> OpenDoubles:
+        return replace(self.doubles, job_type=printable(self.job_type), owner=plain_words(self.doubles.owner))
+
+    @property
+    def runbook(self) -> str:
+        return runbook_url(RUNBOOK, job_type=self.job_type)
+
+    @property
+    def link(self) -> str:
+        return shard_site()
 
 
 type AnyLine = Line | ProblemLine | BatchLine | DoubleLine

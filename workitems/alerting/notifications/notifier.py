@@ -15,13 +15,13 @@ from django.db import connections
 
 from fencewatch.workitems.alerting.notifications.channels import ATTESTATION, BATCH, Channel, Message, Sent, send
 from fencewatch.workitems.alerting.notifications.descriptions import EVERYWHERE, UNREACHABLE
-from fencewatch.workitems.alerting.notifications.double_effects import DoubleLine
 from fencewatch.workitems.alerting.notifications.health import HealthProblem, problems_to_notify
 from fencewatch.workitems.alerting.notifications.lines import (
     WORDS,
     AnyLine,
     AttestationsLine,
     BatchLine,
+    DoubleLine,
     Line,
     ProblemLine,
 )

@@ -249,7 +249,7 @@ class Move:
             staged_rows.end(source)
 
     def _update_other_shards(self) -> None:
-        """Record the tenant's new home on the other shards. An unreachable one points to the old home until it syncs."""
+        """Record the tenant's new home on the other shards. An unreachable one learns it at its next sync."""
         with self._session(self.to) as home:
             moves = home.value(f"SELECT moves FROM tenant WHERE {BY_ID} AND lives_in IS NULL")
         for name in set(shards.names()) - {self.to}:

@@ -15,13 +15,8 @@ def problems() -> Iterator[tuple[str, str]]:
     with _reachable_shards() as sessions:
         for one in sessions:
             if one.value("SELECT EXISTS (SELECT FROM tenant WHERE NOT is_fresh(hold_told_at))"):
-                yield (
-                    (
-                        f"{one.name} hears nothing about the legal holds and erasures of a tenant that has left it."
-                        " Check that the keeper runs, and that the clocks of the servers agree."
-                    ),
-                    "",
-                )
+                sentence = f"{one.name} hears nothing about the legal holds and erasures of a tenant that has left it."
+                yield f"{sentence} Check that the keeper runs, and that the clocks of the servers agree.", ""
             if not one.value(f"SELECT pg_try_advisory_xact_lock_shared({LOCK})"):
                 continue  # a move is running
             for digest, lives_in, to in one.run("SELECT tenant_digest, lives_in, leaves_for FROM tenant"):

@@ -105,7 +105,9 @@ class MarkFile:
         try:
             self._descriptor = os.open(file, os.O_RDWR | (os.O_CREAT if creates else 0), 0o600)
         except OSError as error:
-            self._descriptor = os.open(file, os.O_RDONLY) if file.is_file() else -1  # a read-only file still provides marks
+            self._descriptor = (
+                os.open(file, os.O_RDONLY) if file.is_file() else -1
+            )  # a read-only file still provides marks
             if self._descriptor < 0:
                 raise
             self._fail(error)
