@@ -7,7 +7,7 @@ from django import template
 from django.utils.html import format_html
 from django.utils.safestring import SafeString
 
-from fencewatch.workitems.onboarding.shadow.facts import spell as spell_briefly
+from fencewatch.workitems.onboarding.shadow.facts import format_duration as spell_briefly
 from fencewatch.workitems.queries.overview import spell
 
 register = template.Library()

@@ -94,13 +94,13 @@ def _add_company(demo_keys: keys.Keys) -> None:
 def _add_attestations() -> None:
     from fencewatch.workitems.alerting.runbooks import site
     from fencewatch.workitems.models import JobType, Statement
-    from fencewatch.workitems.readiness.attestations import Stated, confirm_by_command
+    from fencewatch.workitems.readiness.attestations import Attestation, confirm_by_command
     from fencewatch.workitems.states import LEGACY
 
     if Statement.objects.using("owner").exists():
         return
     said = [
-        Stated(job_type=row.name, kind=kind, says=says.format(owner=row.owner, runbooks=f"{site()}runbooks/"))
+        Attestation(job_type=row.name, kind=kind, says=says.format(owner=row.owner, runbooks=f"{site()}runbooks/"))
         for row in JobType.objects.using("owner").exclude(name=LEGACY)
         for kind, says in ATTESTATIONS.items()
         if (row.name, kind) != NOT_REVIEWED

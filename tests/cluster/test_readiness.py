@@ -13,7 +13,7 @@ def test_the_rules_are_tried_in_a_database_that_has_joined_and_nothing_of_it_sta
     metadata_sync.sync()
     with shards.on_shard("east"):
         for rule in (rules.tenant_in_key, rules.payload_bound, rules.late_write_refused, rules.attempts_end):
-            result = rules.answer_of(rule, "worker")
+            result = rules.run_check(rule, "worker")
             assert result.passed, result.says
         with pytest.raises(IntegrityError, match="probe"), connections["worker"].cursor() as cursor:
             cursor.execute("SELECT fencewatch.begin_probe()")

@@ -11,7 +11,7 @@ from django.core.management import CommandError, call_command
 from fencewatch.workitems.alerting.notifications.channels import Channel, Sent
 from fencewatch.workitems.alerting.notifications.notifier import notify
 from fencewatch.workitems.queries.reading import database_clock
-from fencewatch.workitems.readiness.attestations import ending
+from fencewatch.workitems.readiness.attestations import expiring
 from fencewatch.workitems.readiness.doctor.installation import run_checks
 from tests.factories.items import add_job_type
 
@@ -100,22 +100,22 @@ def test_nobody_writes_a_statement_without_its_entry(superuser: Any) -> None:
 @pytest.mark.usefixtures("jobs")
 def test_everything_that_ends_within_thirty_days_is_one_warning(superuser: Any) -> None:
     state("--runbook", "x", "--alert-route", "y")
-    assert ending(at=database_clock()) is None
+    assert expiring(at=database_clock()) is None
     let_end(superuser, days=31)
-    assert ending(at=database_clock()) is None
+    assert expiring(at=database_clock()) is None
     let_end(superuser, days=30)
-    soon = ending(at=database_clock())
+    soon = expiring(at=database_clock())
     assert soon is not None
     assert (soon.statements, soon.owners, soon.is_over) == (6, ("Billing", "Finance"), False)
     state("billing.refund", "--runbook", "x", "--alert-route", "y")
-    soon = ending(at=database_clock())
+    soon = expiring(at=database_clock())
     assert soon is not None
     assert soon.job_types == ("ledger.close", "ledger.post")
     let_end(superuser, days=0)
-    assert (found := ending(at=database_clock())) is not None
+    assert (found := expiring(at=database_clock())) is not None
     assert found.is_over
     let_end(superuser, days=-30)
-    assert ending(at=database_clock()) is None, "a retired job type is not reported for ever"
+    assert expiring(at=database_clock()) is None, "a retired job type is not reported for ever"
 
 
 @pytest.mark.usefixtures("jobs")

@@ -6,7 +6,7 @@ from uuid import uuid4
 import pytest
 
 from fencewatch.workitems.readiness.board import Readiness, Standing, board
-from fencewatch.workitems.readiness.controls import ALWAYS_DRILLED, CHECKS, STATEMENTS
+from fencewatch.workitems.readiness.controls import ALWAYS_DRILLED, ATTESTATIONS, CHECKS
 from tests.factories.items import JOB_TYPE, add_job_type
 
 
@@ -19,7 +19,7 @@ def shown(superuser: Any) -> Any:
             "INSERT INTO control_check (job_type, code, passed, says) VALUES (%s, %s, true, 'It does.')",
             [JOB_TYPE, code],
         )
-    for kind in STATEMENTS:
+    for kind in ATTESTATIONS:
         superuser.execute(
             "INSERT INTO statement (job_type, kind, says, expires_on) VALUES (%s, %s, 'Ann', '2099-01-01')",
             [JOB_TYPE, kind],
@@ -57,7 +57,7 @@ def test_a_job_type_with_all_evidence_is_a_go_for_the_pages_role_too() -> None:
 def test_any_one_missing_piece_is_enough_for_a_no_go(shown: Any) -> None:
     pieces = [
         *(("control_check", "code", code) for code in CHECKS),
-        *(("statement", "kind", kind) for kind in STATEMENTS),
+        *(("statement", "kind", kind) for kind in ATTESTATIONS),
         *(("drill", "fault", fault) for fault in ALWAYS_DRILLED),
     ]
     for table, column, code in pieces:
@@ -133,4 +133,4 @@ def test_the_drill_of_a_definition_counts_again_after_a_later_one_was_taken_back
 @pytest.mark.usefixtures("database")
 def test_harmless_work_needs_no_drill_but_an_owner() -> None:
     add_job_type(target="E", side_effect="idempotent")
-    assert open_evidence().keys() == {*CHECKS, *STATEMENTS}
+    assert open_evidence().keys() == {*CHECKS, *ATTESTATIONS}

@@ -9,6 +9,7 @@ import pytest
 from django.db import IntegrityError, connections, transaction
 
 from fencewatch.workitems import protocol
+from fencewatch.workitems.db.statements import fetch_row
 from fencewatch.workitems.protocol import writes
 from fencewatch.workitems.readiness import database_rules as rules
 from fencewatch.workitems.readiness.acknowledgement import acknowledged_late
@@ -45,7 +46,7 @@ BROKEN = (
 
 
 def found(code: str) -> Result:
-    return rules.answer_of(CHECKS[code], "worker")
+    return rules.run_check(CHECKS[code], "worker")
 
 
 def test_an_untouched_database_passes_and_nothing_is_left(superuser: Any) -> None:
@@ -88,7 +89,7 @@ def test_what_a_check_makes_cannot_be_committed() -> None:
 def test_two_sessions_race_for_real_items_and_give_them_back(tenants: tuple[str, str]) -> None:
     add_job_type()
     enqueue(tenants[0])
-    result = rules.answer_of(partial(rules.claimed_once, job_types=[JOB_TYPE]), "worker")
+    result = rules.run_check(partial(rules.claimed_once, job_types=[JOB_TYPE]), "worker")
     assert result.passed
     assert "Two sessions" in result.says
     (claim,) = protocol.claim(job_type=JOB_TYPE, worker="real")
@@ -105,11 +106,10 @@ def test_a_locked_table_proves_nothing(superuser: Any, monkeypatch: pytest.Monke
 @pytest.mark.usefixtures("database")
 def test_a_process_that_was_paused_proves_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(rules, "_LIMITS", "SET LOCAL idle_in_transaction_session_timeout = '10ms'")
-    rows = rules.Probe.rows
 
-    def paused(self: rules.Probe, *given: Any) -> list[Any]:
+    def paused(statement: str, *, using: str) -> Any:
         time.sleep(0.2)
-        return rows(self, *given)
+        return fetch_row(statement, using=using)
 
-    monkeypatch.setattr(rules.Probe, "rows", paused)
+    monkeypatch.setattr(rules, "fetch_row", paused)
     assert found("tenant_in_key").passed is None

@@ -220,7 +220,7 @@ def test_a_table_is_adopted_after_it_also_if_the_adoption_is_interrupted(
 ) -> None:
     superuser, adopt, see_working = plain_table
     release()
-    for owner, name in ((AddIndex, "run"), (adoption, "flip")):
+    for owner, name in ((AddIndex, "run"), (adoption, "switch_over")):
         with pytest.MonkeyPatch.context() as patch, pytest.raises(Killed):  # noqa: PT012
             patch.setattr(owner, name, kill)
             adopt()

@@ -147,7 +147,7 @@ def test_what_the_code_knows_of_both_formats_is_what_they_released() -> None:
     texts = "".join(path.read_text() for path in (*code.glob("guards/*.sql"), *code.glob("migrations/*.py")))
     given = "".join(re.findall(r"INSERT INTO verb_right [^;]*", texts))
     assert set(re.findall(r"\('(\w+)', '(\w+)'\)", given)) == {
-        (role, verb) for role, verbs in conversion.FIRST_RIGHTS.items() for verb in verbs.split()
+        (role, verb) for role, verbs in conversion.DEFAULT_PERMISSIONS.items() for verb in verbs.split()
     }
 
 

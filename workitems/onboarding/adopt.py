@@ -82,7 +82,7 @@ class Adopt(SetupSteps):
     def _inspect(self, connection: psycopg.Connection[Any], workers: list[str]) -> bool:
         """Check the table and print the plan. Return False if an earlier run has already moved the table."""
         try:
-            with hand_over.with_rights_of_owners(connection, keep=False), connection.cursor() as cursor:
+            with hand_over.with_owner_privileges(connection, keep=False), connection.cursor() as cursor:
                 stage = inspection.stage(cursor)
                 if stage == "own":
                     raise FencewatchError(adoption.NOTHING_TO_ADOPT)

@@ -13,7 +13,7 @@ from fencewatch.workitems.db.statements import fetch_value
 from fencewatch.workitems.models import JobType, RetentionRule, Statement
 from fencewatch.workitems.operations.actions import ActionResult, submit_action
 from fencewatch.workitems.queries.key_records import WARN_BEFORE
-from fencewatch.workitems.readiness.controls import STATEMENTS
+from fencewatch.workitems.readiness.controls import ATTESTATIONS
 from fencewatch.workitems.states import LEGACY
 
 TERMS = (3, 6, 12)  # months
@@ -22,7 +22,7 @@ REVIEW = "data_flow_review"  # needs a separate permission
 
 
 @dataclass(frozen=True, kw_only=True)
-class Stated:
+class Attestation:
     """A new attestation about a job type. `says` is its text, such as a name or a URL."""
 
     job_type: str
@@ -31,7 +31,7 @@ class Stated:
 
 
 @dataclass(frozen=True, kw_only=True)
-class Question:
+class FormField:
     """A field of the attestation form, shared by several job types. `known` is its initial value."""
 
     kind: str
@@ -41,7 +41,7 @@ class Question:
     @property
     def title(self) -> str:
         """The field's label."""
-        return STATEMENTS[self.kind]
+        return ATTESTATIONS[self.kind]
 
     @property
     def about(self) -> str:
@@ -56,8 +56,8 @@ def newest(*, job_type: str = "", using: str = DASHBOARD) -> Mapping[tuple[str, 
 
 
 def questions(
-    *, at: datetime.datetime, kinds: Collection[str] = tuple(STATEMENTS), job_type: str = ""
-) -> tuple[Question, ...]:
+    *, at: datetime.datetime, kinds: Collection[str] = tuple(ATTESTATIONS), job_type: str = ""
+) -> tuple[FormField, ...]:
     """Return the form fields for attestations that are missing or expire within 30 days of `at` (database time).
 
     With `job_type`, all of its attestations are included. Job types with the same initial value share a field.
@@ -73,9 +73,9 @@ def questions(
             if job_type or last is None or last.expires_on <= at.date() + WARN_BEFORE:
                 known = last.says if last else _known(kind, row, keepers)
                 fields.setdefault((kind, known), []).append(row.name)
-    order = list(STATEMENTS)
+    order = list(ATTESTATIONS)
     return tuple(
-        Question(kind=kind, job_types=tuple(names), known=known)
+        FormField(kind=kind, job_types=tuple(names), known=known)
         for (kind, known), names in sorted(fields.items(), key=lambda field: order.index(field[0][0]))
     )
 
@@ -91,7 +91,7 @@ def _known(kind: str, row: JobType, keepers: Mapping[str, str]) -> str:
 
 
 def confirm(
-    said: Sequence[Stated], *, months: int, seen: int, token: UUID | None, using: str = DASHBOARD
+    said: Sequence[Attestation], *, months: int, seen: int, token: UUID | None, using: str = DASHBOARD
 ) -> ActionResult:
     """Record attestations for `months` months. `seen` is the `last_number` from when the form was rendered."""
     names = list(dict.fromkeys(one.job_type for one in said))
@@ -105,7 +105,7 @@ def prove(job_type: str, *, token: UUID | None, using: str = DASHBOARD) -> Actio
     return submit_action("prove", subject=job_type, reason=None, token=token, using=using)
 
 
-def confirm_by_command(said: Sequence[Stated], *, months: int, using: str = "owner") -> str | None:
+def confirm_by_command(said: Sequence[Attestation], *, months: int, using: str = "owner") -> str | None:
     """Record attestations from the command line. Return an error code if they were rejected, or else None."""
     with audit_context(using=using):
         query = "SELECT fencewatch.confirm_by_command(%s::jsonb, %s)"
@@ -113,7 +113,7 @@ def confirm_by_command(said: Sequence[Stated], *, months: int, using: str = "own
     return error
 
 
-def _listed(said: Iterable[Stated]) -> str:
+def _listed(said: Iterable[Attestation]) -> str:
     return json.dumps([asdict(one) for one in said])
 
 
@@ -123,7 +123,7 @@ def last_number() -> int:
 
 
 @dataclass(frozen=True, kw_only=True)
-class Ending:
+class Expiring:
     """A summary of the attestations that expire within 30 days, or expired in the last 30 days.
 
     Older ones show as missing only on the board, so that a retired job type is not reported forever.
@@ -136,7 +136,7 @@ class Ending:
     is_over: bool  # at least one has expired
 
 
-def ending(*, at: datetime.datetime, using: str = DASHBOARD) -> Ending | None:
+def expiring(*, at: datetime.datetime, using: str = DASHBOARD) -> Expiring | None:
     """Summarise the attestations that expire around `at` (database time), or return None if there are none."""
     today = at.date()
     soon = [one for one in newest(using=using).values() if today - WARN_BEFORE < one.expires_on <= today + WARN_BEFORE]
@@ -148,7 +148,7 @@ def ending(*, at: datetime.datetime, using: str = DASHBOARD) -> Ending | None:
     if not soon:
         return None
     first_on = min(one.expires_on for one in soon)
-    return Ending(
+    return Expiring(
         statements=len(soon),
         job_types=tuple(sorted(owners)),
         owners=tuple(dict.fromkeys(owners.values())),

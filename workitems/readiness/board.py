@@ -15,11 +15,11 @@ from django.db import connections
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.readiness.controls import (
     ALWAYS_DRILLED,
+    ATTESTATIONS,
     CHECKS,
     CONTROLS,
     FAULTS,
     NEXT_STEPS,
-    STATEMENTS,
     Control,
 )
 from fencewatch.workitems.states import SideEffect, Target
@@ -30,9 +30,9 @@ MEANS = (
 )
 MEANS_NOT = (
     "It does not mean that the work is right, fast or secure. It is no certificate, and it says nothing about laws or"
-    " contracts. Tests under load, a review of security and people on call are still needed."
+    " contracts. Tests under load, a review of security and on-call staff are still needed."
 )
-STATE_IT = "{who} can state it on the page “Go or no-go”, or by `fencewatch job_type confirm`."
+HOW_TO_ATTEST = "{who} can attest it on the page “Go or no-go”, or by `fencewatch job_type confirm`."
 CHECK_COUNTS = datetime.timedelta(days=1)
 ORDER = (SideEffect.IRREVERSIBLE, SideEffect.IDEMPOTENT, SideEffect.REVERSIBLE)
 
@@ -45,7 +45,7 @@ SELECT t.name, t.target, t.side_effect, t.owner, clock_timestamp() AS clock,
 _CHECKS = (
     "SELECT job_type, code, passed, says, looked_at, since FROM fencewatch.control_check WHERE job_type = ANY (%s)"
 )
-_STATEMENTS = """
+_ATTESTATIONS = """
 SELECT DISTINCT ON (job_type, kind) job_type, kind, says, made_by, made_at, expires_on
   FROM fencewatch.statement
  WHERE job_type = ANY (%s)
@@ -146,24 +146,24 @@ def board(*, job_type: str | None = None, using: str = DASHBOARD) -> tuple[Readi
     rows = _read(_JOB_TYPES, job_type, using=using)
     names = [row.name for row in rows]
     checks = {(one.job_type, one.code): one for one in _read(_CHECKS, names, using=using)}
-    statements = {(one.job_type, one.kind): one for one in _read(_STATEMENTS, names, using=using)}
+    attestations = {(one.job_type, one.kind): one for one in _read(_ATTESTATIONS, names, using=using)}
     faults = {(one.job_type, one.fault): one for one in _read(_FAULTS, names, using=using)}
-    found = [_Reading(row, checks=checks, statements=statements, faults=faults).readiness() for row in rows]
+    found = [_Evaluator(row, checks=checks, attestations=attestations, faults=faults).readiness() for row in rows]
     return tuple(sorted(found, key=lambda one: (ORDER.index(one.side_effect), one.name)))
 
 
-def _read(statement: str, about: str | list[str] | None, *, using: str) -> list[SimpleNamespace]:
+def _read(query: str, about: str | list[str] | None, *, using: str) -> list[SimpleNamespace]:
     with connections[using].cursor() as cursor:
-        cursor.execute(statement, [about])
+        cursor.execute(query, [about])
         names = [column.name for column in cursor.description or ()]
         return [SimpleNamespace(**dict(zip(names, row, strict=True))) for row in cursor.fetchall()]
 
 
-class _Reading:
+class _Evaluator:
     """Evaluates one job type's controls from the stored checks, attestations and drill results."""
 
-    def __init__(self, row: SimpleNamespace, *, checks: _Rows, statements: _Rows, faults: _Rows) -> None:
-        self._row, self._checks, self._statements, self._faults = row, checks, statements, faults
+    def __init__(self, row: SimpleNamespace, *, checks: _Rows, attestations: _Rows, faults: _Rows) -> None:
+        self._row, self._checks, self._attestations, self._faults = row, checks, attestations, faults
         self._clock: datetime.datetime = row.clock
 
     def readiness(self) -> Readiness:
@@ -174,8 +174,8 @@ class _Reading:
     def _evidence(self, control: Control) -> Iterator[Evidence]:
         for code in control.checks:
             yield self._check(code)
-        for kind in control.statements:
-            yield self._statement(kind)
+        for kind in control.attestations:
+            yield self._attestation(kind)
         if self._row.target != Target.E:  # repeats are harmless, so no drill is needed
             for fault in control.faults:
                 if fault in ALWAYS_DRILLED or (self._row.name, fault) in self._faults:
@@ -208,26 +208,26 @@ class _Reading:
             since=check.since if check else None,
         )
 
-    def _statement(self, kind: str) -> Evidence:
+    def _attestation(self, kind: str) -> Evidence:
         who = "An auditor" if kind == "data_flow_review" else self._row.owner
-        statement = self._statements.get((self._row.name, kind))
-        if statement is None:
-            standing, says = Standing.NOT_SHOWN, "Nobody has stated this yet."
-        elif statement.expires_on <= self._clock.date():
+        attestation = self._attestations.get((self._row.name, kind))
+        if attestation is None:
+            standing, says = Standing.NOT_SHOWN, "Nobody has attested this yet."
+        elif attestation.expires_on <= self._clock.date():
             standing = Standing.NOT_SHOWN
-            says = f"This was stated, but only until {statement.expires_on:%d %B %Y}: {statement.says}"
+            says = f"This attestation expired on {attestation.expires_on:%d %B %Y}: {attestation.says}"
         else:
-            standing, says = Standing.HOLDS, statement.says
+            standing, says = Standing.HOLDS, attestation.says
         return Evidence(
             kind="statement",
             code=kind,
-            title=STATEMENTS[kind],
+            title=ATTESTATIONS[kind],
             standing=standing,
             says=says,
-            next_step="" if standing is Standing.HOLDS else STATE_IT.format(who=who),
-            at=statement.made_at if statement else None,
-            until=statement.expires_on if statement else None,
-            by=statement.made_by if statement else None,
+            next_step="" if standing is Standing.HOLDS else HOW_TO_ATTEST.format(who=who),
+            at=attestation.made_at if attestation else None,
+            until=attestation.expires_on if attestation else None,
+            by=attestation.made_by if attestation else None,
         )
 
     def _fault(self, fault: str) -> Evidence:

@@ -11,7 +11,7 @@ from fencewatch.workitems.readiness.acknowledgement import acknowledged_late
 from fencewatch.workitems.readiness.result import Result
 from fencewatch.workitems.readiness.target_rules import at_target
 
-AT_ONCE = 8  # targets that are checked concurrently
+CONCURRENCY = 8  # targets that are checked concurrently
 
 
 def check(
@@ -34,9 +34,9 @@ def check(
         "attempts_end": database_rules.attempts_end,
         "acknowledged_late": acknowledged_late,
     }
-    shared = {code: database_rules.answer_of(one, using) for code, one in by_code.items()}
+    shared = {code: database_rules.run_check(one, using) for code, one in by_code.items()}
     clock = fetch_value("SELECT clock_timestamp()", using=using)
-    with ThreadPoolExecutor(AT_ONCE) as threads:
+    with ThreadPoolExecutor(CONCURRENCY) as threads:
         at_targets = threads.map(lambda job: at_target(job, clock, using=using), jobs)
         found = {job.name: {**shared, **results} for job, results in zip(jobs, at_targets, strict=True)}
     keep = "SELECT fencewatch.keep_checks(%s, %s::text[], %s::boolean[], %s::text[], %s)"

@@ -1,6 +1,6 @@
 """The nine readiness controls, all of which must hold.
 
-Their evidence comes from automatic checks (`CHECKS`), users' attestations (`STATEMENTS`) and the faults that a drill
+Their evidence comes from automatic checks (`CHECKS`), users' attestations (`ATTESTATIONS`) and the faults that a drill
 injects (`FAULTS`).
 """
 
@@ -10,11 +10,11 @@ CHECKS: dict[str, str] = {
     "tenant_in_key": "Two tenants can use the same operation id",
     "payload_bound": "The same operation with another payload is refused",
     "claimed_once": "Workers that claim at the same time get different items",
-    "late_write_refused": "Writes of a claim that is over change nothing",
-    "guard_in_place": "The database has all its rules, as this version installs them",
-    "target_refuses": "The other system refuses late writes, or the limits of its type are recorded",
-    "reconciler_answers": "The other system can be asked what happened, or a person decides",
-    "attempts_end": "Attempts are limited, and doubt ends as unknown",
+    "late_write_refused": "Writes with a stale fencing token change nothing",
+    "guard_in_place": "The database's guard and schema match this version",
+    "target_refuses": "The target refuses late writes, or its limits are recorded",
+    "reconciler_answers": "The target can be queried for an outcome, or an operator decides",
+    "attempts_end": "Attempts are limited, and an uncertain outcome ends as unknown",
     "acknowledged_late": "A message is acknowledged only after the commit",
 }
 """The title of each automatic check, by code."""
@@ -32,18 +32,18 @@ NEXT_STEPS: dict[str, str] = {
 }
 """The suggested fix for each failed check."""
 
-STATEMENTS: dict[str, str] = {
-    "end_to_end_owner": "Who answers for the whole way, from the request to the effect",
-    "runbook": "Where it says what to do if this work goes wrong",
-    "alert_route": "Who is told if this work waits or fails, and how",
-    "retention_owner": "Who answers for how long its data is kept",
-    "data_flow_review": "Who has reviewed which personal data goes where",
+ATTESTATIONS: dict[str, str] = {
+    "end_to_end_owner": "End-to-end owner, from the request to the effect",
+    "runbook": "Runbook for when this work goes wrong",
+    "alert_route": "Alert route for when this work waits or fails",
+    "retention_owner": "Owner of its data retention",
+    "data_flow_review": "Reviewer of its personal data flows",
 }
 """The title of each kind of attestation."""
 
 FAULTS: dict[str, str] = {
     "pause": "A worker sleeps before its write, and wakes up after another one took over",
-    "kill": "A worker dies after the effect, before it can say so",
+    "kill": "A worker dies after the effect, before recording it",
     "late": "A write arrives after another worker has taken over",
     "same_key": "The same key is sent twice, and then with another payload",
     "two_tenants": "Two tenants use the same key",
@@ -61,7 +61,7 @@ class Control:
     number: int
     title: str
     checks: tuple[str, ...] = ()
-    statements: tuple[str, ...] = ()
+    attestations: tuple[str, ...] = ()
     faults: tuple[str, ...] = ()
 
 
@@ -87,26 +87,26 @@ CONTROLS = (
     ),
     Control(
         number=5,
-        title="The other system refuses late writes, or its limits are known",
+        title="The target refuses late writes, or its limits are known",
         checks=("target_refuses",),
         faults=("late",),
     ),
     Control(
         number=6,
-        title="Doubt leads to a question, and never to a blind repeat",
+        title="An uncertain outcome is reconciled, never blindly retried",
         checks=("reconciler_answers",),
         faults=("kill",),
     ),
     Control(
         number=7,
-        title="Attempts end, and then somebody takes over",
+        title="Attempts are limited, and then an owner takes over",
         checks=("attempts_end",),
-        statements=("end_to_end_owner", "runbook", "alert_route"),
+        attestations=("end_to_end_owner", "runbook", "alert_route"),
     ),
     Control(number=8, title="Nothing is acknowledged before it is stored", checks=("acknowledged_late",)),
     Control(
         number=9,
-        title="Data is kept as briefly as possible, and somebody answers for it",
-        statements=("retention_owner", "data_flow_review"),
+        title="Data is kept as briefly as possible, and has an owner",
+        attestations=("retention_owner", "data_flow_review"),
     ),
 )

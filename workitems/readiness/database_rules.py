@@ -18,7 +18,7 @@ from fencewatch.workitems.db.statements import execute, fetch_all, fetch_row, fe
 from fencewatch.workitems.errors import OwnershipLost
 from fencewatch.workitems.protocol import Answer, Claim, Verb, Write
 from fencewatch.workitems.protocol.lease import take
-from fencewatch.workitems.readiness.result import Result, aside, fails, holds, unclear
+from fencewatch.workitems.readiness.result import Result, call_with_timeout, fails, holds, unclear
 from fencewatch.workitems.states import State
 
 OPERATION = "probe"
@@ -89,7 +89,7 @@ class Probe:
         except OwnershipLost:
             return True
         except DatabaseError as error:
-            if _is_away(error):
+            if _is_transient(error):
                 raise
             return True
         return not changed
@@ -174,7 +174,7 @@ def _race(job_type: str, using: str) -> Result | None:
         mine = keys("probe-a")
         if not mine:
             return None
-        if mine & aside(rival, seconds=RIVAL_SECONDS):
+        if mine & call_with_timeout(rival, seconds=RIVAL_SECONDS):
             return fails(f"Two workers claimed the same item of {job_type} at the same time.")
     return holds("Two sessions claimed at the same time, and no item went to both.")
 
@@ -253,22 +253,22 @@ def guard_in_place(using: str) -> Result:
 
 # SQLSTATE prefixes that prove nothing about a guarantee: connection failures, conflicts, resources, locks and timeouts.
 # Those in class 25 mean that this process was paused for too long, or that the server is a standby.
-_AWAY = ("08", "25006", "25P03", "25P04", "40", "53", "55", "57", "58")
+_TRANSIENT = ("08", "25006", "25P03", "25P04", "40", "53", "55", "57", "58")
 
 
-def _is_away(error: Exception) -> bool:
+def _is_transient(error: Exception) -> bool:
     """Return whether an error is a transient failure, as opposed to the database rejecting the statement."""
-    return (getattr(error.__cause__, "sqlstate", None) or "08").startswith(_AWAY)
+    return (getattr(error.__cause__, "sqlstate", None) or "08").startswith(_TRANSIENT)
 
 
-def answer_of(check: Callable[[str], Result], using: str) -> Result:
+def run_check(check: Callable[[str], Result], using: str) -> Result:
     """Run a check and convert its errors into a result. A transient database failure is inconclusive."""
     try:
         return check(using)
     except (InterfaceError, TimeoutError) as error:
         return unclear(f"The database did not answer in time ({type(error).__name__}).")
     except DatabaseError as error:
-        if _is_away(error):
+        if _is_transient(error):
             return unclear(f"The database did not answer in time ({type(error.__cause__).__name__}).")
         return fails(f"The database refused an ordinary step of a worker: {str(error).splitlines()[0]}")
     except ValueError:  # a claim that had to succeed returned no item

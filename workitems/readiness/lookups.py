@@ -19,7 +19,7 @@ from fencewatch.workitems.states import State, Verdict
 
 FOUND_IN_DRILL = "The look-up found the operation."
 _WEEK = timedelta(days=7)
-_MEND_PATH = "Check the path in look_up=, and the credentials."
+_FIX_PATH = "Check the path in look_up=, and the credentials."
 _BY_REFERENCE = "It cannot show that a call never arrived."
 # The same selection as in fencewatch.known_effects.
 _EFFECTS = """
@@ -51,7 +51,7 @@ def _by_key(look_up: LookUp, probe: Work) -> Result:
         return holds("The look-up finds a recent effect by its key, and none for an operation that never was.")
     so = "So its 404 does not count as “did not happen”."
     if works is False:
-        return unclear(f"{NOT_KNOWN_TO_WORK}: it finds none of the newest effects. {so} {_MEND_PATH}")
+        return unclear(f"{NOT_KNOWN_TO_WORK}: it finds none of the newest effects. {so} {_FIX_PATH}")
     if _has_found_in_drill(probe):  # otherwise no job type could be a go before its first production run
         return holds("The look-up has found an effect in a drill. Its 404 counts as soon as it finds one here.")
     return unclear(
@@ -80,7 +80,7 @@ def _by_reference(look_up: LookUp, probe: Work) -> Result:
     if was_asked:
         return unclear(
             f"{NOT_KNOWN_TO_WORK}: it finds none of the newest effects. So it cannot end a pending or unknown item."
-            f" {_MEND_PATH}"
+            f" {_FIX_PATH}"
         )
     return holds(f"The look-up does not ask by the key alone, and has no recent effect to ask about. {_BY_REFERENCE}")
 

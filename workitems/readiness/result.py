@@ -31,7 +31,7 @@ def unclear(says: str) -> Result:
     return Result(None, says)
 
 
-def aside[T](function: Callable[[], T], *, seconds: float) -> T:
+def call_with_timeout[T](function: Callable[[], T], *, seconds: float) -> T:
     """Call a function in a new thread, with its own database connections, and wait up to `seconds` for its result.
 
     Raises TimeoutError, or whatever the function raises. After a timeout, the thread runs on until the function

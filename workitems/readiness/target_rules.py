@@ -25,7 +25,7 @@ from fencewatch.workitems.jobs.stores import PostgresPayloads
 from fencewatch.workitems.jobs.work import Work, kind_of
 from fencewatch.workitems.protocol import Claim
 from fencewatch.workitems.readiness.lookups import finds_effects
-from fencewatch.workitems.readiness.result import Result, aside, fails, holds, unclear
+from fencewatch.workitems.readiness.result import Result, call_with_timeout, fails, holds, unclear
 from fencewatch.workitems.readiness.samples import sample
 from fencewatch.workitems.states import State, Target, Verdict
 
@@ -79,7 +79,7 @@ def _reached(function: Any, seen: set[Any] | None = None) -> Iterator[str]:
     for step in dis.get_instructions(function):
         if step.opname == "IMPORT_NAME":
             yield from _reaching_out(step.argval)
-    for value in _taken_from_outside(function):
+    for value in _referenced_values(function):
         if inspect.isfunction(value) and value.__module__ == function.__module__:
             yield from _reached(value, seen)
         elif isinstance(value, Api):
@@ -94,7 +94,7 @@ def _reaching_out(module: str) -> set[str]:
     return {name for name in CLIENTS if f"{module}.".startswith(f"{name}.")}
 
 
-def _taken_from_outside(function: Any) -> Iterator[Any]:
+def _referenced_values(function: Any) -> Iterator[Any]:
     for step in dis.get_instructions(function):
         if step.opname == "LOAD_GLOBAL" and step.argval in function.__globals__:
             yield function.__globals__[step.argval]
@@ -157,7 +157,7 @@ def _ask(job: JobType, clock: datetime, using: str) -> dict[str, Result]:
 
 def _about_effects(probe: Work) -> Result | None:
     try:
-        return aside(lambda: finds_effects(probe), seconds=ANSWER_SECONDS)
+        return call_with_timeout(lambda: finds_effects(probe), seconds=ANSWER_SECONDS)
     except Exception as error:  # noqa: BLE001 - it proves nothing
         return _judged(error)
 
@@ -191,7 +191,7 @@ def _answer(job: JobType, fence: int, using: str) -> object:
     reconcile: Callable[[Work], object] | None = job.reconcile
     assert reconcile is not None
     try:
-        return aside(lambda: reconcile(_work(job, fence, using)), seconds=ANSWER_SECONDS)
+        return call_with_timeout(lambda: reconcile(_work(job, fence, using)), seconds=ANSWER_SECONDS)
     except Exception as error:  # noqa: BLE001 - the caller judges it
         return error
 

@@ -20,8 +20,8 @@ from fencewatch.workitems.db.statements import fetch_all
 from fencewatch.workitems.operations.messages import refusal_message
 from fencewatch.workitems.queries.reading import database_clock, stamp_of
 from fencewatch.workitems.readiness import attestations, board
-from fencewatch.workitems.readiness.attestations import REVIEW, TERMS, USUAL_TERM, Question, Stated
-from fencewatch.workitems.readiness.controls import CONTROLS, STATEMENTS
+from fencewatch.workitems.readiness.attestations import REVIEW, TERMS, USUAL_TERM, Attestation, FormField
+from fencewatch.workitems.readiness.controls import ATTESTATIONS, CONTROLS
 from fencewatch.workitems.verbs import VERBS
 
 MAX_FIELDS = 2_000  # bounds the work for a forged form
@@ -32,7 +32,7 @@ class ConfirmForm:
     """The attestation form, for one job type or for all that have attestations missing."""
 
     job_type: str
-    fields: tuple[tuple[Question, str], ...]  # each question with its prefilled answer
+    fields: tuple[tuple[FormField, str], ...]  # each question with its prefilled answer
     state: str  # the number of the newest attestation when the page was rendered
     token: str
     months: int
@@ -86,14 +86,14 @@ def _url(name: str) -> str:
     return f"{reverse('readiness')}?{urlencode({'type': name})}" if name else reverse("readiness")
 
 
-def _submitted_attestations(data: QueryDict) -> list[Stated]:
+def _submitted_attestations(data: QueryDict) -> list[Attestation]:
     """Parse the form. Each `says` field pairs with an `about` field that names its kind and job types."""
     return [
-        Stated(job_type=name, kind=kind, says=says.strip())
+        Attestation(job_type=name, kind=kind, says=says.strip())
         for about, says in _typed(data).items()
         for kind, _, names in [about.partition(" ")]
         for name in names.split()
-        if kind in STATEMENTS and says.strip()
+        if kind in ATTESTATIONS and says.strip()
     ]
 
 
@@ -148,7 +148,7 @@ def _form(request: PersonRequest, name: str, at: datetime.datetime, permissions:
     if "confirm" not in permissions:
         return None
     state = str(attestations.last_number())
-    kinds = [kind for kind in STATEMENTS if kind != REVIEW or "review_data_flow" in permissions]
+    kinds = [kind for kind in ATTESTATIONS if kind != REVIEW or "review_data_flow" in permissions]
     asked = attestations.questions(at=at, kinds=kinds, job_type=name)
     if not asked:
         return None

@@ -45,7 +45,7 @@ from fencewatch.workitems.queries.key_records import ending_keys
 from fencewatch.workitems.queries.late_outcomes import with_open_doubles
 from fencewatch.workitems.queries.overview import Overview
 from fencewatch.workitems.queries.reading import in_parts, stamp_of
-from fencewatch.workitems.readiness.attestations import ending
+from fencewatch.workitems.readiness.attestations import expiring
 from fencewatch.workitems.verbs import VERBS
 
 # Placeholders for per-user tokens in the cached HTML. User input cannot imitate them, because templates escape `<`.
@@ -131,7 +131,7 @@ def _read(scope: overview.Scope) -> _Read:
             "silent": parts.read("failing notifications", _failing_channels) or [],
             "late": late,
             "ending_keys": parts.read("key records", lambda: ending_keys(scope, at=seen.at)) or (),
-            "statements": parts.read("expiring attestations", lambda: ending(at=seen.at)),
+            "statements": parts.read("expiring attestations", lambda: expiring(at=seen.at)),
             "left_out": seen.left_out + parts.left_out,
         }
     if is_suspended(warnings["troubles"] or ()):  # a banner reports it; other warnings would mislead

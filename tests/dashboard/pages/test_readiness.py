@@ -9,13 +9,13 @@ from typing import Any
 import pytest
 from django.test import Client
 
-from fencewatch.workitems.readiness.controls import STATEMENTS
+from fencewatch.workitems.readiness.controls import ATTESTATIONS
 from tests.factories.actions import audit_entries
 from tests.factories.items import add_job_type
 from tests.factories.page_forms import text
 from tests.factories.people import add_person, signed_in
 
-REVIEW = STATEMENTS["data_flow_review"]
+REVIEW = ATTESTATIONS["data_flow_review"]
 REFUND = "/readiness/?type=billing.refund"
 
 

@@ -142,7 +142,7 @@ def test_old_workers_write_until_the_table_is_locked(make_old: MakeOld, monkeypa
             assert worker.execute(INSERT, ("tenant-0", "meanwhile")).rowcount == 1
 
     monkeypatch.setattr(install, "install_while_written", write_meanwhile)
-    monkeypatch.setattr(locks, "PATIENCE_SECONDS", 0)
+    monkeypatch.setattr(locks, "TIMEOUT_SECONDS", 0)
     adopt(old)
     assert drift.differences() == ()
 
@@ -308,7 +308,7 @@ def test_an_adoption_ends_though_long_transactions_overlap_all_the_time(
     old.run_printed_scripts()
     monkeypatch.setattr(locks, "GAP_SECONDS", 0)
     monkeypatch.setattr(locks, "LONG_LOCK_MILLISECONDS", 60_000)
-    monkeypatch.setattr(locks, "PATIENCE_SECONDS", 0)
+    monkeypatch.setattr(locks, "TIMEOUT_SECONDS", 0)
     with old.superuser() as superuser, psycopg.connect(old.address) as holder:
         holder.execute("SELECT count(*) FROM work_item")
         adopted = start_until_it_waits(lambda: adopt(old), superuser)
@@ -409,7 +409,7 @@ def test_a_constraint_becomes_valid_only_while_no_worker_writes(
         " ADD CONSTRAINT fence_not_negative CHECK (fence >= 0) NOT VALID"
     )
     is_valid = "SELECT convalidated FROM pg_constraint WHERE conname = 'fence_not_negative' AND conrelid = 'work_item'::regclass"
-    monkeypatch.setattr(locks, "PATIENCE_SECONDS", 0)
+    monkeypatch.setattr(locks, "TIMEOUT_SECONDS", 0)
     with transaction.atomic(using="worker"), connections["worker"].cursor() as writer:
         writer.execute("UPDATE work_item SET lease_owner = 'w' WHERE false")
         with pytest.raises(adoption.CannotAdopt, match="of fencewatch_worker"):

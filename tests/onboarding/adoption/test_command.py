@@ -160,13 +160,13 @@ def test_the_command_is_stopped_after_each_step_while_the_programs_go_on(shop: S
     worker = OldWorker(shop.url("app"), lock_timeout="10s")
     with worker.working(), psycopg.connect(shop.url("counter"), autocommit=True) as counter:
         for step in (
-            "adoption.hand_over:hand_over",
-            "adoption.steps:move",
-            "adoption:_migrate",
-            "adoption.steps:add_columns",
-            "adoption.steps:add_indexes",
-            "adoption:flip",
-            "adoption.steps:validate",
+            "onboarding.adoption.hand_over:hand_over",
+            "onboarding.adoption.steps:move",
+            "onboarding.adoption:_migrate",
+            "onboarding.adoption.steps:add_columns",
+            "onboarding.adoption.steps:add_indexes",
+            "onboarding.adoption:switch_over",
+            "onboarding.adoption.steps:validate",
             "management.setting_up:add_membership",
         ):
             shop.run(*words, program=["-c", stop], status=9, STOP_AT=step)

@@ -258,10 +258,10 @@ def test_the_rows_are_checked_again_under_the_lock(
     def begin_first(*args: Any, **options: Any) -> None:
         indexes.extend(ask(adopted, "SELECT FROM pg_class WHERE relname = 'undoing_left'"))
         change(adopted, f"SET search_path = fencewatch; {there}")
-        locks.patiently(*args, **options)
+        locks.with_table_lock(*args, **options)
 
     monkeypatch.setattr(undoing, "LONG_QUEUE", long_queue)
-    monkeypatch.setattr(undoing, "patiently", begin_first)
+    monkeypatch.setattr(undoing, "with_table_lock", begin_first)
     with pytest.raises(adoption.CannotAdopt, match="stays adopted") as refused:
         undo(adopted)
     change(adopted, f"SET search_path = fencewatch; {back}")
@@ -285,7 +285,7 @@ def test_a_dry_run_says_what_would_change_and_changes_nothing(adopted: Old, caps
 def test_an_administrator_who_could_not_finish_the_undo_is_refused(adopted: Old) -> None:
     with adopted.cluster.connect() as other, pytest.raises(adoption.CannotAdopt, match="another database"):
         undo(adopted, administrator=other)
-    with pytest.raises(CommandError, match="is no superuser"):
+    with pytest.raises(CommandError, match="is not a superuser"):
         call_command("adopt", "--undo", admin_url=adopted.address)
     assert adoption.report() is not None
 
@@ -304,12 +304,18 @@ def stop(*args: Any, **options: Any) -> None:
     raise Stopped
 
 
-STOPS = [(steps, "move"), (steps, "add_columns"), (steps, "finish_rows"), (adoption, "flip"), (steps, "validate")]
+STOPS = [
+    (steps, "move"),
+    (steps, "add_columns"),
+    (steps, "finish_rows"),
+    (adoption, "switch_over"),
+    (steps, "validate"),
+]
 
 
 @pytest.mark.parametrize(
     ("module", "step"),
-    [pytest.param(*at, id=at[1], marks=() if at[1] in ("move", "flip") else pytest.mark.long) for at in STOPS],
+    [pytest.param(*at, id=at[1], marks=() if at[1] in ("move", "switch_over") else pytest.mark.long) for at in STOPS],
 )
 def test_an_adoption_that_was_stopped_can_be_undone(module: Any, step: str, make_old: MakeOld) -> None:
     old = make_old(40)
@@ -331,7 +337,7 @@ def test_an_undo_that_was_stopped_is_finished_or_followed_by_an_adoption(again: 
     before = dump(old)
     adopt(old)
     with pytest.MonkeyPatch.context() as patched, pytest.raises(Stopped):  # noqa: PT012
-        patched.setattr(undo_placeholder, "put_in_place", stop)
+        patched.setattr(undo_placeholder, "create", stop)
         undo(old)
     with psycopg.connect(old.address, autocommit=True) as worker:
         assert worker.execute(INSERT, ("new", "meanwhile")).rowcount == 1
@@ -347,12 +353,12 @@ def test_a_second_adoption_that_was_stopped_can_be_undone_or_finished(make_old: 
     old = make_old(40)
     before = dump(old)
     adopt(old)
-    for step in ("move", "add_indexes", "flip"):
+    for step in ("move", "add_indexes", "switch_over"):
         undo(old)
         assert dump(old) == before
         assert seals.verify().is_whole
         with pytest.MonkeyPatch.context() as patched, pytest.raises(Stopped):  # noqa: PT012
-            patched.setattr(adoption if step == "flip" else steps, step, stop)
+            patched.setattr(adoption if step == "switch_over" else steps, step, stop)
             adopt(old)
     adopt(old)
     assert drift.differences() == ()

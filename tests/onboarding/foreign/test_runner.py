@@ -109,21 +109,21 @@ def test_the_page_says_why_a_look_up_cannot_tell(
     system.answers(status, b"<html>")
     until(keeper(FILE), lambda: verdicts(superuser))
     assert headline in signed_in(ada).get(reverse("item", args=[digest.hex()])).text
-    assert ("a look-up of refund failed: HTTP 401" in caplog.text) == (status == 401)
+    assert ("a lookup of refund failed: HTTP 401" in caplog.text) == (status == 401)
 
 
 def test_a_slow_system_holds_up_no_other(keeper, system, other_system, foreign, superuser, tenant, ada):
-    for number in range(runner.AT_ONCE + 2):
+    for number in range(runner.CONCURRENCY + 2):
         swept(foreign, superuser, tenant, f"slow-{number}")
     other_system.is_open.clear()
     running = keeper(FILE + SLOW)
-    until(running, lambda: len(other_system.paths) == runner.AT_ONCE)
+    until(running, lambda: len(other_system.paths) == runner.CONCURRENCY)
     digest = swept(foreign, superuser, tenant)
     system.answers(200, {"status": "paid"})
     assert act(ada, "reconcile", digest, seen(tenant)).outcome == "applied"
     until(running, lambda: verdicts(superuser))
     assert (verdicts(superuser), row(tenant)["state"]) == (["happened"], "succeeded")
-    assert len(other_system.paths) == runner.AT_ONCE
+    assert len(other_system.paths) == runner.CONCURRENCY
 
 
 def test_a_rate_limit_pauses_the_schedule_but_no_person(keeper, system, foreign, superuser, tenant, ada, monkeypatch):

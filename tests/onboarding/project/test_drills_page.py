@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from fencewatch.workitems.readiness.controls import STATEMENTS
+from fencewatch.workitems.readiness.controls import ATTESTATIONS
 from tests.factories.payment_provider import Provider
 from tests.fixtures.processes import ROOT
 from tests.fixtures.stripe_mock import StripeMock
@@ -59,7 +59,7 @@ def test_a_job_of_the_shop_becomes_a_go_until_a_rule_is_dropped(shop: Shop, stri
     assert shop.run(*readiness, status=1).startswith("NO-GO ")
 
     assert f"act at {stripe_mock.url.removeprefix('http://')}." in shop.run(*IN_STAGING.split(), "--yes")
-    shop.run("fencewatch", "job_type", "confirm", *(f"--{kind.replace('_', '-')}=Ann" for kind in STATEMENTS))
+    shop.run("fencewatch", "job_type", "confirm", *(f"--{kind.replace('_', '-')}=Ann" for kind in ATTESTATIONS))
     assert shop.run(*readiness).startswith("GO ")
 
     with shop.server.connect("shop") as connection:

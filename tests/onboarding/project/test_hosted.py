@@ -11,7 +11,7 @@ import pytest
 
 from fencewatch.workitems.onboarding.project import database_setup
 from fencewatch.workitems.onboarding.project.plain_passwords import NotPrivate
-from fencewatch.workitems.readiness.controls import STATEMENTS
+from fencewatch.workitems.readiness.controls import ATTESTATIONS
 from tests.fixtures.conda import from_conda_forge
 from tests.fixtures.processes import ROOT, wait_until
 from tests.onboarding.project.hosting import Service, dump_as_told, enqueue, moved, project_on, service
@@ -100,7 +100,7 @@ def test_without_a_superuser_all_is_green_until_something_drifts(
         assert "note   rules: the server's log may quote" in said
         assert "no differences" in shop.run("fencewatch", "drift")
         shop.run("fencewatch", "drill", "billing.count", "--place", "staging", "--yes")
-        shop.run("fencewatch", "job_type", "confirm", *(f"--{kind.replace('_', '-')}=billing" for kind in STATEMENTS))
+        shop.run("fencewatch", "job_type", "confirm", *(f"--{kind.replace('_', '-')}=billing" for kind in ATTESTATIONS))
         assert shop.run("fencewatch", "readiness").startswith("GO ")
 
         for setting in re.findall(r"log_\w+ = \w+", said):

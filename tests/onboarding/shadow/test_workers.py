@@ -15,7 +15,6 @@ def test_the_times_of_a_worker_with_a_wrong_clock_become_ours() -> None:
         workers.happened_at(workers.of(event, now=now), event, now=now)
     late = heartbeat(16.0 + wrong)
     assert workers.happened_at(workers.of(late, now=19.0), late, now=19.0) == 16.0
-    assert workers.lag == 3.0
 
 
 def test_a_worker_is_gone_after_silence_and_comes_back_as_the_same() -> None:

@@ -43,7 +43,7 @@ def source_at(monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[[str], Sourc
     """Makes connections that take no pauses."""
     monkeypatch.setattr(connection, "PAUSE_FACTOR", 0)
     with ExitStack() as stack:
-        yield lambda url: stack.enter_context(closing(Source(connection.address_of(url), ends=threading.Event())))
+        yield lambda url: stack.enter_context(closing(Source(connection.parse_url(url), ends=threading.Event())))
 
 
 @pytest.fixture

@@ -126,8 +126,8 @@ def test_the_pages_follow_the_table_by_its_own_clock(team: Team, watching: Watch
     team.run(
         "UPDATE work_item SET lease_expires_at = now() - interval '59 min', updated_at = now() - interval '1 hour'"
     )
-    reading = watching.reader.read()
-    watching.mirror.write(replace(reading, at=reading.at - 3600))  # a source whose clock is an hour behind
+    scan = watching.reader.read()
+    watching.mirror.write(replace(scan, at=scan.at - 3600))  # a source whose clock is an hour behind
     assert (watching.tiles()["claimed"], watching.tiles()["stalled"]) == ("1", "0")
 
     team.run("UPDATE work_item SET state = 'succeeded'")

@@ -11,8 +11,8 @@ import psycopg
 import pytest
 
 from fencewatch.workitems.onboarding.watch import reader
-from fencewatch.workitems.onboarding.watch.reader import LIMITS, Group, Reader, Reading
-from fencewatch.workitems.onboarding.watch.source import CannotWatch, Source, address_of
+from fencewatch.workitems.onboarding.watch.reader import LIMITS, Group, Reader, Scan
+from fencewatch.workitems.onboarding.watch.source import CannotWatch, Source, parse_url
 from fencewatch.workitems.onboarding.watch.table import Names, inspect, names_of
 from tests.factories.plain_table import INDEX, KEY, TABLE
 from tests.fixtures.cluster import Database
@@ -30,8 +30,8 @@ def small_slices(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(reader, "LARGEST", 2)
 
 
-def states(reading: Reading) -> dict[str, str]:
-    return {row.operation_id: row.state for row in reading.rows.values()}
+def states(scan: Scan) -> dict[str, str]:
+    return {row.operation_id: row.state for row in scan.rows.values()}
 
 
 @both_ways
@@ -41,14 +41,12 @@ def test_it_finds_each_unfinished_row_once_and_no_succeeded_one(team: Team, sour
     team.add("unknown", 30, tenant="other")
     if has_index:
         team.run(INDEX)
-    slices: list[Reading] = []
-    reading = Reader(source, Names()).read(meanwhile=slices.append)
-    assert (reading.has_index, reading.table.index) == (has_index, INDEX)
+    slices: list[Scan] = []
+    scan = Reader(source, Names()).read(meanwhile=slices.append)
+    assert (scan.has_index, scan.table.index) == (has_index, INDEX)
     assert len(slices) > 3
-    assert set(reading.rows) == set(
-        team.run("SELECT tenant_id, operation_id FROM work_item WHERE state <> 'succeeded'")
-    )
-    assert [items for items, _ in reading.counts.values()] == [30] * 6
+    assert set(scan.rows) == set(team.run("SELECT tenant_id, operation_id FROM work_item WHERE state <> 'succeeded'"))
+    assert [items for items, _ in scan.counts.values()] == [30] * 6
 
 
 def test_the_index_stands_in_the_documents_and_leaves_heartbeats_hot(team: Team) -> None:
@@ -90,16 +88,16 @@ def test_a_row_that_moves_to_a_page_that_was_read_stays_listed(team: Team, sourc
     watcher.read()
     moves = ["DELETE FROM work_item WHERE ctid < '(1,0)' OR state = 'unknown'", "VACUUM (INDEX_CLEANUP ON) work_item"]
 
-    def move(_: Reading) -> None:
+    def move(_: Scan) -> None:
         if moves:
             while moves:
                 team.run(moves.pop(0))
             team.run("ALTER TABLE work_item SET (fillfactor = 100)")  # so that this session forgets its last page
             team.add("unknown")
 
-    reading = watcher.read(meanwhile=move)
-    assert reading.counts == {}, "no slice has seen it"
-    assert states(reading) == {"unknown-1": "unknown"}
+    scan = watcher.read(meanwhile=move)
+    assert scan.counts == {}, "no slice has seen it"
+    assert states(scan) == {"unknown-1": "unknown"}
 
 
 @both_ways
@@ -112,10 +110,10 @@ def test_beyond_a_limit_it_lists_the_most_urgent_rows_and_counts_all(
     team.add("claimed", 2, name="stalled")
     if has_index:
         team.run(INDEX)
-    reading = Reader(source, Names(), limits=dict.fromkeys(LIMITS, 2)).read()
+    scan = Reader(source, Names(), limits=dict.fromkeys(LIMITS, 2)).read()
     listed = {"queued-299", "queued-300", "failed_terminal-1", "failed_terminal-2", "stalled-1", "stalled-2"}
-    assert set(states(reading)) == listed
-    assert reading.counts[Group("acme", "queued", "")][0] == 300
+    assert set(states(scan)) == listed
+    assert scan.counts[Group("acme", "queued", "")][0] == 300
 
 
 def test_older_failures_are_listed_again_when_the_newer_ones_are_deleted(team: Team, source: Source) -> None:
@@ -167,13 +165,13 @@ def test_other_names_and_types_can_be_mapped(team: Team, source: Source, has_ind
     if has_index:
         team.run(inspect(source, names).index)
     watcher = Reader(source, names)
-    reading = watcher.read()
-    assert reading.has_index == has_index
-    assert {group: items for group, (items, _) in reading.counts.items()} == {
+    scan = watcher.read()
+    assert scan.has_index == has_index
+    assert {group: items for group, (items, _) in scan.counts.items()} == {
         **{Group("main", state, ""): 10 for state in ("queued", "claimed", "unknown")},
         **{Group("main", state, "unmapped"): 10 for state in ("paused", "NULL")},
     }
-    assert {row.lease_expires_at for row in reading.rows.values()} == {1_893_456_000}  # midnight in UTC
+    assert {row.lease_expires_at for row in scan.rows.values()} == {1_893_456_000}  # midnight in UTC
     team.run(f"""UPDATE {names.table} SET "Phase %s" = 'skipped'""")
     assert list(states(watcher.read()).values()) == ["succeeded"] * 30
 
@@ -188,8 +186,8 @@ def test_it_reads_all_partitions_with_numbers_as_keys_and_states(team: Team, sou
     names = names_of("Job", states=["succeeded=0", "unknown=1"])
     if has_index:
         team.run(inspect(source, names).index.replace("CONCURRENTLY", ""))
-    reading = Reader(source, names).read()
-    assert (reading.has_index, len(reading.rows)) == (has_index, 200)
+    scan = Reader(source, names).read()
+    assert (scan.has_index, len(scan.rows)) == (has_index, 200)
 
 
 @pytest.mark.parametrize(
@@ -197,7 +195,7 @@ def test_it_reads_all_partitions_with_numbers_as_keys_and_states(team: Team, sou
     [
         ("", {"table": "no.such"}, "there is no table no.such in the database team_"),
         ("", {"table": 'a"; DROP TABLE work_item; --'}, "there is no table"),
-        ("CREATE VIEW v AS SELECT * FROM work_item", {"table": "v"}, "name the table behind it"),
+        ("CREATE VIEW v AS SELECT * FROM work_item", {"table": "v"}, "base table"),
         ("REVOKE SELECT ON work_item FROM {role}", {}, "It needs SELECT"),
         ("ALTER TABLE work_item RENAME state TO status", {}, "--column state=NAME. It has these: .* status"),
         ("ALTER TABLE work_item RENAME tenant_id TO shop", {}, r"no primary key or unique index on \(operation_id\)"),
@@ -222,13 +220,13 @@ def test_what_cannot_be_watched_is_refused_with_its_cause(
 @pytest.mark.parametrize("url", ["hunter2", "postgresql://u:x@hunter2@db/shop", "postgresql://u:hunter2/x@db/shop"])
 def test_a_bad_url_is_refused_without_quoting_it(url: str) -> None:
     with pytest.raises(CannotWatch, match="must have the form") as refused:
-        address_of(url)
+        parse_url(url)
     assert "hunter2" not in str(refused.value)
 
 
 def test_a_parameter_of_another_driver_is_named() -> None:
     with pytest.raises(CannotWatch, match=r"no parameter schema.*--table"):
-        address_of("postgresql://u:p@db/shop?schema=public")
+        parse_url("postgresql://u:p@db/shop?schema=public")
 
 
 def test_each_statement_is_read_only_and_leaves_no_snapshot_and_no_setting(team: Team, source: Source) -> None:
@@ -246,7 +244,7 @@ def test_a_statement_is_followed_by_a_pause_of_twenty_times_its_length(team: Tea
             ends_at.append(time.monotonic() + (timeout or 0))
             return False
 
-    with closing(Source(address_of(team.url), ends=Noting())) as source:
+    with closing(Source(parse_url(team.url), ends=Noting())) as source:
         began = time.monotonic()
         source.read("SELECT pg_sleep(0.05)")
         source.read("SELECT")

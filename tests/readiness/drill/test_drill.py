@@ -13,7 +13,7 @@ from django.db import connections
 from fencewatch.workitems.models import JobType, WorkItem
 from fencewatch.workitems.protocol.providers import pause
 from fencewatch.workitems.readiness.drill.samples import Operation
-from fencewatch.workitems.readiness.drill.sandbox import StandIn, stand_in
+from fencewatch.workitems.readiness.drill.sandbox import Sandbox, sandbox
 from fencewatch.workitems.readiness.lookups import FOUND_IN_DRILL
 from fencewatch.workitems.retention.tasks import forget
 from fencewatch.workitems.states import Target
@@ -164,7 +164,7 @@ def test_the_end_of_a_drill_removes_nothing_of_others(own_job_types: None, tenan
             )
         }
 
-    def add_items(made: StandIn) -> list[Operation]:
+    def add_items(made: Sandbox) -> list[Operation]:
         operations = [made.operation(number) for number in "123"]
         for operation in operations:
             made.enqueue(operation, b"{}")
@@ -172,10 +172,10 @@ def test_the_end_of_a_drill_removes_nothing_of_others(own_job_types: None, tenan
 
     real = define_and_sync(Target.A)
     enqueue(tenants[0], job=real)
-    with stand_in(real) as one:
+    with sandbox(real) as one:
         add_items(one)
         before = left()
-        with stand_in(define(Target.A, name="billing.other")) as other:
+        with sandbox(define(Target.A, name="billing.other")) as other:
             (operation, *_) = add_items(other)
             enqueue(tenants[1], operation.operation_id, job=real)
             superuser.execute("UPDATE tenant SET erased_since = now() WHERE tenant_id = %s", [tenants[1]])
@@ -197,7 +197,7 @@ def test_the_end_of_a_drill_removes_nothing_of_others(own_job_types: None, tenan
 @pytest.mark.parametrize("for_types", ["{}", "{billing.refund}"])
 def test_an_operation_has_the_key_of_its_item(own_job_types: None, superuser: Any, for_types: str) -> None:
     superuser.execute("UPDATE key_namespace SET for_all_types = false, for_types = %s", [for_types])
-    with stand_in(define(Target.C)) as made:
+    with sandbox(define(Target.C)) as made:
         operation = made.operation("1")
         made.enqueue(operation, b"{}")
         assert items.claim_one(job_type=made.copy.name).idempotency_key == operation.uuid_key
@@ -217,7 +217,7 @@ def test_the_role_that_removes_drills_sees_no_other_presence(superuser: Any) -> 
 def test_jobs_that_a_drilled_handler_enqueued_are_removed_with_its_tenants(own_job_types: None, database: Any) -> None:
     """They would otherwise wait for ever, since these tenants take no work any more. docs/guides/drills.md says so."""
     items.add_job_type()
-    with stand_in(define(Target.A)) as made:
+    with sandbox(define(Target.A)) as made:
         items.enqueue(made.tenants[0])
         assert made.count("true") == 0
         assert WorkItem.objects.using("owner").count() == 1

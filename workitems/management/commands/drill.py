@@ -21,8 +21,8 @@ from fencewatch.workitems.readiness.drill.failover import fail_over
 from fencewatch.workitems.readiness.drill.preparation import find_sample, use_test_database
 from fencewatch.workitems.readiness.drill.processes import CannotDrill
 from fencewatch.workitems.readiness.drill.samples import Sample
-from fencewatch.workitems.readiness.drill.sandbox import stand_in
-from fencewatch.workitems.readiness.drill.scenario import Course
+from fencewatch.workitems.readiness.drill.sandbox import sandbox
+from fencewatch.workitems.readiness.drill.scenario import Scenario
 from fencewatch.workitems.readiness.drill.verdicts import Result, judge
 
 NEEDS = ("worker", "keeper", "owner")
@@ -96,11 +96,11 @@ class Command(PlainCommand):
             raise CommandError("Nobody answered, so nothing happened. In a script, add --yes.") from None
 
     def _drill(self, sample: Sample, *, failover: str) -> list[Result]:
-        with stand_in(sample.definition) as made:
-            course = Course(sample=sample, stand_in=made, say=lambda line: self.stdout.write(f"  {line}"))
-            trials = course.run()
+        with sandbox(sample.definition) as made:
+            scenario = Scenario(sample=sample, sandbox=made, say=lambda line: self.stdout.write(f"  {line}"))
+            trials = scenario.run()
             if failover:
-                fail_over(course, failover)
+                fail_over(scenario, failover)
         results = [judge(fault, trials[fault], sample.definition) for fault in FAULTS if fault in trials]
         for result in results:
             self.stdout.write(f"{'passed' if result.passed else 'FAILED'}  {FAULTS[result.fault]}. {result.says}")

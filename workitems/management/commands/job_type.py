@@ -14,8 +14,8 @@ from fencewatch.workitems.models import JobType
 from fencewatch.workitems.onboarding.upgrades.uuid_keys import is_registered, use_uuid_keys
 from fencewatch.workitems.operations.cut_over import switch_by_command
 from fencewatch.workitems.operations.messages import refusal_message
-from fencewatch.workitems.readiness.attestations import USUAL_TERM, Stated, confirm_by_command
-from fencewatch.workitems.readiness.controls import STATEMENTS
+from fencewatch.workitems.readiness.attestations import USUAL_TERM, Attestation, confirm_by_command
+from fencewatch.workitems.readiness.controls import ATTESTATIONS
 from fencewatch.workitems.states import LEGACY
 from fencewatch.workitems.text.times import duration_in
 
@@ -47,7 +47,7 @@ class Command(MainShardCommand):
         subparser.add_argument(
             "--months", type=_months, default=USUAL_TERM, help=f"validity, 1 to 12 (default: {USUAL_TERM})"
         )
-        for kind, title in STATEMENTS.items():
+        for kind, title in ATTESTATIONS.items():
             subparser.add_argument(
                 f"--{kind.replace('_', '-')}", metavar="TEXT", help=f"{title[:1].lower()}{title[1:]}"
             )
@@ -95,8 +95,8 @@ class Command(MainShardCommand):
     def _confirm(self, options: dict[str, Any]) -> None:
         of_code = JobType.objects.using("owner").filter(declared_at=None).exclude(name=LEGACY)
         names = options["names"] or list(of_code.order_by("name").values_list("name", flat=True))
-        given = {kind: options[kind].strip() for kind in STATEMENTS if options[kind] is not None}
-        said = [Stated(job_type=name, kind=kind, says=says) for name in names for kind, says in given.items()]
+        given = {kind: options[kind].strip() for kind in ATTESTATIONS if options[kind] is not None}
+        said = [Attestation(job_type=name, kind=kind, says=says) for name in names for kind, says in given.items()]
         because = confirm_by_command(said, months=options["months"])
         if because == "no_such_job_type":
             raise CommandError(NO_SUCH)

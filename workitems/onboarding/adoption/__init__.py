@@ -20,8 +20,8 @@ from fencewatch.workitems.onboarding.adoption import inspection, steps, undo_pla
 from fencewatch.workitems.onboarding.adoption import rows as conversion
 from fencewatch.workitems.onboarding.adoption.hand_over import NAME_WORKERS, script
 from fencewatch.workitems.onboarding.adoption.inspection import CannotAdopt
-from fencewatch.workitems.onboarding.adoption.locks import Say, one_at_a_time
-from fencewatch.workitems.onboarding.adoption.switchover import flip
+from fencewatch.workitems.onboarding.adoption.locks import Say, adoption_lock
+from fencewatch.workitems.onboarding.adoption.switchover import switch_over
 
 __all__ = ["CannotAdopt", "Report", "adopt", "report", "script"]
 NOTHING_TO_ADOPT = "The work table is Fencewatch's already: there is nothing to adopt."
@@ -69,7 +69,7 @@ def adopt(*, workers: Iterable[str], using: str = "owner", say: Say = print) -> 
         if wrong_format := formats.why_not_migrate(cursor):
             raise CannotAdopt(wrong_format)
         cursor.execute("SET statement_timeout = 0")  # the database may set a timeout for all roles
-    with one_at_a_time(using=using, say=say):
+    with adoption_lock(using=using, say=say):
         so_far = report(using=using)
         if so_far is None or so_far.flipped_at is None:
             _convert(named or (so_far.workers if so_far else ()), using=using, say=say)
@@ -91,12 +91,11 @@ def _convert(workers: tuple[str, ...], *, using: str, say: Say) -> None:
         inspection.require_handed_over(cursor, workers=workers)
         say("reading each row once before the table is converted")
         inspection.inspect(cursor, workers=workers)
-        cursor.execute("SELECT coalesce(max(max_attempts), 1) FROM public.work_item")
-        (most,) = cursor.fetchone()
+        (most,) = cursor.execute("SELECT coalesce(max(max_attempts), 1) FROM public.work_item").fetchone()
         others = inspection.readers(cursor, workers=workers)
         if extra := [name for name in inspection.columns(cursor) if name not in inspection.COLUMNS]:
             say(f"columns that stay, although Fencewatch does not use them: {', '.join(extra)}")
-    is_again = undo_placeholder.take_away(using=using)
+    is_again = undo_placeholder.remove(using=using)
     steps.move(using=using, say=say)
     # If a later migration has run, repeating the steps that lead to migration 0001 would undo it.
     is_past_first = _has_later_migrations(using=using)
@@ -118,8 +117,8 @@ def _convert(workers: tuple[str, ...], *, using: str, say: Say) -> None:
     if is_again:
         undo_placeholder.catch_up(using=using)
     _migrate(using=using)
-    flip(using=using, say=say, workers=workers, others=others)
-    say("guard, policies and rights are installed: from now on the database enforces the rules")
+    switch_over(using=using, say=say, workers=workers, others=others)
+    say("guard, policies and privileges are installed: from now on the database enforces the rules")
 
 
 def _has_later_migrations(*, using: str) -> bool:

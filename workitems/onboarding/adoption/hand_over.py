@@ -1,6 +1,5 @@
 """The adoption steps that need an administrator: transfer the table to fencewatch_owner and grant the worker role."""
 
-import time
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any
@@ -111,7 +110,7 @@ def require_other_administrator(connection: psycopg.Connection[Any], *, workers:
     ).fetchone()
     if found:
         raise CannotAdopt(
-            f"{found[0]} is both a worker and the administrator, so that it could lift every rule. Let --admin-url name"
+            f"{found[0]} is both a worker and the administrator, so it could disable the guard. Let --admin-url name"
             " another role: a superuser, or one with CREATEROLE that is a member of the table's owner."
         )
 
@@ -126,13 +125,13 @@ def require_schema(cursor: Any) -> None:
     may, me = cursor.fetchone()
     if not may:
         raise CannotAdopt(
-            f"the role {me} cannot give rights on the schema public. Let its owner run this first:"
+            f"the role {me} cannot grant privileges on the schema public. Let its owner run this first:"
             f" GRANT USAGE, CREATE ON SCHEMA public TO {me} WITH GRANT OPTION;"
         )
 
 
 @contextmanager
-def with_rights_of_owners(
+def with_owner_privileges(
     connection: psycopg.Connection[Any], *, keep: bool, also: Sequence[str] = ()
 ) -> Iterator[None]:
     """Open a transaction with the privileges of the database's and the table's owners. Read-only unless `keep`.
@@ -145,8 +144,8 @@ def with_rights_of_owners(
         lacking = connection.execute(_LACKING, {"also": ["fencewatch_owner", *also]}).fetchall()
         if refused := [quoted(role) for role, may_grant in lacking if not may_grant]:
             raise CannotAdopt(
-                f"the role {connection.info.user} is no superuser, and needs the rights of {', '.join(refused)}. Let a"
-                f" superuser run this first: GRANT {', '.join(refused)} TO {me};"
+                f"the role {connection.info.user} is not a superuser, and needs the privileges of {', '.join(refused)}."
+                f" Let a superuser run this first: GRANT {', '.join(refused)} TO {me};"
             )
         for role, _ in lacking:
             connection.execute(f"GRANT {quoted(role)} TO {me} WITH INHERIT TRUE, SET TRUE GRANTED BY {me}".encode())
@@ -159,22 +158,11 @@ def with_rights_of_owners(
 
 def hand_over(connection: psycopg.Connection[Any], *, workers: Sequence[str], say: locks.Say) -> None:
     """Make the changes of `script` without its checks, retrying while the table is locked. Raises CannotAdopt."""
-    roles = roles_of(workers)
-    started = time.monotonic()
-    reported = False
-    while True:
-        waited = time.monotonic() - started
-        try:
-            with with_rights_of_owners(connection, keep=True):
-                connection.execute(f"SET LOCAL lock_timeout = {locks.milliseconds_after(waited)}".encode())
-                body = f"IF NOT {IS_MOVED} THEN {_table(workers)} END IF; {_memberships(roles)}"
-                connection.execute(f"DO $adopt$ BEGIN {body} END $adopt$".encode())
-                return
-        except (psycopg.errors.LockNotAvailable, psycopg.errors.DeadlockDetected):
-            now = locks.holders_seen_by(connection.cursor())
-        if waited > locks.PATIENCE_SECONDS:
-            raise locks.never_free(now)
-        if not reported:
-            say(f"waiting for a moment without long transactions on the table (now: {now})")
-            reported = True
-        time.sleep(0.5)
+    body = f"IF NOT {IS_MOVED} THEN {_table(workers)} END IF; {_memberships(roles_of(workers))}"
+
+    def attempt(milliseconds: int) -> None:
+        with with_owner_privileges(connection, keep=True):
+            connection.execute(f"SET LOCAL lock_timeout = {milliseconds}".encode())
+            connection.execute(f"DO $adopt$ BEGIN {body} END $adopt$".encode())
+
+    locks.retry_locking(attempt, connection, say=say)

@@ -156,7 +156,7 @@ def require_handed_over(cursor: Any, *, workers: Iterable[str]) -> None:
     cursor.execute(
         "SELECT format('public.work_item belongs to %%s', pg_get_userbyid(relowner)) FROM pg_class"
         " WHERE oid = to_regclass('public.work_item') AND relowner <> 'fencewatch_owner'::regrole"
-        " UNION ALL SELECT format('%%s is no member of fencewatch_worker', rolname) FROM pg_roles"
+        " UNION ALL SELECT format('%%s is not a member of fencewatch_worker', rolname) FROM pg_roles"
         " WHERE rolname = ANY (%s) AND NOT pg_has_role(oid, 'fencewatch_worker', 'USAGE')",
         [list(workers)],
     )
@@ -186,17 +186,3 @@ def columns(cursor: Any) -> list[str]:
         " WHERE attrelid = 'public.work_item'::regclass AND attnum > 0 AND NOT attisdropped ORDER BY attnum"
     )
     return [name for (name,) in cursor.fetchall()]
-
-
-def tenants(cursor: Any) -> list[str]:
-    """Return the work table's distinct tenant ids, with one index lookup for each."""
-    cursor.execute(
-        "WITH RECURSIVE each (tenant_id) AS ("
-        "   (SELECT tenant_id FROM public.work_item ORDER BY tenant_id LIMIT 1)"
-        "   UNION ALL"
-        "   SELECT (SELECT w.tenant_id FROM public.work_item w"
-        "            WHERE w.tenant_id > each.tenant_id ORDER BY w.tenant_id LIMIT 1)"
-        "     FROM each WHERE each.tenant_id IS NOT NULL)"
-        " SELECT tenant_id FROM each WHERE tenant_id IS NOT NULL"
-    )
-    return [tenant_id for (tenant_id,) in cursor.fetchall()]

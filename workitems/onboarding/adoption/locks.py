@@ -19,25 +19,32 @@ from fencewatch.workitems.onboarding.adoption.inspection import CannotAdopt
 LOCK_MILLISECONDS = 300
 GAP_SECONDS = 30.0
 LONG_LOCK_MILLISECONDS = 5_000
-PATIENCE_SECONDS = 600.0
+TIMEOUT_SECONDS = 600.0
+_HOLDERS = """
+SELECT string_agg(DISTINCT 'pid ' || l.pid || ' of ' || coalesce(a.usename, '?'), ', ')
+  FROM pg_locks l
+  JOIN pg_stat_activity a ON a.pid = l.pid AND a.datname = current_database()
+  JOIN pg_class c ON c.oid = l.relation AND c.relname = 'work_item'
+ WHERE l.granted AND l.pid <> pg_backend_pid()
+"""
 
 type Say = Callable[[str], None]
 
 
-def one_at_a_time(*, using: str, say: Say) -> AbstractContextManager[None]:
+def adoption_lock(*, using: str, say: Say) -> AbstractContextManager[None]:
     """Hold the advisory lock that serialises adoptions. A killed run keeps it until its last statement finishes."""
-    deadline = time.monotonic() + PATIENCE_SECONDS
+    deadline = time.monotonic() + TIMEOUT_SECONDS
     say_once = cache(say)
 
     def wait() -> None:
         if time.monotonic() > deadline:
-            raise CannotAdopt("Another run of `fencewatch adopt` is at work on this database: let it end.")
+            raise CannotAdopt("Another run of `fencewatch adopt` is in progress on this database: wait for it.")
         say_once("waiting for another run of adopt, or for the last statement of one that was stopped")
 
     return advisory_lock("fencewatch.adopt", using=using, while_waiting=wait)
 
 
-def patiently(
+def with_table_lock(
     step: Callable[[Any], None],
     *,
     using: str,
@@ -47,59 +54,44 @@ def patiently(
 ) -> None:
     """Run `step` in a transaction that locks the table exclusively, retrying on lock timeouts.
 
-    `before` runs in the same transaction, before the lock is taken. After PATIENCE_SECONDS, raises CannotAdopt with the
-    blocking sessions.
+    `before` runs in the same transaction, before the lock is taken. Raises CannotAdopt as `retry_locking` does.
     """
-    started = time.monotonic()
-    reported = False
+
+    def attempt(milliseconds: int) -> None:
+        with transaction.atomic(using=using), connections[using].cursor() as cursor:
+            before(cursor)
+            cursor.execute(f"SET LOCAL lock_timeout = {milliseconds}")
+            cursor.execute(f"LOCK TABLE {table} IN ACCESS EXCLUSIVE MODE")
+            step(cursor)
+
+    retry_locking(attempt, connections[using], say=say)
+
+
+def retry_locking[T](attempt: Callable[[int], T], connection: Any, *, say: Say) -> T:
+    """Call `attempt` with a lock timeout in milliseconds, and retry it after each lock timeout or deadlock.
+
+    After TIMEOUT_SECONDS, raises CannotAdopt with the blocking sessions.
+    """
+    started, reported = time.monotonic(), False
     while True:
-        milliseconds = milliseconds_after(time.monotonic() - started)
         try:
-            with transaction.atomic(using=using), connections[using].cursor() as cursor:
-                before(cursor)
-                cursor.execute(f"SET LOCAL lock_timeout = {milliseconds}")
-                cursor.execute(f"LOCK TABLE {table} IN ACCESS EXCLUSIVE MODE")
-                step(cursor)
-                return
+            return attempt(LOCK_MILLISECONDS if time.monotonic() - started < GAP_SECONDS else LONG_LOCK_MILLISECONDS)
         except (OperationalError, *LOCK_ERRORS) as error:
             if not is_lock_failure(error):
                 raise
-        now = holders(using)
-        if time.monotonic() - started > PATIENCE_SECONDS:
-            raise never_free(now)
+        now = holders(connection)
+        if time.monotonic() - started > TIMEOUT_SECONDS:
+            raise CannotAdopt(
+                f"The table was never free within {TIMEOUT_SECONDS:.0f} s: end the transactions that lock it (now:"
+                f" {now}) and run `fencewatch adopt` again to resume."
+            )
         if not reported:
             say(f"waiting for a moment without long transactions on the table (now: {now})")
             reported = True
         time.sleep(0.5)
 
 
-def milliseconds_after(seconds: float) -> int:
-    """Return the lock timeout to use after `seconds` of failed attempts."""
-    return LOCK_MILLISECONDS if seconds < GAP_SECONDS else LONG_LOCK_MILLISECONDS
-
-
-def never_free(holding: str) -> CannotAdopt:
-    """Return the error for a table that could not be locked. `holding` lists the blocking sessions."""
-    return CannotAdopt(
-        f"The table was never free within {PATIENCE_SECONDS:.0f} s: end the transactions that lock it (now: {holding})"
-        " and run `fencewatch adopt` again, it goes on from here."
-    )
-
-
-def holders(using: str) -> str:
+def holders(connection: Any) -> str:
     """Return the pid and role of each other session that holds a lock on the work table, as text."""
-    with connections[using].cursor() as cursor:
-        return holders_seen_by(cursor)
-
-
-def holders_seen_by(cursor: Any) -> str:
-    """Like `holders`, but query through the given cursor."""
-    cursor.execute(
-        "SELECT string_agg(DISTINCT 'pid ' || l.pid || ' of ' || coalesce(a.usename, '?'), ', ')"
-        "  FROM pg_locks l"
-        "  JOIN pg_stat_activity a ON a.pid = l.pid AND a.datname = current_database()"
-        "  JOIN pg_class c ON c.oid = l.relation AND c.relname = 'work_item'"
-        " WHERE l.granted AND l.pid <> pg_backend_pid()"
-    )
-    (found,) = cursor.fetchone()
-    return str(found or "nobody")
+    with connection.cursor() as cursor:
+        return str(cursor.execute(_HOLDERS).fetchone()[0] or "nobody")

@@ -90,14 +90,14 @@ SELECT DISTINCT pg_describe_object(d.classid, d.objid, d.objsubid)
 UNION ALL
 SELECT format('there is no role %s: name the role that the old workers sign in as.', name) FROM worker WHERE oid IS NULL
 UNION ALL
-SELECT format('%s %s, so that no rule would bind it: give the old workers a role of their own.', name,
+SELECT format('%s %s, so the guard would not bind it: give the old workers a role of their own.', name,
               CASE WHEN rolsuper THEN 'is a superuser' WHEN rolbypassrls THEN 'has BYPASSRLS'
                    ELSE 'is a member of fencewatch_owner' END)
   FROM worker
  WHERE rolsuper OR rolbypassrls OR pg_has_role(oid, to_regrole('fencewatch_owner'), 'MEMBER')
 UNION ALL
 SELECT string_agg(DISTINCT r.name, ', ')
-       || ' may write the table too: add --worker ROLE for each role that does, or revoke its rights on it.'
+       || ' may write the table too: add --worker ROLE for each role that does, or revoke its privileges on it.'
   FROM work,
        LATERAL (SELECT work.relacl UNION ALL SELECT attacl FROM live) AS rights (acl),
        aclexplode(rights.acl) a,

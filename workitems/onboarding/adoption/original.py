@@ -85,8 +85,7 @@ def definition(cursor: Any, relation: str) -> Definition:
 
 def is_recorded(cursor: Any) -> bool:
     """Return whether the original definition is recorded. The record stays until an administrator ends the undo."""
-    cursor.execute("SELECT to_regnamespace('fencewatch_original') IS NOT NULL")
-    return bool(cursor.fetchone()[0])
+    return bool(cursor.execute("SELECT to_regnamespace('fencewatch_original') IS NOT NULL").fetchone()[0])
 
 
 def read(cursor: Any, *, table: str) -> Original:
@@ -131,8 +130,7 @@ def save(cursor: Any, original: Original) -> None:
 
 def _workers(cursor: Any, named: Definition) -> list[str]:
     """Return the worker roles of the adoption. Until the adoption row exists, infer them from their privileges."""
-    cursor.execute("SELECT to_regclass('fencewatch.adoption') IS NOT NULL")
-    if cursor.fetchone()[0]:
+    if cursor.execute("SELECT to_regclass('fencewatch.adoption') IS NOT NULL").fetchone()[0]:
         cursor.execute("SELECT unnest(workers)::text FROM fencewatch.adoption")
         if listed := [name for (name,) in cursor.fetchall()]:
             return listed
@@ -143,7 +141,9 @@ def _given_later(cursor: Any, original: Original, *, live: Definition, view: Def
     """Return the grants that an undo must add for workers, readers and sequences that are newer than the adoption."""
     had = {original["owner"], *(grant["role"] for grant in original["grants"] if grant["relation"] == "work_item")}
     given = {(grant["role"], grant["column"], grant["privilege"]) for grant in view["grants"]}
-    given |= {(worker, None, right) for worker in original["workers"] for right in ("SELECT", "INSERT", "UPDATE")}
+    given |= {
+        (worker, None, privilege) for worker in original["workers"] for privilege in ("SELECT", "INSERT", "UPDATE")
+    }
     cursor.execute(
         "SELECT rolname FROM pg_roles r WHERE NOT rolname ^@ 'fencewatch_' AND NOT EXISTS ("
         "    SELECT FROM pg_roles o WHERE o.rolname = ANY (%s) AND pg_has_role(r.oid, o.oid, 'USAGE'))",
@@ -153,8 +153,8 @@ def _given_later(cursor: Any, original: Original, *, live: Definition, view: Def
     owner = original["owner"]
     known = {grant["relation"] for grant in original["grants"]}
     return [
-        Grant(relation="work_item", column=column, role=role, grantor=owner, privilege=right, is_grantable=False)
-        for role, column, right in sorted(given, key=str)
+        Grant(relation="work_item", column=column, role=role, grantor=owner, privilege=privilege, is_grantable=False)
+        for role, column, privilege in sorted(given, key=str)
         if role in later
     ] + [
         grant
@@ -203,7 +203,7 @@ def _guess(live: Definition, named: Definition, *, workers: list[str], owner: st
         "workers": workers,
         "assumed": [
             f"Its owner was {owner}. If not, run ALTER TABLE public.work_item OWNER TO … afterwards.",
-            "Each role had the rights that it has on public.work_item now. Other rights have to be granted again.",
+            "Each role had the privileges that it has on public.work_item now. Others must be granted again.",
         ],
     }
     if live == named:

@@ -1,4 +1,4 @@
-"""The report that lists every change an adoption would make, before it makes any."""
+"""The reports that list every change an adoption or an undo would make, before it makes any."""
 
 import textwrap
 from collections import defaultdict
@@ -10,12 +10,17 @@ import psycopg
 
 from fencewatch.workitems.db.guards import sql
 from fencewatch.workitems.db.guards.preconditions import ROLES
-from fencewatch.workitems.onboarding.adoption import inspection
+from fencewatch.workitems.onboarding.adoption import inspection, undo_grants, undo_table
+from fencewatch.workitems.onboarding.adoption.original import Original
 from fencewatch.workitems.onboarding.adoption.rows import NORMALISED
 
 ADDED_BYTES_A_ROW = 600  # new columns, index entries and the row in item_key
 OWN_BYTES = 10 * 2**20  # the empty tables of Fencewatch
 FAILING = r"on\s+conflict\s+on\s+constraint|\mctid\M|\mxmax\M|\mtruncate\M"  # SQL that fails against the view
+_LOG = (
+    "The schema fencewatch, with the audit log, users, tenants, job types and tombstones. `fencewatch audit verify`"
+    " checks the log, and `fencewatch web` shows and exports it."
+)
 
 
 def plan(cursor: Any, *, workers: Sequence[str]) -> str:
@@ -44,7 +49,7 @@ def plan(cursor: Any, *, workers: Sequence[str]) -> str:
         "Other roles and objects": found["others"]
         or ["No other role, view, foreign key or publication uses the table."],
     }
-    sections = [section(title, lines) for title, lines in parts.items()]
+    sections = [_section(title, lines) for title, lines in parts.items()]
     return "\n".join([*sections, sql("onboarding/adoption/programs.txt")])
 
 
@@ -124,7 +129,62 @@ def _table(cursor: Any, *, rows: int) -> list[str]:
     ]
 
 
-def section(title: str, lines: Iterable[str]) -> str:
+def undo_plan(cursor: Any, original: Original, *, is_moved: bool, keeps_log: bool) -> str:
+    """Return the undo plan as readable text, with one line for each change."""
+    _, memberships = undo_grants.of_database(cursor, original, keeps_log=keeps_log)
+    parts = {
+        "The table": _restored_table(cursor, original, is_moved=is_moved, keeps_log=keeps_log),
+        "There is no complete record of the table before its adoption. This is assumed": original["assumed"],
+        "Your programs": _programs(cursor, original, keeps_log=keeps_log) if is_moved else [],
+        "The database": [
+            "PUBLIC gets back the privileges that the roles script revoked.",
+            "The workers lose the privileges and memberships that the adoption gave them.",
+            "The history of single items, their lookups and their open requests are deleted."
+            if keeps_log
+            else "The schema fencewatch is dropped. The adoption had not finished, so there is no audit log.",
+        ],
+        "What stays": [
+            *([_LOG] if keeps_log else []),
+            "The roles fencewatch_*, which belong to the whole server, and fencewatch.env.",
+            *memberships,
+        ],
+    }
+    return "\n".join(_section(title, lines) for title, lines in parts.items() if lines)
+
+
+def _restored_table(cursor: Any, original: Original, *, is_moved: bool, keeps_log: bool) -> list[str]:
+    lines = [f"It belongs to {original['owner']} again, with its former grants. Later workers and readers keep theirs."]
+    if not is_moved:
+        return lines
+    lines += [
+        "It replaces the view public.work_item, with its former columns, defaults, constraints, indexes and settings.",
+        "Its rows keep their present values: their states, their fences, and what the adoption has corrected.",
+    ]
+    if keeps_log and (rows := undo_table.archived(cursor)):
+        lines.append(f"Rows that come back from the archive: {rows:,}. Columns of your own get their defaults in them.")
+    return lines
+
+
+def _programs(cursor: Any, original: Original, *, keeps_log: bool) -> list[str]:
+    lines = ["They go on with their statements. Those that name fencewatch.work_item have to name public.work_item."]
+    if not keeps_log:
+        return lines
+    cursor.execute(
+        "SELECT string_agg(DISTINCT role::text, ', ') FROM fencewatch.worker_scope WHERE role <> ALL (%s::name[])",
+        [[*original["workers"], *(grant["role"] or "" for grant in original["grants"])]],
+    )
+    if later := cursor.fetchone()[0]:
+        lines.append(f"These roles were only named to `fencewatch worker_scope`, and lose their access: {later}.")
+    (removed,) = cursor.execute("SELECT count(*) FROM fencewatch.tombstone WHERE NOT item_stays").fetchone()
+    return [
+        *lines,
+        "Nothing checks their writes any more, and each of them sees every tenant.",
+        "Fencewatch's own workers and producers find no work here, and can enqueue none.",
+        f"Tombstones of deleted rows ({removed:,}) no longer refuse an INSERT: these operations can run again.",
+    ]
+
+
+def _section(title: str, lines: Iterable[str]) -> str:
     """Format a heading followed by a wrapped bullet list."""
     wrapped = (
         textwrap.fill(line, 116, initial_indent="  - ", subsequent_indent="    ", break_on_hyphens=False)

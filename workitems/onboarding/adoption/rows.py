@@ -7,8 +7,8 @@ from typing import Any
 
 from django.db import IntegrityError, connections, transaction
 
+from fencewatch.workitems.db.statements import fetch_all
 from fencewatch.workitems.db.tenancy import add_tenant
-from fencewatch.workitems.onboarding.adoption.inspection import tenants
 from fencewatch.workitems.onboarding.adoption.locks import Say
 
 SMALLEST_BATCH, FIRST_BATCH, LARGEST_BATCH = 50, 200, 2_000  # rows
@@ -31,6 +31,15 @@ NORMALISED = {
     "fence below zero": "w.fence <> b.fence",
     "last change in the future or before 2000": "w.updated_at <> b.updated_at",
 }
+# A loose index scan: one index lookup for each tenant.
+_TENANTS = """
+WITH RECURSIVE each (tenant_id) AS (
+    (SELECT tenant_id FROM public.work_item ORDER BY tenant_id LIMIT 1)
+    UNION ALL
+    SELECT (SELECT w.tenant_id FROM public.work_item w WHERE w.tenant_id > each.tenant_id ORDER BY w.tenant_id LIMIT 1)
+      FROM each WHERE each.tenant_id IS NOT NULL)
+SELECT tenant_id FROM each WHERE tenant_id IS NOT NULL
+"""
 _COUNTS = ",\n       ".join(f"count(*) FILTER (WHERE {changed})" for changed in NORMALISED.values())
 # This skips locked rows; the next run of backfill finds them. The update can use ctid, because locked rows do not move.
 _CONVERT = """
@@ -79,10 +88,8 @@ def counted(normalised: Any) -> dict[str, int]:
 
 def add_tenants(*, using: str) -> None:
     """Create a tenant, with its digest key, for each tenant id in the table that has none yet."""
-    with connections[using].cursor() as cursor:
-        found = tenants(cursor)
-        cursor.execute("SELECT tenant_id FROM fencewatch.tenant")
-        known = {tenant_id for (tenant_id,) in cursor.fetchall()}
+    found = [tenant_id for (tenant_id,) in fetch_all(_TENANTS, using=using)]
+    known = {tenant_id for (tenant_id,) in fetch_all("SELECT tenant_id FROM fencewatch.tenant", using=using)}
     for tenant_id in found:
         if tenant_id not in known:
             with suppress(IntegrityError):  # another session has just added it

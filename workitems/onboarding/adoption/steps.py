@@ -6,7 +6,7 @@ from typing import Any
 from django.db import connections, transaction
 
 from fencewatch.workitems.db.guards import execute_script, install, sql
-from fencewatch.workitems.db.statements import fetch_value
+from fencewatch.workitems.db.statements import execute, fetch_all, fetch_value
 from fencewatch.workitems.migrating.tables import create_index
 from fencewatch.workitems.onboarding.adoption import template
 from fencewatch.workitems.onboarding.adoption.inspection import (
@@ -18,11 +18,13 @@ from fencewatch.workitems.onboarding.adoption.inspection import (
     our_constraints,
     quoted,
 )
-from fencewatch.workitems.onboarding.adoption.locks import PATIENCE_SECONDS, Say, holders, patiently
+from fencewatch.workitems.onboarding.adoption.locks import TIMEOUT_SECONDS, Say, holders, with_table_lock
 from fencewatch.workitems.onboarding.adoption.rows import UNFILLED, add_tenants, backfill
 
 LEFT = "adopting_left"
 UNNUMBERED = "adopting_item_id"
+_CONSTRAINTS = "pg_constraint WHERE conrelid = 'fencewatch.work_item'::regclass"
+_INVALID = f"SELECT conname FROM {_CONSTRAINTS} AND NOT convalidated AND conname = ANY (%s) ORDER BY 1"
 # Generates the statements that copy the table's grants and column defaults to the view.
 _FOR_VIEW = """
 SELECT format('GRANT %s %s ON public.work_item TO %s', a.privilege_type, given.columns,
@@ -69,7 +71,7 @@ def move(*, using: str, say: Say) -> None:
     install.make_schema(using=using)
     if fetch_value("SELECT to_regclass('fencewatch.work_item') IS NOT NULL", using=using):
         return
-    patiently(step, using=using, say=say, table="public.work_item")
+    with_table_lock(step, using=using, say=say, table="public.work_item")
     say("the table is in schema fencewatch now; a view under its old name leads to it")
 
 
@@ -110,7 +112,7 @@ def add_columns(*, using: str, say: Say) -> None:
 
     if fetch_value("SELECT to_regprocedure('fencewatch.adopting()') IS NOT NULL", using=using):
         return
-    patiently(step, using=using, say=say)
+    with_table_lock(step, using=using, say=say)
     say("columns added; from now on every write fills them")
 
 
@@ -124,16 +126,15 @@ def add_indexes(*, using: str, say: Say) -> None:
     for name, definition in wanted.indexes.items():
         if create_index(name, definition, using=using):
             say(f"index {name} made")
-    with connections[using].cursor() as cursor:
-        cursor.execute(f"ALTER TABLE fencewatch.work_item SET ({', '.join(wanted.settings)})")
+    execute(f"ALTER TABLE fencewatch.work_item SET ({', '.join(wanted.settings)})", using=using)
 
 
 def finish_rows(*, using: str, say: Say) -> None:
     """Convert the rows that the backfill missed, then validate that every row has an item_id.
 
-    Raises CannotAdopt if a row stays locked for PATIENCE_SECONDS.
+    Raises CannotAdopt if a row stays locked for TIMEOUT_SECONDS.
     """
-    deadline = time.monotonic() + PATIENCE_SECONDS
+    deadline = time.monotonic() + TIMEOUT_SECONDS
     reported = False
     while True:
         add_tenants(using=using)
@@ -142,21 +143,17 @@ def finish_rows(*, using: str, say: Say) -> None:
             break
         if time.monotonic() > deadline:
             raise CannotAdopt(
-                f"Other sessions locked some rows for {PATIENCE_SECONDS:.0f} s: end their transactions (now:"
-                f" {holders(using)}) and run `fencewatch adopt` again, it goes on from here."
+                f"Other sessions locked some rows for {TIMEOUT_SECONDS:.0f} s: end their transactions (now:"
+                f" {holders(connections[using])}) and run `fencewatch adopt` again to resume."
             )
         if not reported:
-            say(f"waiting for rows that other sessions have locked (now: {holders(using)})")
+            say(f"waiting for rows that other sessions have locked (now: {holders(connections[using])})")
             reported = True
         time.sleep(0.2)
-    is_valid = fetch_value(
-        "SELECT convalidated FROM pg_constraint WHERE conname = %s AND conrelid = 'fencewatch.work_item'::regclass",
-        [UNNUMBERED],
-        using=using,
-    )
+    is_valid = fetch_value(f"SELECT convalidated FROM {_CONSTRAINTS} AND conname = %s", [UNNUMBERED], using=using)
     if is_valid is None:
         add = f"ALTER TABLE fencewatch.work_item ADD CONSTRAINT {UNNUMBERED} CHECK (item_id IS NOT NULL) NOT VALID"
-        patiently(lambda cursor: cursor.execute(add), using=using, say=say)
+        with_table_lock(lambda cursor: cursor.execute(add), using=using, say=say)
     if not is_valid:
         _validate([UNNUMBERED], using=using, say=say)
 
@@ -166,11 +163,7 @@ def add_constraints(*, using: str, say: Say) -> None:
 
     def step(cursor: Any) -> None:
         wanted = template.read(cursor)
-        cursor.execute(
-            "SELECT conname, contype, pg_get_constraintdef(oid) FROM pg_constraint"
-            " WHERE conrelid = 'fencewatch.work_item'::regclass"
-        )
-        found = cursor.fetchall()
+        found = cursor.execute(f"SELECT conname, contype, pg_get_constraintdef(oid) FROM {_CONSTRAINTS}").fetchall()
         checks = {name: definition for name, kind, definition in found if kind == "c"}
         changes = [
             f"ALTER COLUMN {column.name} " + (f"SET DEFAULT {column.default}" if column.default else "DROP DEFAULT")
@@ -192,7 +185,7 @@ def add_constraints(*, using: str, say: Say) -> None:
             if kind == "p" and name != "work_item_pkey":
                 cursor.execute(f"ALTER TABLE fencewatch.work_item RENAME CONSTRAINT {quoted(name)} TO work_item_pkey")
 
-    patiently(step, using=using, say=say)
+    with_table_lock(step, using=using, say=say)
 
 
 def _validate(names: list[str], *, using: str, say: Say) -> None:
@@ -203,19 +196,13 @@ def _validate(names: list[str], *, using: str, say: Say) -> None:
     with transaction.atomic(using=using), connections[using].cursor() as cursor:
         validations = ", ".join(f"VALIDATE CONSTRAINT {quoted(name)}" for name in names)
         cursor.execute(f"ALTER TABLE fencewatch.work_item {validations}")
-        patiently(lambda cursor: None, using=using, say=say)  # the lock lasts until the commit
+        with_table_lock(lambda cursor: None, using=using, say=say)  # the lock lasts until the commit
 
 
 def validate(*, using: str, say: Say) -> None:
     """Validate Fencewatch's constraints while workers keep writing, then drop the adoption's temporary index."""
-    with connections[using].cursor() as cursor:
-        cursor.execute(
-            "SELECT conname FROM pg_constraint WHERE conrelid = 'fencewatch.work_item'::regclass"
-            " AND NOT convalidated AND conname = ANY (%s) ORDER BY 1",
-            [list(our_constraints())],  # the table's own constraints stay as they are
-        )
-        if names := [name for (name,) in cursor.fetchall()]:
-            _validate(names, using=using, say=say)
-        cursor.execute(f"DROP INDEX CONCURRENTLY IF EXISTS fencewatch.{LEFT}")
-        cursor.execute("ANALYZE fencewatch.work_item")
+    if invalid := fetch_all(_INVALID, [list(our_constraints())], using=using):  # custom constraints stay as they are
+        _validate([name for (name,) in invalid], using=using, say=say)
+    execute(f"DROP INDEX CONCURRENTLY IF EXISTS fencewatch.{LEFT}", using=using)
+    execute("ANALYZE fencewatch.work_item", using=using)
     say("every row satisfies the constraints")

@@ -8,16 +8,16 @@ from fencewatch.workitems.db.audit_context import audit_context
 from fencewatch.workitems.db.guards import execute_script, install
 from fencewatch.workitems.migrating import backfill
 from fencewatch.workitems.onboarding.adoption.inspection import columns, quoted
-from fencewatch.workitems.onboarding.adoption.locks import Say, patiently
+from fencewatch.workitems.onboarding.adoption.locks import Say, with_table_lock
 from fencewatch.workitems.onboarding.adoption.rows import UNFILLED
 from fencewatch.workitems.onboarding.adoption.steps import UNNUMBERED, finish_rows, hide
 
 
-class _NotYet(Exception):
+class _RowsUnconverted(Exception):
     """The switchover must be retried: a row of a new tenant was written just before the table was locked."""
 
 
-def flip(*, using: str, say: Say, workers: tuple[str, ...], others: tuple[str, ...]) -> None:
+def switch_over(*, using: str, say: Say, workers: tuple[str, ...], others: tuple[str, ...]) -> None:
     """Lock the table and install its identity column, guard, policies and privileges.
 
     `workers` and `others` (the roles that read the table) keep only the privileges that they need to use the view.
@@ -25,9 +25,8 @@ def flip(*, using: str, say: Say, workers: tuple[str, ...], others: tuple[str, .
 
     def step(cursor: Any) -> None:
         cursor.execute(f"UPDATE fencewatch.work_item SET state = state WHERE {UNFILLED}")
-        cursor.execute(f"SELECT 1 FROM fencewatch.work_item WHERE {UNFILLED} LIMIT 1")
-        if cursor.fetchone():
-            raise _NotYet
+        if cursor.execute(f"SELECT 1 FROM fencewatch.work_item WHERE {UNFILLED} LIMIT 1").fetchone():
+            raise _RowsUnconverted
         _make_identity(cursor)
         backfill.drop_triggers(cursor)
         install.install_on_work_table(cursor)
@@ -51,8 +50,8 @@ def flip(*, using: str, say: Say, workers: tuple[str, ...], others: tuple[str, .
 
     while True:
         try:
-            patiently(step, using=using, say=say, before=install.install_while_written)
-        except _NotYet:
+            with_table_lock(step, using=using, say=say, before=install.install_while_written)
+        except _RowsUnconverted:
             finish_rows(using=using, say=say)
         else:
             return
@@ -69,8 +68,7 @@ def catch_up(*, workers: Sequence[str], using: str = "owner", say: Say) -> None:
             with audit_context(reason="adoption: one more of the table's workers", using=using):
                 cursor.execute("SELECT fencewatch.allow_worker(%s, NULL)", [worker])
             cursor.execute("UPDATE fencewatch.adoption SET workers = workers || %s::name", [worker])
-        cursor.execute("SELECT fencewatch.own_columns(), pg_get_viewdef('public.work_item')")
-        own, query = cursor.fetchone()
+        own, query = cursor.execute("SELECT fencewatch.own_columns(), pg_get_viewdef('public.work_item')").fetchone()
         shown = columns(cursor)
         if new := [name for name in own if name not in shown and name.removeprefix("own_") not in shown]:
             listed, _, table = query.rpartition("FROM")
@@ -82,13 +80,14 @@ def catch_up(*, workers: Sequence[str], using: str = "owner", say: Say) -> None:
             say(f"new columns of the view: {', '.join(new)}")
         cursor.execute("SELECT fencewatch.keep_rights()")
 
-    patiently(step, using=using, say=say, table="public.work_item")  # this locks the view first, and then its table
+    with_table_lock(
+        step, using=using, say=say, table="public.work_item"
+    )  # this locks the view first, and then its table
 
 
 def _make_identity(cursor: Any) -> None:
     """Make item_id an identity column, and drop the adoption trigger that has numbered the rows so far."""
-    cursor.execute("SELECT nextval('fencewatch.adopting_item')")
-    (next_item,) = cursor.fetchone()
+    (next_item,) = cursor.execute("SELECT nextval('fencewatch.adopting_item')").fetchone()
     # The validated constraint UNNUMBERED proves this, so PostgreSQL does not read the rows.
     cursor.execute("ALTER TABLE fencewatch.work_item ALTER COLUMN item_id SET NOT NULL")
     cursor.execute(f"ALTER TABLE fencewatch.work_item DROP CONSTRAINT {UNNUMBERED}")
@@ -102,10 +101,8 @@ def _make_identity(cursor: Any) -> None:
 
 def _raise_ceiling(cursor: Any, *, using: str) -> None:
     """Raise the attempt limits of the job type `legacy` to the highest max_attempts that the table contained."""
-    cursor.execute("SELECT most_attempts FROM fencewatch.adoption")
-    (most,) = cursor.fetchone()
-    cursor.execute("SELECT max_attempts FROM fencewatch.job_type WHERE name = 'legacy'")
-    (allowed,) = cursor.fetchone()
+    (most,) = cursor.execute("SELECT most_attempts FROM fencewatch.adoption").fetchone()
+    (allowed,) = cursor.execute("SELECT max_attempts FROM fencewatch.job_type WHERE name = 'legacy'").fetchone()
     if most > allowed:
         with audit_context(reason="adoption: the attempts that the table's producers grant", using=using):
             cursor.execute(

@@ -8,7 +8,7 @@ from fencewatch.workitems.db.guards import sql
 SCHEMA = "fencewatch_template"
 
 
-@dataclass(frozen=True, kw_only=True)
+@dataclass(frozen=True)
 class Column:
     """A column's definition. `default` is an SQL expression, or None."""
 
@@ -17,7 +17,7 @@ class Column:
     default: str | None
     not_null: bool
     is_identity: bool
-    is_constant: bool  # the default is the same for every row, so adding the column rewrites nothing
+    is_constant: bool | None  # the default is the same for every row, so adding the column rewrites nothing
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -33,8 +33,7 @@ class Template:
 def read(cursor: Any) -> Template:
     """Create the table in a temporary schema, read its definition, and drop it, all in the caller's transaction."""
     cursor.execute(f"CREATE SCHEMA {SCHEMA}")
-    cursor.execute("SELECT current_setting('search_path')")
-    (path,) = cursor.fetchone()
+    (path,) = cursor.execute("SELECT current_setting('search_path')").fetchone()
     cursor.execute(f"SET LOCAL search_path = {SCHEMA}")
     cursor.connection.execute(sql("migrations/0001/work_item.sql").encode())
     table = f"'{SCHEMA}.work_item'::regclass"
@@ -46,12 +45,7 @@ def read(cursor: Any) -> Template:
         "  FROM pg_attribute a LEFT JOIN pg_attrdef d ON d.adrelid = a.attrelid AND d.adnum = a.attnum"
         f" WHERE a.attrelid = {table} AND a.attnum > 0 ORDER BY a.attnum"
     )
-    columns = tuple(
-        Column(
-            name=name, type=type_, default=default, not_null=not_null, is_identity=identity, is_constant=bool(constant)
-        )
-        for name, type_, default, not_null, identity, constant in cursor.fetchall()
-    )
+    columns = tuple(Column(*row) for row in cursor.fetchall())
     cursor.execute(
         f"SELECT conname, pg_get_constraintdef(oid) FROM pg_constraint WHERE conrelid = {table} AND contype = 'c'"
     )

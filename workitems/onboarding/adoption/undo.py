@@ -5,7 +5,6 @@ indexes and constraints, and moves the table back to the schema public. An empty
 fencewatch. Finally, an administrator restores the owner. Each step checks the catalog, so an undo can be resumed.
 """
 
-import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
@@ -18,6 +17,7 @@ from django.db import IntegrityError, connections, transaction
 from fencewatch.workitems.db.audit_context import audit_context
 from fencewatch.workitems.db.guards import execute_script, formats, install, placeholder, versions
 from fencewatch.workitems.db.guards import locks as waiting
+from fencewatch.workitems.db.statements import execute
 from fencewatch.workitems.migrating.tables import create_index
 from fencewatch.workitems.onboarding.adoption import (
     hand_over,
@@ -29,18 +29,18 @@ from fencewatch.workitems.onboarding.adoption import (
 )
 from fencewatch.workitems.onboarding.adoption import original as records
 from fencewatch.workitems.onboarding.adoption.inspection import CannotAdopt, quoted
-from fencewatch.workitems.onboarding.adoption.locks import Say, one_at_a_time, patiently
+from fencewatch.workitems.onboarding.adoption.locks import Say, adoption_lock, with_table_lock
 from fencewatch.workitems.onboarding.adoption.original import OUR_OWNER, Original
-from fencewatch.workitems.onboarding.adoption.undo_plan import plan
+from fencewatch.workitems.onboarding.adoption.plan import undo_plan
 
 LONG_QUEUE = 20_000  # open rows; above this, the check under the table lock needs an index to be fast enough
 LEFT = "undoing_left"
 NOT_ADOPTED = "The work table of this database was not adopted: there is nothing to undo."
 _UNDONE = "The adoption is undone: public.work_item belongs to {} again."
-_RIGHTS_STAY = "Only an administrator can give PUBLIC its rights again, and end the memberships of your workers."
+_PRIVILEGES_STAY = "Only an administrator can restore PUBLIC's privileges, and revoke the memberships of your workers."
 _ONLY_BACK = (
-    "The table is back, and its programs go on. Only an administrator can restore its owner and the rights in the"
-    " database."
+    "The table is back, and its programs go on. Only an administrator can restore its owner and the database's"
+    " privileges."
 )
 
 _PLACE = "SELECT current_database()::text, pg_postmaster_start_time()"
@@ -55,7 +55,7 @@ SELECT c.relkind = 'v', pg_get_userbyid(c.relowner) = '{OUR_OWNER}', clock_times
 
 
 @dataclass(frozen=True, kw_only=True)
-class Found:
+class AdoptionState:
     """The state of the adoption when the undo began."""
 
     original: Original
@@ -80,16 +80,16 @@ def undo(
     """
     with ExitStack() as stack:
         if not dry_run:
-            stack.enter_context(one_at_a_time(using=using, say=say))
+            stack.enter_context(adoption_lock(using=using, say=say))
         with _reading(using) as cursor:
-            found = _look(cursor, using=using)
+            found = _inspect(cursor, using=using)
             if found is None:
                 say("The adoption is undone already: nothing is changed.")
                 return
             if administrator is not None:
-                _require_able(administrator, cursor, found)
-            _refuse(cursor, found)
-            say(plan(cursor, found.original, is_moved=found.is_moved, keeps_log=found.keeps_log))
+                _require_privileges(administrator, cursor, found)
+            _require_undoable(cursor, found)
+            say(undo_plan(cursor, found.original, is_moved=found.is_moved, keeps_log=found.keeps_log))
         if dry_run:
             say("Nothing was changed. To give the table back, run this command without --dry-run.")
             return
@@ -101,7 +101,7 @@ def undo(
             of_database, _ = undo_grants.of_database(cursor, found.original, keeps_log=found.keeps_log)
         if administrator is None:
             say(
-                (_ONLY_BACK if is_ours else f"{_UNDONE.format(found.original['owner'])} {_RIGHTS_STAY}")
+                (_ONLY_BACK if is_ours else f"{_UNDONE.format(found.original['owner'])} {_PRIVILEGES_STAY}")
                 + " Run this command again with --admin-url, or let a DBA run this in the database:\n\n"
                 + ";\n".join(["BEGIN", "SET LOCAL lock_timeout = '1s'", *of_table, *of_database, "COMMIT;"])
             )
@@ -117,12 +117,11 @@ def _reading(using: str) -> Iterator[Any]:
         yield cursor
 
 
-def _look(cursor: Any, *, using: str) -> Found | None:
+def _inspect(cursor: Any, *, using: str) -> AdoptionState | None:
     """Return the adoption's state, or None if it is undone. Raises CannotAdopt if this version cannot undo it."""
     if wrong_format := formats.why_not_migrate(cursor):
         raise CannotAdopt(wrong_format)
-    cursor.execute(_STAGE)
-    if (stage := cursor.fetchone()) is None:
+    if (stage := cursor.execute(_STAGE).fetchone()) is None:
         raise CannotAdopt(NOT_ADOPTED)
     is_moved, is_ours, at, is_away, has_roles = stage
     if not is_ours and not has_roles and placeholder.exists(cursor):
@@ -134,17 +133,17 @@ def _look(cursor: Any, *, using: str) -> Found | None:
     is_guarded = is_moved and not install.awaits_adoption(cursor)
     if is_guarded and not install.is_current(using=using):
         raise CannotAdopt("The database belongs to another version: run `fencewatch migrate`, then this command again.")
-    return Found(
+    return AdoptionState(
         original=records.read(cursor, table=undo_table.TABLE if is_moved else "public.work_item"),
         at=at,
         is_ours=is_ours,
         is_moved=is_moved,
         is_guarded=is_guarded,
-        keeps_log=undo_placeholder.had_rules(cursor),
+        keeps_log=undo_placeholder.had_guard(cursor),
     )
 
 
-def _refuse(cursor: Any, found: Found) -> None:
+def _require_undoable(cursor: Any, found: AdoptionState) -> None:
     reasons = undo_checks.dependents(cursor, found.original) if found.is_moved else []
     if found.is_guarded:
         reasons += undo_checks.under_the_guard(cursor, since=found.at)
@@ -152,42 +151,41 @@ def _refuse(cursor: Any, found: Found) -> None:
         raise CannotAdopt("\n".join(["The adoption cannot be undone now, and the table stays adopted.", *reasons]))
 
 
-def _roles(found: Found) -> list[str]:
+def _roles(found: AdoptionState) -> list[str]:
     """Return the roles that the administrator must act as: the original owner and every grantor."""
     return sorted({found.original["owner"], *(grant["grantor"] for grant in found.original["grants"])})
 
 
-def _require_able(administrator: psycopg.Connection[Any], cursor: Any, found: Found) -> None:
+def _require_privileges(administrator: psycopg.Connection[Any], cursor: Any, found: AdoptionState) -> None:
     """Raise CannotAdopt if this administrator could not finish the undo."""
     cursor.execute(_PLACE)
     if administrator.execute(_PLACE).fetchone() != (here := cursor.fetchone()):
         raise CannotAdopt(f"--admin-url leads to another database than fencewatch.env, which names {here[0]}.")
-    with hand_over.with_rights_of_owners(administrator, keep=False, also=_roles(found)):
+    with hand_over.with_owner_privileges(administrator, keep=False, also=_roles(found)):
         pass
 
 
-def _give_back(found: Found, *, using: str, say: Say) -> None:
+def _give_back(found: AdoptionState, *, using: str, say: Say) -> None:
     """Run the steps of the undo that need no administrator."""
     if found.is_moved:
         _move_out(found, using=using, say=say)
     elif found.is_ours:
         with _reading(using) as cursor:
             records.save(cursor, found.original)
-            execute_script(cursor, ";\n".join(undo_grants.for_now(cursor, found.original)))
+            execute_script(cursor, ";\n".join(undo_grants.interim(cursor, found.original)))
     with _reading(using) as cursor:
         if names := undo_table.to_validate(cursor, found.original):  # as in steps.py, they become valid under a lock
             validations = ", ".join(f"VALIDATE CONSTRAINT {quoted(name)}" for name in names)
             execute_script(cursor, f"ALTER TABLE public.work_item {validations}")
-            patiently(lambda cursor: None, using=using, say=say, table="public.work_item")
+            with_table_lock(lambda cursor: None, using=using, say=say, table="public.work_item")
     if found.keeps_log:
-        undo_placeholder.put_in_place(using=using)
+        undo_placeholder.create(using=using)
     else:
-        with connections[using].cursor() as cursor:
-            cursor.execute("DROP SCHEMA IF EXISTS fencewatch CASCADE")
-            cursor.execute("ALTER DEFAULT PRIVILEGES GRANT EXECUTE ON FUNCTIONS TO PUBLIC")  # as before migration 0001
+        execute("DROP SCHEMA IF EXISTS fencewatch CASCADE", using=using)
+        execute("ALTER DEFAULT PRIVILEGES GRANT EXECUTE ON FUNCTIONS TO PUBLIC", using=using)  # as before adoption
 
 
-def _return_to_owner(found: Found, *, using: str, say: Say) -> bool:
+def _return_to_owner(found: AdoptionState, *, using: str, say: Say) -> bool:
     """Try to restore the owner with the function that an adoption by a superuser leaves behind. Return success."""
     answers: list[bool] = []
 
@@ -198,15 +196,15 @@ def _return_to_owner(found: Found, *, using: str, say: Say) -> bool:
         cursor.execute("SELECT to_regprocedure('fencewatch_original.give_back()') IS NOT NULL")
         is_possible = cursor.fetchone()[0] and _roles(found) == [found.original["owner"]]  # no other role had granted
     if is_possible:
-        patiently(step, using=using, say=say, table="public.work_item")
+        with_table_lock(step, using=using, say=say, table="public.work_item")
     return any(answers)
 
 
-def _move_out(found: Found, *, using: str, say: Say) -> None:
+def _move_out(found: AdoptionState, *, using: str, say: Say) -> None:
     def step(cursor: Any) -> None:
         cursor.execute("SET LOCAL search_path = pg_catalog")
         cursor.execute(f"SET LOCAL lock_timeout = {locks.LOCK_MILLISECONDS}")  # for Fencewatch's other tables
-        _refuse(cursor, found)
+        _require_undoable(cursor, found)
         if found.is_guarded:
             undo_table.bring_back(cursor, most=None)
             with audit_context(reason="the table goes back to its owner", using=using):
@@ -217,9 +215,8 @@ def _move_out(found: Found, *, using: str, say: Say) -> None:
                 )
         records.save(cursor, found.original)
         undo_table.give_back(cursor, found.original)
-        execute_script(cursor, ";\n".join(undo_grants.for_now(cursor, found.original)))
-        cursor.execute("SELECT to_regclass('fencewatch.adoption') IS NOT NULL")
-        if cursor.fetchone()[0]:
+        execute_script(cursor, ";\n".join(undo_grants.interim(cursor, found.original)))
+        if cursor.execute("SELECT to_regclass('fencewatch.adoption') IS NOT NULL").fetchone()[0]:
             cursor.execute("DELETE FROM fencewatch.adoption")
 
     try:
@@ -227,7 +224,7 @@ def _move_out(found: Found, *, using: str, say: Say) -> None:
             undo_table.empty_archive(using=using, say=say)
             _index_suspects(found, using=using)
         # Locking the view also locks the table, in the same order as the workers' statements, which avoids deadlocks.
-        patiently(step, using=using, say=say, table="public.work_item")
+        with_table_lock(step, using=using, say=say, table="public.work_item")
     except IntegrityError as error:
         _drop_index(using=using)
         raise CannotAdopt(
@@ -239,7 +236,7 @@ def _move_out(found: Found, *, using: str, say: Say) -> None:
         raise
 
 
-def _index_suspects(found: Found, *, using: str) -> None:
+def _index_suspects(found: AdoptionState, *, using: str) -> None:
     """If many rows are open, index those that could block the undo, so that the check under the lock stays short."""
     _drop_index(using=using)
     with connections[using].cursor() as cursor:
@@ -254,40 +251,35 @@ def _index_suspects(found: Found, *, using: str) -> None:
 
 
 def _drop_index(*, using: str) -> None:
-    with waiting.timeout("0", using=using), connections[using].cursor() as cursor:
-        cursor.execute(f"DROP INDEX CONCURRENTLY IF EXISTS fencewatch.{LEFT}")
+    with waiting.timeout("0", using=using):
+        execute(f"DROP INDEX CONCURRENTLY IF EXISTS fencewatch.{LEFT}", using=using)
 
 
 def _hand_back(
-    connection: psycopg.Connection[Any], found: Found, *, of_table: list[str], of_database: list[str], say: Say
+    connection: psycopg.Connection[Any], found: AdoptionState, *, of_table: list[str], of_database: list[str], say: Say
 ) -> None:
     """Run the administrator's statements in one transaction. Print the `of_database` statements that are denied."""
-    started = time.monotonic()
-    while True:
-        left = []
-        try:
-            with hand_over.with_rights_of_owners(connection, keep=True, also=_roles(found)):
-                connection.execute(
-                    f"SET LOCAL lock_timeout = {locks.milliseconds_after(time.monotonic() - started)}".encode()
-                )
-                for statement in of_table:
-                    connection.execute(statement.encode())
-                for statement in of_database:
-                    try:
-                        with connection.transaction():
-                            connection.execute(statement.encode())
-                    except (psycopg.errors.InsufficientPrivilege, psycopg.errors.DependentObjectsStillExist):
-                        left.append(f"{statement};")
-            break
-        except waiting.LOCK_ERRORS:
-            if time.monotonic() - started > locks.PATIENCE_SECONDS:
-                raise locks.never_free(locks.holders_seen_by(connection.cursor())) from None
-            time.sleep(0.5)
-        except psycopg.Error as error:
-            raise CannotAdopt(
-                f"The table is back, and its programs go on, but it still belongs to {OUR_OWNER}. PostgreSQL refused:"
-                f" {error.diag.message_primary or error}. Run this command again with a superuser in --admin-url."
-            ) from None
+
+    def attempt(milliseconds: int) -> list[str]:
+        denied = []
+        with hand_over.with_owner_privileges(connection, keep=True, also=_roles(found)):
+            for statement in (f"SET LOCAL lock_timeout = {milliseconds}", *of_table):
+                connection.execute(statement.encode())
+            for statement in of_database:
+                try:
+                    with connection.transaction():
+                        connection.execute(statement.encode())
+                except (psycopg.errors.InsufficientPrivilege, psycopg.errors.DependentObjectsStillExist):
+                    denied.append(f"{statement};")
+        return denied
+
+    try:
+        left = locks.retry_locking(attempt, connection, say=lambda _: None)
+    except psycopg.Error as error:
+        raise CannotAdopt(
+            f"The table is back, and its programs go on, but it still belongs to {OUR_OWNER}. PostgreSQL refused:"
+            f" {error.diag.message_primary or error}. Run this command again with a superuser in --admin-url."
+        ) from None
     say(_UNDONE.format(found.original["owner"]))
     if left:
         say("\n".join(["PostgreSQL refused these statements. A superuser can run them:", *left]))

@@ -10,7 +10,7 @@ from fencewatch.workitems.onboarding.adoption.original import Original, ours
 
 # Rows that only the guard and the policies protect from being claimed, as (condition, explanation, fix). The first
 # matching condition applies.
-_KEPT_BACK = (
+_BLOCKING_ROWS = (
     (
         "job_type <> ALL (fencewatch.foreign_types())",
         "are of a job type that the table's own workers never saw",
@@ -136,7 +136,7 @@ def suspects(cursor: Any, *, since: datetime) -> str:
 
 def under_the_guard(cursor: Any, *, since: datetime) -> list[str]:
     """Return a message for each obstacle to the undo of a table whose guard is installed. `since` is any past time."""
-    cases = " ".join(f"WHEN {condition} THEN {number}" for number, (condition, _, _) in enumerate(_KEPT_BACK))
+    cases = " ".join(f"WHEN {condition} THEN {number}" for number, (condition, _, _) in enumerate(_BLOCKING_ROWS))
     found = execute_script(
         cursor,
         "SELECT why, job_type, count(*), max(available_at) AT TIME ZONE 'UTC'"
@@ -145,8 +145,8 @@ def under_the_guard(cursor: Any, *, since: datetime) -> list[str]:
         " WHERE why IS NOT NULL GROUP BY 1, 2 ORDER BY 1, 2",
     ).fetchall()
     reasons = [
-        f"Rows of {job_type} ({count:,}) {_KEPT_BACK[why][1]}, and any worker could claim them after the undo:"
-        f" {_KEPT_BACK[why][2].format(due=due)}."
+        f"Rows of {job_type} ({count:,}) {_BLOCKING_ROWS[why][1]}, and any worker could claim them after the undo:"
+        f" {_BLOCKING_ROWS[why][2].format(due=due)}."
         for why, job_type, count, due in found
     ]
     return reasons + [reason for (reason,) in execute_script(cursor, _OTHERS)]

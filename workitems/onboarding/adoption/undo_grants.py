@@ -34,7 +34,7 @@ _SIGNING_IN = ", ".join(
 )
 
 
-def for_now(cursor: Any, original: Original) -> list[str]:
+def interim(cursor: Any, original: Original) -> list[str]:
     """Return statements that restore each role's privileges on the table while fencewatch_owner still owns it."""
     live = definition(cursor, "public.work_item")["grants"]
     return _revoked([grant for grant in live if grant["role"] not in (OUR_OWNER, backup.ROLE)]) + [
@@ -82,10 +82,10 @@ def _granted(grants: list[Grant]) -> list[tuple[str, str]]:
     ):
         names = [grant["privilege"] for grant in alike]
         if not all(re.fullmatch("[A-Z]+", name) for name in names):  # an administrator runs this text
-            raise CannotAdopt("The record in fencewatch_original names a right that PostgreSQL does not have.")
-        rights = ", ".join(name if column is None else f"{name} ({quoted(column)})" for name in names)
+            raise CannotAdopt("The record in fencewatch_original names a privilege that PostgreSQL does not have.")
+        privileges = ", ".join(name if column is None else f"{name} ({quoted(column)})" for name in names)
         option = " WITH GRANT OPTION" if is_grantable else ""
-        made.append((grantor, f"GRANT {rights} ON {_on(relation)} TO {_whom(role)}{option}"))
+        made.append((grantor, f"GRANT {privileges} ON {_on(relation)} TO {_whom(role)}{option}"))
     return made
 
 
@@ -98,9 +98,9 @@ def of_database(cursor: Any, original: Original, *, keeps_log: bool) -> tuple[li
     )
     database, roles, is_open, schema_is_open = cursor.fetchone()
     statements, stays = [], []
-    for right, is_of_server in cursor.connection.execute(_TAKEN).fetchall():
+    for privilege, is_of_server in cursor.connection.execute(_TAKEN).fetchall():
         ours = f", {OUR_OWNER}, fencewatch_actions" if is_of_server else ""
-        statements.append(f"GRANT {right} TO PUBLIC; REVOKE {right} FROM beside_fencewatch{ours}")
+        statements.append(f"GRANT {privilege} TO PUBLIC; REVOKE {privilege} FROM beside_fencewatch{ours}")
     of_fencewatch = _elsewhere(cursor, OUR_OWNER)
     for worker in (name for name in original["workers"] if name in roles):
         if worker not in original["temporary_users"]:

@@ -9,6 +9,7 @@ from django.db import connections, transaction
 from django.db.migrations.executor import MigrationExecutor
 
 from fencewatch.workitems.db.guards import execute_script, install, locks, placeholder, sql
+from fencewatch.workitems.db.statements import execute
 from fencewatch.workitems.migrating.tables import AddIndex, AlterTable, OnlineOperation
 
 # Tables with per-item rows or item counts. The undo drops item_id, so their rows would be orphaned.
@@ -19,23 +20,20 @@ OF_ITEMS = (
 )
 
 
-def had_rules(cursor: Any) -> bool:
+def had_guard(cursor: Any) -> bool:
     """Return whether the guard was ever installed in this database, in which case there is an audit log."""
-    cursor.execute("SELECT to_regclass('fencewatch.installed') IS NOT NULL")
-    if not cursor.fetchone()[0]:
+    if not cursor.execute("SELECT to_regclass('fencewatch.installed') IS NOT NULL").fetchone()[0]:
         return False
-    cursor.execute("SELECT EXISTS (SELECT FROM fencewatch.installed)")
-    return bool(cursor.fetchone()[0])
+    return bool(cursor.execute("SELECT EXISTS (SELECT FROM fencewatch.installed)").fetchone()[0])
 
 
-def put_in_place(*, using: str) -> None:
+def create(*, using: str) -> None:
     """Create the placeholder after the work table has moved out, and install the guard on it. Idempotent."""
 
     def make() -> None:
         with transaction.atomic(using=using), connections[using].cursor() as cursor:
             cursor.execute("SET LOCAL lock_timeout = '3s'; SET LOCAL search_path = fencewatch")
-            cursor.execute("SELECT to_regclass('fencewatch.work_item') IS NULL")
-            if not cursor.fetchone()[0]:
+            if not cursor.execute("SELECT to_regclass('fencewatch.work_item') IS NULL").fetchone()[0]:
                 return
             execute_script(cursor, sql("migrations/0001/work_item.sql"))
             cursor.execute(f"ALTER TABLE work_item ADD CONSTRAINT {placeholder.MARK} CHECK (false)")
@@ -54,7 +52,7 @@ def put_in_place(*, using: str) -> None:
         install.install(using=using)
 
 
-def take_away(*, using: str) -> bool:
+def remove(*, using: str) -> bool:
     """Drop the placeholder and its guard before a repeat adoption. Return False if this is the first adoption."""
 
     def drop() -> None:
@@ -70,11 +68,11 @@ def take_away(*, using: str) -> bool:
             execute_script(cursor, cursor.fetchone()[0])
 
     with connections[using].cursor() as cursor:
-        if not had_rules(cursor):
+        if not had_guard(cursor):
             return False
         cursor.execute("SELECT to_regclass('fencewatch.work_item') IS NULL")
         if cursor.fetchone()[0]:  # an undo was stopped, and the old items' history may still be there
-            put_in_place(using=using)
+            create(using=using)
         if placeholder.exists(cursor):
             locks.retrying(drop, using=using)
     return True
@@ -83,8 +81,8 @@ def take_away(*, using: str) -> bool:
 def catch_up(*, using: str) -> None:
     """Prepare a re-adopted table for the guard: replay later migrations, and delete the tombstones of existing rows."""
     repeat_migrations(using=using)
-    with connections[using].cursor() as cursor:
-        cursor.execute("DELETE FROM fencewatch.tombstone t USING fencewatch.item_key k WHERE k.op_digest = t.op_digest")
+    query = "DELETE FROM fencewatch.tombstone t USING fencewatch.item_key k WHERE k.op_digest = t.op_digest"
+    execute(query, using=using)
 
 
 def repeat_migrations(*, using: str) -> None:

@@ -49,8 +49,7 @@ ORDER BY 1
 
 def archived(cursor: Any) -> int:
     """Return the number of archived rows."""
-    cursor.execute("SELECT count(*) FROM fencewatch.archived_item")
-    return int(cursor.fetchone()[0])
+    return int(cursor.execute("SELECT count(*) FROM fencewatch.archived_item").fetchone()[0])
 
 
 def empty_archive(*, using: str, say: Say) -> None:

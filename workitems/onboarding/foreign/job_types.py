@@ -10,10 +10,8 @@ from itertools import combinations
 from pathlib import Path
 from typing import Any
 
-from django.db import connections
-
 from fencewatch.workitems.db.audit_context import audit_context
-from fencewatch.workitems.db.statements import fetch_all
+from fencewatch.workitems.db.statements import fetch_all, fetch_value
 from fencewatch.workitems.jobs.definition_checks import is_address
 from fencewatch.workitems.onboarding.foreign.lookup import LookUp
 from fencewatch.workitems.onboarding.foreign.payloads import Payloads
@@ -55,7 +53,7 @@ class Declared:
         target = next(words for words, letter in TARGETS.items() if letter == self.row["target"])
         parts = [" and ".join(starts) or "all other rows", f"target: {target}"]
         if self.look_up is None:
-            parts.append("no look-up")
+            parts.append("no lookup")
         else:
             parts.append(f'"not found" means: {"did not happen" if self.look_up.trusts_absence else "cannot tell"}')
         if self.payloads is None:
@@ -87,17 +85,13 @@ def declare(job_types: Sequence[Declared], *, using: str = "owner") -> list[str]
 
     Each change is audited. Raises BadFile, before any change, if a job type in Python code has the same name.
     """
-    with (
-        audit_context(reason="a keeper read the file of job types", using=using),
-        connections[using].cursor() as cursor,
-    ):
-        cursor.execute("SELECT name FROM fencewatch.job_type WHERE declared_at IS NULL")
-        of_code = {name for (name,) in cursor.fetchall()}
+    with audit_context(reason="a keeper read the file of job types", using=using):
+        of_code = fetch_all("SELECT name FROM fencewatch.job_type WHERE declared_at IS NULL", using=using)
         for job in job_types:
-            if job.name in of_code:
+            if (job.name,) in of_code:
                 job.table.refuse("", "has the name of a job type in Python code. Choose another name.")
-        cursor.execute("SELECT fencewatch.declare_job_types(%s::jsonb)", [json.dumps([job.row for job in job_types])])
-        return list(cursor.fetchone()[0])
+        rows = json.dumps([job.row for job in job_types])
+        return list(fetch_value("SELECT fencewatch.declare_job_types(%s::jsonb)", [rows], using=using))
 
 
 def fingerprints(*, using: str = "reconciler") -> dict[str, str]:
@@ -108,9 +102,9 @@ def fingerprints(*, using: str = "reconciler") -> dict[str, str]:
 
 def _job_type(tables: Table, name: str) -> Declared:
     if not isinstance(tables.values[name], dict):
-        tables.refuse(name, "must stand under the name of a job type, such as [job_types.refund].")
+        tables.refuse(name, "must be inside the table of a job type, such as [job_types.refund].")
     if not _NAME.fullmatch(name):
-        tables.refuse(name, "is no name for a job type. Use small letters, digits, _ and -, and begin with a letter.")
+        tables.refuse(name, "is not a valid name. Use lower-case letters, digits, _ and -, and begin with a letter.")
     if name in (LEGACY, NAMELESS):
         tables.refuse(name, "is reserved. Choose another name: without a prefix, a job type takes all other rows.")
     table = tables.table(name)
@@ -132,9 +126,9 @@ def _columns(table: Table) -> dict[str, Any]:
     row |= {column: table.seconds(key, most="1d") for key, column in _DURATIONS.items() if key in table}
     row |= {"target": str(target), "second_person": sorted(set(table.texts("second_person")))}
     if "runbook" in row and not is_address(row["runbook"]):
-        table.refuse("runbook", "must be an address that begins with https:// or http://.")
+        table.refuse("runbook", "must be a URL that begins with https:// or http://.")
     if not set(row["second_person"]) <= set(TAKES_TWO):
-        table.refuse("second_person", f"may name only these verbs: {', '.join(TAKES_TWO)}.")
+        table.refuse("second_person", f"may name only these actions: {', '.join(TAKES_TWO)}.")
     if "side_effect" in table:
         row["side_effect"] = table.choice("side_effect", [str(kind) for kind in SideEffect])
     if "attempts_ceiling" in table:

@@ -23,7 +23,7 @@ from fencewatch.workitems.jobs.classification.statuses import CANCELLED
 from fencewatch.workitems.jobs.http_request import LONGEST_PAUSE, MAX_REPLY_BYTES, retry_after
 from fencewatch.workitems.jobs.providers.api_lookup import FOUND
 from fencewatch.workitems.jobs.reconcile import Answer, cannot_tell, did_not_happen, happened
-from fencewatch.workitems.onboarding.foreign.sources import NoAnswer, Query, Url, source_in
+from fencewatch.workitems.onboarding.foreign.sources import Query, SourceError, Url, source_in
 from fencewatch.workitems.onboarding.foreign.templates import Identifiers, NotSent
 from fencewatch.workitems.onboarding.foreign.toml_file import Table
 from fencewatch.workitems.states import Verdict
@@ -95,7 +95,7 @@ class LookUp:
             if isinstance(self.source, Query):
                 return self._of_rows(*self.source.records(identifiers, most=_MAX_ROWS))
             reply = self.source.get(identifiers, limit=MAX_REPLY_BYTES)
-        except (NoAnswer, NotSent) as error:
+        except (SourceError, NotSent) as error:
             return cannot_tell(error=str(error))
         if reply.status_code == httpx.codes.NOT_FOUND:
             answer = self._of_404(reply, self.source.url.has_slash_in_path(identifiers))

@@ -16,7 +16,7 @@ from fencewatch.workitems.jobs.payloads import LIMIT_BYTES, JsonSchema, Unparsea
 from fencewatch.workitems.jobs.payloads.json_errors import place_of
 from fencewatch.workitems.jobs.payloads.schemas import faults_of_schema, keywords
 from fencewatch.workitems.jobs.payloads.structure import encoding_of, region_of, structure
-from fencewatch.workitems.onboarding.foreign.sources import Bucket, NoAnswer, Query, TooLarge, Url, source_in
+from fencewatch.workitems.onboarding.foreign.sources import Bucket, Query, SourceError, TooLarge, Url, source_in
 from fencewatch.workitems.onboarding.foreign.templates import NotSent
 from fencewatch.workitems.onboarding.foreign.toml_file import BadFile, Table, read_text
 from fencewatch.workitems.states import QuarantineReason
@@ -70,7 +70,7 @@ class Payloads:
             return Checked(reason=QuarantineReason.UNPARSEABLE, findings=too_large)
         except NotSent as error:
             return Checked(reason=QuarantineReason.PAYLOAD_MISSING, findings={"not_read": str(error)})
-        except NoAnswer as error:
+        except SourceError as error:
             return Checked.unanswered(str(error))
         if body is None:
             return Checked(reason=QuarantineReason.PAYLOAD_MISSING, findings={})

@@ -25,7 +25,7 @@ from fencewatch.workitems.worker.runner import worker_name
 
 log = logging.getLogger(__name__)
 
-AT_ONCE = 4  # concurrent lookups per job type, and as many payload checks
+CONCURRENCY = 4  # concurrent lookups per job type, and as many payload checks
 POLL_SECONDS = 0.5
 REPORT_SECONDS = 30.0
 ASSIGN_ROWS = 5_000
@@ -77,7 +77,7 @@ class Runner(Thread):
             self._take()
         with suppress(Empty):
             if result := self._results.get(timeout=POLL_SECONDS):
-                self._land(*result)
+                self._store(*result)
 
     def _compare(self) -> None:
         known = fingerprints(using=self._using)
@@ -91,14 +91,16 @@ class Runner(Thread):
             self._report_at = time.monotonic() + REPORT_SECONDS
             execute("SELECT fencewatch.report_job_types(%s)", [list(self._in_force)], using=self._using)
 
-    def _able(self, kind: str) -> list[str]:
+    def _supporting(self, kind: str) -> list[str]:
         jobs = (self._job_types[name] for name in self._in_force)
         return [job.name for job in jobs if (job.look_up if kind == "reconcile" else job.payloads)]
 
     def _schedule(self) -> None:
         now = time.monotonic()
         for kind, pause in (("reconcile", options.RECONCILE_EVERY_SECONDS), ("check", options.CHECK_EVERY_SECONDS)):
-            names = [name for name in self._able(kind) if kind == "check" or self._paused_until.get(name, 0) <= now]
+            names = [
+                name for name in self._supporting(kind) if kind == "check" or self._paused_until.get(name, 0) <= now
+            ]
             if names and self._schedule_at[kind] <= now:
                 self._schedule_at[kind] = now + pause
                 query = f"SELECT fencewatch.schedule_{kind}s(%s, %s)"
@@ -119,7 +121,7 @@ class Runner(Thread):
             self._start(("check", taken.job_type), taken, partial(payloads.check, taken))
 
     def _free(self, kind: str) -> list[str]:
-        return [name for name in self._able(kind) if self._busy[kind, name] < AT_ONCE]
+        return [name for name in self._supporting(kind) if self._busy[kind, name] < CONCURRENCY]
 
     def _start(self, slot: Slot, taken: Taken, ask: Callable[[], Answer | payload_checker.Checked]) -> None:
         def answer() -> None:
@@ -133,7 +135,7 @@ class Runner(Thread):
         Thread(target=answer, name=" ".join(slot), daemon=True).start()
         self._busy[slot] += 1
 
-    def _land(self, slot: Slot, taken: Taken, result: Answer | payload_checker.Checked) -> None:
+    def _store(self, slot: Slot, taken: Taken, result: Answer | payload_checker.Checked) -> None:
         self._busy[slot] -= 1
         self._compare()
         if slot[1] not in self._in_force:
@@ -141,7 +143,7 @@ class Runner(Thread):
         if isinstance(taken, reconciler.Run):
             assert isinstance(result, Answer)
             if cause := result.evidence.get("error"):
-                log.warning("a look-up of %s failed: %s", slot[1], cause)
+                log.warning("a lookup of %s failed: %s", slot[1], cause)
             if pause := result.evidence.get(PAUSE):
                 self._paused_until[slot[1]] = time.monotonic() + float(pause)
             reconciler.land(taken, result, using=self._using)

@@ -37,11 +37,11 @@ _USE_A_VARIABLE = "holds a secret. Put it into an environment variable, and writ
 _BYTEA = psycopg.postgres.types["bytea"].oid
 
 
-class NoAnswer(Exception):
+class SourceError(Exception):
     """The source gave no usable response. The message is shown to users, and contains no identifier or secret."""
 
 
-class TooLarge(NoAnswer):
+class TooLarge(SourceError):
     """The response exceeds its size limit."""
 
 
@@ -56,11 +56,11 @@ class Url:
     @classmethod
     def read(cls, table: Table, allowed: Collection[str], timeout: int) -> Self:
         """Parse the `url` and `headers` keys. Raises BadFile."""
-        url, given = _address(table, "url", allowed), table.table("headers")
+        url, given = _url(table, "url", allowed), table.table("headers")
         headers = {name: Template.read(given, name, allowed) for name in given.values}
         for name, header in headers.items():
             if not _HEADER.fullmatch(name) or not "".join(header.texts).isascii():
-                given.refuse(name, "is no header: its name and its value must be plain ASCII.")
+                given.refuse(name, "is not a valid header: its name and its value must be plain ASCII.")
             if name.lower() == "host" and header.placeholders:
                 given.refuse(name, "must have no placeholder.")
             if _SECRET_HEADER.search(name) and "{" not in given.values[name]:
@@ -82,10 +82,10 @@ class Url:
         except InDoubt:
             raise TooLarge(f"the reply is larger than {limit:,} bytes") from None
         except (TimeoutError, httpx.TimeoutException):
-            raise NoAnswer(f"no reply within {self.timeout} s") from None
+            raise SourceError(f"no reply within {self.timeout} s") from None
         except (httpx.HTTPError, httpx.InvalidURL, OSError) as error:
             cause = "its certificate is not trusted" if "CERTIFICATE_VERIFY" in str(error) else type(error).__name__
-            raise NoAnswer(f"the server was not reached ({cause})") from None
+            raise SourceError(f"the server was not reached ({cause})") from None
 
     async def _get(self, url: str, headers: httpx.Headers, limit: int) -> httpx.Response:
         # httpx timeouts restart with each byte, hence the overall one. A new client shares no cookies between tenants.
@@ -101,7 +101,7 @@ class Url:
         if reply.status_code in (404, 410):
             return None
         if reply.status_code != 200:
-            raise NoAnswer(f"HTTP {reply.status_code}{', and no redirect is followed' if reply.is_redirect else ''}")
+            raise SourceError(f"HTTP {reply.status_code}{', and no redirect is followed' if reply.is_redirect else ''}")
         return reply.content
 
 
@@ -153,11 +153,11 @@ class Query:
         with self._cursor() as cursor:
             columns = self._run(cursor, identifiers, "*", limit=0).description or []
             if len(columns) != 1:
-                raise NoAnswer(f"the query returns {len(columns)} columns instead of one")
+                raise SourceError(f"the query returns {len(columns)} columns instead of one")
             body = "body" if columns[0].type_code == _BYTEA else "convert_to(body::text, 'UTF8')"
             rows = self._run(cursor, identifiers, f"substr({body}, 1, {limit + 1})", "(body)", limit=2).fetchall()
         if len(rows) > 1:
-            raise NoAnswer("the query returns several rows")
+            raise SourceError("the query returns several rows")
         return rows[0][0] if rows else None
 
     def _run(
@@ -183,12 +183,12 @@ class Query:
                 yield cursor
                 connection.rollback()
         except psycopg.errors.QueryCanceled:
-            raise NoAnswer(f"no answer within {self.timeout} s") from None
+            raise SourceError(f"no answer within {self.timeout} s") from None
         except psycopg.Error as error:
             if error.sqlstate:
-                raise NoAnswer(f"the query failed ({type(error).__name__}, SQLSTATE {error.sqlstate})") from None
+                raise SourceError(f"the query failed ({type(error).__name__}, SQLSTATE {error.sqlstate})") from None
             cause = "refused the sign-in" if "FATAL" in str(error) else "was not reached"
-            raise NoAnswer(f"the database {cause}") from None
+            raise SourceError(f"the database {cause}") from None
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -207,7 +207,7 @@ class Bucket:
             table.refuse(
                 "bucket", "must have the form s3://name/folder/{payload_ref}, with no placeholder in the name."
             )
-        endpoint = _address(table, "endpoint", ()).texts[0] if "endpoint" in table else None
+        endpoint = _url(table, "endpoint", ()).texts[0] if "endpoint" in table else None
         return cls(url=url, endpoint=endpoint, timeout=timeout)
 
     @property
@@ -223,7 +223,7 @@ class Bucket:
         try:
             return read_object(self._client, bucket=bucket, key=key, limit=limit + 1)
         except StoreUnreachable as error:
-            raise NoAnswer(str(error).rstrip(".")) from None
+            raise SourceError(str(error).rstrip(".")) from None
 
     @cached_property
     def _client(self) -> Any:
@@ -245,11 +245,11 @@ def source_in(table: Table, kinds: Collection[str], allowed: Collection[str]) ->
     return sources[named[0]].read(table, allowed, table.seconds("timeout", "10s", most="25s"))
 
 
-def _address(table: Table, key: str, allowed: Collection[str]) -> Template:
+def _url(table: Table, key: str, allowed: Collection[str]) -> Template:
     url = Template.read(table, key, allowed)
     origin = _ORIGIN.match(url.texts[0])
     if origin is None or (url.placeholders and not origin[1]):
-        table.refuse(key, "must begin with http:// or https:// and a host. Placeholders may stand only after the host.")
+        table.refuse(key, "must begin with http:// or https:// and a host. Placeholders must come after the host.")
     if _PASSWORD.search(table.values[key]):
         table.refuse(key, _USE_A_VARIABLE)
     if "#" in "".join(url.texts):
@@ -260,7 +260,7 @@ def _address(table: Table, key: str, allowed: Collection[str]) -> Template:
     except (httpx.InvalidURL, ValueError):
         is_valid = False
     if not is_valid:
-        table.refuse(key, "is no valid URL. Look at its host and its port.")
+        table.refuse(key, "is not a valid URL. Check its host and port.")
     return url
 
 

@@ -17,7 +17,7 @@ _SEARCHED_CHARS = 4 * LIMIT_BYTES  # the search for a key's line gives up after 
 _UNITS = {"s": 1, "m": 60, "h": 3_600, "d": 86_400}
 _DURATION = re.compile(r"([0-9]{1,9}) ?(s|sec|seconds?|m|min|minutes?|h|hours?|d|days?)")
 _KINDS = {
-    str: "a text in quotes",
+    str: "a string in quotes",
     int: "a whole number without quotes",
     bool: "true or false",
     list: "a list",
@@ -57,7 +57,7 @@ class Table:
         except toml_text.BadToml as error:
             line = error.line or max((line for line, _, _ in _statements(text)), default=1)
             column = f" at column {error.column}" if error.column else ""
-            raise BadFile(f"{path}, line {line}: this is no TOML{column}. {error}") from None
+            raise BadFile(f"{path}, line {line}: this is not valid TOML{column}. {error}") from None
 
     def __contains__(self, key: str) -> bool:
         return key in self.values
@@ -80,7 +80,7 @@ class Table:
         """Raise BadFile for any key outside `known`. `hints` maps common mistakes to advice."""
         for key in self.values:
             if key not in known:
-                self.refuse(key, f"is no key here. {(hints or {}).get(key) or _advice(key, known)}")
+                self.refuse(key, f"is not a known key. {(hints or {}).get(key) or _advice(key, known)}")
 
     def get[T](self, key: str, kind: type[T], default: T) -> T:
         """Return the value at `key`, which must have the type `kind`."""
@@ -106,7 +106,7 @@ class Table:
         """Return the list of non-empty strings at `key`."""
         values = self.get(key, list, [])
         if not all(isinstance(value, str) and value for value in values):
-            self.refuse(key, 'must be a list of texts, such as ["paid"].')
+            self.refuse(key, 'must be a list of strings, such as ["paid"].')
         return values
 
     def choice(self, key: str, choices: Collection[str]) -> str:

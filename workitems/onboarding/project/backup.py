@@ -10,7 +10,7 @@ from django.db import connections, transaction
 from psycopg.sql import Literal
 
 from fencewatch.workitems.db.guards import backup, locks, sql
-from fencewatch.workitems.onboarding.adoption.hand_over import with_rights_of_owners
+from fencewatch.workitems.onboarding.adoption.hand_over import with_owner_privileges
 from fencewatch.workitems.onboarding.project import plain_passwords
 from fencewatch.workitems.onboarding.project.table_grants import quoted
 
@@ -105,7 +105,7 @@ def make_role(administrator: psycopg.Connection[Any], role: str, *, password: st
     owners = [name for (name,) in administrator.execute(within_reach.encode())]
 
     def make(set_passwords: plain_passwords.Setter) -> None:
-        with with_rights_of_owners(administrator, keep=True, also=owners):
+        with with_owner_privileges(administrator, keep=True, also=owners):
             administrator.execute(script(role).encode())
             set_passwords()
 

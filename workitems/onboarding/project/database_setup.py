@@ -160,8 +160,8 @@ def check(connection: psycopg.Connection[Any], *, knows_passwords: bool, upgrade
         )
     if not (is_superuser or owns_database or may_own_it):
         raise CannotSetUp(
-            f"the role {who} is no superuser, and does not own the database {connection.info.dbname}. Let a superuser run"
-            f" this first: GRANT {owner} TO {table_grants.quoted(who)};"
+            f"the role {who} is not a superuser, and does not own the database {connection.info.dbname}. Let a"
+            f" superuser run this first: GRANT {owner} TO {table_grants.quoted(who)};"
         )
     if refused := refused_function(connection):
         raise CannotSetUp(refused)
@@ -173,9 +173,9 @@ def check(connection: psycopg.Connection[Any], *, knows_passwords: bool, upgrade
         raise CannotSetUp(wrong_format)
     if "fencewatch_migrator" in roles and not knows_passwords:
         raise CannotSetUp(
-            "this server has the roles of Fencewatch already, so another database uses them, or fencewatch.env was lost."
-            " Copy the fencewatch.env of that database to this folder: its passwords are kept, and the addresses are"
-            " changed. If there is none any more, repeat this with --new-passwords."
+            "this server has the roles of Fencewatch already, so another database uses them, or fencewatch.env was"
+            " lost. Copy the fencewatch.env of that database to this folder: its passwords are kept, and its URLs are"
+            " updated. If there is none any more, repeat this with --new-passwords."
         )
     return None if is_superuser or owns_database else str(owner)
 

@@ -72,11 +72,11 @@ def describe(settings: str) -> Project:
         role=role,
         schemas=schemas,
         tables=tables,
-        people=_people(connection),
+        people=_user_options(connection),
     )
 
 
-def _people(connection: Any) -> dict[str, str]:
+def _user_options(connection: Any) -> dict[str, str]:
     """Return the FENCEWATCH_PEOPLE_* options for the project's user model, or {} if it is in another database."""
     from django.conf import settings
     from django.contrib.auth import get_user_model

@@ -26,7 +26,8 @@ _SPACE = r"[^\S\n]"
 _QUOTED = r""""(?:[^"\\]++|\\[\s\S])*+"|'[^']*+'"""
 _COMMENT = rf"(?:{_SPACE}++#.*+|{_SPACE}*+)$"
 _ASSIGNMENT = re.compile(
-    rf"(?P<before>(?:{_SPACE}|[\ufeff\u200b])*+(?:export{_SPACE}++)?(?P<name>[^\s=#]++){_SPACE}*+=(?:{_SPACE}++(?=[^\s#]))?)"
+    rf"(?P<before>(?:{_SPACE}|[\ufeff\u200b])*+(?:export{_SPACE}++)?(?P<name>[^\s=#]++){_SPACE}*+="
+    rf"(?:{_SPACE}++(?=[^\s#]))?)"
     rf"(?P<value>{_QUOTED}|\S*+(?:{_SPACE}++[^\s#]\S*+)*+)(?P<after>{_COMMENT})",
     re.MULTILINE,
 )
@@ -87,7 +88,7 @@ def variables_of(text: str) -> dict[str, str]:
         may_stand = is_earlier or (is_by_hand and not _SYNTAX.search(line.value))
         try:
             value = _as_earlier(line, as_it_stands=quotes_count and line.name == _KEY) if may_stand else None
-            value = _meaning(line, known, room=room) if value is None else value
+            value = _value_of(line, known, room=room) if value is None else value
             found[line.name], room = value, room - len(value)
         except BadText as error:
             if _MEANT_FOR_US.match(line.name):
@@ -103,7 +104,7 @@ def is_earlier_heading(line: Line) -> bool:
 
 def spelled(value: str) -> str:
     """Quote a value for the file, but only if necessary, since Docker treats quotes as part of the value."""
-    is_odd = _unseen(value) or _TYPOGRAPHIC.search(value)
+    is_odd = _invisible(value) or _TYPOGRAPHIC.search(value)
     if not (is_odd or _SPECIAL.search(value)):
         return value
     fits_single_quotes = "'" not in value and not value.endswith("\\")  # python-dotenv would read on after \'
@@ -118,14 +119,14 @@ def _as_earlier(line: Line, *, as_it_stands: bool) -> str | None:
         return None
     if line.name in _LISTS:
         found = re.fullmatch(r'"([^"]*)"|([^"\']*)', line.value)
-        return None if not found or _unseen(line.value) else found[1] or found[2] or ""
+        return None if not found or _invisible(line.value) else found[1] or found[2] or ""
     if not line.name.startswith(PREFIX) or re.search(r"\s", line.value):
         return None
-    was_typed = re.fullmatch(_QUOTED, line.value) or _TYPOGRAPHIC.search(line.value) or _unseen(line.value)
+    was_typed = re.fullmatch(_QUOTED, line.value) or _TYPOGRAPHIC.search(line.value) or _invisible(line.value)
     return line.value if as_it_stands or not was_typed else None
 
 
-def _meaning(line: Line, known: Mapping[str, str | None], *, room: int) -> str:
+def _value_of(line: Line, known: Mapping[str, str | None], *, room: int) -> str:
     """Return a line's value, unquoted and with references expanded. Raises BadText with the cause."""
     if _MEANT_FOR_US.match(line.name) and not re.fullmatch(rf"{PREFIX}[A-Z0-9_]+", line.name):
         raise BadText(f"a name begins with {PREFIX}, and has only capital letters, digits and underscores.")
@@ -136,7 +137,7 @@ def _meaning(line: Line, known: Mapping[str, str | None], *, room: int) -> str:
     literal = _unescaped(inner) if quote == '"' else inner
     if line.value == spelled(literal) and "\0" not in literal:
         return literal  # a few values can only be written this way, even if python-dotenv misreads them
-    if cause := _fault(inner, quote, may_have_spaces=line.name in _LISTS):
+    if cause := _ambiguity(inner, quote, may_have_spaces=line.name in _LISTS):
         raise BadText(cause)
 
     def replaced(reference: re.Match[str]) -> str:
@@ -152,9 +153,9 @@ def _meaning(line: Line, known: Mapping[str, str | None], *, room: int) -> str:
     return _REFERENCE.sub(replaced, literal)
 
 
-def _fault(inner: str, quote: str, *, may_have_spaces: bool) -> str:
+def _ambiguity(inner: str, quote: str, *, may_have_spaces: bool) -> str:
     """Return the reason why a value is ambiguous, or an empty string if it is not."""
-    if sign := _unseen(inner):
+    if sign := _invisible(inner):
         name = unicodedata.name(sign, "a control character").lower()
         return f"the value has an invisible character (U+{ord(sign):04X}, {name}). Type it again."
     if quote == "'":
@@ -182,6 +183,6 @@ def _unescaped(inner: str) -> str:
     return re.sub(r'\\([\\"$`])', r"\1", inner)
 
 
-def _unseen(value: str) -> str:
+def _invisible(value: str) -> str:
     """Return the first invisible character other than a plain space, or an empty string."""
     return next((sign for sign in value if sign != " " and not (sign.isprintable() and visible(sign))), "")

@@ -15,8 +15,8 @@ from fencewatch.workitems.conf import databases, options
 from fencewatch.workitems.onboarding.project import logs
 
 NO_JOBS = (
-    "There are no jobs. Write them in the module jobs.py of an app, or name modules in FENCEWATCH_JOB_MODULES. An adopted"
-    " table that only your own workers use needs none."
+    "There are no jobs. Write them in the module jobs.py of an app, or name modules in FENCEWATCH_JOB_MODULES. An"
+    " adopted table that only your own workers use needs none."
 )
 _OURS = "fencewatch."
 _IN_MANAGE_PY = re.compile(r"""DJANGO_SETTINGS_MODULE["']\s*,\s*["']([\w.]+)["']""")
@@ -41,8 +41,8 @@ def join(module: str) -> None:
         own = settings.DATABASES
     except ModuleNotFoundError as error:
         raise ImproperlyConfigured(
-            f"the settings {module} cannot be imported: {error}. Call this in the folder of the project's manage.py, and"
-            " in its Python environment."
+            f"the settings {module} cannot be imported: {error}. Run this in the folder of the project's manage.py,"
+            " and in its Python environment."
         ) from None
     if options.DATABASE not in own:
         raise ImproperlyConfigured(f"FENCEWATCH_DATABASE names {options.DATABASE}, which is not in DATABASES.")

@@ -71,7 +71,7 @@ def _require_privacy(connection: psycopg.Connection[Any]) -> None:
     if not (connection.pgconn.ssl_in_use or connection.info.host.startswith(("/", "@"))):
         raise NotPrivate(
             f"{refused} They are sent only over TLS or a local socket: add sslmode=verify-full to the administrator's"
-            " address."
+            " URL."
         )
     if connection.execute(_RECORDS_INNER_STATEMENTS).fetchone() == (True,):
         raise NotPrivate(f"{refused} pg_stat_statements would record them: set pg_stat_statements.track to top.")

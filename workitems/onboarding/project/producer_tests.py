@@ -43,19 +43,19 @@ class ProducerTests:
         first, again = self._sent(intent=1), self._sent(intent=1)
         if {sent.operation_id for sent in first} != {sent.operation_id for sent in again}:
             raise AssertionError(
-                "The second call for the same intent made another operation, so the job would run twice. Take the key from"
-                " the business intent, such as refund-17, and never from a clock, a counter of tries or a random number."
+                "The second call for the same intent made another operation, so the job would run twice. Derive the key"
+                " from the business intent, such as refund-17, never from a clock, a retry counter or a random number."
             )
         assert {sent.answer for sent in again} == {Answer.REPLAY}, (
-            "The second call for the same intent had another payload. Leave out of it what changes from call to call, such"
-            " as the time."
+            "The second call for the same intent had another payload. Omit values that change between calls, such as"
+            " the time."
         )
 
     def test_another_intent_is_another_operation(self) -> None:
         """Check that two different intents get different keys, so that neither is dropped."""
         first, second = self._sent(intent=1), self._sent(intent=2)
         assert not {sent.operation_id for sent in first} & {sent.operation_id for sent in second}, (
-            "Two intents have the same key, so the second one would never run. Name in the key what tells them apart."
+            "Two intents have the same key, so the second one would never run. Include in the key what distinguishes them."
         )
 
     def test_a_changed_payload_under_the_same_key_is_refused(self) -> None:
@@ -64,11 +64,11 @@ class ProducerTests:
         first, changed = self._sent(intent=1), self._sent(intent=1, changed=True)
         if {sent.operation_id for sent in first} != {sent.operation_id for sent in changed}:
             raise AssertionError(
-                "The changed payload made another operation, so both would run. Leave out of the key what may change, such"
-                " as the amount."
+                "The changed payload made another operation, so both would run. Keep values that may change, such as"
+                " the amount, out of the key."
             )
         assert {sent.answer for sent in changed} == {Answer.CONFLICT}, (
-            "The changed payload was not noticed. Send all that decides about the effect as arguments of the job."
+            "The changed payload was not noticed. Pass everything that affects the result as arguments of the job."
         )
 
     def test_tenants_with_the_same_ids_do_not_meet(self) -> None:
@@ -100,7 +100,7 @@ def sent() -> Iterator[list[Sent]]:
     """Record the operations that this process enqueues within the block, through job types or the protocol API."""
     seen: list[Sent] = []
     of_protocol = sys.modules["fencewatch.workitems.protocol.enqueue"]  # the package has a function of this name
-    submit, enqueue = producer.ask, of_protocol._ask
+    submit, enqueue = producer.ask, of_protocol._enqueue
 
     def note(operations: Sequence[str], rows: Sequence[tuple[Any, ...]]) -> None:
         seen.extend(Sent(operation_id=o, answer=Answer(row[0])) for o, row in zip(operations, rows, strict=True))
@@ -116,5 +116,5 @@ def sent() -> Iterator[list[Sent]]:
         note([item.operation_id for item in items], rows)
         return rows
 
-    with mock.patch.object(producer, "ask", ask), mock.patch.object(of_protocol, "_ask", ask_many):
+    with mock.patch.object(producer, "ask", ask), mock.patch.object(of_protocol, "_enqueue", ask_many):
         yield seen

@@ -33,7 +33,8 @@ SELECT rolname, pg_has_role(oid, 'USAGE') AND pg_has_role(oid, 'SET'), pg_has_ro
 """
 _WORKERS = """
 SELECT rolname FROM pg_roles
- WHERE rolname IN (SELECT role::text FROM fencewatch.worker_scope) AND NOT pg_has_role(oid, 'fencewatch_worker', 'USAGE')
+ WHERE rolname IN (SELECT role::text FROM fencewatch.worker_scope)
+   AND NOT pg_has_role(oid, 'fencewatch_worker', 'USAGE')
 """
 
 
@@ -74,7 +75,8 @@ def _passwords(connection: psycopg.Connection[Any], variables: Mapping[str, str]
         return {}
     if missing := [name for name in database_setup.VARIABLES.values() if not variables.get(name)]:
         raise CannotSetUp(
-            f"the new roles need their passwords. Run this in the folder with fencewatch.env, or set {', '.join(missing)}."
+            f"the new roles need their passwords. Run this in the folder with fencewatch.env, or set"
+            f" {', '.join(missing)}."
         )
     return database_setup.passwords(variables)
 

@@ -1,6 +1,6 @@
 """Diagnoses why a Celery task ran twice or was lost, from its runs and the application's settings."""
 
-from fencewatch.workitems.onboarding.shadow.facts import ALMOST, BECAUSE, Facts, spell
+from fencewatch.workitems.onboarding.shadow.facts import ALMOST, BECAUSE, Facts, format_duration
 from fencewatch.workitems.onboarding.shadow.findings import Finding
 from fencewatch.workitems.onboarding.shadow.runs import BEGAN, ENDED, RECEIVED, Outcome
 
@@ -34,7 +34,7 @@ def sentence(finding: Finding, facts: Facts, *, now: float) -> str:
     first = finding.runs[0]
     received = first.times[RECEIVED] or first.times[BEGAN] or now
     return BECAUSE[because(finding, facts)].format(
-        held=spell((first.times[ENDED] or now) - received),
-        limit=spell(facts.redelivery_seconds or 0.0),
+        held=format_duration((first.times[ENDED] or now) - received),
+        limit=format_duration(facts.redelivery_seconds or 0.0),
         sent=finding.sent,
     )

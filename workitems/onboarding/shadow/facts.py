@@ -1,7 +1,7 @@
 """The relevant settings of a Celery application, and the explanations and warnings derived from them."""
 
 from collections.abc import Mapping
-from dataclasses import asdict, dataclass, fields
+from dataclasses import dataclass, fields
 from typing import Any, Self
 
 ALMOST = 0.9  # fraction of the visibility timeout; a worker reports a receipt slightly after the broker's timer starts
@@ -36,10 +36,6 @@ class Facts:
         }
         return cls(**{name: value for name, value in found.items() if name in known})
 
-    def as_stored(self) -> dict[str, Any]:
-        """Return the fields as a dict, to be stored as JSON."""
-        return asdict(self)
-
 
 BECAUSE = {
     "redelivered": (
@@ -51,8 +47,8 @@ BECAUSE = {
         " acknowledged late (task_acks_late)."
     ),
     "put_back": (
-        "The process of the first run was killed, and Celery put the task back (reject_on_worker_lost). It looks the same"
-        " if your code raises Reject. Look in the log of the worker, and at its memory."
+        "The process of the first run was killed, and Celery put the task back (reject_on_worker_lost). It looks the"
+        " same if your code raises Reject. Look in the log of the worker, and at its memory."
     ),
     "sent_again": "Your code sent this id {sent} times. Give each operation an id of its own, or send it once.",
     "after_the_end": (
@@ -64,8 +60,8 @@ BECAUSE = {
         " the task is acknowledged late (task_acks_late)."
     ),
     "lost": (
-        "Its worker ended in the middle, and nobody runs it again. Set acks_late and reject_on_worker_lost for this task"
-        " if it may run twice; otherwise look up what it has done."
+        "Its worker ended in the middle, and nobody runs it again. Set acks_late and reject_on_worker_lost for this"
+        " task if it may run twice; otherwise look up what it has done."
     ),
     "": "",
 }
@@ -78,12 +74,12 @@ def warning(facts: Facts, *, longest_held: float) -> str:
     if limit is None or longest_held < limit * NEAR:
         return ""
     return (
-        f"A worker had one for {spell(longest_held)}, and after {spell(limit)} the broker delivers it again. Raise"
-        " visibility_timeout in broker_transport_options before it runs twice."
+        f"A worker had one for {format_duration(longest_held)}, and after {format_duration(limit)} the broker delivers"
+        " it again. Raise visibility_timeout in broker_transport_options before it runs twice."
     )
 
 
-def spell(seconds: float) -> str:
+def format_duration(seconds: float) -> str:
     """Format a duration as `less than 0.1 s`, `0.4 s`, `45 s`, `12 min` or `3 h 20 min`."""
     if seconds < 0.05:
         return "less than 0.1 s"

@@ -19,14 +19,14 @@ log = logging.getLogger(__name__)
 
 EVENTS_EVERY_SECONDS = 5.0
 FACTS_EVERY_SECONDS = 60.0
-ANSWER_SECONDS = 1.0
+REPLY_SECONDS = 1.0
 # Each broker's default visibility timeout, in seconds.
 REDELIVERY_SECONDS = {"redis": 3600.0, "rediss": 3600.0, "sentinel": 3600.0, "sqs": 1800.0}
 _TASK = re.compile(r"(.+) \[(.*)\]")
 type Answers = dict[str, Any]
 
 
-class Questions(Thread):
+class WorkerPoller(Thread):
     """A thread that polls the workers, whose replies can take a second. Results go into the queue `found`."""
 
     def __init__(self, app: Celery, url: str) -> None:
@@ -47,10 +47,10 @@ class Questions(Thread):
                 with self._app.connection_for_write(self._url) as connection:
                     while not self._ends.is_set():
                         self._wakes.clear()
-                        self._ask(connection)
+                        self._poll(connection)
                         self._wakes.wait(EVENTS_EVERY_SECONDS)
             except Exception as error:  # noqa: BLE001  # from any transport; the watcher reports an unreachable broker
-                log.info("the workers could not be asked: %s", type(error).__name__)
+                log.info("the workers could not be queried: %s", type(error).__name__)
                 self._ends.wait(1)
 
     def end(self) -> None:
@@ -65,7 +65,7 @@ class Questions(Thread):
                     "disable_events", destination=sorted(self.switched_on), connection=connection
                 )
 
-    def hurry(self) -> None:
+    def poll_now(self) -> None:
         """Poll immediately, because a new worker may not be sending task events yet."""
         self._wakes.set()
 
@@ -73,14 +73,12 @@ class Questions(Thread):
         """Schedule a check of whether these task ids, keyed by worker process, are still running."""
         self._to_look_up = running
 
-    def _ask(self, connection: Connection) -> None:
-        replies = self._app.control.broadcast(
-            "enable_events", reply=True, timeout=ANSWER_SECONDS, connection=connection
-        )
+    def _poll(self, connection: Connection) -> None:
+        replies = self._app.control.broadcast("enable_events", reply=True, timeout=REPLY_SECONDS, connection=connection)
         new = {
             name for reply in replies or () for name, said in reply.items() if said.get("ok") == "task events enabled"
         }
-        inspect = self._app.control.inspect(timeout=ANSWER_SECONDS, connection=connection)
+        inspect = self._app.control.inspect(timeout=REPLY_SECONDS, connection=connection)
         if new:
             self.switched_on |= new
             self.found.put(("switched_on", new))
@@ -93,7 +91,7 @@ class Questions(Thread):
         for process, task_ids in self._to_look_up.items():
             name = process.partition("/")[0]
             answer = self._app.control.inspect(
-                destination=[name], timeout=ANSWER_SECONDS, connection=connection
+                destination=[name], timeout=REPLY_SECONDS, connection=connection
             ).query_task(*task_ids[:200])
             if answer and name in answer:
                 self.found.put(("ended", (process, set(task_ids[:200]) - set(answer[name]))))

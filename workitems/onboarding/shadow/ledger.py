@@ -107,7 +107,7 @@ class Ledger:
             if operation is None:
                 self._suspects.discard(task_id)
                 continue
-            self._judge(task_id, operation, now=now, heard=heard)
+            self._evaluate(task_id, operation, now=now, heard=heard)
             if all(run.has_ended for run in operation.runs):
                 self._suspects.discard(task_id)
 
@@ -151,7 +151,7 @@ class Ledger:
             run.outcome = Outcome.SKIPPED
         if not was_closed:
             self._count(run)
-        self._put_away(task_id, operation)
+        self._retire(task_id, operation)
 
     def _note(
         self,
@@ -181,7 +181,7 @@ class Ledger:
                 self._open.popitem(last=False)
         return operation
 
-    def _put_away(self, task_id: str, operation: Operation) -> None:
+    def _retire(self, task_id: str, operation: Operation) -> None:
         """Move an operation whose runs have all finished from the open operations to a bounded cache."""
         if not all(run.has_ended for run in operation.runs):
             return
@@ -210,7 +210,7 @@ class Ledger:
             run.times[ENDED] = at
             self._suspects.add(task_id)
             self._count(run)
-            self._put_away(task_id, self._open[task_id])
+            self._retire(task_id, self._open[task_id])
 
     def _count(self, run: Run) -> None:
         if not run.task or run.times[BEGAN] is None:
@@ -224,7 +224,7 @@ class Ledger:
         # Without acks_late, a message is unacknowledged only until its run starts; a countdown can make that long.
         count.longest_held = max(count.longest_held, held if run.task in self.acked_late else held - ran)
 
-    def _judge(self, task_id: str, operation: Operation, *, now: float, heard: Heard) -> None:
+    def _evaluate(self, task_id: str, operation: Operation, *, now: float, heard: Heard) -> None:
         recognise(operation.runs)
         runs = repeated(operation.runs, now=now)
         if is_undecided(runs, heard=heard):

@@ -5,7 +5,7 @@ from collections.abc import Callable, Sequence
 from uuid import UUID
 
 from fencewatch.workitems.onboarding.shadow.causes import sentence
-from fencewatch.workitems.onboarding.shadow.facts import Facts, spell, warning
+from fencewatch.workitems.onboarding.shadow.facts import Facts, format_duration, warning
 from fencewatch.workitems.onboarding.shadow.findings import Finding
 from fencewatch.workitems.onboarding.shadow.ledger import Count
 from fencewatch.workitems.onboarding.shadow.record import Record
@@ -54,7 +54,7 @@ class Lines:
     def _summary(self, facts: Facts) -> str:
         state = f"Watching {facts.workers:,} worker{'s' * (facts.workers != 1)}. {self._runs:,} runs so far"
         if facts.behind_seconds:
-            return f"{state}. Events arrive {spell(facts.behind_seconds)} late, so this is not complete."
+            return f"{state}. Events arrive {format_duration(facts.behind_seconds)} late, so this is not complete."
         return f"{state}. Operations that went wrong: {self._wrong:,}." if self._wrong else f"{state}, and all is well."
 
 
@@ -74,4 +74,4 @@ def _times(runs: Sequence[Run]) -> str:
 def _ran(run: Run) -> str:
     seconds = run.seconds
     where = run.process.partition("/")[0]
-    return f"{where} (still running)" if seconds is None else f"{where} ({spell(seconds)})"
+    return f"{where} (still running)" if seconds is None else f"{where} ({format_duration(seconds)})"

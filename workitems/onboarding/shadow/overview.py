@@ -37,7 +37,7 @@ class Bar:
 
 
 @dataclass(frozen=True, kw_only=True)
-class Happened:
+class ShownFinding:
     """An operation that ran twice or was lost."""
 
     label: str
@@ -54,7 +54,7 @@ class Task:
     seen: ShadowTask
     clean_since: datetime.datetime | None
     warning: str
-    happened: tuple[Happened, ...]
+    happened: tuple[ShownFinding, ...]
 
     @property
     def went_wrong(self) -> int:
@@ -117,8 +117,8 @@ def _task(seen: ShadowTask, *, facts: Facts, watched_since: datetime.datetime | 
     )
 
 
-def _happened(finding: ShadowFinding) -> Happened:
-    return Happened(
+def _happened(finding: ShadowFinding) -> ShownFinding:
+    return ShownFinding(
         label=finding.label,
         found_at=finding.found_at,
         what=_what(finding),

@@ -55,7 +55,7 @@ class Record:
     def report(self, facts: Facts, *, sees_all: bool, is_whole: bool) -> None:
         """Store the watcher's heartbeat and statistics, and resynchronise with the database clock. Raises TakenOver."""
         asked_at = time.monotonic()
-        clock = self._call("report_shadow", json.dumps(facts.as_stored()), sees_all, is_whole)
+        clock = self._call("report_shadow", json.dumps(asdict(facts)), sees_all, is_whole)
         if clock is None:
             raise TakenOver
         self._ahead = clock.timestamp() - (asked_at + time.monotonic()) / 2
@@ -71,11 +71,9 @@ class Record:
 
     def label(self, task_id: str) -> str:
         """Return a task id for display. Any id but a random UUID is hashed, because it may identify a customer."""
-        try:
+        with suppress(ValueError):
             if str(known := uuid.UUID(task_id)) == task_id and known.version == 4:
                 return task_id
-        except ValueError:
-            pass
         return identifiers.show(identifiers.task_digest(self._id_key, task_id=task_id), prefix="id")
 
     def time_of(self, at: float | None) -> datetime | None:

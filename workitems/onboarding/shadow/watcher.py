@@ -15,7 +15,7 @@ from fencewatch.workitems.conf.brokers import AMQP, kind_of
 from fencewatch.workitems.onboarding.shadow import inspection
 from fencewatch.workitems.onboarding.shadow.facts import Facts
 from fencewatch.workitems.onboarding.shadow.findings import Finding
-from fencewatch.workitems.onboarding.shadow.inspection import Questions
+from fencewatch.workitems.onboarding.shadow.inspection import WorkerPoller
 from fencewatch.workitems.onboarding.shadow.ledger import Count, Ledger
 from fencewatch.workitems.onboarding.shadow.record import Record
 from fencewatch.workitems.onboarding.shadow.workers import Workers
@@ -32,14 +32,14 @@ type Tell = Callable[[dict[str, Count], list[Finding], Facts], None]
 class Receiver(EventReceiver):
     """A Celery event receiver that passes events on unmodified, without adjusting their clocks."""
 
-    def __init__(self, *arguments: Any, take: Callable[[dict[str, Any]], None], turn: Callable[[], None], **more: Any):
+    def __init__(self, *arguments: Any, take: Callable[[dict[str, Any]], None], tick: Callable[[], None], **more: Any):
         super().__init__(*arguments, **more)
         self._take = take
-        self._turn = turn
+        self._tick = tick
 
     def on_iteration(self) -> None:
         """Call the periodic callback. Celery calls this at least once a second, even without events."""
-        self._turn()
+        self._tick()
 
     def _receive(self, body: Any, message: Any) -> None:
         for event in body if isinstance(body, list) else (body,):
@@ -57,7 +57,7 @@ class Watcher:
         self._say = say
         self._ledger = Ledger()
         self._workers = Workers()
-        self._questions = Questions(self._app, url)
+        self._poller = WorkerPoller(self._app, url)
         self._facts = Facts()
         self._receiver: Receiver | None = None
         self._report_at = 0.0
@@ -71,12 +71,12 @@ class Watcher:
 
     def run(self) -> None:
         """Consume events until `end` is called. Raises TakenOver."""
-        self._questions.start()
+        self._poller.start()
         try:
             while not self._ends:
                 self._receive()
         finally:
-            self._questions.end()
+            self._poller.end()
 
     def end(self) -> None:
         """Ask the watcher to stop. Safe to call from a signal handler."""
@@ -90,7 +90,7 @@ class Watcher:
             errors: Any = (OperationalError, *connection.connection_errors, *connection.channel_errors)
             try:
                 connection.ensure_connection(max_retries=1, timeout=5)
-                self._receiver = Receiver(connection, app=self._app, accept={"json"}, take=self._take, turn=self._turn)
+                self._receiver = Receiver(connection, app=self._app, accept={"json"}, take=self._take, tick=self._tick)
                 self._workers.heard_nothing(since=time.monotonic())
                 self._workers.start_counting()
                 received: Any = self._receiver
@@ -101,7 +101,7 @@ class Watcher:
                 if self._failure != kind_of(error):
                     self._failure = kind_of(error)
                     self._say(
-                        f"No connection to the broker ({self._failure}). Check that it runs, and its address and"
+                        f"No connection to the broker ({self._failure}). Check that it runs, and its URL and"
                         " password. Trying again until it works."
                     )
                 time.sleep(1)
@@ -115,30 +115,30 @@ class Watcher:
             return
         worker = self._workers.of(event, now=now)
         if kind == "worker-online":
-            self._questions.hurry()
+            self._poller.poll_now()
         at = self._workers.happened_at(worker, event, now=now)
         self._lag = max(self._lag, now - at)
         self._workers.count(worker, event, now=now)
         if kind.startswith("task-"):
             self._ledger.take(event, process=worker.process, at=at)
         if now > self._report_at:
-            self._turn()
+            self._tick()
 
-    def _turn(self) -> None:
+    def _tick(self) -> None:
         """Evaluate the ledger and store a report, at most once every REPORT_SECONDS."""
         now = time.monotonic()
         if now < self._report_at:
             return
         self._failure = ""
         self._report_at = now + REPORT_SECONDS
-        while not self._questions.found.empty():
-            self._use(*self._questions.found.get())
+        while not self._poller.found.empty():
+            self._apply_reply(*self._poller.found.get())
         is_behind = self._lag > BEHIND_SECONDS
         if not is_behind:
             for worker in self._workers.ended(now=now):
                 self._ledger.process_ended(worker.process, at=worker.heard_at)
             self._ledger.settle(now=now, heard=self._workers.heard())
-        self._questions.look_up(self._ledger.running_since(now - LONG_SECONDS))
+        self._poller.look_up(self._ledger.running_since(now - LONG_SECONDS))
         self._missing = self._workers.missing(now=now)
         passed, self._reported_at = now - self._reported_at, now
         self._facts = replace(
@@ -159,14 +159,14 @@ class Watcher:
                 self._unwritten = self._ledger.collect()
             self._record.add(*self._unwritten, self._facts)
         except DatabaseError as error:
-            self._say(f"The database does not answer ({type(error).__name__}). Trying again.")
+            self._say(f"The database is unreachable ({type(error).__name__}). Trying again.")
             connections["keeper"].close()
             return
         counts, findings = self._unwritten
         self._unwritten = None
         self._tell(counts, findings, self._facts)
 
-    def _use(self, kind: str, answer: Any) -> None:
+    def _apply_reply(self, kind: str, answer: Any) -> None:
         now = time.monotonic()
         if kind == "switched_on":
             self._workers.start_counting()

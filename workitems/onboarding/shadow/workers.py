@@ -62,7 +62,6 @@ class Workers:
         self._workers: dict[tuple[str, int], Worker] = {}
         self._starts = 0
         self._listens_since = float("-inf")
-        self.lag = 0.0
         self.counts_events = False
         """True if every task sends events. Otherwise lost events cannot be detected."""
 
@@ -90,9 +89,7 @@ class Workers:
         written_at = event.get("timestamp")
         if not isinstance(written_at, float):
             return now
-        at = min(now, worker.clock.ours(written_at, arrived_at=now))
-        self.lag = now - at
-        return at
+        return min(now, worker.clock.ours(written_at, arrived_at=now))
 
     def count(self, worker: Worker, event: Mapping[str, Any], *, now: float) -> None:
         """Count a worker's task-started events, for comparison with the task count in its heartbeats."""

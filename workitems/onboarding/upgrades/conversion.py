@@ -6,11 +6,11 @@ from typing import Any
 from django.core.management import call_command
 
 from fencewatch.workitems.db.audit_context import audit_context
-from fencewatch.workitems.db.guards import formats, sql
+from fencewatch.workitems.db.guards import execute_script, formats, sql
 from fencewatch.workitems.onboarding.upgrades import names
 
 # The default permissions of format 1. If a database lacks one, it was revoked on purpose.
-FIRST_RIGHTS = {
+DEFAULT_PERMISSIONS = {
     "viewer": "search",
     "operator": "search revoke hold release_hold propose_lossless confirm_lossless withdraw_lossless reconcile redrive"
     " verdict abandon reveal check",
@@ -35,17 +35,17 @@ def convert(cursor: Any) -> None:
     """Convert the tables to those of migration 0001, then run the later migrations, which install the guard."""
     cursor.execute("SELECT set_config('fencewatch.format_1_tables', %s::text[]::text, true)", [names.TABLES])
     cursor.execute("SET CONSTRAINTS ALL IMMEDIATE")  # a table with deferred checks cannot be altered
-    _run(cursor, sql("onboarding/upgrades/clear.sql"))
+    execute_script(cursor, sql("onboarding/upgrades/clear.sql"))
     # The files also add two columns to auth_user, which is still in public.
-    _run(cursor, "CREATE SCHEMA fencewatch_0001; SET LOCAL search_path = fencewatch_0001, public")
+    execute_script(cursor, "CREATE SCHEMA fencewatch_0001; SET LOCAL search_path = fencewatch_0001, public")
     for name in (*import_module(f"fencewatch.workitems.migrations.{formats.FIRST_MIGRATION}").TABLES, "work_item"):
-        _run(cursor, sql(f"migrations/0001/{name}.sql"))
-    had = _rights(cursor, "public")
-    first = _rights(cursor, "fencewatch_0001")
-    _run(cursor, sql("onboarding/upgrades/tables.sql"))
+        execute_script(cursor, sql(f"migrations/0001/{name}.sql"))
+    had = _permissions(cursor, "public")
+    first = _permissions(cursor, "fencewatch_0001")
+    execute_script(cursor, sql("onboarding/upgrades/tables.sql"))
     call_command("migrate", verbosity=0)
     cursor.execute("SELECT fencewatch.recount_waiting()")
-    _settle_rights(cursor, had=had, first=first)
+    _settle_permissions(cursor, had=had, first=first)
     with audit_context(reason="upgrade from format 1, which removed nothing by itself"):
         cursor.execute(
             "SELECT fencewatch.set_retention(kind, job_type, state, NULL, owner) FROM fencewatch.retention_rule"
@@ -54,25 +54,20 @@ def convert(cursor: Any) -> None:
         )
 
 
-def _rights(cursor: Any, schema: str) -> set[tuple[str, str]]:
+def _permissions(cursor: Any, schema: str) -> set[tuple[str, str]]:
     cursor.execute(f"SELECT role, verb FROM {schema}.verb_right")  # noqa: S608 - a fixed name
     return set(cursor.fetchall())
 
 
-def _settle_rights(cursor: Any, *, had: set[tuple[str, str]], first: set[tuple[str, str]]) -> None:
+def _settle_permissions(cursor: Any, *, had: set[tuple[str, str]], first: set[tuple[str, str]]) -> None:
     """Keep the permissions that administrators chose, and grant those that are new since format 1, with audit entries.
 
     The install granted every default permission without audit entries, so they are revoked without entries too.
     """
-    given = _rights(cursor, "fencewatch")
+    given = _permissions(cursor, "fencewatch")
     cursor.execute("ALTER TABLE fencewatch.verb_right DISABLE TRIGGER enter_administration")
     cursor.executemany("SELECT fencewatch.take_right(%s, %s)", sorted(given - had))
     cursor.execute("ALTER TABLE fencewatch.verb_right ENABLE ALWAYS TRIGGER enter_administration")
-    decided = had | {(role, verb) for role, verbs in FIRST_RIGHTS.items() for verb in verbs.split()}
+    decided = had | {(role, verb) for role, verbs in DEFAULT_PERMISSIONS.items() for verb in verbs.split()}
     with audit_context(reason="upgrade from format 1, which did not have this right"):
         cursor.executemany("SELECT fencewatch.give_right(%s, %s)", sorted((given | first) - decided))
-
-
-def _run(cursor: Any, text: str) -> None:
-    # Unlike Django's cursor, the raw connection runs several statements at once and leaves % alone.
-    cursor.connection.execute(text.encode())

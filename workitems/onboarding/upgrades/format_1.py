@@ -17,7 +17,7 @@ from fencewatch.workitems.onboarding.project.description import Project
 from fencewatch.workitems.onboarding.upgrades import conversion
 
 NEEDS_A_STOP = (
-    "This database has format 1. Its upgrade needs a stop of all its pages, workers, beat and intakes.\n"
+    "This database has format 1. Its upgrade needs a stop of its dashboard, workers, beat and intakes.\n"
     "The role fencewatch_worker loses advisory locks, pg_notify() and DO. If handlers or their triggers need these, see"
     " docs/operate/upgrade-from-format-1.md."
 )
@@ -72,14 +72,13 @@ def upgrade(
             _require_convertible(cursor, context_key=None if may_replace else variables["FENCEWATCH_CONTEXT_KEY"])
             say("Upgrading, in one transaction ...")
             conversion.convert(cursor)
-            cursor.execute("SELECT EXISTS (SELECT FROM fencewatch.teams_decide)")
-            (has_teams,) = cursor.fetchone()
+            (has_teams,) = cursor.execute("SELECT EXISTS (SELECT FROM fencewatch.teams_decide)").fetchone()
             cursor.connection.execute(step_down.encode())
             _require_stop(cursor)  # a supervisor may have restarted a process
             # Write the file before the commit, so that a new password cannot be lost.
             environment_file.write(storable(variables))
     except (psycopg.Error, DatabaseError) as error:
-        raise CannotSetUp(_about(error)) from None
+        raise CannotSetUp(_error_message(error)) from None
     remarks += [
         f"{name} has a line end, so it stays in the environment" for name in variables.keys() - storable(variables)
     ]
@@ -166,17 +165,17 @@ def _require_convertible(cursor: Any, *, context_key: str | None) -> None:
     accepted = [bytes(pad) for (pad,) in cursor.fetchall()]
     if context_key and accepted and pads(bytes.fromhex(context_key))[0] not in accepted:
         raise CannotSetUp(
-            "FENCEWATCH_CONTEXT_KEY is not the key of this database. Set it as the pages of format 1 have it, or"
+            "FENCEWATCH_CONTEXT_KEY is not the key of this database. Use the value that format 1's dashboard has, or"
             " replace that key with --new-passwords. Nothing was changed."
         )
 
 
-def _about(error: Exception) -> str:
+def _error_message(error: Exception) -> str:
     cause = error if isinstance(error, psycopg.Error) else error.__cause__
     if isinstance(cause, psycopg.errors.LockNotAvailable | psycopg.errors.DeadlockDetected):
         return "a long transaction, such as a dump, holds a table of Fencewatch. Nothing was changed. Try again later."
     if not isinstance(cause, psycopg.Error) or not cause.diag.message_primary:
-        return f"the upgrade broke off: {error}. The database has all of it or none. Run this again."
+        return f"the upgrade was interrupted: {error}. It was applied completely or not at all. Run this again."
     said = (cause.diag.message_primary, cause.diag.message_detail)
     hint = cause.diag.message_hint if isinstance(cause, psycopg.errors.RaiseException) else None
     return "PostgreSQL refused the upgrade, and nothing was changed: " + "\n".join(filter(None, (*said, hint)))

@@ -32,16 +32,16 @@ def is_format_1(at: Mapping[str, str], *, owners: Iterable[str]) -> bool | None:
 
     If the role in `at` cannot become fencewatch_owner, the DSNs in `owners` for the same database are tried too.
     """
-    answer = None
-    for address in (
+    result = None
+    for dsn in (
         make_conninfo(**at),
         *(one for one in owners if conninfo_to_dict(one).get("dbname") == at["dbname"]),
     ):
-        with suppress(psycopg.OperationalError), database_setup.connect(address) as connection:
-            answer, is_sure = _ask(connection)
+        with suppress(psycopg.OperationalError), database_setup.connect(dsn) as connection:
+            result, is_sure = _detect(connection)
             if is_sure:
                 break
-    return answer
+    return result
 
 
 def unless_format_1(script: str) -> str:
@@ -54,18 +54,16 @@ def require_others_known(variables: Mapping[str, str]) -> None:
     if OTHERS in variables:
         os.environ[OTHERS] = variables[OTHERS]
     for name, place in databases.addresses(OTHERS, "").items():
-        address = make_conninfo(
-            variables[database_setup.VARIABLES["migrator"]], **{"port": "", "hostaddr": "", **place}
-        )
+        dsn = make_conninfo(variables[database_setup.VARIABLES["migrator"]], **{"port": "", "hostaddr": "", **place})
         try:
-            with suppress(psycopg.OperationalError), database_setup.connect(address) as connection:
-                if _ask(connection)[0]:
-                    raise CannotSetUp("It has format 1, so it is no part of this installation. Nothing was changed.")
+            with suppress(psycopg.OperationalError), database_setup.connect(dsn) as connection:
+                if _detect(connection)[0]:
+                    raise CannotSetUp("It has format 1, so it is not part of this installation. Nothing was changed.")
         except (formats.UnknownFormat, CannotSetUp) as error:
             raise CannotSetUp(f"the database {name}: {error}") from None
 
 
-def _ask(connection: psycopg.Connection[Any]) -> tuple[bool, bool]:
+def _detect(connection: psycopg.Connection[Any]) -> tuple[bool, bool]:
     """Return whether the database has format 1, and whether that was determined as fencewatch_owner."""
     with connection.transaction(force_rollback=True):
         try:

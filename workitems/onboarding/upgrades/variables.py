@@ -46,7 +46,7 @@ def inherit(
     sources = [
         database_setup.addresses(place, database_setup.passwords(known), known=known) for known in (environment, file)
     ]
-    new_passwords, faults = {}, [f"{key} is not set" for key in KEYS if key not in variables]
+    new_passwords, problems = {}, [f"{key} is not set" for key in KEYS if key not in variables]
     for role, name in VARIABLES.items():
         given = [source[name] for source, known in zip(sources, (environment, file), strict=True) if name in known]
         if working := next(filter(_signs_in, given), None):
@@ -54,11 +54,11 @@ def inherit(
             continue
         variables[name] = given[0] if given else sources[0][name]
         new_passwords[role] = database_setup.passwords(variables)[role]
-        faults.append(f"{_both_names(name)} {'does not sign in' if given else 'is not set'}")
-    if faults and not may_replace:
+        problems.append(f"{_both_names(name)} {'does not sign in' if given else 'is not set'}")
+    if problems and not may_replace:
         raise CannotSetUp(
             "the upgrade keeps the passwords and keys of format 1, and takes them from the environment:\n"
-            + "".join(f"  {fault}\n" for fault in faults)
+            + "".join(f"  {problem}\n" for problem in problems)
             + "Set these variables as the processes of format 1 have them. If one is lost or was never used, repeat"
             " this with --new-passwords, which replaces only these. Nothing was changed."
         )

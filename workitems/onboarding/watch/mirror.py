@@ -16,7 +16,7 @@ from typing import Any
 import psycopg
 
 from fencewatch.workitems.identifiers import pads
-from fencewatch.workitems.onboarding.watch.reader import NOT_LISTED, Group, Key, Reading, Row
+from fencewatch.workitems.onboarding.watch.reader import NOT_LISTED, Group, Key, Row, Scan
 from fencewatch.workitems.states import State
 
 ROWS_AT_ONCE = 1_000
@@ -131,17 +131,17 @@ class Mirror:
             cursor.executemany("SELECT fencewatch.add_tenant(%s, '', %s, %s)", values)
         self._tenants |= new
 
-    def write(self, reading: Reading) -> None:
+    def write(self, scan: Scan) -> None:
         """Replace the previous scan with this one, writing only the rows that changed."""
-        changed = [row for key, row in reading.rows.items() if self._rows.get(key) != row]
-        gone, counts, table = self._rows.keys() - reading.rows.keys(), _counts(reading), reading.table
+        changed = [row for key, row in scan.rows.items() if self._rows.get(key) != row]
+        gone, counts, table = self._rows.keys() - scan.rows.keys(), _counts(scan), scan.table
         self.add_tenants(row.tenant_id for row in changed)
         self.add_tenants(group.tenant_id for group in counts if group.tenant_id is not None)
         execute = self._connection.execute
         with self._connection.transaction():
             for rows in itertools.batched(changed, ROWS_AT_ONCE):
                 named = [row._asdict() | {"payload_hash": _hash(row.payload_hash).hex()} for row in rows]
-                execute(_WRITE, {"rows": json.dumps(named), "at": reading.at, "last_at": self._last_at})
+                execute(_WRITE, {"rows": json.dumps(named), "at": scan.at, "last_at": self._last_at})
             if gone:
                 execute(_REMOVE, [list(column) for column in zip(*gone, strict=True)], prepare=False)
             if changed or gone:
@@ -149,28 +149,28 @@ class Mirror:
             execute("DELETE FROM fencewatch.watch_count")
             numbers = [group._asdict() | {"items": items, "oldest": at} for group, (items, at) in counts.items()]
             execute(_COUNT, [json.dumps(numbers)])
-            about_table = [table.name, table.absent, table.hides_rows, reading.has_index, table.index]
-            age = time.monotonic() - reading.began
-            times = [reading.at, age, reading.lag_seconds, age - reading.lag_seconds]
-            execute(_STATUS, [*about_table, *times, reading.share, reading.is_complete])
-        self._rows = dict(reading.rows)
-        self._last_at = reading.at if reading.is_complete and State.CLAIMED not in reading.bounds else None
+            about_table = [table.name, table.absent, table.hides_rows, scan.has_index, table.index]
+            age = time.monotonic() - scan.began
+            times = [scan.at, age, scan.lag_seconds, age - scan.lag_seconds]
+            execute(_STATUS, [*about_table, *times, scan.share, scan.is_complete])
+        self._rows = dict(scan.rows)
+        self._last_at = scan.at if scan.is_complete and State.CLAIMED not in scan.bounds else None
         if len(self._rows) > 2 * self._analyzed_rows + 100:  # autovacuum would come a minute later
             self._analyzed_rows = len(self._rows)
             execute("ANALYZE fencewatch.work_item, fencewatch.item_key, fencewatch.tenant, fencewatch.tenant_key")
 
-    def note_fault(self, cause: str) -> None:
+    def record_error(self, cause: str) -> None:
         """Store the reason why the last scan failed, for the dashboard. The mirrored rows stay unchanged."""
         self._connection.execute("UPDATE fencewatch.watch_status SET fault = %s", [cause])
 
 
-def _counts(reading: Reading) -> dict[Group, tuple[int, float | None]]:
+def _counts(scan: Scan) -> dict[Group, tuple[int, float | None]]:
     """Return the counts of flawed rows, and of each tenant's rows beyond the listing limit of a state."""
-    found = {group: count for group, count in reading.counts.items() if group.flaw}
-    listed = Counter((row.tenant_id, row.state) for row in reading.rows.values())
+    found = {group: count for group, count in scan.counts.items() if group.flaw}
+    listed = Counter((row.tenant_id, row.state) for row in scan.rows.values())
     more: dict[Group, tuple[int, float | None]] = {}
-    for group, (items, oldest) in reading.counts.items():
-        if group.state in reading.bounds and group.flaw not in NOT_LISTED:
+    for group, (items, oldest) in scan.counts.items():
+        if group.state in scan.bounds and group.flaw not in NOT_LISTED:
             same = group._replace(flaw=UNLISTED)
             before, earlier = more.get(same, (-listed[group.tenant_id or "", group.state], None))
             more[same] = (before + items, min(filter(None, (oldest, earlier)), default=None))

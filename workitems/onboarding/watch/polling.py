@@ -7,7 +7,7 @@ from collections.abc import Callable
 import psycopg
 
 from fencewatch.workitems.onboarding.watch.mirror import Mirror
-from fencewatch.workitems.onboarding.watch.reader import Reader, Reading
+from fencewatch.workitems.onboarding.watch.reader import Reader, Scan
 from fencewatch.workitems.onboarding.watch.source import CannotWatch, Source, Stopped, cause_of, pause_after
 
 REST_SECONDS = 2.0  # the minimum time between two scans, and between two partial updates during the first
@@ -18,9 +18,9 @@ class Poller:
 
     def __init__(self, source: Source, reader: Reader, mirror: Mirror, *, say: Callable[[str], None]) -> None:
         self._source, self._reader, self._mirror, self._say = source, reader, mirror, say
-        self._has_reading = False
+        self._has_scan = False
         self._shown_at = 0.0
-        self._fault = ""
+        self._error = ""
 
     def run(self) -> None:
         """Poll until the source is stopped."""
@@ -34,21 +34,21 @@ class Poller:
         That time is throttled too, since this machine may also run the watched database or its workers.
         """
         try:
-            reading = self._reader.read(meanwhile=self._show_beginning)
+            scan = self._reader.read(meanwhile=self._show_beginning)
         except (psycopg.Error, CannotWatch) as error:
-            if cause_of(error) != self._fault:
-                self._fault = cause_of(error)
-                self._say(f"The table cannot be read: {self._fault}. Trying again.")
-            self._mirror.note_fault(self._fault)
+            if cause_of(error) != self._error:
+                self._error = cause_of(error)
+                self._say(f"The table cannot be read: {self._error}. Trying again.")
+            self._mirror.record_error(self._error)
             return 0.0
-        if self._fault:
+        if self._error:
             self._say("The table can be read again.")
-        began, was_first = time.monotonic(), not self._has_reading
-        self._mirror.write(reading)
-        self._has_reading, self._fault = True, ""
+        began, was_first = time.monotonic(), not self._has_scan
+        self._mirror.write(scan)
+        self._has_scan, self._error = True, ""
         return 0.0 if was_first else time.monotonic() - began
 
-    def _show_beginning(self, reading: Reading) -> None:
-        if not self._has_reading and time.monotonic() - self._shown_at > REST_SECONDS:
-            self._mirror.write(reading)
+    def _show_beginning(self, scan: Scan) -> None:
+        if not self._has_scan and time.monotonic() - self._shown_at > REST_SECONDS:
+            self._mirror.write(scan)
             self._shown_at = time.monotonic()

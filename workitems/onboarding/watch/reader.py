@@ -83,7 +83,7 @@ class Row(NamedTuple):
         """The row's tenant id and operation id."""
         return self.tenant_id, self.operation_id
 
-    def is_troubled(self, *, at: float) -> bool:
+    def needs_attention(self, *, at: float) -> bool:
         """Return whether the row is unknown or quarantined, or claimed with a lease that had expired by `at`."""
         if self.state == State.CLAIMED:
             return (self.lease_expires_at or 0) < at
@@ -99,7 +99,7 @@ class Group(NamedTuple):
 
 
 @dataclass(kw_only=True)
-class Reading:
+class Scan:
     """The result of one scan of the table, which may be incomplete."""
 
     table: Table
@@ -126,28 +126,30 @@ class Reader:
         self._source, self._names, self._limits = source, names, limits
         self._zone = {"TimeZone": names.time_zone} if names.time_zone else {}
         self._size = FIRST
-        self._last: Reading | None = None
+        self._last: Scan | None = None
         self._trusts_index = True
-        self._troubled: set[Key] = set()  # listed rows that were stalled, unknown or quarantined in some reading
+        self._needed_attention: set[Key] = (
+            set()
+        )  # listed rows that were stalled, unknown or quarantined in some reading
 
-    def read(self, *, meanwhile: Callable[[Reading], None] = lambda _: None) -> Reading:
+    def read(self, *, meanwhile: Callable[[Scan], None] = lambda _: None) -> Scan:
         """Scan the table once, calling `meanwhile` with the partial result after each slice. Raises as Source.read."""
         table = inspect(self._source, self._names)
         has_index = self._trusts_index and self._has_index(table)
         ((clock, replayed),) = self._source.read(_CLOCK)
         at = replayed if self._last is None or replayed >= clock else max(replayed, self._last.at)
         lag = max(0.0, clock - at)
-        reading = Reading(table=table, at=at, began=time.monotonic() - lag, lag_seconds=lag, has_index=has_index)
-        reading.bounds |= self._lasting_bounds()
+        scan = Scan(table=table, at=at, began=time.monotonic() - lag, lag_seconds=lag, has_index=has_index)
+        scan.bounds |= self._lasting_bounds()
         try:
-            for _ in self._along_index(reading) if has_index and self._is_sparse() else self._page_by_page(reading):
-                meanwhile(reading)
+            for _ in self._along_index(scan) if has_index and self._is_sparse() else self._page_by_page(scan):
+                meanwhile(scan)
         except psycopg.errors.QueryCanceled:
             self._trusts_index = not has_index  # the planner may have ignored the index for some slices
             raise
-        self._follow_up(reading)
-        reading.is_complete, self._last, self._trusts_index = True, reading, True
-        return reading
+        self._follow_up(scan)
+        scan.is_complete, self._last, self._trusts_index = True, scan, True
+        return scan
 
     def _is_sparse(self) -> bool:
         """Return False if a backlog fills much of the table, so that an index scan would revisit each page often."""
@@ -169,39 +171,39 @@ class Reader:
         plan = "\n".join(line for (line,) in self._source.read(asked, (), _BY_INDEX))
         return not re.search(r"^[ >-]*(Filter:|(Incremental )?Sort  |Seq Scan)", plan, re.MULTILINE)
 
-    def _page_by_page(self, reading: Reading) -> Iterator[None]:
-        start, pages, is_dense = 0, reading.table.pages, False
+    def _page_by_page(self, scan: Scan) -> Iterator[None]:
+        start, pages, is_dense = 0, scan.table.pages, False
 
         def next_pages(size: int) -> tuple[str, list[str]]:
-            statement = self._statement(reading, "AND ctid >= $1::tid AND ctid < $2::tid", is_dense=is_dense)
+            statement = self._statement(scan, "AND ctid >= $1::tid AND ctid < $2::tid", is_dense=is_dense)
             return statement, [f"({start},0)", f"({start + size},0)"]
 
         while start < pages:
-            size, rows, _ = self._slice(reading, next_pages, _BY_PAGES)
+            size, rows, _ = self._slice(scan, next_pages, _BY_PAGES)
             start, is_dense = start + size, rows > size * ROWS_OF_PAGE
-            reading.share = min(1.0, start / pages)
+            scan.share = min(1.0, start / pages)
             yield
 
-    def _along_index(self, reading: Reading) -> Iterator[None]:
-        table = reading.table
+    def _along_index(self, scan: Scan) -> Iterator[None]:
+        table = scan.table
         key = ", ".join(column.quoted for column in table.key)
         texts = ", ".join(f"{column.quoted}::text" for column in table.key)
         marks = ", ".join(f"${n}::text::{column.type}" for n, column in enumerate(table.key, start=1))
         after: list[str] | None = []
-        reading.share = None
+        scan.share = None
 
         def next_rows(size: int) -> tuple[str, list[str]]:
             rows, order = size * ROWS_OF_PAGE, f"{f'AND ({key}) > ({marks})' if after else ''} ORDER BY {key}"
             last = f"SELECT {key} FROM {table.name} WHERE {table.unfinished} {order} OFFSET {rows - 1} LIMIT 1"
             last = f"SELECT ARRAY[{texts}] FROM ({last}) t"
-            return self._statement(reading, f"{order} LIMIT {rows}", is_dense=False, last=last), after or []
+            return self._statement(scan, f"{order} LIMIT {rows}", is_dense=False, last=last), after or []
 
         while after is not None:
-            *_, after = self._slice(reading, next_rows, _BY_INDEX)
+            *_, after = self._slice(scan, next_rows, _BY_INDEX)
             yield
 
     def _slice(
-        self, reading: Reading, of_size: Callable[[int], tuple[str, list[str]]], settings: Mapping[str, str]
+        self, scan: Scan, of_size: Callable[[int], tuple[str, list[str]]], settings: Mapping[str, str]
     ) -> tuple[int, int, list[str] | None]:
         """Add one slice to the scan. Return its size, its row count, and the key after which the next slice starts."""
         for left in reversed(range(TRIES)):
@@ -218,24 +220,24 @@ class Reader:
         elif self._source.last_seconds > SLOW_SECONDS:
             self._size = max(FIRST // 8, size // 2)
         for *named, items, oldest in counts or ():
-            before, earlier = reading.counts.get(Group(*named), (0, None))
-            reading.counts[Group(*named)] = (before + items, min(filter(None, (_time(oldest), earlier)), default=None))
-        if len({group.state for group in reading.counts}) > MAX_UNMAPPED:
-            name = reading.table.columns["state"].name
+            before, earlier = scan.counts.get(Group(*named), (0, None))
+            scan.counts[Group(*named)] = (before + items, min(filter(None, (_time(oldest), earlier)), default=None))
+        if len({group.state for group in scan.counts}) > MAX_UNMAPPED:
+            name = scan.table.columns["state"].name
             raise CannotWatch(
                 f"{name} has over {MAX_UNMAPPED} different values. Name the right column: --column state=…"
             )
-        self._add(reading, map(_row, rows or ()))
+        self._add(scan, map(_row, rows or ()))
         return size, sum(group[-2] for group in counts or ()), last
 
-    def _statement(self, reading: Reading, rest: str, *, is_dense: bool, last: str = "NULL") -> str:
+    def _statement(self, scan: Scan, rest: str, *, is_dense: bool, last: str = "NULL") -> str:
         """Return the query that counts a slice's unfinished rows, and fetches those that may be listed.
 
         If `is_dense`, most rows are unfinished, and reading the slice twice is cheaper than materialising it.
         """
-        table = reading.table
+        table = scan.table
         ranks = {state: f"coalesce({order}, '-infinity')" for state, order in _ORDER.items()}
-        within = "".join(f"WHEN '{state}' THEN {ranks[state]} < '{bound}' " for state, bound in reading.bounds.items())
+        within = "".join(f"WHEN '{state}' THEN {ranks[state]} < '{bound}' " for state, bound in scan.bounds.items())
         firsts = " UNION ALL ".join(
             f"(SELECT * FROM listed WHERE state = '{state}' ORDER BY {rank}, operation_id LIMIT {self._limits[state]})"
             for state, rank in ranks.items()
@@ -253,14 +255,14 @@ SELECT (SELECT json_agg(json_build_array(CASE WHEN octet_length(tenant_id) <= 12
        ({last})
 """
 
-    def _follow_up(self, reading: Reading) -> None:
+    def _follow_up(self, scan: Scan) -> None:
         """Look up the rows that the previous scan listed and this one missed.
 
         Such rows have succeeded, were deleted, exceed a limit, or have moved to a page that was already scanned.
         """
         known = self._last.rows if self._last else {}
-        table, found = reading.table, list[Row]()
-        for keys in itertools.batched(known.keys() - reading.rows.keys(), KEYS_AT_ONCE):
+        table, found = scan.table, list[Row]()
+        for keys in itertools.batched(known.keys() - scan.rows.keys(), KEYS_AT_ONCE):
             same = " AND ".join(
                 f"{column.quoted} = wanted.{part}::{column.type}"
                 for column, part in zip(reversed(table.key), ("operation_text", "tenant_text"), strict=False)
@@ -273,26 +275,26 @@ SELECT (SELECT json_agg(json_build_array(CASE WHEN octet_length(tenant_id) <= 12
             values = [list(column) for column in zip(*keys, strict=True)]
             ((rows,),) = self._source.read(statement, values, {**_BY_INDEX, **self._zone})
             found += map(_row, rows or ())
-        self._add(reading, (row for row in found if row.state != State.SUCCEEDED))
+        self._add(scan, (row for row in found if row.state != State.SUCCEEDED))
         # A user may be viewing an item that needed attention, so those are kept longest.
         done = sorted((row for row in found if row.state == State.SUCCEEDED), key=lambda row: -(row.updated_at or 0))
-        done.sort(key=lambda row: row.key not in self._troubled)
-        reading.rows |= {row.key: row for row in done[: self._limits[State.SUCCEEDED]]}
-        self._troubled = {
-            key for key, row in reading.rows.items() if key in self._troubled or row.is_troubled(at=reading.at)
+        done.sort(key=lambda row: row.key not in self._needed_attention)
+        scan.rows |= {row.key: row for row in done[: self._limits[State.SUCCEEDED]]}
+        self._needed_attention = {
+            key for key, row in scan.rows.items() if key in self._needed_attention or row.needs_attention(at=scan.at)
         }
 
-    def _add(self, reading: Reading, rows: Iterable[Row]) -> None:
+    def _add(self, scan: Scan, rows: Iterable[Row]) -> None:
         """Add rows, and drop those that are now beyond the limit of their state."""
         new = {row.key: row for row in rows}
-        reading.rows |= new
+        scan.rows |= new
         for state in {row.state for row in new.values()}:
-            found, limit = [row for row in reading.rows.values() if row.state == state], self._limits[state]
+            found, limit = [row for row in scan.rows.values() if row.state == state], self._limits[state]
             if len(found) >= limit:
                 found.sort(key=_rank)
-                reading.bounds[state] = _rank(found[limit - 1])
+                scan.bounds[state] = _rank(found[limit - 1])
                 for row in found[limit:]:
-                    del reading.rows[row.key]
+                    del scan.rows[row.key]
 
 
 def _rank(row: Row) -> float:

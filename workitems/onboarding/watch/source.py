@@ -40,7 +40,7 @@ class Stopped(Exception):
     """The command is shutting down, so no further statement may be sent."""
 
 
-def address_of(url: str) -> dict[str, str]:
+def parse_url(url: str) -> dict[str, str]:
     """Parse a URL into libpq parameters. Raises CannotWatch, whose message never quotes the URL."""
     try:
         parts = {name: str(value) for name, value in conninfo_to_dict(url).items()}

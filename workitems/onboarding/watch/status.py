@@ -24,7 +24,7 @@ _COUNTS = f"""
 SELECT state, flaw, sum(items)::bigint, min(oldest_at) FROM fencewatch.watch_count
  GROUP BY state, flaw ORDER BY flaw = 'unmapped', flaw, 3 DESC, state LIMIT {MAX_COUNTS}
 """
-_NEED_NOBODY = (State.QUEUED, State.FAILED_TERMINAL)
+_NEED_NO_OPERATOR = (State.QUEUED, State.FAILED_TERMINAL)
 
 
 @dataclass(frozen=True)
@@ -37,9 +37,11 @@ class Count:
     oldest_at: datetime.datetime | None
 
     @property
-    def may_hide_trouble(self) -> bool:
+    def may_hide_problems(self) -> bool:
         """True if some of these rows may need an operator without any overview tile showing it."""
-        return self.flaw in (*NOT_LISTED, "no_attempts") or (self.flaw == UNLISTED and self.state not in _NEED_NOBODY)
+        return self.flaw in (*NOT_LISTED, "no_attempts") or (
+            self.flaw == UNLISTED and self.state not in _NEED_NO_OPERATOR
+        )
 
 
 @dataclass(frozen=True)
@@ -78,7 +80,7 @@ class Status:
     @property
     def is_uncertain(self) -> bool:
         """True if the mirror is too stale or incomplete for the dashboard to report that nothing needs attention."""
-        is_partial = self.hides_rows or any(count.may_hide_trouble for count in self.counts)
+        is_partial = self.hides_rows or any(count.may_hide_problems for count in self.counts)
         return self.is_stale or self.lags or not self.is_complete or is_partial
 
     @property

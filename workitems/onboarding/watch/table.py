@@ -168,7 +168,7 @@ def inspect(source: Source, names: Names) -> Table:
         )
     name, kind, hides_rows, may_read, role, pages, described, unique = found[0]
     if kind not in ("r", "p"):
-        raise CannotWatch(f"{name} is no table. For a view, name the table behind it, and use --column and --state.")
+        raise CannotWatch(f"{name} is not a table. For a view, name its base table, and use --column and --state.")
     if not may_read:
         raise CannotWatch(f"the role {role} may not read {name}. It needs SELECT on the whole table.")
     columns = _columns(name, {one[0]: Column(*one) for one in described or ()}, names.columns)

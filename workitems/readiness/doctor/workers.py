@@ -5,7 +5,7 @@ from fencewatch.workitems.alerting.notifications.health import health_problems
 from fencewatch.workitems.queries.double_effects import open_doubles
 from fencewatch.workitems.queries.key_records import ending_facts
 from fencewatch.workitems.queries.scope import Scope
-from fencewatch.workitems.readiness.attestations import ending
+from fencewatch.workitems.readiness.attestations import expiring
 from fencewatch.workitems.readiness.doctor.findings import Finding, Findings, ask
 
 
@@ -52,7 +52,7 @@ def key_records() -> Findings:
 
 def attestations() -> Findings:
     """Report readiness attestations that expire soon."""
-    if soon := ending(at=ask("SELECT clock_timestamp()")[0], using="owner"):
+    if soon := expiring(at=ask("SELECT clock_timestamp()")[0], using="owner"):
         says = f"{soon.statements:,} to confirm again by {soon.first_on}."
         says += f" {', '.join(soon.owners)} can do so on the dashboard, or:"
         yield Finding("note", says, "fencewatch job_type confirm --help")

@@ -23,8 +23,8 @@ _MAX_BYTES = 1 << 20
 _REFUSALS = {
     "known": "this drill is on record already.",
     "other_definition": (
-        "the job type is registered here with another definition than the one that was drilled, or not at all. Drill the"
-        " version that runs here."
+        "the job type is registered here with another definition than the one that was drilled, or not at all. Drill"
+        " the version that runs here."
     ),
     "future": "the drill ended in the future. Check the clock of the database where it ran.",
 }
@@ -79,7 +79,7 @@ def read(file: Path) -> Evidence:
     try:
         text = read_path(file, most_bytes=_MAX_BYTES)
         if is_too_deep(text.encode()):
-            raise BadEvidence(f"{file} is no evidence of a drill: it is nested deeper than {LIMIT_DEPTH} levels.")
+            raise BadEvidence(f"{file} is not a drill's evidence file: it is nested deeper than {LIMIT_DEPTH} levels.")
         found = json.loads(text)
         checksum = found.pop("checksum")
         evidence = Evidence(**found)
@@ -97,13 +97,15 @@ def read(file: Path) -> Evidence:
         raise BadEvidence(f"{file} {error}") from None
     except json.JSONDecodeError as error:
         place = f"line {error.lineno}, column {error.colno}"
-        raise BadEvidence(f"{file} is no evidence of a drill: it is not valid JSON at {place}.") from None
+        raise BadEvidence(f"{file} is not a drill's evidence file: it is not valid JSON at {place}.") from None
     except (ValueError, TypeError, KeyError, AttributeError):
-        raise BadEvidence(f"{file} is no evidence of a drill. `fencewatch drill --output` writes such files.") from None
+        raise BadEvidence(
+            f"{file} is not a drill's evidence file. `fencewatch drill --output` writes such files."
+        ) from None
     if checksum != evidence.checksum:
         raise BadEvidence(f"{file} was changed since the drill wrote it.")
     if not is_whole or not faults or len(set(faults)) != len(faults):
-        raise BadEvidence(f"{file} is no evidence of a drill. `fencewatch drill --output` writes such files.")
+        raise BadEvidence(f"{file} is not a drill's evidence file. `fencewatch drill --output` writes such files.")
     return evidence
 
 

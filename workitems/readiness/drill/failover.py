@@ -9,34 +9,34 @@ from django.db import DatabaseError, InterfaceError, connections
 from fencewatch.workitems.db.statements import fetch_value
 from fencewatch.workitems.readiness.drill import workers
 from fencewatch.workitems.readiness.drill.processes import CannotDrill
-from fencewatch.workitems.readiness.drill.scenario import Course, Trial
+from fencewatch.workitems.readiness.drill.scenario import Scenario, Trial
 from fencewatch.workitems.readiness.drill.workers import Point
 
-PATIENCE_SECONDS = 300.0  # many clusters need a minute
+TIMEOUT_SECONDS = 300.0  # many clusters need a minute
 
 
-def fail_over(course: Course, command: str) -> Trial:
+def fail_over(scenario: Scenario, command: str) -> Trial:
     """Pause a worker mid-claim, run the failover `command`, and let the workers continue on the promoted server.
 
     Two items are involved, one claimed and one queued. Raises CannotDrill if no server is promoted.
     """
-    stand_in = course.stand_in
-    trial = course.prepare("failover", tenants=(0, 1))
-    course.enqueue("failover")
+    sandbox = scenario.sandbox
+    trial = scenario.prepare("failover", tenants=(0, 1))
+    scenario.enqueue("failover")
     before = _timeline()
-    with workers.work(stand_in.job, stand_in.copy, until=Point.ACTING) as process:
+    with workers.work(sandbox.job, sandbox.copy, until=Point.ACTING) as process:
         trial.came_to_point = process.wait()
-        course.say("A worker is in the middle of a claim. The database fails over now.")
+        scenario.say("A worker is in the middle of a claim. The database fails over now.")
         done = subprocess.run(command, shell=True, check=False)  # noqa: S602  # the user's own command
         if done.returncode:
             raise CannotDrill(f"the command of --failover ended with {done.returncode}.")
         _await_promotion(before)
-        stand_in.set_lease(stand_in.copy.lease)  # shows the keeper that this drill is still active
+        sandbox.set_lease(sandbox.copy.lease)  # shows the keeper that this drill is still active
         if trial.came_to_point:
             process.wake()
         trial.first = process.result()
-        course.take_over()
-    course.count([trial])
+        scenario.take_over()
+    scenario.count([trial])
     return trial
 
 
@@ -46,7 +46,7 @@ def _timeline() -> int:
 
 def _await_promotion(before: int) -> None:
     """Wait until the owner's DSN reaches a server whose timeline is newer than `before`."""
-    deadline = time.monotonic() + PATIENCE_SECONDS
+    deadline = time.monotonic() + TIMEOUT_SECONDS
     while True:
         connections.close_all()
         with suppress(DatabaseError, InterfaceError):  # no server accepts writes yet

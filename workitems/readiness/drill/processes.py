@@ -19,7 +19,7 @@ from django.db import connections
 
 from fencewatch.workitems.errors import FencewatchError
 
-PATIENCE_SECONDS = 60.0
+TIMEOUT_SECONDS = 60.0
 _PR_SET_PDEATHSIG = 1
 
 
@@ -85,7 +85,7 @@ class Process:
 
     def wait(self) -> bool:
         """Wait until the child pauses or exits, and return True if it paused. Raises CannotDrill on timeout."""
-        deadline = time.monotonic() + PATIENCE_SECONDS
+        deadline = time.monotonic() + TIMEOUT_SECONDS
         while self.pid:
             changed, status = os.waitpid(self.pid, os.WNOHANG | os.WUNTRACED)
             if changed and os.WIFSTOPPED(status):
@@ -93,7 +93,7 @@ class Process:
             if changed:
                 self.pid = 0
             elif time.monotonic() > deadline:
-                raise CannotDrill(f"the handler has not ended within {PATIENCE_SECONDS:.0f} seconds.")
+                raise CannotDrill(f"the handler has not ended within {TIMEOUT_SECONDS:.0f} seconds.")
             else:
                 time.sleep(0.005)
         return False
@@ -122,7 +122,7 @@ class Process:
                 os.close(end)
 
 
-def apart[T](task: Callable[[], T]) -> T:
+def in_child_process[T](task: Callable[[], T]) -> T:
     """Call a function in a child process and return its result. Raises CannotDrill if it fails."""
     with Process(lambda _: task()) as process:
         result: T = process.result()

@@ -37,7 +37,7 @@ SELECT 1 FROM fencewatch.work_item w JOIN fencewatch.work_event e USING (item_id
 
 
 @dataclass(kw_only=True)
-class StandIn:
+class Sandbox:
     """The temporary copy of a job type, with helpers to enqueue and inspect its items."""
 
     job: JobType
@@ -94,7 +94,7 @@ class StandIn:
 
 
 @contextmanager
-def stand_in(job: JobType) -> Iterator[StandIn]:
+def sandbox(job: JobType) -> Iterator[Sandbox]:
     """Create a job type's sandbox, and delete it on exit. Raises CannotDrill if its drill is already running."""
     copy = replace(
         job,
@@ -111,7 +111,7 @@ def stand_in(job: JobType) -> Iterator[StandIn]:
         former=None,  # drill the job itself, even while a Celery task still runs in its place
     )
     first, second = fetch_value("SELECT fencewatch.tenants_of_drills(%s)", [[copy.name]], using="owner")
-    made = StandIn(job=job, copy=copy, tenants=(first, second), run=uuid4().hex[:12])
+    made = Sandbox(job=job, copy=copy, tenants=(first, second), run=uuid4().hex[:12])
     try:
         with transaction.atomic(using="owner"):  # if this process is killed, the keeper finds all of this or nothing
             for number, tenant_id in enumerate(made.tenants, start=1):

@@ -8,10 +8,10 @@ from dataclasses import dataclass, field, replace
 from fencewatch.workitems.jobs.payloads import parse
 from fencewatch.workitems.protocol import Answer
 from fencewatch.workitems.readiness.drill import workers
-from fencewatch.workitems.readiness.drill.processes import PATIENCE_SECONDS, CannotDrill, Process, apart
+from fencewatch.workitems.readiness.drill.processes import TIMEOUT_SECONDS, CannotDrill, Process, in_child_process
 from fencewatch.workitems.readiness.drill.samples import Operation, Sample
-from fencewatch.workitems.readiness.drill.sandbox import StandIn
-from fencewatch.workitems.readiness.drill.workers import Point, Ran
+from fencewatch.workitems.readiness.drill.sandbox import Sandbox
+from fencewatch.workitems.readiness.drill.workers import AttemptResult, Point
 from fencewatch.workitems.states import PENDING, State
 from fencewatch.workitems.worker.attempt import ClaimOutcome
 
@@ -29,7 +29,7 @@ class Trial:
     bodies: Sequence[bytes] = ()
     answers: list[Answer] = field(default_factory=list)  # the outcomes of the enqueues, in order
     came_to_point: bool = True
-    first: Ran | None = None  # the result of the claim that the fault hit
+    first: AttemptResult | None = None  # the result of the claim that the fault hit
     counted_before: int | None = None  # the effect count after the takeover, but before the late write
     was_found: bool = False  # by the reconciler
     counted: Sequence[int] | None = None
@@ -37,14 +37,14 @@ class Trial:
 
 
 @dataclass(kw_only=True)
-class Course:
+class Scenario:
     """One run of a job type's drill."""
 
     sample: Sample
-    stand_in: StandIn
+    sandbox: Sandbox
     say: Callable[[str], None]
     trials: dict[str, Trial] = field(default_factory=dict)
-    _sleepers: dict[str, Process] = field(default_factory=dict)
+    _paused: dict[str, Process] = field(default_factory=dict)
 
     def run(self) -> Mapping[str, Trial]:
         """Inject every fault except failover. Raises CannotDrill if the job fails even without a fault."""
@@ -52,7 +52,7 @@ class Course:
             self.prepare(fault, tenants=(0, 1) if fault == "two_tenants" else (0,))
         self.say("The job runs without a fault, and its key comes again.")
         seconds = self._same_key()
-        self.stand_in.set_lease(min(self.stand_in.job.lease, max(SHORTEST_LEASE, math.ceil(3 * seconds))))
+        self.sandbox.set_lease(min(self.sandbox.job.lease, max(SHORTEST_LEASE, math.ceil(3 * seconds))))
         self.say("Two tenants use the same key.")
         self.enqueue("two_tenants")
         self._run_rest()
@@ -60,7 +60,7 @@ class Course:
             for fault, point in _POINTS.items():
                 self._interrupt(fault, point)
             self.say(
-                f"Two workers sleep, and one is dead. Within {self.stand_in.copy.lease} seconds, another takes over."
+                f"Two workers sleep, and one is dead. Within {self.sandbox.copy.lease} seconds, another takes over."
             )
             self.take_over()
             late = self.trials["late"]
@@ -68,15 +68,15 @@ class Course:
             self.say("The sleeping workers wake up.")
             self._wake()
         finally:
-            for process in self._sleepers.values():
+            for process in self._paused.values():
                 process.end()
         self.count(list(self.trials.values()))
         return self.trials
 
     def prepare(self, fault: str, *, tenants: Sequence[int] = (0,)) -> Trial:
         """Create the operations and payloads for one fault."""
-        made = [self.stand_in.operation(fault, tenant=tenant) for tenant in tenants]
-        bodies = apart(lambda: [self.sample.body(operation) for operation in made])
+        made = [self.sandbox.operation(fault, tenant=tenant) for tenant in tenants]
+        bodies = in_child_process(lambda: [self.sample.body(operation) for operation in made])
         operations = [replace(one, payload=parse(body)) for one, body in zip(made, bodies, strict=True)]
         self.trials[fault] = Trial(operations=operations, bodies=bodies)
         return self.trials[fault]
@@ -85,10 +85,10 @@ class Course:
         """Enqueue one operation four times, and run it. Return the handler's duration in seconds."""
         self.enqueue("same_key")
         self.enqueue("same_key")
-        with workers.work(self.stand_in.job, self.stand_in.copy) as process:
-            ran: Ran | None = process.result()
+        with workers.work(self.sandbox.job, self.sandbox.copy) as process:
+            ran: AttemptResult | None = process.result()
         trial = self.trials["same_key"]
-        state, code = self.stand_in.outcome(trial.operations[0])
+        state, code = self.sandbox.outcome(trial.operations[0])
         if ran is None or (ran.ended != ClaimOutcome.COMPLETED and code != PENDING):
             raise CannotDrill(
                 f"the job did not succeed without any fault: its item is {state} ({code or 'no outcome'}). Look at the"
@@ -103,8 +103,8 @@ class Course:
     def _interrupt(self, fault: str, point: Point) -> None:
         """Let a worker claim one item, and pause or kill the worker at `point`."""
         self.enqueue(fault)
-        process = workers.work(self.stand_in.job, self.stand_in.copy, until=point, dies=fault == "kill")
-        self._sleepers[fault] = process
+        process = workers.work(self.sandbox.job, self.sandbox.copy, until=point, dies=fault == "kill")
+        self._paused[fault] = process
         if not process.wait():
             trial = self.trials[fault]
             trial.first = process.result()
@@ -112,15 +112,15 @@ class Course:
 
     def take_over(self) -> None:
         """Wait for all leases to expire, then let a new worker take over."""
-        deadline = time.monotonic() + self.stand_in.copy.lease + PATIENCE_SECONDS
-        while self.stand_in.count("state = 'claimed' AND lease_expires_at >= clock_timestamp()"):
+        deadline = time.monotonic() + self.sandbox.copy.lease + TIMEOUT_SECONDS
+        while self.sandbox.count("state = 'claimed' AND lease_expires_at >= clock_timestamp()"):
             if time.monotonic() > deadline:
                 raise CannotDrill("a lease of the drill does not end. Does somebody extend it?")
             time.sleep(0.05)
         self._run_rest()
 
     def _wake(self) -> None:
-        for fault, process in self._sleepers.items():
+        for fault, process in self._paused.items():
             if process.pid:
                 process.wake()
                 self.trials[fault].first = process.result()
@@ -129,30 +129,30 @@ class Course:
     def count(self, trials: Sequence[Trial]) -> None:
         """Record the final state of each trial's items, and count their effects."""
         for trial, counted in zip(trials, self._count(trials), strict=True):
-            trial.outcomes = [self.stand_in.outcome(operation) for operation in trial.operations]
-            trial.was_found = self.stand_in.was_found(trial.operations[0])
+            trial.outcomes = [self.sandbox.outcome(operation) for operation in trial.operations]
+            trial.was_found = self.sandbox.was_found(trial.operations[0])
             trial.counted = counted
 
     def enqueue(self, fault: str) -> None:
         """Enqueue a fault's operations with their current payloads."""
         trial = self.trials[fault]
         for operation, body in zip(trial.operations, trial.bodies, strict=True):
-            trial.answers.append(self.stand_in.enqueue(operation, body))
+            trial.answers.append(self.sandbox.enqueue(operation, body))
 
     def _run_rest(self) -> None:
         """Run new workers until no item is due."""
-        deadline = time.monotonic() + PATIENCE_SECONDS
-        self.stand_in.sweep()
-        while self.stand_in.count(_OPEN):
+        deadline = time.monotonic() + TIMEOUT_SECONDS
+        self.sandbox.sweep()
+        while self.sandbox.count(_OPEN):
             if time.monotonic() > deadline:
                 raise CannotDrill("its items do not come to an end.")
-            with workers.work_on_all(self.stand_in.job, self.stand_in.copy) as process:
+            with workers.work_on_all(self.sandbox.job, self.sandbox.copy) as process:
                 process.result()
-            self.stand_in.sweep()
+            self.sandbox.sweep()
 
     def _count(self, trials: Sequence[Trial]) -> list[list[int] | None]:
         """Return the effect counts of each trial's operations, or None for each if the drill has no counter."""
         count = self.sample.count
         if count is None:
             return [None] * len(trials)
-        return apart(lambda: [[int(count(operation)) for operation in trial.operations] for trial in trials])
+        return in_child_process(lambda: [[int(count(operation)) for operation in trial.operations] for trial in trials])

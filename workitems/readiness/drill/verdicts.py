@@ -13,6 +13,7 @@ NOBODY_COUNTS = (
     "The outcome is right, but nobody counted the effects at the target, so one cannot be told from two. Decorate a"
     " function that counts them with the job's drill."
 )
+_GONE = "An item is gone. Nobody may lose an acknowledged one: replicate synchronously (docs/operate/failover.md)."
 _PENDING = "is pending at the provider"
 _ANSWERS = {
     "same_key": (Answer.ENQUEUED, Answer.REPLAY, Answer.REPLAY, Answer.CONFLICT),
@@ -34,7 +35,9 @@ _OF_TARGET = {
         "The provider has to drop repeats of a key. `work.post` sends one; other calls send `work.identity_key`, inside"
         " `with work.effect():`."
     ),
-    Target.D: "One claim makes one call: make it inside `with work.effect():`, and let the client repeat nothing by itself.",
+    Target.D: (
+        "One claim makes one call: make it inside `with work.effect():`, and let the client repeat nothing by itself."
+    ),
 }
 
 
@@ -49,11 +52,11 @@ class Result:
 
 def judge(fault: str, trial: Trial, job: JobType) -> Result:
     """Return the verdict on one injected fault."""
-    fault_found = _fault_in(fault, trial, job)
-    return Result(fault=fault, passed=fault_found is None, says=fault_found or _praise(trial, job))
+    failure = _failure_in(fault, trial, job)
+    return Result(fault=fault, passed=failure is None, says=failure or _summary(trial, job))
 
 
-def _fault_in(fault: str, trial: Trial, job: JobType) -> str | None:
+def _failure_in(fault: str, trial: Trial, job: JobType) -> str | None:
     """Return a description of what went wrong and its fix, or None if the trial passed."""
     expected = _ANSWERS.get(fault)
     if expected and tuple(trial.answers) != expected:
@@ -74,7 +77,7 @@ def _fault_in(fault: str, trial: Trial, job: JobType) -> str | None:
         return "The item had succeeded before anything happened at the target. Check what the reconciler answers."
     for state, code in trial.outcomes:
         if state is None:
-            return "An item is gone. Nobody may lose an acknowledged one: replicate synchronously (docs/operate/failover.md)."
+            return _GONE
         if state not in _right_states(fault, job) and code != PENDING:
             return (
                 f"An item ended as {state} ({code or 'no outcome'}). Check the handler and the arguments of the drill."
@@ -108,7 +111,7 @@ def _effects(counted: Sequence[int] | None) -> str:
     return " and ".join(f"{number} effect{'' if number == 1 else 's'}" for number in counted or ())
 
 
-def _praise(trial: Trial, job: JobType) -> str:
+def _summary(trial: Trial, job: JobType) -> str:
     state = " and ".join(dict.fromkeys(_PENDING if code == PENDING else str(state) for state, code in trial.outcomes))
     ended = "a person finds out what happened" if state == State.UNKNOWN else f"the item {state}"
     if job.target == Target.E:

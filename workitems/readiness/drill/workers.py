@@ -29,7 +29,7 @@ class Point(StrEnum):
 
 
 @dataclass(frozen=True, kw_only=True)
-class Ran:
+class AttemptResult:
     """The result of a drill worker's attempt. `refused` means that the target itself rejected a write."""
 
     ended: ClaimOutcome
@@ -40,10 +40,10 @@ class Ran:
 def work(job: JobType, copy: JobType, *, until: Point | None = None, dies: bool = False) -> Process:
     """Start a worker process for one item of `copy`. At the point `until`, it pauses, or is killed if `dies`.
 
-    The process's result is a `Ran`, or None if no item was due.
+    The process's result is a `AttemptResult`, or None if no item was due.
     """
 
-    def run(process: Process) -> Ran | None:
+    def run(process: Process) -> AttemptResult | None:
         def reached(point: Point) -> None:
             if point == until:
                 process.die() if dies else process.pause()
@@ -70,7 +70,7 @@ def _work(
     reached: Callable[[Point], None],
     until: Point | None = None,
     takes_over: bool = False,
-) -> Ran | None:
+) -> AttemptResult | None:
     claims = protocol.claim(
         job_type=copy.name, worker=worker_name(), alone=takes_over, fingerprint=copy.fingerprint, using="worker"
     )
@@ -100,7 +100,7 @@ def _work(
         claims[0], replace(job, handler=_handler(job, reached, until=until)), store=store, using="worker", send=send
     )
     ended = carry_out(mine)
-    return Ran(ended=ended, refused=mine.refused_by_target, seconds=time.monotonic() - since)
+    return AttemptResult(ended=ended, refused=mine.refused_by_target, seconds=time.monotonic() - since)
 
 
 def _handler(job: JobType, reached: Callable[[Point], None], *, until: Point | None) -> Any:

@@ -7,7 +7,7 @@ from django.core.management.base import CommandError
 from fencewatch.demo.servers import ServerFailed
 from fencewatch.demo.watching import parse_users, watch
 from fencewatch.workitems.management.terminal import PlainCommand
-from fencewatch.workitems.onboarding.watch.source import CannotWatch, address_of
+from fencewatch.workitems.onboarding.watch.source import CannotWatch, parse_url
 from fencewatch.workitems.onboarding.watch.table import names_of
 from fencewatch.workitems.text.times import duration_in
 
@@ -44,7 +44,7 @@ class Command(PlainCommand):
             raise CommandError(f"--longest-claim takes seconds, from 1 to {YEAR_SECONDS}.")
         try:
             watch(
-                address_of(options["url"]),
+                parse_url(options["url"]),
                 names_of(
                     options["table"], columns=options["column"], states=options["state"], time_zone=options["time_zone"]
                 ),
