@@ -326,11 +326,11 @@ def test_a_team_is_given_and_taken_by_command(tenants: tuple[str, str]) -> None:
     assert "checkout: nobody" in team("list")
     assert warned.getvalue() == "", "without teams every approver decides"
     assert team("add", "pia", "checkout") == "pia is in checkout now"
-    assert "Teams without people: shipping" in warned.getvalue()
+    assert ": shipping. Nobody" in warned.getvalue()
     assert team("add", "pia", "checkout") == "pia is in checkout already"
     assert "checkout: pia" in team("list")
     assert team("remove", "pia", "checkout") == "pia is no longer in checkout"
-    assert "Teams without people: checkout, shipping" in warned.getvalue()
+    assert ": checkout, shipping. Nobody" in warned.getvalue()
     with pytest.raises(CommandError, match="not in this team"):
         team("remove", "pia", "checkout")
     with pytest.raises(CommandError, match="there is no such producer team"):
