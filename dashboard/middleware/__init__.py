@@ -10,7 +10,6 @@ from django.conf import settings
 from django.contrib.auth import logout
 from django.dispatch import receiver
 from django.http import HttpRequest, HttpResponse, HttpResponseBase, HttpResponseNotAllowed
-from django.template import TemplateDoesNotExist
 from django.template.loader import render_to_string
 from django.utils import timezone
 from django.utils.cache import patch_vary_headers
@@ -107,9 +106,5 @@ class SlowQueries(Middleware):
         if not isinstance(exception, TooSlow):
             return None
         template = "dashboard/_too_slow.html" if is_htmx(request) else "dashboard/too_slow.html"
-        headers = {FAULT_HEADER: TOO_SLOW.title}
-        try:
-            body = render_to_string(template, {"message": str(exception)}, request)
-        except TemplateDoesNotExist:
-            return HttpResponse(f"{exception}\n", status=503, content_type="text/plain; charset=utf-8", headers=headers)
-        return HttpResponse(body, status=503, headers=headers)
+        body = render_to_string(template, {"message": str(exception)}, request)
+        return HttpResponse(body, status=503, headers={FAULT_HEADER: TOO_SLOW.title})

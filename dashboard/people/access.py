@@ -12,7 +12,7 @@ import hmac
 import time
 from collections.abc import Buffer, Callable, Iterable, Iterator
 from dataclasses import dataclass
-from typing import Concatenate
+from typing import Any, Concatenate
 
 from django.conf import settings
 from django.db import OperationalError, connections, transaction
@@ -259,6 +259,15 @@ def operator_context(
         raise
 
 
+@contextlib.contextmanager
+def request_context(request: Any, *, writes: bool = False, is_poll: bool = False) -> Iterator[Person]:
+    """Open `operator_context` for the request's authenticated user, and set `request.person`."""
+    user = request.user
+    with operator_context(user.pk, username=user.get_username(), writes=writes, is_poll=is_poll) as person:
+        request.person, request.read_at = person, person.since
+        yield person
+
+
 def _tenant(digest: bytes, label: str) -> Tenant:
     short = show(digest, prefix="tn")
     return Tenant(digest=digest, label=label or short, short=short)
@@ -275,12 +284,9 @@ def operator_view[**P](
     """
 
     def answer(request: HttpRequest, /, *args: P.args, **kwargs: P.kwargs) -> HttpResponseBase:
-        user = request.user
-        if not user.is_authenticated or user.pk is None:
+        if not request.user.is_authenticated:
             return signed_out(request)
-        writes, is_poll = request.method == "POST", is_htmx(request)
-        with operator_context(user.pk, username=user.get_username(), writes=writes, is_poll=is_poll) as person:
-            request.person, request.read_at = person, person.since  # type: ignore[attr-defined]
+        with request_context(request, writes=request.method == "POST", is_poll=is_htmx(request)):
             response = view(request, *args, **kwargs)  # type: ignore[arg-type]
             if isinstance(response, StreamingHttpResponse):
                 raise TypeError("open operator_context inside the generator of a streaming response")

@@ -1,4 +1,4 @@
-"""An outage is one line: taken with a note, and cleared by keyboard alone. tests/demo does it without script, on a phone."""
+"""An outage is one cause, assigned with a note and cleared by keyboard. tests/demo covers phones and no JavaScript."""
 
 from collections.abc import Callable
 

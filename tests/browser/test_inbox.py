@@ -1,4 +1,4 @@
-"""The inbox in a browser: people approve a group, reject an item, replace another one, and decide as second person."""
+"""The inbox in a browser: approving a group, rejecting and replacing items, and acting as second approver."""
 
 import hashlib
 from typing import Any
@@ -48,7 +48,7 @@ def sign_out(page: Page) -> None:
 
 
 def decide(page: Page, button: str, reason: str) -> None:
-    """Press a button on a group's page, then give the reason and start the batch."""
+    """Click a button on a group's page, then give the reason and start the batch."""
     page.click(f".choices button:has-text('{button}')")
     page.fill("#why-start", reason)
     page.keyboard.press("Enter")

@@ -1,4 +1,4 @@
-"""An open page asks less often while the server is busy or nobody looks, and says how old its data is."""
+"""An open page polls less often while the server is busy or the user is idle, and shows the age of its data."""
 
 from collections.abc import Callable
 

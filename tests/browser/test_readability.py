@@ -1,4 +1,4 @@
-"""The check of readability finds a pale text, also among equal ones and in only one theme at one width."""
+"""The readability check detects low-contrast text, even among similar elements and in only one theme and width."""
 
 import pytest
 from playwright.sync_api import Page

@@ -1,4 +1,4 @@
-"""The board in a browser: one press states what Fencewatch knows, and new results appear by themselves."""
+"""The readiness board in a browser: one click confirms the prefilled attestations, and new results appear by polling."""
 
 import pytest
 from playwright.sync_api import Page, expect

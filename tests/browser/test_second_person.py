@@ -1,4 +1,4 @@
-"""A second person in a browser: the navigation shows the request, and its page shows the reasons and the decision."""
+"""Two-person approval in a browser: the navigation counts the request, and its page shows reasons and decision."""
 
 import pytest
 from playwright.sync_api import Page, expect

@@ -14,6 +14,7 @@ from fencewatch.dashboard.pages.common.action_forms import (
     form_done,
     orphaned_texts,
     posted_token,
+    refusal_context,
     texts_of,
     token_for,
 )
@@ -71,7 +72,7 @@ def decide(request: PersonRequest, decision: str) -> HttpResponse:
         return SeeOther(f"{reverse('requests')}?did={token}")
     context, _ = _context(request, tried=(of, decision), answer=answer, given=texts)
     forms = [form for part in ("yours", "asked") for card in context[part] for form in card.forms]
-    context |= {"answer": answer, "because": refusal_message(answer.because), "tried": VERBS[decision].button}
+    context |= refusal_context(decision, answer)
     context |= {"typed": orphaned_texts(texts, forms), "live_url": reverse("requests")}
     return page(request, "requests", context, status=status_of(answer))
 

@@ -14,7 +14,7 @@ from typing import Any
 
 from django.conf import settings
 
-from fencewatch.dashboard.people.access import operator_context
+from fencewatch.dashboard.people.access import Person, operator_context
 from fencewatch.dashboard.people.names import names_of
 from fencewatch.workitems.audit import exports
 from fencewatch.workitems.audit.entries import EntryFilters, keys, position_of, rows_of
@@ -47,19 +47,11 @@ class ExportFile:
     """A single-use iterable over the bytes of one export. Closing it early is recorded in the audit log too."""
 
     def __init__(
-        self,
-        export: Export,
-        filters: EntryFilters,
-        *,
-        form: str,
-        reason: str,
-        user_id: int,
-        username: str,
-        slot: Slot,
+        self, export: Export, filters: EntryFilters, *, form: str, reason: str, person: Person, slot: Slot
     ) -> None:
         self._slot: Slot | None = slot
         self._export, self._filters, self._form, self._reason = export, filters, form, reason
-        self._user_id, self._username = user_id, username
+        self._user_id, self._username = person.user_id, person.username
         self._database = shards.current_shard()  # `close` runs after the request's shard selection has ended
         self._rows = 0
         self._first_seal: int | None = None

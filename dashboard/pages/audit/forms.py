@@ -84,12 +84,7 @@ class EntryFilterForm(forms.Form):
         for name in data.keys() & {"verb", "item", "batch"}:
             pasted[name] = plain(str(data[name]))
         super().__init__(pasted)
-        hints = {
-            "actor": f"name, or {COMMAND}",
-            "verb": "revoke",
-            "item": "64 hex digits",
-            "batch": "batch id",
-        }
+        hints = {"actor": f"name, or {COMMAND}", "verb": "revoke", "item": "64 hex digits", "batch": "batch id"}
         for name, hint in hints.items():
             self.fields[name].widget.attrs |= {"placeholder": hint, "spellcheck": "false", "autocomplete": "off"}
         self.fields["verb"].widget.attrs["list"] = "verbs"

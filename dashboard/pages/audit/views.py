@@ -11,7 +11,7 @@ from fencewatch.dashboard.pages.audit.forms import FIELDS, SUGGESTED, EntryFilte
 from fencewatch.dashboard.pages.common.action_forms import posted_text
 from fencewatch.dashboard.pages.common.known_filters import accepts_filters
 from fencewatch.dashboard.pages.common.rendering import missing, page
-from fencewatch.dashboard.people.access import Person, PersonRequest, Tenant, operator_context, operator_view
+from fencewatch.dashboard.people.access import Person, PersonRequest, Tenant, operator_view, request_context
 from fencewatch.dashboard.people.names import names_of
 from fencewatch.dashboard.people.sign_in_limits import latest_failures
 from fencewatch.dashboard.people.signed_out import signed_out
@@ -144,11 +144,9 @@ def proof(request: PersonRequest, entry_id: int) -> HttpResponse:
 @post_only
 def export(request: HttpRequest) -> HttpResponseBase:
     """Send the filtered entries as a ZIP file. The export is logged before the first byte is sent."""
-    user = request.user
-    if not user.is_authenticated or user.pk is None:
+    if not request.user.is_authenticated:
         return signed_out(request)
-    with operator_context(user.pk, username=user.get_username(), writes=True) as person:
-        request.person = person  # type: ignore[attr-defined]
+    with request_context(request, writes=True) as person:
         scope = audit_scope()
         if scope.is_empty:
             return _forbidden(request, "read_audit")
@@ -163,7 +161,7 @@ def export(request: HttpRequest) -> HttpResponseBase:
         begun = exports.begin(filters, **asked)
         if begun.outcome != "applied":
             return _not_exported(request, begun.because or "", asked)
-    export_file = ExportFile(begun, filters, **asked, user_id=user.pk, username=user.get_username(), slot=slot)
+    export_file = ExportFile(begun, filters, **asked, person=person, slot=slot)
     answer = StreamingHttpResponse(export_file, content_type="application/zip")
     name = "-".join(filter(None, ["audit", shards.shown_name(), f"{begun.at:%Y%m%d-%H%M%S}", asked["form"]]))
     answer["Content-Disposition"] = f'attachment; filename="{name}.zip"'

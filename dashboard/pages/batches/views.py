@@ -14,12 +14,13 @@ from fencewatch.dashboard.pages.common.action_forms import (
     form_done,
     given_to,
     posted_token,
+    refusal_context,
     texts_of,
     token_for,
 )
 from fencewatch.dashboard.pages.common.known_filters import accepts_filters
 from fencewatch.dashboard.pages.common.rendering import SeeOther, live, missing, page, status_of
-from fencewatch.dashboard.people.access import PersonRequest, operator_context, operator_view
+from fencewatch.dashboard.people.access import PersonRequest, operator_view, request_context
 from fencewatch.dashboard.people.names import names_of
 from fencewatch.dashboard.people.signed_out import is_htmx, signed_out
 from fencewatch.dashboard.routing.actions import post_only
@@ -28,7 +29,6 @@ from fencewatch.dashboard.templatetags.batches import became, kind_word, will_be
 from fencewatch.workitems.models import Batch
 from fencewatch.workitems.operations import batches as operations
 from fencewatch.workitems.operations.actions import ActionResult
-from fencewatch.workitems.operations.messages import refusal_message
 from fencewatch.workitems.queries import batches
 from fencewatch.workitems.queries.batches import Progress, kind_of
 from fencewatch.workitems.queries.reading import database_clock, stamp_of
@@ -105,12 +105,9 @@ def decide(request: PersonRequest, batch_id: UUID, verb: str) -> HttpResponse:
 @require_safe
 def export(request: HttpRequest, batch_id: UUID) -> HttpResponseBase:
     """Stream a batch's items as CSV, with digests instead of real identifiers."""
-    user = request.user
-    if not user.is_authenticated or user.pk is None:
+    if not request.user.is_authenticated:
         return signed_out(request)
-    number, name = user.pk, user.get_username()
-    with operator_context(number, username=name) as person:
-        request.person = person  # type: ignore[attr-defined]
+    with request_context(request):
         if not Batch.objects.filter(batch_id=batch_id).exists():
             return missing(request)
 
@@ -118,7 +115,7 @@ def export(request: HttpRequest, batch_id: UUID) -> HttpResponseBase:
         yield csv_lines([HEADINGS])
         after = 0
         while True:
-            with operator_context(number, username=name):  # a context lasts 30 seconds
+            with request_context(request):  # a context lasts 30 seconds
                 of = Batch.objects.filter(batch_id=batch_id).first()
                 found = batches.members(of, after=after, take=EXPORTED_AT_A_TIME) if of else ()
             if of is None or not found:
@@ -185,9 +182,7 @@ def _context(
         "next": members[-1].place if len(members) == batches.SHOWN else None,
         "speeds": SPEEDS,
         "first": FIRST,
-        "answer": answer,
-        "tried": VERBS[tried].button if tried else "",
-        "because": refusal_message(answer.because) if answer else "",
+        **(refusal_context(tried, answer) if answer else {}),
         "live_url": reverse("batch", args=[of.batch_id]) if answer else request.get_full_path(),
         "poll_seconds": 2,
     }

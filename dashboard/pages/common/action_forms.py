@@ -14,7 +14,7 @@ from django.utils.dateparse import parse_datetime
 
 from fencewatch.dashboard.people.access import PersonRequest
 from fencewatch.workitems.models import ActionToken
-from fencewatch.workitems.operations.actions import ExpectedState, Offer
+from fencewatch.workitems.operations.actions import ActionResult, ExpectedState, Offer
 from fencewatch.workitems.operations.messages import refusal_message
 from fencewatch.workitems.operations.perform import Given
 from fencewatch.workitems.queries import inbox
@@ -269,3 +269,8 @@ def batch_actions(states: Sequence[State]) -> list[Verb]:
     refused = inbox.refusals([verb.code for verb in fitting], job_type="")
     allowed = [verb for verb in fitting if refused[verb.code] is None]
     return sorted(allowed, key=lambda verb: verb.code != "redrive")  # redrive first: it also reconciles
+
+
+def refusal_context(verb: str, result: ActionResult) -> dict[str, Any]:
+    """Return the template context for the banner that reports an action as not applied."""
+    return {"answer": result, "because": refusal_message(result.because), "tried": VERBS[verb].button}

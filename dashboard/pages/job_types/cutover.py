@@ -13,6 +13,7 @@ from fencewatch.dashboard.pages.common.action_forms import (
     ActionForm,
     job_type_submission,
     orphaned_texts,
+    refusal_context,
     token_for,
 )
 from fencewatch.dashboard.pages.common.cross_shard import decided_in_main
@@ -68,14 +69,7 @@ def _act(request: PersonRequest, verb: str) -> HttpResponse:
     if answer.outcome == "applied":
         messages.success(request, f"{VERBS[verb].done}: {sent.name}.")
         return SeeOther(f"{reverse('cut-overs')}#t-{sent.name}")
-    context = {
-        "answer": answer,
-        "because": refusal_message(answer.because),
-        "tried": VERBS[verb].button,
-        "about": sent.name,
-        "verb": verb,
-    }
-    return _page(request, context, sent.texts)
+    return _page(request, refusal_context(verb, answer) | {"verb": verb, "about": sent.name}, sent.texts)
 
 
 def _page(request: PersonRequest, context: dict[str, Any], texts: Mapping[str, str] | None = None) -> HttpResponse:

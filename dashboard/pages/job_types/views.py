@@ -15,6 +15,7 @@ from fencewatch.dashboard.pages.common.action_forms import (
     given_to,
     job_type_submission,
     orphaned_texts,
+    refusal_context,
     token_for,
 )
 from fencewatch.dashboard.pages.common.cross_shard import synced
@@ -88,14 +89,7 @@ def _act(request: PersonRequest, verb: str) -> HttpResponse:
     if answer.outcome == "applied":
         messages.success(request, f"{VERBS[verb].done}: {sent.name}.")
         return SeeOther(f"{reverse('job-types')}#t-{sent.name}")
-    context = {
-        "answer": answer,
-        "because": refusal_message(answer.because),
-        "verb": verb,
-        "tried": VERBS[verb].button,
-        "about": sent.name,
-    }
-    return _page(request, context, sent.texts)
+    return _page(request, refusal_context(verb, answer) | {"verb": verb, "about": sent.name}, sent.texts)
 
 
 def _page(request: PersonRequest, context: dict[str, Any], texts: Mapping[str, str] | None = None) -> HttpResponse:

@@ -14,12 +14,7 @@ from django.urls import reverse
 from django.utils.safestring import SafeString
 from django.views.decorators.http import require_safe
 
-from fencewatch.dashboard.pages.common.action_forms import (
-    given_to,
-    posted_token,
-    texts_of,
-    token_for,
-)
+from fencewatch.dashboard.pages.common.action_forms import given_to, posted_token, refusal_context, texts_of, token_for
 from fencewatch.dashboard.pages.common.cache import cached
 from fencewatch.dashboard.pages.common.rendering import SeeOther, is_unchanged, live, not_modified, page, status_of
 from fencewatch.dashboard.pages.work.filters import FilterForm
@@ -37,7 +32,6 @@ from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db import shards
 from fencewatch.workitems.models import NoticeChannel
 from fencewatch.workitems.operations.causes import leave, take
-from fencewatch.workitems.operations.messages import refusal_message
 from fencewatch.workitems.queries import merging, overview
 from fencewatch.workitems.queries.causes import SHOWN, Cause, Waiting, cause_of, for_person
 from fencewatch.workitems.queries.double_effects import open_doubles
@@ -101,9 +95,8 @@ def _mark(request: PersonRequest, verb: str) -> HttpResponse:
         messages.success(request, f"{VERBS[verb].done}: {name}.")
         return SeeOther(reverse("overview"))
     context = _context(request, _read(request.person.scope))
-    refused = {"answer": answer, "because": refusal_message(answer.because), "tried": VERBS[verb].button}
     here = {"live_url": reverse("overview"), "polls": True}
-    return page(request, "overview", context | refused | here, status=status_of(answer))
+    return page(request, "overview", context | refusal_context(verb, answer) | here, status=status_of(answer))
 
 
 def _named(request: PersonRequest) -> Cause | None:

@@ -29,10 +29,9 @@ FAILED = (
 class SignInForm(AuthenticationForm):
     """The sign-in form. All failures share one message, which prevents account enumeration."""
 
-    error_messages = {
-        "invalid_login": "Wrong name or password. Upper and lower case matter.",
-        "inactive": "Wrong name or password. Upper and lower case matter.",
-    }
+    error_messages = dict.fromkeys(
+        ("invalid_login", "inactive"), "Wrong name or password. Upper and lower case matter."
+    )
 
     def __init__(self, request: HttpRequest | None = None, *args: Any, **kwargs: Any) -> None:
         super().__init__(request, *args, **kwargs)

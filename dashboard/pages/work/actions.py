@@ -9,13 +9,14 @@ from fencewatch.dashboard.pages.common.action_forms import (
     expected_state,
     given_to,
     orphaned_texts,
+    refusal_context,
     request_subject,
     texts_of,
     wrong_field,
 )
 from fencewatch.dashboard.pages.common.rendering import SeeOther, missing, page, status_of
 from fencewatch.dashboard.pages.work.item_page import item_context
-from fencewatch.dashboard.people.access import PersonRequest, operator_context, operator_view
+from fencewatch.dashboard.people.access import PersonRequest, operator_view, request_context
 from fencewatch.dashboard.people.signed_out import signed_out
 from fencewatch.dashboard.routing.actions import post_only
 from fencewatch.workitems.conf.databases import DASHBOARD
@@ -80,32 +81,29 @@ def close_double(request: PersonRequest, digest: bytes) -> HttpResponse:
     return not_applied(request, digest, verb, answer, seen=seen, texts=texts_of(request.POST))
 
 
-def reveal(request: HttpRequest, digest: bytes) -> HttpResponseBase:
+def reveal(request: Any, digest: bytes) -> HttpResponseBase:
     """Show one real identifier or the payload. The audit entry is committed before the value is read."""
-    user = request.user
-    if not user.is_authenticated or user.pk is None:
+    if not request.user.is_authenticated:
         return signed_out(request)
     texts = texts_of(request.POST)
     shown: dict[str, Any] = {"revealed_field": texts["field"]}
-    with operator_context(user.pk, username=user.get_username(), writes=True) as person:
-        seen = expected_state(request.POST, user_id=user.pk, verb="reveal", subject=digest.hex())
+    with request_context(request, writes=True) as person:
+        seen = expected_state(request.POST, user_id=person.user_id, verb="reveal", subject=digest.hex())
         now = find.current(person.scope, digest) or digest
         answer = actions.reveal(now, field=texts["field"], reason=seen.reason, token=seen.token)
     if answer.outcome == "applied" and seen.token is not None and texts["field"] == "payload":
-        with operator_context(user.pk, username=user.get_username()):
+        with request_context(request):
             found = actions.revealed_payload(seen.token)
         shown |= _payload_shown(found)  # outside the transaction, because this may call object storage
-    with operator_context(user.pk, username=user.get_username()) as person:
-        with_person: Any = request
-        with_person.person = person
+    with request_context(request) as person:
         if answer.outcome != "applied" or seen.token is None:
-            return not_applied(with_person, digest, "reveal", answer, seen=seen, texts=texts)
+            return not_applied(request, digest, "reveal", answer, seen=seen, texts=texts)
         item = overview.item(person.scope, now)
         if item is None:
             return missing(request)
         if texts["field"] != "payload":
             shown["revealed"] = actions.revealed(seen.token)
-        return page(request, "item", item_context(with_person, item) | shown)
+        return page(request, "item", item_context(request, item) | shown)
 
 
 def _payload_shown(found: RevealedPayload | None) -> dict[str, Any]:
@@ -150,8 +148,7 @@ def not_applied(
     if answer.because == "not_seen":  # state and fence are the same
         newer = tuple(item.events[:3])
     context |= {
-        "answer": answer,
-        "tried": VERBS[verb].button,
+        **refusal_context(verb, answer),
         "because": because,
         "seen": seen,
         "newer": newer,

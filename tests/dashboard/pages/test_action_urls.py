@@ -1,4 +1,4 @@
-"""The addresses of actions, opened with GET: from the address bar, from a shared link, or after signing in."""
+"""GET requests to action URLs, as from the address bar, a shared link or the redirect after sign-in."""
 
 import re
 from typing import Any

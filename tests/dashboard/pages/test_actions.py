@@ -1,4 +1,4 @@
-"""Actions on the pages: the result of each button, and what the page shows about it."""
+"""Operator actions in the dashboard: the effect of each button, and the result that the page shows."""
 
 import re
 import threading
@@ -55,7 +55,7 @@ def body(response: Any) -> str:
 
 @pytest.mark.parametrize("role", [*ROLES, "stranger"])
 def test_what_each_press_answers(role: str, tenants: tuple[str, str]) -> None:
-    """Every verb is used on an item in every state. After an action that was applied, the test makes a new item."""
+    """Every action is tried on an item in every state. After an action that was applied, the test makes a new item."""
     own, foreign = tenants
     person = add_person("ada", *([] if role == "stranger" else [own]), role="viewer" if role == "stranger" else role)
     other = signed_in(add_person("ben", foreign))
@@ -170,7 +170,7 @@ def test_refused_keeps_what_was_typed_and_says_why(ada: Any, tenants: tuple[str,
     assert "the desk said: op-1-canary is &lt;b&gt;gone&lt;/b&gt;" in page
     assert re.search(r'value="did_not_happen" checked', page)
     assert '<details class="verb verb-verdict" name="act" id="act-verdict" open>' in page
-    again = form_on(page, "verdict")  # and the form can be mended and sent
+    again = form_on(page, "verdict")  # and the form can be corrected and sent
     assert press(client, digest, "verdict", again, verdict="did_not_happen").status_code == 303
 
 
@@ -224,7 +224,7 @@ def test_whoever_may_only_look_is_told_so_once(tenants: tuple[str, str]) -> None
     assert not any(form_on(page.content.decode(), verb) for verb in ITEM_VERBS)
 
 
-# -- a press is a press -----------------------------------------------------------------------------------------------
+# -- each form acts once ----------------------------------------------------------------------------------------------
 
 
 def test_double_click_back_and_reload_are_one_change(ada: Any, claim: Claim, superuser: Any) -> None:

@@ -1,4 +1,4 @@
-"""Many items are chosen, previewed and decided about on pages. What they say of each item is true."""
+"""Selecting, previewing and running batches in the dashboard, and the accuracy of what it shows for each item."""
 
 import csv
 import re
@@ -30,7 +30,7 @@ def digests(tenants: tuple[str, str]) -> list[bytes]:
 
 
 def press(client: Any, address: str, verb: str) -> Any:
-    """Press a button that takes no reason on the page of a batch."""
+    """Click a button that takes no reason on the page of a batch."""
     form = re.search(rf'action="{address}{verb}/">(.*?)</form>', client.get(address).content.decode(), re.DOTALL)
     assert form is not None, verb
     return client.post(f"{address}{verb}/", dict(re.findall(r'name="(\w+)" value="([^"]*)"', form[1])))

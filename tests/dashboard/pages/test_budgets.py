@@ -1,4 +1,4 @@
-"""Each page has a budget of statements and of time. A new page needs one too."""
+"""Every page has a budget for its number of queries and its latency. A new page needs one too."""
 
 import time
 from collections.abc import Iterator

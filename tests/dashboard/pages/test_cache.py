@@ -1,4 +1,4 @@
-"""People who see the same tenants share figures for a second, and nothing else."""
+"""The page cache shares statistics for one second between users with the same tenants, and shares nothing else."""
 
 import html
 import re
@@ -26,7 +26,7 @@ from tests.factories.people import add_person, digest_of, signed_in
 
 @pytest.fixture(autouse=True)
 def clock(monkeypatch: pytest.MonkeyPatch) -> SimpleNamespace:
-    """Switch sharing on, with a clock that stands until a test sets `now`."""
+    """Enable the cache, with a clock that is frozen until a test sets `now`."""
     standing = SimpleNamespace(now=0.0, monotonic=lambda: standing.now)
     monkeypatch.setattr(settings, "SHARED_SECONDS", 1.0)
     monkeypatch.setattr(cache, "_read", {})

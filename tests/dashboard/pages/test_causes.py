@@ -1,4 +1,4 @@
-"""From a cause on the overview, one press leads to its items, and one to what a person can do for all of them."""
+"""A cause on the overview links to its items, and offers a batch action for all of them."""
 
 import html
 import re

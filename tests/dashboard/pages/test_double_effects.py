@@ -1,4 +1,4 @@
-"""A frozen worker and a double effect, on pages, in metrics, in notices and for the doctor."""
+"""A frozen worker's double effect, as reported by the dashboard, metrics, notifications and the doctor."""
 
 from typing import Any
 

@@ -1,4 +1,4 @@
-"""The pages and the doctor, for work that only workers of other programs run."""
+"""The dashboard and the doctor, for job types that only foreign workers run."""
 
 import json
 import re

@@ -1,4 +1,4 @@
-"""The overview begins with the troubles and is calm only if there are none. Monitoring uses a separate address."""
+"""The overview lists health problems first, and says "All clear" only without any. Monitors use `/health/`."""
 
 from typing import Any
 

@@ -1,4 +1,4 @@
-"""The inbox has one line per fault. A decision applies to the items that were shown. Other teams and tenants see nothing."""
+"""The inbox groups items by payload error, acts only on the items shown, and hides other teams and tenants."""
 
 import hashlib
 import re

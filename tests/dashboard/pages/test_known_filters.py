@@ -1,4 +1,4 @@
-"""A list refuses an address with an unknown filter, because people would mistake the unfiltered list for the result."""
+"""Lists reject unknown filters, because users would mistake the unfiltered list for the result."""
 
 import pytest
 

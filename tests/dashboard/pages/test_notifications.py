@@ -1,4 +1,4 @@
-"""The overview names a broken channel of notices to everybody, and otherwise stays the same."""
+"""The overview reports a failing notification channel to all users, and is otherwise unchanged."""
 
 from datetime import timedelta
 from typing import Any

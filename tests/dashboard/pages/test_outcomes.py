@@ -1,4 +1,4 @@
-"""Pages name the job types that report their outcomes. People of all tenants also see if outcomes wait too long."""
+"""The dashboard marks job types that publish outcomes, and warns users of all tenants when the outbox is late."""
 
 from typing import Any
 

@@ -1,4 +1,4 @@
-"""What pages tell people about owners, duplicates and trouble, and what they never promise."""
+"""The dashboard's statements about owners, duplicate risk and problems, and the promises that it must never make."""
 
 import re
 from html import unescape

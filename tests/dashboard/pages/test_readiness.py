@@ -1,4 +1,4 @@
-"""The board as people see it, the form in which they state who answers, and the file for an auditor."""
+"""The readiness board, its attestation form, and the inventory export for auditors."""
 
 import csv
 import html

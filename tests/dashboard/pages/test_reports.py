@@ -1,4 +1,4 @@
-"""A person sends a provider's file, says what its columns mean, and sees what it proves about unknown items."""
+"""Uploading a provider's report, mapping its columns, and reviewing its findings about unknown items."""
 
 import re
 from typing import Any

@@ -1,4 +1,4 @@
-"""The page about data: what is kept, legal holds, and erasures that people look at, start and agree to."""
+"""The retention page: retention periods, legal holds, and previewing, starting and approving erasures."""
 
 from typing import Any
 
@@ -190,7 +190,7 @@ def test_a_reason_with_a_character_that_no_text_can_hold_is_taken(
 def test_people_erase_a_tenant_that_lists_leave_out(
     tenants: tuple[str, str], superuser: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Otherwise the second person agrees to the end of a tenant without its name."""
+    """Otherwise the second approver would approve a tenant's erasure without seeing its name."""
     monkeypatch.setattr(access, "TENANTS_LISTED", 1)
     olga, otto = (signed_in(add_person(name, None, role="auditor")) for name in ("olga", "otto"))
     assert "Choose a tenant." in text(olga.post("/data/erase/", {"tenant": "Sout", "whole": "1"}))

@@ -1,4 +1,4 @@
-"""Runbooks are pages of the installation, and whatever goes wrong links to the right one."""
+"""The dashboard serves the runbooks, and links each problem to the right one."""
 
 import re
 from collections.abc import Iterator

@@ -1,4 +1,4 @@
-"""Agreement by a second person on the pages: one person requests it, another decides, and only these two see the result."""
+"""Two-person approval in the dashboard: one user requests, another decides, and only these two see the result."""
 
 import re
 from html import unescape

@@ -1,4 +1,4 @@
-"""A part of a page that the database does not give in time is left out with its name, and the rest is shown."""
+"""When the query for one part of a page times out, the page names that part and shows the rest."""
 
 from typing import Any
 

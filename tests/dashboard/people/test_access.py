@@ -38,7 +38,7 @@ def work(tenants: tuple[str, str]) -> tuple[str, str]:
 
 
 def visible_rows() -> tuple[int, ...]:
-    """The number of visible rows per table for the connection of the pages."""
+    """The number of visible rows per table for the dashboard's connection."""
     return tuple(model.objects.count() for model in READ_MODELS)
 
 
@@ -166,7 +166,7 @@ def test_a_session_cannot_read_the_context_of_another_one_in_pg_stat_activity(
 
 @pytest.fixture(params=["persistent connection", "pool"])
 def connection_kind(request: pytest.FixtureRequest, database: Any) -> Iterator[str]:
-    """Configure the alias of the pages so that all requests share one connection: a persistent or a pooled one."""
+    """Configure the dashboard's alias so that all requests share one connection: a persistent or a pooled one."""
     alias = connections["default"]
     before = connections.settings["default"]
     changed = {**before, "OPTIONS": dict(before["OPTIONS"]), "CONN_MAX_AGE": 60}
@@ -287,7 +287,7 @@ def test_if_no_connection_is_free_the_error_says_to_wait(
 
 
 # ---------------------------------------------------------------------------------------------------------------------
-# Statements that the role of the pages may never execute
+# Statements that the dashboard's role may never execute
 # ---------------------------------------------------------------------------------------------------------------------
 REFUSED = [
     *(f"SELECT {column} FROM work_item" for column in ("tenant_id", "operation_id", "payload_ref", "*")),

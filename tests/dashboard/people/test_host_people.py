@@ -1,4 +1,4 @@
-"""People who sign in with the accounts of another project in the same database."""
+"""Authentication against the accounts of a host project in the same database."""
 
 from collections.abc import Callable, Iterator
 from functools import partial

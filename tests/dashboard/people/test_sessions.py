@@ -1,4 +1,4 @@
-"""A session counts only while it and its account do."""
+"""A session is valid only while it has not expired and its account is active."""
 
 from typing import Any
 

@@ -1,4 +1,4 @@
-"""The page of Celery applications that `fencewatch shadow` observes."""
+"""The Workers page, and the page of Celery applications that `fencewatch shadow` observes."""
 
 from django.http import HttpResponse
 from django.views.decorators.http import require_safe
@@ -6,7 +6,17 @@ from django.views.decorators.http import require_safe
 from fencewatch.dashboard.pages.common.rendering import live
 from fencewatch.dashboard.people.access import PersonRequest, operator_view
 from fencewatch.workitems.onboarding.shadow.overview import applications
+from fencewatch.workitems.queries import workers
 from fencewatch.workitems.queries.reading import database_clock, stamp_of
+
+
+@require_safe
+@operator_view
+def workers_page(request: PersonRequest) -> HttpResponse:
+    """Show the running workers and the items that they have claimed."""
+    seen = workers.workers(request.person.scope)
+    stamp = stamp_of(seen.at, seen.listed, seen.foreign, seen.elsewhere, seen.left_out)
+    return live(request, "workers", {"workers": seen, "at": seen.at}, stamp=stamp)
 
 
 @require_safe
