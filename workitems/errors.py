@@ -1,4 +1,4 @@
-"""Every error of this package. The docstring of a class is its default message, and says what to do next."""
+"""Fencewatch's exceptions. The docstring of a class is its default message, and says what to do next."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -17,19 +17,19 @@ class BadIdentifier(FencewatchError):
 
 
 class UnknownTenant(FencewatchError):
-    """There is no such tenant, or it is being erased. `fencewatch tenant add` adds a new one."""
+    """The tenant does not exist, or is being erased. `fencewatch tenant add` adds a new one."""
 
 
 class LivesElsewhere(FencewatchError):
-    """The tenant lives in the database that `database` names, so nothing was written here.
+    """The tenant lives on the shard that `database` names, so nothing was written here.
 
-    During the hand-over of a move, two databases name each other. Then wait for a moment, and try again.
+    While a tenant move is being handed over, two shards name each other. In that case, retry after a moment.
     """
 
     SQLSTATE = "FW006"
 
     def __init__(self, database: str) -> None:
-        super().__init__(database)  # so that a copy in another process is made from the same argument
+        super().__init__(database)  # pickle rebuilds the exception from this argument
         self.database = database
 
     def __str__(self) -> str:
@@ -38,7 +38,7 @@ class LivesElsewhere(FencewatchError):
     @classmethod
     @contextmanager
     def if_told(cls) -> Iterator[None]:
-        """Raise this error where a statement of the block gets this answer from the database."""
+        """Translate the database's error FW006 (wrong shard) into this exception within the block."""
         try:
             yield
         except Exception as error:
@@ -51,7 +51,7 @@ class LivesElsewhere(FencewatchError):
 class TenantNeeded(FencewatchError):
     """There is not exactly one tenant, so the call must name it: `enqueue(tenant=...)`.
 
-    Or let the option TENANT name a function that returns the tenant of the caller.
+    Or set the option TENANT to a function that returns the caller's tenant.
     """
 
 
@@ -65,27 +65,27 @@ class NotSetUp(FencewatchError):
 class TwoTransactions(FencewatchError):
     """Transactions are open on two databases, and a job can commit with only one. Nothing was enqueued.
 
-    Open only that of the tenant: `transaction.atomic(using=fencewatch.database_of(tenant))`.
+    Open one only on the tenant's database: `transaction.atomic(using=fencewatch.database_of(tenant))`.
     """
 
 
 class Conflict(FencewatchError):
-    """This key was used with other arguments before, so nothing was enqueued. Another intent needs another key."""
+    """This key was used with other arguments before, so nothing was enqueued. Use a new key for a new operation."""
 
 
 class PeopleUnreadable(FencewatchError):
-    """Fencewatch cannot read the people of your project. Run the script of `fencewatch roles` again."""
+    """Fencewatch cannot read your project's users. Run the script from `fencewatch roles` again."""
 
 
 class RightsExpired(FencewatchError):
-    """This database has not heard from main for too long, so it refuses all people: a right may have been withdrawn.
+    """This shard has not synced with main for too long, so it refuses all users: a permission may have been revoked.
 
-    It goes on by itself once a keeper reaches both. If main stays away, see `fencewatch database limit --help`.
+    It recovers once a keeper reaches both databases. If main stays unreachable, see `fencewatch database limit --help`.
     """
 
 
 class BadItem(FencewatchError):
-    """This item cannot be enqueued. The message names the field."""
+    """The item is invalid and cannot be enqueued. The message names the field."""
 
 
 class OwnershipLost(FencewatchError):
@@ -93,7 +93,7 @@ class OwnershipLost(FencewatchError):
 
 
 class Terminal(FencewatchError):
-    """A confirmed failure that no retry can fix. Handlers raise it with an outcome code."""
+    """A confirmed failure that no retry can fix. Raise it in a handler to fail the item with an outcome code."""
 
     def __init__(self, outcome_code: str) -> None:
         super().__init__(f"terminal failure: {outcome_code}")
@@ -101,10 +101,11 @@ class Terminal(FencewatchError):
 
 
 class InputRefused(FencewatchError):
-    """A handler finds its payload invalid. Raise it before `begin`, so that the item is quarantined.
+    """The handler found its payload invalid. Raise it before `begin` to quarantine the item.
 
-    `rule` is a code of 1 to 100 characters of A-Z, a-z, 0-9 and _.:- that the producer team knows; `path` a JSON pointer
-    (RFC 6901) to the member. Neither may contain a value of the payload. After `begin`, the item becomes unknown instead.
+    `rule` is a code that the producer team knows: 1 to 100 characters of A-Z, a-z, 0-9 and _.:-. `path` is a JSON
+    pointer (RFC 6901) to the member. Neither may contain a payload value. After `begin`, the item becomes unknown
+    instead.
     """
 
     def __init__(self, rule: str, path: str = "") -> None:
@@ -114,7 +115,7 @@ class InputRefused(FencewatchError):
 
 
 class InDoubt(FencewatchError):
-    """The target's answer does not say whether the effect happened. The item is reconciled, or parked."""
+    """The target's response does not say whether the effect happened. The item is reconciled, or becomes unknown."""
 
     def __init__(self, kind: str) -> None:
         super().__init__(f"in doubt: {kind}")
@@ -134,4 +135,4 @@ class JobTypesDiffer(FencewatchError):
 
 
 class ReadOnly(FencewatchError):
-    """Models are read-only. Change work through the protocol or a verb."""
+    """Models are read-only. Change work items through the protocol or an operator action."""

@@ -1,16 +1,16 @@
-"""States of a work item, target types, reasons for quarantine, and who owns the next step."""
+"""The shared vocabulary: item states and transitions, target types, quarantine reasons and verdicts."""
 
 from enum import StrEnum
 
 LEGACY = "legacy"
-"""The job type of rows that came without one."""
+"""The job type of rows that were inserted without one."""
 
 NAMELESS = "unregistered"
 """The job type of a message that names no valid job type."""
 
 
 class State(StrEnum):
-    """The state of a work item. There are no others."""
+    """The state of a work item."""
 
     QUEUED = "queued"
     CLAIMED = "claimed"
@@ -65,10 +65,7 @@ ARROWS: tuple[tuple[State, str, State], ...] = (
     (State.FAILED_TERMINAL, "replace", State.FAILED_TERMINAL),
     (State.FAILED_TERMINAL, "void", State.FAILED_TERMINAL),
 )
-"""Every change of state that is allowed: from, verb, to. The history records these verbs.
-
-A release without attempts left is recorded as `fail` or `park`.
-"""
+"""Every allowed state transition as (from, verb, to). A release without attempts left is a `fail` or a `park`."""
 
 
 class Target(StrEnum):
@@ -83,7 +80,7 @@ class Target(StrEnum):
 
 
 class SideEffect(StrEnum):
-    """What a duplicate would cost."""
+    """The class of a job's side effect, by the harm that a duplicate would do."""
 
     REVERSIBLE = "reversible"
     IDEMPOTENT = "idempotent"
@@ -91,7 +88,7 @@ class SideEffect(StrEnum):
 
 
 class QuarantineReason(StrEnum):
-    """Why a payload is invalid. Only these reasons lead to quarantine."""
+    """The reason why a payload is invalid. Nothing else leads to quarantine."""
 
     HASH_MISMATCH = "hash_mismatch"
     UNPARSEABLE = "unparseable"
@@ -103,7 +100,7 @@ class QuarantineReason(StrEnum):
 
 
 PENDING = "pending"
-"""The outcome code of a queued item that its provider has taken, and has not finished."""
+"""The outcome code of a queued item that its provider has accepted but not finished."""
 RATE_LIMITED = "away:rate_limited"
 """The outcome code of a queued item whose provider has asked for a pause."""
 
@@ -113,11 +110,11 @@ AWAY: dict[str, str] = {
     "away:code": "The worker's code lacks a module that the handler imports",
     "away:broker": "The broker of the Celery task did not answer",
 }
-"""What was missing on our side when an item could not run, by its outcome code."""
+"""The outcome codes for an unavailable dependency of the worker, with their descriptions."""
 
 
 class Verdict(StrEnum):
-    """What the authoritative system answered when it was asked by operation identity."""
+    """The target system's answer to whether an operation's effect happened."""
 
     HAPPENED = "happened"
     DID_NOT_HAPPEN = "did_not_happen"
@@ -141,11 +138,11 @@ DUPLICATE_RISK: dict[Target, str] = {
     Target.E: "It may run more than once, which its owner says does no harm",
     Target.F: "It is handed over once, but Celery may run it more than once",
 }
-"""What prevents a duplicate effect, or that nothing does. No target type may promise "exactly once"."""
+"""The protection against duplicate effects, by target type. None of the texts may promise "exactly once"."""
 
 
 def next_owner(state: State, *, owner: str, producer_team: str, system_owner: str) -> str:
-    """Who owns the next step of an item in `state`, given the people of its job type."""
+    """Return who is responsible for the next step of an item in `state`, given its job type's teams."""
     match state:
         case State.QUEUED | State.CLAIMED:
             return "Workers, automatically"

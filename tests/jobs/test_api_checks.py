@@ -61,9 +61,9 @@ def checked(definition: JobType, code: str) -> Result:
 @pytest.mark.parametrize(
     ("of_api", "function", "code", "words"),
     [
-        ({}, post, "W001", ("no call is repeated", "remembers_keys=")),
+        ({}, post, "W001", ("no call is retried", "remembers_keys=")),
         ({"key_header": None}, post_with_key, "W001", ("remembers_keys=",)),
-        ({"checked": KEY}, go_past, "W002", ("uses httpx", "never run again", "work.call_sdk", "only_through_work")),
+        ({"checked": KEY}, go_past, "W002", ("uses httpx", "never retried", "work.call_sdk", "only_through_work")),
         ({"checked": KEY}, use_a_library, "W003", ("platform.node", "unknown", "work.call_sdk", "only_through_work")),
     ],
 )

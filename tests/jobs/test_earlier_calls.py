@@ -119,7 +119,7 @@ def test_a_worker_does_not_call_after_the_key_window_ended(
     assert ran is not None
     assert ran.ended == ClaimOutcome.RELEASED
     assert seconds_left == [pytest.approx(KEY.window.total_seconds() - 23 * 3600, abs=30)]
-    assert refused == ["the key's window went by since the look-up; the next claim asks again."]
+    assert ["key's window" in message for message in refused] == [True]
     age_item(superuser, 1)
     make_due(superuser)
     run_one(job)

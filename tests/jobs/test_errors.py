@@ -85,7 +85,7 @@ def test_an_error_that_cannot_be_stored_changes_no_outcome(
     ran = run_one(job)
     assert ran
     assert ran.ended == ClaimOutcome.RELEASED
-    assert "is not on record" in caplog.text
+    assert "could not record" in caplog.text
 
 
 def test_only_the_newest_errors_of_an_item_are_stored(tenants: tuple[str, str], superuser: Any) -> None:

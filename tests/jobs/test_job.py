@@ -217,7 +217,7 @@ def test_a_contradiction_is_refused_with_the_line_that_mends_it() -> None:
         @job  # type: ignore[arg-type]
         def bare(work: Work) -> None: ...
 
-    with pytest.raises(BadJobType, match="is no address"):
+    with pytest.raises(BadJobType, match="not a URL"):
         Api("payments.example")
     with pytest.raises(BadJobType, match=r"must contain \{key\}"):
         Api("https://payments.example", look_up="/refunds/")

@@ -1,4 +1,7 @@
-"""Everything that a developer needs to define a job type. `fencewatch.workitems.worker.runner` runs it."""
+"""The API for job authors: decorators, the handler's context, target adapters and payloads.
+
+Start with function_job.py (`@job`) and work.py (`Work`). The package `worker` runs the jobs.
+"""
 
 from fencewatch.workitems.errors import Conflict, InputRefused, OwnershipLost, Terminal
 from fencewatch.workitems.jobs.async_work import AsyncWork

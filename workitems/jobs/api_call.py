@@ -1,65 +1,95 @@
-"""The call that a job makes to its API: how a handler asks for it, and what the worker knows of it."""
+"""The base class of handler contexts, and the state of a handler's API call."""
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
+from fencewatch.workitems.identifiers import identity_key
 from fencewatch.workitems.jobs.classification.outcome import Outcome
+from fencewatch.workitems.protocol import Claim
 
 
 @dataclass(slots=True)
 class ApiCall:
-    """The call of one claim."""
+    """The state of the API call under one claim."""
 
     is_asked: bool = False  # the handler has called `post`
     is_made: bool = False  # and has awaited it, if it is `async def`
-    is_unseen: bool = False  # the handler may have acted under a key of its own
-    stamps: int = 0  # how often the handler has begun
-    outcome: Outcome | None = None  # what the reply said
-    is_returned: bool = False  # the handler got the reply
-    error: Exception | None = None  # how it failed
-    retry_after: float | None = None  # the provider has asked for a pause of so many seconds
-    found: Any = None  # what the API says of an effect that happened; `post` returns it instead of acting
-    is_unanswered: bool = False  # the look-up got no answer, so the API is asked again later
-    is_lookup_limited: bool = False  # the look-up got a 429
-    found_nothing: bool = False  # the look-up said nothing about this operation
-    only_asks: bool = False  # a reconcile run, which cannot repeat the call
+    is_unseen: bool = False  # the handler may have acted without our idempotency key
+    stamps: int = 0  # number of `begin` calls
+    outcome: Outcome | None = None  # the classifier's verdict on the response
+    is_returned: bool = False  # the handler received the response
+    error: Exception | None = None  # the exception that the call raised
+    retry_after: float | None = None  # seconds for which the provider asked us to pause
+    found: Any = None  # the lookup's response about a completed effect; `post` returns it without sending
+    is_unanswered: bool = False  # the lookup failed, and is retried later
+    is_lookup_limited: bool = False  # the lookup got a 429
+    found_nothing: bool = False  # the lookup said nothing about this operation
+    only_asks: bool = False  # this is a reconcile run, which cannot repeat the call
 
 
-class Calls(ABC):
-    """The ways from a handler to the API of its job. `async def` handlers await them.
-
-    A job makes one call, and every attempt sends the same idempotency key. Each method returns the reply of a success,
-    as an httpx.Response. Otherwise it raises: Terminal if the API refuses for good, and InDoubt if the operation is
-    pending, has to wait, or is in doubt. Do not catch them. BadHandler: the job names no API.
-    """
+class BaseWork(ABC):
+    """The part that `Work` and `AsyncWork` share: the item's identity, and the methods that call the job's API."""
 
     __slots__ = ()
 
+    claim: Claim
+
+    @property
+    def tenant_id(self) -> str:
+        """Return the raw tenant id. Send it to the target if needed, but never log it."""
+        return self.claim.tenant_id
+
+    @property
+    def operation_id(self) -> str:
+        """Return the raw operation id. Send it to the target if needed, but never log it."""
+        return self.claim.operation_id
+
+    @property
+    def fence(self) -> int:
+        """Return the fencing token, which every write to the target must carry."""
+        return self.claim.fence
+
+    @property
+    def identity_key(self) -> str:
+        """Return the idempotency key, which all attempts share: a UUID, or 64 hex digits in upgraded installations."""
+        return self.claim.idempotency_key or identity_key(tenant_id=self.tenant_id, operation_id=self.operation_id)
+
+    @property
+    def key(self) -> str:
+        """Return the key that was passed to `enqueue`. Keys are scoped by job, so follow-up jobs can reuse it."""
+        return self.claim.operation_id.removeprefix(f"{self.claim.job_type}/")
+
     def post(self, url: str, *, json: Any = None, method: str = "POST", **options: Any) -> Any:
-        """Call the API. `options` are those of httpx, such as `data`, `params`, `headers` and `files`."""
+        """Send the job's one request with its idempotency key, and return the successful httpx.Response.
+
+        `options` go to httpx, such as `data`, `params`, `headers` and `files`. `async def` handlers await the call.
+
+        Raises: Terminal if the API refuses permanently, and InDoubt if the operation is pending, rate-limited or in
+        doubt; do not catch either. BadHandler if the job has no API, or on a second call.
+        """
         return self._call_api("send", method, url, json, **options)
 
     def put(self, url: str, **options: Any) -> Any:
-        """As `post`, with the method PUT."""
+        """Send the job's request with the method PUT. See `post`."""
         return self.post(url, method="PUT", **options)
 
     def patch(self, url: str, **options: Any) -> Any:
-        """As `post`, with the method PATCH."""
+        """Send the job's request with the method PATCH. See `post`."""
         return self.post(url, method="PATCH", **options)
 
     def delete(self, url: str, **options: Any) -> Any:
-        """As `post`, with the method DELETE."""
+        """Send the job's request with the method DELETE. See `post`."""
         return self.post(url, method="DELETE", **options)
 
     def call_sdk(self, function: Callable[[str], Any]) -> Any:
-        """Call the API by its SDK. `function` gets the idempotency key, passes it on, and returns what the SDK returns.
+        """Call the API through its SDK. Turn off the SDK's own retries.
 
-        Turn the SDK's own retries off.
+        `function` receives the idempotency key, must pass it to the SDK, and returns the SDK's result.
         """
         return self._call_api("call_sdk", function)
 
     @abstractmethod
     def _call_api(self, way: str, /, *arguments: Any, **options: Any) -> Any:
-        """Call the method `way` of the job's Api, or its async twin."""
+        """Call the method named `way` on the job's Api, or its async variant."""

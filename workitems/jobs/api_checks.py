@@ -1,6 +1,6 @@
-"""Gaps: what a job with an API leaves open, each with the line that mends it. No gap stops a job.
+"""Warnings about jobs that call an API, each with a fix. None of them stops a job.
 
-`manage.py check`, a worker at its start and the board all use these sentences.
+`manage.py check`, worker start-up and the readiness board all show them.
 """
 
 from collections.abc import Iterable, Iterator
@@ -17,12 +17,12 @@ _SDK = "work.call_sdk(lambda key: ...)"
 
 
 def gaps(job: JobType) -> Iterator[checks.Warning]:
-    """What the definition and the code of a job show, without a database or a provider."""
+    """Yield the warnings that follow from a job's definition and code alone, without a database or a provider."""
     if job.api is None:
         return
     if not (job.api.drops_repeats or sends_no_key(job)):
         yield checks.Warning(
-            "Nobody has said that its provider drops repeats of a key. So no call is repeated, and an item whose"
+            "Its provider is not declared to deduplicate by idempotency key. So no call is retried, and an item whose"
             " request is lost becomes unknown.",
             hint="If the provider promises it, say for how long: Api(..., remembers_keys=timedelta(hours=24)).",
             obj=job.name,
@@ -30,8 +30,8 @@ def gaps(job: JobType) -> Iterator[checks.Warning]:
         )
     if job.reach.clients:
         yield checks.Warning(
-            f"It uses {_listed(job.reach.clients)} past `work`, so it may act under another key. Once it may have"
-            " done so, it is never run again by itself: after an error or a crash the item may become unknown.",
+            f"It uses {_listed(job.reach.clients)} without `work`, so it may bypass the idempotency key. Once it may"
+            " have done so, it is never retried automatically: after an error or a crash the item may become unknown.",
             hint=f"Call the provider by work.post or {_SDK}. If this code only reads: @job(only_through_work=True).",
             obj=job.name,
             id="fencewatch.W002",
@@ -47,14 +47,14 @@ def gaps(job: JobType) -> Iterator[checks.Warning]:
 
 
 def sends_no_key(job: JobType) -> bool:
-    """Whether the job calls a provider that takes no key, so that there is no promise to declare."""
+    """Return whether the job's provider takes no idempotency key, so that there is no key window to declare."""
     if job.api.usage["key_header"] is not None or job.api.drops_repeats:
         return False
     return not reach_of(getattr(job.handler, "function", job.handler)).names_key  # `only_through_work` hides it
 
 
 def unproven_look_ups(jobs: Iterable[JobType], *, using: str) -> list[checks.Warning]:
-    """What the last checks of the workers have found out about look-ups. Raises: NotSetUp."""
+    """Return a warning for each job whose lookup the workers have not seen working. May raise NotSetUp."""
     names = [job.name for job in jobs if job.reconcile is not None]
     if not names:
         return []

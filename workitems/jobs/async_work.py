@@ -1,4 +1,4 @@
-"""AsyncWork: what an `async def` handler gets for one claim."""
+"""The context object of `async def` handlers, and the event loop that runs them."""
 
 import asyncio
 import os
@@ -11,68 +11,39 @@ from typing import Any, Self
 from django.db import connections
 
 from fencewatch.workitems.errors import OwnershipLost
-from fencewatch.workitems.jobs.api_call import Calls
+from fencewatch.workitems.jobs.api_call import BaseWork
 from fencewatch.workitems.jobs.work import Work, meaning_of
-from fencewatch.workitems.protocol import Claim, Write
+from fencewatch.workitems.protocol import Write
 from fencewatch.workitems.states import State
 from fencewatch.workitems.telemetry import traces
 
 type AsyncHandler = Callable[[AsyncWork], Awaitable[str]]
 
-_loops: dict[int, asyncio.AbstractEventLoop] = {}  # by process
+_loops: dict[int, asyncio.AbstractEventLoop] = {}  # by process id
 _starting = Lock()
 
 
-class AsyncWork(Calls):
-    """One claim, as its `async def` handler sees it. It is like `Work`, but what writes to the database is awaited.
+class AsyncWork(BaseWork):
+    """The context of an `async def` handler for one claim. It mirrors `Work`, but database writes are awaited.
 
-    After `OwnershipLost`, stop at once and repeat nothing. Do not block the event loop: other handlers run in it too.
+    After `OwnershipLost`, stop at once and retry nothing. Do not block the event loop, which other handlers share.
     """
 
-    __slots__ = ("_ask", "_beating", "_work")
+    __slots__ = ("_ask", "_beating", "_work", "claim")
 
     def __init__(self, work: Work, ask: Callable[[Write], Awaitable[State]]) -> None:
+        self.claim = work.claim
         self._work = work
         self._ask = ask
         self._beating = asyncio.Lock()
 
     def __repr__(self) -> str:
-        return f"<AsyncWork {self._work.claim!r}>"
+        return f"<AsyncWork {self.claim!r}>"
 
     @property
     def sync(self) -> Work:
-        """The same claim, for code that waits for nothing."""
+        """Return the underlying `Work`, for synchronous code that does not block."""
         return self._work
-
-    @property
-    def claim(self) -> Claim:
-        """The claim itself."""
-        return self._work.claim
-
-    @property
-    def tenant_id(self) -> str:
-        """The raw tenant id. It is for the target, never for a log."""
-        return self._work.claim.tenant_id
-
-    @property
-    def operation_id(self) -> str:
-        """The raw operation id. It is for the target, never for a log."""
-        return self._work.claim.operation_id
-
-    @property
-    def fence(self) -> int:
-        """The number that each write at the target has to carry."""
-        return self._work.claim.fence
-
-    @property
-    def identity_key(self) -> str:
-        """See `Work.identity_key`."""
-        return self._work.identity_key
-
-    @property
-    def key(self) -> str:
-        """See `Work.key`."""
-        return self._work.key
 
     def _call_api(self, way: str, /, *arguments: Any, **options: Any) -> Any:
         self._work.call.is_asked = True
@@ -80,20 +51,20 @@ class AsyncWork(Calls):
 
     @property
     def payload(self) -> Mapping[str, Any]:
-        """The parsed payload, which was checked before the handler started."""
+        """Return the parsed payload, which was validated before the handler started."""
         return self._work.payload
 
     def seconds_left(self) -> float:
-        """The rest of the lease on this host's monotonic clock."""
+        """Return the seconds until the lease expires, by this host's monotonic clock."""
         return self._work.seconds_left()
 
     async def begin(self) -> None:
-        """Stamp in the database that an outside effect may start now. See `Work.begin`."""
+        """Record in the database that an external effect may start now. See `Work.begin`."""
         await self._own(self._work.next_stamp())
 
     async def heartbeat(self, progress: int) -> bool:
-        """Extend the lease because work moved on. See `Work.heartbeat`."""
-        async with self._beating:  # of two heartbeats at once, the database would take only one
+        """Report progress and extend the lease. See `Work.heartbeat`."""
+        async with self._beating:  # the database would accept only one of two concurrent heartbeats
             write = self._work.next_heartbeat(progress)
             if write is None:
                 return False
@@ -103,14 +74,11 @@ class AsyncWork(Calls):
         return True
 
     def effect(self) -> "Effect":
-        """`async with work.effect():` stamps `begin`, then runs the block, which acts at the target.
-
-        See `Work.effect` for what becomes of exceptions.
-        """
+        """Return an async context manager that calls `begin` before the external effect. See `Work.effect`."""
         return Effect(self)
 
     async def refer_to(self, reference: str) -> None:
-        """Keep what the provider calls the effect, such as `re_3PqX`. See `Work.refer_to`."""
+        """Record the provider's id for the effect, such as `re_3PqX`. See `Work.refer_to`."""
         noted = self._work.noted
         with noted.only_logged():
             await self._ask(noted.write(reference))
@@ -121,12 +89,12 @@ class AsyncWork(Calls):
         except OwnershipLost:
             self._work.lose(write.verb)
             raise
-        if self._work.is_lost:  # the claim was given up while this waited
+        if self._work.is_lost:  # the worker abandoned the claim during the write
             raise OwnershipLost
 
 
 def run(handler: AsyncHandler, work: Work) -> str:
-    """Run an `async def` handler, and wait for it in this thread."""
+    """Run an `async def` handler on the shared event loop, and block this thread until it returns."""
 
     def send(write: Write) -> State:
         try:
@@ -141,25 +109,25 @@ def run(handler: AsyncHandler, work: Work) -> str:
     try:
         return result.result()
     finally:
-        result.cancel()  # if the watchdog ended this wait
+        result.cancel()  # in case the watchdog interrupted the wait
 
 
 def event_loop() -> asyncio.AbstractEventLoop:
-    """The loop of all `async def` handlers in this process.
+    """Return the process-wide event loop for `async def` handlers, starting it if needed.
 
-    There is only one, since clients that handlers share, such as those of httpx, keep connections that belong to it.
+    There is only one, because shared clients such as httpx's keep connections that are bound to a loop.
     """
     pid = os.getpid()
     with _starting:
         if pid not in _loops:
-            _loops.clear()  # those of a parent process do not run here
+            _loops.clear()  # a loop inherited through fork is not running
             _loops[pid] = asyncio.new_event_loop()
             Thread(target=_loops[pid].run_forever, name="handlers", daemon=True).start()
         return _loops[pid]
 
 
 class Effect:
-    """The block of `AsyncWork.effect`."""
+    """The async context manager that `AsyncWork.effect` returns."""
 
     __slots__ = ("_span", "_work")
 

@@ -1,4 +1,4 @@
-"""Backfill: enqueue any number of operations together with their payloads."""
+"""Bulk enqueueing of any number of operations together with their payloads."""
 
 import time
 from collections import deque
@@ -21,7 +21,7 @@ from fencewatch.workitems.protocol.enqueue import Answer, NewItem, enqueue_many,
 STEP_ITEMS = 1_000
 STEP_BYTES = 8 * 2**20  # of payloads
 MAX_NAMED = 1_000
-CONCURRENCY = 3  # steps at once, each with a connection of its own
+CONCURRENCY = 3  # concurrent steps, each on its own connection
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -37,9 +37,9 @@ class NewWork:
 
 @dataclass(kw_only=True, slots=True)
 class Backfilled:
-    """How many operations were new, how many were replays, and how many were conflicts.
+    """The counts of new operations, replays and conflicts in a backfill.
 
-    `conflicting` holds the tenant and the operation of the first 1,000 conflicts.
+    `conflicting` holds the tenant id and operation id of the first 1,000 conflicts.
     """
 
     enqueued: int = 0
@@ -49,22 +49,20 @@ class Backfilled:
 
 
 def backfill(work: Iterable[NewWork], *, using: str = "worker") -> Backfilled:
-    """Store the payloads of all this work and enqueue it, a thousand operations at a time.
+    """Store the payloads and enqueue the operations, in steps of up to 1,000.
 
-    `work` may be a generator of millions, since only a few steps are in memory. Each step is committed at once, or
-    belongs to the caller's transaction if there is one. After an interruption run the whole again: what is enqueued
-    already is a replay.
-    Raises: as `enqueue_many` and `store`. The other steps that have started stay committed.
+    `work` may be a generator of millions, because only a few steps are in memory. Each step commits on its own, or
+    joins the caller's transaction if there is one. After an interruption, run the whole backfill again: operations that
+    are already enqueued count as replays.
+
+    Raises: the errors of `enqueue_many` and `store`. Other steps that have started stay committed.
     """
     result = Backfilled()
     for step, answers in _answered(_steps(work), using=using):
         result.enqueued += answers.count(Answer.ENQUEUED)
         result.replays += answers.count(Answer.REPLAY)
-        conflicting = [
-            (new.tenant_id, new.operation_id)
-            for new, answer in zip(step, answers, strict=True)
-            if answer is Answer.CONFLICT
-        ]
+        pairs = zip(step, answers, strict=True)
+        conflicting = [(new.tenant_id, new.operation_id) for new, answer in pairs if answer is Answer.CONFLICT]
         result.conflicts += len(conflicting)
         result.conflicting += conflicting[: MAX_NAMED - len(result.conflicting)]
     return result
@@ -84,7 +82,7 @@ def _steps(work: Iterable[NewWork]) -> Iterator[list[NewWork]]:
 
 
 def _answered(steps: Iterator[list[NewWork]], *, using: str) -> Iterator[tuple[list[NewWork], list[Answer]]]:
-    """Enqueue the steps side by side, and give each with its answers, in order."""
+    """Enqueue the steps concurrently, and yield each with its results, in order."""
     first = list(islice(steps, 2))
     if len(first) < 2 or connections[using].in_atomic_block or routes.of_transaction(using):
         yield from ((step, _enqueue(step, using=using)) for step in chain(first, steps))
@@ -94,7 +92,7 @@ def _answered(steps: Iterator[list[NewWork]], *, using: str) -> Iterator[tuple[l
         step, answers, context = task
         try:
             answers.set_result(context.run(_enqueue, step, using=using))
-        except BaseException as error:  # noqa: BLE001 - it is raised again where the answers are read
+        except BaseException as error:  # noqa: BLE001 - the future re-raises it in the caller
             answers.set_exception(error)
 
     asked: deque[tuple[list[NewWork], Future[list[Answer]]]] = deque()
@@ -102,7 +100,7 @@ def _answered(steps: Iterator[list[NewWork]], *, using: str) -> Iterator[tuple[l
     try:
         for step in chain(first, steps):
             asked.append((step, Future()))
-            threads.add([(*asked[-1], copy_context())])  # the trace of the caller goes on there
+            threads.add([(*asked[-1], copy_context())])  # the context carries the caller's trace
             if len(asked) > CONCURRENCY:
                 done, answers = asked.popleft()
                 yield done, answers.result()
@@ -113,7 +111,7 @@ def _answered(steps: Iterator[list[NewWork]], *, using: str) -> Iterator[tuple[l
 
 
 def _enqueue(step: Sequence[NewWork], *, using: str) -> list[Answer]:
-    """Enqueue a step. With several databases, each tenant's part goes to its own."""
+    """Enqueue one step. With sharding, send each tenant's items to its shard."""
     if not routes.routes(using):
         return _enqueue_in(step, using)
     parts: dict[str, list[NewWork]] = {}
@@ -128,13 +126,13 @@ def _enqueue(step: Sequence[NewWork], *, using: str) -> list[Answer]:
 def _enqueue_in(step: Sequence[NewWork], using: str) -> list[Answer]:
     store = payload_store(using)
     if isinstance(store, PostgresPayloads):
-        # These references have the order of time, so that payloads that are needed together are stored together.
+        # These references sort by time, so that payloads that are read together are stored together.
         items = [
             _item(new, payload_ref=own_reference(f"backfill/{time.time_ns():016x}", operation_id=new.operation_id))
             for new in step
         ]
         return enqueue_with_bodies(items, [new.body for new in step], using=using)
-    # Here the same work has the same reference, so that a second run leaves no second copy.
+    # These references are deterministic, so that a second run stores no second copy.
     items = [_item(new) for new in step]
     for item, new in zip(items, step, strict=True):
         store.put(tenant_id=item.tenant_id, payload_ref=item.payload_ref, body=new.body)

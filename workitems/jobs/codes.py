@@ -1,4 +1,4 @@
-"""Codes: what may be said in the open about a claim, and what may not. They hold no identifier and no payload."""
+"""Outcome codes and refusal details that are safe to show, because they hold no identifier or payload value."""
 
 import re
 from collections.abc import Iterator, Mapping
@@ -14,12 +14,12 @@ _CODE = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.:-]{0,99}")
 
 
 def is_code(code: object) -> bool:
-    """Whether this can be an outcome code: 1 to 100 characters of A-Z, a-z, 0-9 and _.:-"""
+    """Return whether this is a valid outcome code: 1 to 100 characters of A-Z, a-z, 0-9 and _.:-"""
     return isinstance(code, str) and _CODE.fullmatch(code) is not None
 
 
 def kind_of(error: BaseException) -> str:
-    """The kind of an exception as part of an outcome code: its class name, never its message."""
+    """Return an exception's kind for use in an outcome code: its class name, never its message."""
     kind = error.kind if isinstance(error, InDoubt) else type(error).__name__
     return _KIND.sub("_", kind)[:80]
 
@@ -27,7 +27,7 @@ def kind_of(error: BaseException) -> str:
 def refusal_of(
     refused: InputRefused, payload: dict[str, Any], schemas: Mapping[int, JsonSchema]
 ) -> payloads.NotUnderstood:
-    """A handler's refusal without data: its rule if that is a code, and its path with masked keys."""
+    """Convert a handler's InputRefused into a quarantine reason, masking anything that could be payload data."""
     version = payloads.version_of(payload, schemas)
     rule = refused.rule if is_code(refused.rule) else "unnamed"
     path = payloads.masked(str(refused.path), payload, {} if version is None else schemas[version])
@@ -35,7 +35,7 @@ def refusal_of(
 
 
 def secrets_in(payload: Mapping[str, Any], schemas: Mapping[int, JsonSchema]) -> Iterator[str]:
-    """The values of a payload, and those of its keys that no schema declares."""
+    """Yield the strings to mask in logs: a payload's values, and the keys that no schema declares."""
     keys, values = payloads.declared(schemas), [payload]
     while values:
         value: Any = values.pop()

@@ -1,4 +1,4 @@
-"""Job type: what one kind of work is, who takes care of it, and which limits it has."""
+"""The definition of a job type: its target, owners and limits."""
 
 import hashlib
 import json
@@ -18,39 +18,41 @@ PENDING_FOR = timedelta(days=3)
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class KeyRecord:
-    """What a type C provider promises about idempotency keys, and who has checked this, where and until when."""
+    """A provider's guarantee about idempotency keys (target C), and who verified it, where and when."""
 
     window: timedelta  # how long the provider remembers a key, from its first use
-    source: str  # where the provider promises this
+    source: str  # where the guarantee is documented
     scope: str = "not recorded"  # where a key is unique: in an account, at an endpoint, ...
-    mismatch: str = "not recorded"  # the answer to another payload under the same key
-    verified_by: str = ""  # who has checked this; empty: nobody has
+    mismatch: str = "not recorded"  # the response to a different payload under the same key
+    verified_by: str = ""  # empty: nobody has verified it
     verified_on: date | None = None
-    expires_on: date | None = None  # check it again before this day: from then on nothing of the job type is claimed
+    expires_on: date | None = None  # verify again before this day, on which workers stop claiming the job type
 
 
 @dataclass(frozen=True, kw_only=True)
 class JobType:
-    """One job type, as its decorator has checked it. To test a handler, call the job type.
+    """A validated job type definition. Call it with a `Work` to test its handler.
 
-    All durations are whole seconds.
+    Durations given as `int` are in seconds.
+
     `system`: where the effects happen.
-    `lease`: how long other workers leave an item alone without a heartbeat; then the handler is ended.
-    `progress`: the longest time without progress that is normal; after it, pages say "alive, no progress".
-    `max_attempts`: how often an item runs by itself. `attempts_ceiling`: how often at most, with what people allow.
-    `backoff`: the first pause after a release; it doubles each time.
-    `answer_valid`: how long a reconcile's answer counts.
-    `settle`: how long after the last effect stamp a person's verdict has to wait.
-    `reasons`: usual reasons, which forms suggest.
-    `second_person`: the verbs that take two persons.
-    `approve_first_run`: no item runs before a person has approved it.
-    `hold_twins`: how long after an item another one with the same payload waits for an approval; None: it never waits.
-    `together`: the handler gets a list of items, which share one transaction.
-    `batch`: how many items format 1's `run_batch` claims at once.
-    `publish_outcomes`: the outbox tells other systems how each item ended.
-    `runbook`: the address of its own runbook; empty: none.
-    `only_through_work`: its author says that it reaches its API only through `work`.
-    `former`: the definition that hands its operations over to the Celery task that it replaces, if there is one.
+    `lease`: how long a claim lasts without a heartbeat; the handler is then stopped.
+    `progress`: the longest normal time without progress; after it, the dashboard shows "alive, no progress".
+    `max_attempts`: the limit for automatic attempts. `attempts_ceiling`: the limit including those that operators
+    grant.
+    `backoff`: the delay before the first retry; it doubles each time.
+    `answer_valid`: how long a reconcile verdict stays valid.
+    `settle`: how long after the last `begin` an operator must wait to record a verdict.
+    `reasons`: the reasons that the dashboard's forms suggest.
+    `second_person`: the actions that need two-person approval.
+    `approve_first_run`: no item runs until a user has approved it.
+    `hold_twins`: an item needs approval if one with the same payload was enqueued within this time; None: never.
+    `together`: the handler receives a list of items, which share one transaction.
+    `batch`: how many items the old function `run_batch` claims at once.
+    `publish_outcomes`: the outbox reports each item's outcome to other systems.
+    `runbook`: the URL of the job type's runbook, or empty.
+    `only_through_work`: the author asserts that the handler calls its API only through `work`.
+    `former`: the definition that hands operations to the Celery task that this job type replaces, if any.
     """
 
     name: str
@@ -80,9 +82,9 @@ class JobType:
     no_reconciler_because: str
     schema: Mapping[int, JsonSchema]
     key: KeyRecord | None
-    api: Any = field(default=None, repr=False)  # api.Api: `work.post` calls it
+    api: Any = field(default=None, repr=False)  # the `Api` that `work.post` calls
     only_through_work: bool = False
-    handler: Callable[[Any], Any] = field(repr=False)  # takes a Work, an AsyncWork, or with `together` a list of Work
+    handler: Callable[[Any], Any] = field(repr=False)  # takes a Work, an AsyncWork or a list of Work
     reconcile: Callable[[Any], Any] | None = field(repr=False)  # a reconcile.Reconciler
     former: "JobType | None" = field(default=None, repr=False)
 
@@ -91,12 +93,12 @@ class JobType:
 
     @cached_property
     def is_async(self) -> bool:
-        """Whether the handler is `async def`."""
+        """Return whether the handler is `async def`."""
         return iscoroutinefunction(self.handler)
 
     @cached_property
     def reach(self) -> Reach:
-        """What the handler of a job with an API uses besides `work`. Other handlers stamp their effects themselves."""
+        """Return the static analysis of the handler. It is empty without an API, where handlers call `begin`."""
         if self.api is None:
             return Reach()
         found = reach_of(getattr(self.handler, "function", self.handler))
@@ -104,12 +106,12 @@ class JobType:
 
     @property
     def definitions(self) -> "tuple[JobType, ...]":
-        """Itself, and `former` if there is one. The job_type table says which of them is in force."""
+        """Return this definition, and `former` if there is one. The job_type table says which is in force."""
         return (self,) if self.former is None else (self, self.former)
 
     @cached_property
     def fingerprint(self) -> str:
-        """SHA-256 of the definition as canonical JSON. The code of the handler is no part of it."""
+        """Return the SHA-256 of the definition as canonical JSON. The handler's code is not included."""
         definition = {**self.row, **(self.api.usage if self.api else {})}
         canonical = json.dumps(
             definition, sort_keys=True, separators=(",", ":"), ensure_ascii=True, default=date.isoformat
@@ -118,7 +120,7 @@ class JobType:
 
     @cached_property
     def row(self) -> Mapping[str, Any]:
-        """The columns of the table job_type that the definition sets, without the fingerprint."""
+        """Return the definition as columns of the job_type table, without the fingerprint."""
         return {
             "name": self.name,
             "target": str(self.target),

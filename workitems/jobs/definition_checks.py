@@ -1,4 +1,4 @@
-"""Definition faults: what contradicts itself in a job type. Each sentence says what to change."""
+"""Validation of job type definitions. Each message says what to change."""
 
 import inspect
 import re
@@ -20,10 +20,7 @@ _TEXT_CHARS = 200
 
 
 def check(job: JobType) -> None:
-    """Refuse a definition that contradicts itself. The message names the job type, the field and what to do.
-
-    Raises: BadJobType.
-    """
+    """Raise BadJobType if a definition is invalid. The message names the job type, the field and the fix."""
     for field, sentence in _faults(job):
         raise BadJobType(f"{job.name or 'a job type without a name'}: {field} {sentence}")
 
@@ -36,8 +33,7 @@ def _faults(job: JobType) -> Iterator[tuple[str, str]]:
     yield from _faults_of_key(job)
     for sentence in schema_faults(job.schema):
         yield "schema", sentence
-    yield from _faults_of_reasons(job)
-    yield from _faults_of_second_person(job)
+    yield from _faults_of_options(job)
 
 
 def _faults_of_names(job: JobType) -> Iterator[tuple[str, str]]:
@@ -45,7 +41,7 @@ def _faults_of_names(job: JobType) -> Iterator[tuple[str, str]]:
         yield "name", "must be words of a-z, 0-9 and _, joined by dots, 100 characters at most, as in billing.refund."
     if job.name in _RESERVED:
         yield "name", "is reserved for rows without a registered job type; choose another."
-    if not _is_a(Target, job.target) or job.target == Target.F:  # which only instead_of sets
+    if not _is_a(Target, job.target) or job.target == Target.F:  # only `instead_of` sets F
         yield "target", "must be one of Target.A, Target.B, Target.C, Target.D, Target.E."
     if not _is_a(SideEffect, job.side_effect):
         yield "side_effect", "must be one of SideEffect.REVERSIBLE, SideEffect.IDEMPOTENT, SideEffect.IRREVERSIBLE."
@@ -53,30 +49,21 @@ def _faults_of_names(job: JobType) -> Iterator[tuple[str, str]]:
         if not _is_line(getattr(job, field)):
             yield field, f"must name who owns the next step, in one line of 1 to {_TEXT_CHARS} characters."
     if job.runbook != "" and not is_address(job.runbook):
-        yield "runbook", f"must be an http:// or https:// address of at most {_TEXT_CHARS} characters."
+        yield "runbook", f"must be an http:// or https:// URL of at most {_TEXT_CHARS} characters."
     if not _is_line(job.system):
         yield "system", f"must say where the effects happen, in one line of 1 to {_TEXT_CHARS} characters."
 
 
-def _faults_of_reasons(job: JobType) -> Iterator[tuple[str, str]]:
+def _faults_of_options(job: JobType) -> Iterator[tuple[str, str]]:
     if len(job.reasons) > 12 or not all(_is_line(reason) for reason in job.reasons):
-        yield (
-            "reasons",
-            f"must be at most 12 lines of 1 to {_TEXT_CHARS} characters: what operators usually give as theirs.",
-        )
-
-
-def _faults_of_second_person(job: JobType) -> Iterator[tuple[str, str]]:
+        yield "reasons", f"must be at most 12 lines of 1 to {_TEXT_CHARS} characters: the reasons that forms suggest."
     if len(set(job.second_person)) != len(job.second_person) or not set(job.second_person) <= set(TAKES_TWO):
-        yield "second_person", f"must name verbs, each once, of {', '.join(TAKES_TWO)}."
+        yield "second_person", f"must list distinct actions from {', '.join(TAKES_TWO)}."
     for field in ("approve_first_run", "publish_outcomes", "together", "only_through_work"):
         if not _is_a(bool, getattr(job, field)):
             yield field, "must be True or False."
     if job.approve_first_run and job.foreign_claims:
-        yield (
-            "approve_first_run",
-            "cannot be kept by workers with plain statements; leave foreign_claims out.",
-        )
+        yield "approve_first_run", "cannot be enforced for foreign workers; leave foreign_claims out."
     if job.hold_twins is not None:
         yield from _faults_of_hold_twins(job)
 
@@ -88,7 +75,7 @@ def _faults_of_hold_twins(job: JobType) -> Iterator[tuple[str, str]]:
     if job.target == Target.E:
         yield "hold_twins", "is of no use for target E, where a repeat does no harm; leave it out."
     if job.foreign_claims:
-        yield "hold_twins", "cannot be kept by workers with plain statements; leave foreign_claims out."
+        yield "hold_twins", "cannot be enforced for foreign workers; leave foreign_claims out."
 
 
 def _is_a(kind: type, value: object) -> bool:
@@ -108,7 +95,7 @@ def _is_line(text: object) -> bool:
 
 
 def is_address(text: object) -> bool:
-    """Return whether a page may link to this text."""
+    """Return whether the text is an HTTP(S) URL that is safe to link to."""
     return isinstance(text, str) and len(text) <= _TEXT_CHARS and _URL.fullmatch(text) is not None
 
 
@@ -130,7 +117,7 @@ def _faults_of_limits(job: JobType) -> Iterator[tuple[str, str]]:
     if job.attempts_ceiling < job.max_attempts:
         yield (
             "attempts_ceiling",
-            "is below max_attempts; it is how far people's decisions may raise them, so set it no lower.",
+            "is below max_attempts; it limits the attempts that operators can grant, so set it no lower.",
         )
 
 
@@ -177,11 +164,11 @@ def _faults_of_target(job: JobType) -> Iterator[tuple[str, str]]:
 
 def _faults_of_plain_external(job: JobType) -> Iterator[tuple[str, str]]:
     if job.reconcile is not None:
-        yield "reconcile", "is not for target D. If the system has idempotency keys and a look-up, the target is C."
+        yield "reconcile", "is not for target D. If the system has idempotency keys and a lookup, the target is C."
     if job.max_attempts != 1:
-        yield "max_attempts", "must be 1 for target D: a second attempt is a person's decision."
+        yield "max_attempts", "must be 1 for target D: a second attempt is an operator's decision."
     if job.auto_redrives != 0:
-        yield "auto_redrives", "must be 0 for target D: every redrive is a person's decision."
+        yield "auto_redrives", "must be 0 for target D: every redrive is an operator's decision."
     if job.batch != 1:
         yield "batch", "must be 1 for target D, which is claimed one at a time."
 
@@ -199,7 +186,7 @@ def _faults_of_key(job: JobType) -> Iterator[tuple[str, str]]:
         if not _is_line(getattr(job.key, field)):
             yield f"key.{field}", f"must be one line of 1 to {_TEXT_CHARS} characters."
     if job.key.verified_on is job.key.expires_on is None and job.key.verified_by == "":
-        return  # nobody has checked what the provider promises, and the pages say so
+        return  # an unverified key record is allowed, and the dashboard marks it
     if not _is_line(job.key.verified_by):
         yield (
             "key.verified_by",
@@ -212,6 +199,6 @@ def _faults_of_key(job: JobType) -> Iterator[tuple[str, str]]:
         return
     if job.key.verified_on > datetime.now(UTC).date():
         yield "key.verified_on", "lies in the future; give the day on which the provider's promise was read."
-    # A day in the past is no fault: from then on nothing of this job type is claimed (fencewatch.held_types).
+    # A past date is valid: workers then stop claiming this job type (fencewatch.held_types).
     if job.key.expires_on <= job.key.verified_on:
-        yield "key.expires_on", "must be after verified_on: until then the provider's promise counts as it was read."
+        yield "key.expires_on", "must be after verified_on: it is the day on which the verification expires."

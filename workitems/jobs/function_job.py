@@ -1,6 +1,6 @@
-"""Job: a function that runs as background work, once for each key. This is the short form of a job type.
+"""The `@job` decorator, which turns a function into a background job with one operation per key.
 
-Workers find jobs in the module `jobs.py` of each app. The long form is `fencewatch.job_type`.
+Workers discover jobs in each app's `jobs.py`. `fencewatch.job_type` is the lower-level form.
 """
 
 import inspect
@@ -34,7 +34,7 @@ _OF_ENQUEUE = ("key", "tenant", "at", "version")
 
 
 class Job:
-    """What the decorator `job` makes of a function. Call it like the function to test it."""
+    """A function decorated with `@job`. Call it like the function to test it."""
 
     def __init__(self, function: Callable[..., Any], definition: JobType) -> None:
         update_wrapper(self, function)
@@ -48,32 +48,28 @@ class Job:
         return f"<Job {self.definition.name}>"
 
     def enqueue(self, *, key: str, tenant: str | None = None, at: datetime | None = None, **arguments: Any) -> Enqueued:
-        """Let a worker run this job with these arguments: inside the caller's transaction, if there is one.
+        """Enqueue this job with these arguments, inside the caller's transaction if there is one.
 
-        `key` names the business intent, such as `refund-17`. It runs once for each key: the same call again answers
-        `replay`, and says how the first one stands. Take it from the data, never from a clock or a random number.
-        `tenant` may be left out while there is only one. `at`: not before this time.
-        Arguments are what JSON has: text, whole numbers, true and false, None, lists and dicts. Send money as text.
+        `key` names the business intent, such as `refund-17`; derive it from your data, never from a clock or a random
+        number. Repeating the call enqueues nothing: it returns `replay` with the state of the existing item. `tenant`
+        is optional while there is only one. `at` is the earliest time to run. Arguments must be JSON values: strings,
+        integers, booleans, None, lists and dicts. Send money as a string.
 
-        Raises: Conflict if the key was used with other arguments. BadItem for wrong arguments. TenantNeeded,
-        UnknownTenant and NotSetUp say what to do. With several databases: LivesElsewhere or TwoTransactions, if the
-        job could not commit with the caller's transaction.
+        Raises: Conflict if the key was used with other arguments; BadItem for invalid arguments; TenantNeeded,
+        UnknownTenant or NotSetUp. With sharding, LivesElsewhere or TwoTransactions if the job cannot commit with the
+        caller's transaction.
         """
         if key in ("", None):
             raise BadItem("key must name the business intent, such as refund-17.")
-        call = Call(
-            operation_id=f"{self.definition.name}/{key}",
-            job_type=self.definition.name,
-            body=self.body(arguments),
-            at=at,
-        )
+        name = self.definition.name
+        call = Call(operation_id=f"{name}/{key}", job_type=name, body=self.body(arguments), at=at)
         (answer,) = submit([call], tenant=tenant)
         if answer.outcome == Answer.CONFLICT:
             raise Conflict
         return answer
 
     async def aenqueue(self, **arguments: Any) -> Enqueued:
-        """As `enqueue`, for `async def` views."""
+        """Enqueue this job from async code. See `enqueue`."""
         return await sync_to_async(self.enqueue)(**arguments)
 
     def settle(
@@ -85,28 +81,28 @@ class Job:
         tenant: str | None = None,
         code: str | None = None,
     ) -> Settled:
-        """End a job that was sent as its provider's webhook says. Verify the sender first.
+        """Finish a sent job with the result that its provider's webhook reports. Authenticate the webhook first.
 
-        Name the job by `key`, which is that of `enqueue` or the idempotency key, or by the provider's `reference`. It
-        may be pending, unknown or still running. It never runs again, so what follows its call may not have run.
-        `tenant` is as for `enqueue`. `code`: the outcome code. To repeat the call does no harm.
+        Identify the job by `key` (that of `enqueue`, or the idempotency key) or by the provider's `reference`. The job
+        may be pending, unknown or still running. It never runs again, so code after its API call may not have run.
+        `tenant` is as for `enqueue`, and `code` is the outcome code. The call is idempotent.
 
-        Raises: BadItem for wrong arguments; the errors of `enqueue` about tenants and databases.
+        Raises: BadItem for invalid arguments; the tenant and database errors of `enqueue`.
         """
         return webhooks.settle(self.definition.name, result, key=key, reference=reference, tenant=tenant, code=code)
 
     async def asettle(self, result: Literal["succeeded", "failed"], **arguments: Any) -> Settled:
-        """As `settle`, for `async def` views."""
+        """Finish a sent job from async code. See `settle`."""
         return await sync_to_async(self.settle)(result, **arguments)
 
     def body(self, given: Mapping[str, Any]) -> bytes:
-        """The payload that these arguments make. Raises: BadItem."""
+        """Return the canonical JSON payload for these arguments. Raise BadItem if they are invalid."""
         signature = inspect.signature(self._function)
         try:
             signature.bind(None, **given)
         except TypeError as error:
             raise BadItem(f"{self.definition.name} does not take these arguments: {error}.") from None
-        # With its default, an argument that is left out is the same as one that is written out.
+        # Fill in defaults, so that omitting an argument gives the same payload as passing its default.
         defaults = {p.name: p.default for p in signature.parameters.values() if p.default is not p.empty}
         arguments = {**defaults, **given}
         try:
@@ -133,18 +129,19 @@ def job(
     lease: int = 60,
     **more: Any,
 ) -> Callable[[Callable[..., Any]], Job]:
-    """Make a function a job. Its first argument is the `Work`, the others are those of `enqueue`.
+    """Turn a function into a job. Its first parameter receives the `Work`, the others the arguments of `enqueue`.
 
-    Say where it acts, so that it can be repeated safely:
+    Declare where the job acts, so that it can be retried safely:
 
-    - `same_database=True`: only in this database. All it does is one transaction, which a late worker cannot commit.
-    - `api=Api(...)`: at a provider. Call it with `work.post` or `work.call_sdk`; see docs/guides/providers.md.
-    - `harmless=True`: a repeat does no harm, as with a cache.
-    - nothing of these: it runs at most once. If nobody knows how it ended, a person decides.
+    - `same_database=True`: only in this database. It runs in one transaction, which a stale worker cannot commit.
+    - `api=Api(...)`: at a provider, through `work.post` or `work.call_sdk`; see docs/guides/providers.md.
+    - `harmless=True`: running twice does no harm, as when filling a cache.
+    - none of these: it runs at most once. If its outcome is unknown, an operator decides.
 
-    `owner`: the team that takes care of failures. `name`: `app.function`, unless given. Keep it when you rename the
-    function, since waiting jobs have it. `lease`: after how many seconds without a sign of life another worker takes
-    over. `more` are options of `job_type`, such as `max_attempts`.
+    `owner` is the team that handles failures. `name` defaults to `app.function`; keep it when you rename the function,
+    because queued jobs carry it. `lease` is the number of seconds without a heartbeat after which another worker takes
+    over. `more` takes options of `job_type`, such as `max_attempts`.
+
     Raises: BadJobType, whose message says what to change.
     """
 
@@ -189,8 +186,8 @@ def _of_api(api: Api) -> dict[str, Any]:
 
 
 def _handler(function: Callable[..., Any], target: Target) -> Callable[[Any], Any]:
-    """The function as a handler of a job type, which takes a `Work` and returns an outcome code."""
-    begins = target == Target.D  # its one attempt starts here, since nobody can say later what the function did
+    """Wrap the function as a job type's handler, which takes a `Work` and returns an outcome code."""
+    begins = target == Target.D  # the whole function counts as the effect, since nobody can tell later what it did
 
     def handle(work: Any) -> str:
         with tenant_is(work.tenant_id):
@@ -199,7 +196,7 @@ def _handler(function: Callable[..., Any], target: Target) -> Callable[[Any], An
                     return _end(work, function(work, **_arguments(work)))
                 with work.effect():
                     return _end(work, function(work, **_arguments(work)))
-            finally:  # the next job of this thread begins as this one did
+            finally:  # do not leak the language or time zone into this thread's next job
                 translation.deactivate()
                 timezone.deactivate()
 
@@ -222,17 +219,17 @@ def _arguments(work: Any) -> dict[str, Any]:
 
 
 async def _whole(result: Any) -> Any:
-    """What a function returns in the end, also if it says `return work.post(...)` without `await`."""
+    """Await a result until it is a plain value, which covers `return work.post(...)` without `await`."""
     while inspect.isawaitable(result):
         result = await result
     return result
 
 
 def _end(work: Any, returned: object) -> str:
-    """The outcome code: what the function returned, if it can be one.
+    """Return the outcome code: the function's return value if that is a valid code, otherwise `done`.
 
-    Raises: what its call raised, so that no `except` in the function can turn a doubt into a success. BadHandler if the
-    call was not awaited.
+    Re-raise the API call's error, so that no `except` in the function can turn a doubt into a success. Raise BadHandler
+    if the call was not awaited.
     """
     if work.call.error is not None:
         raise work.call.error
@@ -246,7 +243,7 @@ def _end(work: Any, returned: object) -> str:
 
 
 def _refuse_error_reply(work: Any, returned: object) -> None:
-    """Raise if the function has returned the reply to a call of its own, and that is no success."""
+    """Raise if the function returned an unsuccessful response to a request that it sent itself."""
     api = work.job.api
     reply = http_reply(returned) if api is None else reply_of_result(returned)
     if reply is None:
@@ -261,7 +258,7 @@ def _refuse_error_reply(work: Any, returned: object) -> None:
 
 
 def _schema_of(function: Callable[..., Any], name: str) -> dict[str, Any]:
-    """The schema of the arguments: their names, and which of them have no default."""
+    """Build the JSON schema of the function's arguments: their names, and which are required."""
     try:
         _, *parameters = inspect.signature(function).parameters.values()
     except ValueError:
@@ -281,7 +278,7 @@ def _schema_of(function: Callable[..., Any], name: str) -> dict[str, Any]:
 
 
 def _name_of(function: Callable[..., Any]) -> str:
-    """`app.function`, for example `billing.refund_invoice`."""
+    """Return the default job name `app.function`, such as `billing.refund_invoice`."""
     module = function.__module__
     app = apps.get_containing_app_config(module)
     return f"{app.label if app else module.removesuffix('.jobs').rpartition('.')[2]}.{function.__name__}"

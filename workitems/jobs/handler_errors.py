@@ -1,9 +1,8 @@
-"""Errors of handlers and reconcilers. The database keeps the whole text for a reveal; the log gets a masked one.
+"""Recording of handler and reconciler errors. The database keeps the full text, and the log gets a masked copy.
 
-The message of an error often quotes its data. The log shows no identifier of the item and no value of its payload,
-neither in upper or lower case, nor percent-encoded, escaped as in JSON or quoted as in Python. Pieces of long values
-are masked too, because libraries cut what they quote. Values of up to 3 characters stay: without each `1` and `EUR`, no
-message would be left.
+Error messages often quote data. The log therefore masks the item's identifiers and payload values, in any letter case
+and also when percent-encoded, JSON-escaped or Python-quoted. Fragments of long values are masked too, because libraries
+truncate what they quote. Values of up to 3 characters stay, since masking every `1` and `EUR` would leave no message.
 """
 
 import inspect
@@ -28,14 +27,14 @@ log = logging.getLogger(__name__)
 
 MASK = "[masked]"
 TEXT = 1_500  # characters of each message
-CAUSES = 5  # the error itself, and what caused it
+CAUSES = 5  # the error itself and its causes
 SHORTEST, PIECE = 4, 12  # characters
-END = 6  # characters: a shorter beginning of a value may be any word
+END = 6  # characters; a shorter prefix or suffix of a value could be any word
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Raised:
-    """One exception: its class, a little more of its message than is shown, and the line that raised it."""
+    """One exception in a chain: its class name, the start of its message, and the line that raised it."""
 
     kind: str
     text: str
@@ -46,17 +45,17 @@ class Raised:
 
 
 def keep(error: Exception, work: Work, code: object) -> None:
-    """Log an error of `code`, a handler or a reconciler, and keep its text. If this fails, nothing else changes."""
+    """Log an error that `code` (a handler or reconciler) raised, and store its text. A failed write is only logged."""
     item, chain = show(work.claim.op_digest), causes(error, file=_file_of(code))
     log.warning("%s of %s raised %s", item, work.job.name, escaped(_for_log(chain, work)), exc_info=error)
     try:
         protocol.note_error(work.claim, kind=kind_of(error), text=text_of(chain), using=work.using)
     except (DatabaseError, InterfaceError) as fault:
-        log.warning("the error of %s is not on record", item, exc_info=fault)
+        log.warning("could not record the error of %s", item, exc_info=fault)
 
 
 def causes(error: BaseException, *, file: str = "") -> list[Raised]:
-    """The exception and its causes, each with the last line of `file` that it passed, if there is one."""
+    """Return the exception and its causes, each with the last traceback line in `file` if there is one."""
     chain: list[BaseException] = []
     cause: BaseException | None = error
     while cause is not None and len(chain) < CAUSES and not any(cause is known for known in chain):
@@ -66,12 +65,12 @@ def causes(error: BaseException, *, file: str = "") -> list[Raised]:
 
 
 def text_of(chain: Sequence[Raised]) -> str:
-    """The exceptions as text for a person."""
+    """Format an exception chain for display."""
     return "\ncaused by ".join(str(raised) for raised in chain)
 
 
 def masked(texts: Sequence[str], secrets: Iterable[str]) -> list[str]:
-    """The first TEXT characters of each text, without the secrets. The time grows with the size of both."""
+    """Return the first TEXT characters of each text with the secrets masked, in time linear in the size of both."""
     lower = [_lower(text) for text in texts]
     shown = {
         text[at : at + size]
@@ -86,7 +85,7 @@ def masked(texts: Sequence[str], secrets: Iterable[str]) -> list[str]:
 def _for_log(chain: Sequence[Raised], work: Work) -> str:
     try:
         texts = masked([raised.text for raised in chain], work.secrets())
-    except Exception:  # noqa: BLE001 - without the payload nobody knows what to mask
+    except Exception:  # noqa: BLE001 - without the payload, it is not known what to mask
         return f"{chain[0].kind}, whose message may quote a payload that cannot be read now"
     return text_of([replace(raised, text=text) for raised, text in zip(chain, texts, strict=True)])
 
@@ -104,7 +103,7 @@ def _without(found: set[str], text: str, lower: str) -> str:
 
 
 def _pieces(form: str) -> Iterator[str]:
-    """The pieces by which a value is found in a message, even if the message has only its beginning or its end."""
+    """Yield the fragments that identify a value in a message, even if only its start or end is quoted."""
     for at in (*range(0, len(form) - PIECE, SHORTEST), max(0, len(form) - PIECE)):
         yield form[at : at + PIECE]
     for size in range(END, min(PIECE, len(form))):
@@ -113,8 +112,8 @@ def _pieces(form: str) -> Iterator[str]:
 
 
 def _forms(secret: str) -> set[str]:
-    """The forms in which messages may quote a value."""
-    if secret.isascii() and secret.isalnum():  # such a text looks the same in every quotation
+    """Return the encodings in which a message may quote a value, in lower case."""
+    if secret.isascii() and secret.isalnum():  # no encoding changes such a text
         return {secret.lower()}
     in_bytes = secret.encode(errors="replace")
     forms = {
@@ -126,16 +125,16 @@ def _forms(secret: str) -> set[str]:
 
 
 def _lower(text: str) -> str:
-    """The text in lower case, with as many characters as before: a few letters have a longer small form."""
+    """Lower-case a text without changing its length, which `str.lower` does for a few letters."""
     lower = text.lower()
     return lower if len(lower) == len(text) else "".join(sign.lower()[:1] for sign in text)
 
 
 def _text(error: BaseException) -> str:
-    """The message in a form that a database can hold, with a few more characters than are shown."""
+    """Return the error's message in storable form, cut a few characters after the displayed length."""
     try:
         text = str(error)[: TEXT + PIECE]
-    except Exception:  # noqa: BLE001 - it is foreign code
+    except Exception:  # noqa: BLE001 - `__str__` is foreign code
         return "(no text)"
     return text.encode(errors="replace").decode().replace("\x00", "\ufffd")
 

@@ -1,4 +1,4 @@
-"""Replies: send one request with the operation's key, read its reply within a limit, and say what it means."""
+"""HTTP requests to providers: sending each once, limiting the response size, and classifying the response."""
 
 import logging
 import re
@@ -17,11 +17,11 @@ from fencewatch.workitems.jobs.work import Work
 log = logging.getLogger(__name__)
 
 MAX_REPLY_BYTES = 1024 * 1024
-LONGEST_PAUSE = 3600.0  # seconds; the database allows no more either
+LONGEST_PAUSE = 3600.0  # seconds; the database has the same limit
 
 
 def request_of(client: httpx.Client | httpx.AsyncClient, method: str, url: str, **options: Any) -> httpx.Request:
-    """Build a request. The query of `url` is kept beside all `params`, which httpx would put in its place."""
+    """Build a request, merging the query string of `url` with `params`, which httpx would let replace it."""
     if (query := httpx.URL(url).params) and (client.params or options.get("params")):
         options["params"] = query.merge(options.get("params"))
     request = client.build_request(method, url, **options)
@@ -32,7 +32,7 @@ def request_of(client: httpx.Client | httpx.AsyncClient, method: str, url: str, 
 
 
 class Once:
-    """The trace of one request; see `sent_once.once`. With `again_after_401`, it may be sent a second time after a 401."""
+    """The httpx trace hook behind `sent_once.once`. With `again_after_401`, it allows one resend after a 401."""
 
     def __init__(self, *, again_after_401: bool = False) -> None:
         self._again_after_401 = again_after_401
@@ -40,7 +40,7 @@ class Once:
 
     def __call__(self, event: str, info: Mapping[str, Any]) -> None:
         if event.endswith(".send_request_headers.started") and info["request"].method != b"CONNECT":
-            if self._is_sent:  # CONNECT only opens the way through a proxy
+            if self._is_sent:  # CONNECT only opens a proxy tunnel
                 raise InDoubt("sent_again")
             self._is_sent = True
         elif event.endswith(".receive_response_headers.complete"):
@@ -50,17 +50,17 @@ class Once:
             self._failed_to_connect = True
 
     async def of_async(self, event: str, info: Mapping[str, Any]) -> None:
-        """The same trace, for httpx.AsyncClient."""
+        """Handle a trace event of httpx.AsyncClient."""
         self(event, info)
 
     @property
     def never_connected(self) -> bool:
-        """Whether the connection failed, so that the provider has not got the request."""
+        """Return whether connecting failed, so that the provider cannot have received the request."""
         return self._failed_to_connect and not self._is_sent
 
 
 class Exchange:
-    """One request, which is sent once. Only after a 401 may an httpx.Auth send it again, with a new token."""
+    """One HTTP request that is sent once. An httpx.Auth may resend it only after a 401, with a new token."""
 
     def __init__(self, request: httpx.Request, *, limit: int = MAX_REPLY_BYTES, auth: Any = httpx.USE_CLIENT_DEFAULT):
         self._request, self._limit, self._auth = request, limit, auth
@@ -68,7 +68,7 @@ class Exchange:
         self._body = bytearray()
 
     def send(self, client: httpx.Client) -> httpx.Response:
-        """Returns the reply. Raises: InDoubt if it is too large; httpx.HTTPError if there is none."""
+        """Send the request and return the response. Raise InDoubt if it is too large, or httpx.HTTPError."""
         self._request.extensions["trace"] = self._once
         reply = client.send(self._request, auth=self._auth, stream=True)
         try:
@@ -79,7 +79,7 @@ class Exchange:
         return self._whole(reply)
 
     async def send_async(self, client: httpx.AsyncClient) -> httpx.Response:
-        """As `send`."""
+        """Send the request through an async client. See `send`."""
         self._request.extensions["trace"] = self._once.of_async
         reply = await client.send(self._request, auth=self._auth, stream=True)
         try:
@@ -91,7 +91,7 @@ class Exchange:
 
     @contextmanager
     def noting_unsent(self, work: Work) -> Iterator[None]:
-        """Run the block, which sends. If no connection was made, note that the provider has done nothing."""
+        """Wrap the sending of the request. If it never connects, record that the provider has done nothing."""
         work.call.outcome = None
         try:
             yield
@@ -111,10 +111,10 @@ class Exchange:
 
 
 def judge(reply: httpx.Response, classify: Classifier, work: Work) -> Outcome:
-    """What the classifier says of a reply. If it fails, that is doubt. This also notes a pause that is asked for."""
+    """Classify a response, and record any pause that the provider asks for. A classifier that fails yields doubt."""
     try:
         outcome: object = classify(reply)
-    except Exception as error:  # noqa: BLE001 - it is foreign code, and the reply may be anything
+    except Exception as error:  # noqa: BLE001 - it is foreign code, and the response may be anything
         log.warning("the classifier of %s raised %s", work.job.name, type(error).__name__)
         outcome = Outcome.doubt(f"classifier_{type(error).__name__}")
     if not isinstance(outcome, Outcome):
@@ -126,7 +126,7 @@ def judge(reply: httpx.Response, classify: Classifier, work: Work) -> Outcome:
 
 
 def retry_after(headers: Mapping[str, str]) -> float | None:
-    """The seconds of the header Retry-After, which may be a date (RFC 9110). None: it is missing or unreadable."""
+    """Return the Retry-After header (a number or a date, RFC 9110) in seconds, or None if it is missing or invalid."""
     given = headers.get("Retry-After", "").strip()
     if re.fullmatch(r"[0-9]+(\.[0-9]+)?", given):
         return float(given)
@@ -137,19 +137,19 @@ def retry_after(headers: Mapping[str, str]) -> float | None:
 
 
 def error_of(outcome: Outcome) -> Exception | None:
-    """What a call raises after this outcome. None: it is a success."""
+    """Return the exception that a call raises for this outcome, or None for a success."""
     if outcome.kind == "refused":
         return Terminal(refusal_code(outcome))
     return None if outcome.kind == "succeeded" else InDoubt(outcome.code or outcome.kind)
 
 
 def refusal_code(outcome: Outcome) -> str:
-    """The outcome code of an item that the provider has refused."""
+    """Return the outcome code for an item that the provider has refused."""
     return re.sub(r"[^A-Za-z0-9_.:-]", "_", f"refused_{outcome.code}")[:80]
 
 
 def is_plainly_no_success(reply: httpx.Response, outcome: Outcome) -> bool:
-    """Whether a reply speaks against a success. For replies that the job has read itself, and may know better."""
+    """Return whether a response clearly is no success. This lenient test is for responses that the job reads itself."""
     return (
         outcome.kind in ("refused", "pending")
         or outcome.code == "error_in_reply"
@@ -159,7 +159,7 @@ def is_plainly_no_success(reply: httpx.Response, outcome: Outcome) -> bool:
 
 
 def with_key(headers: Any, name: str, key: str) -> httpx.Headers:
-    """The headers of a call, with the idempotency key. Raises: BadHandler if they have another one."""
+    """Return the headers with the idempotency key added. Raise BadHandler if they already carry a different key."""
     all_of_them = httpx.Headers(headers)
     if all_of_them.setdefault(name, key) != key:
         raise BadHandler(f"the header {name} is set by the worker, with the same key for every attempt; leave it out.")

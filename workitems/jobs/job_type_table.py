@@ -1,4 +1,4 @@
-"""The table job_type: whether it has the same definitions as the code."""
+"""Comparison and synchronisation of the job types in the code with the job_type table."""
 
 import json
 import logging
@@ -25,7 +25,7 @@ _cache_lock = Lock()
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Difference:
-    """How the registered job types differ from the rows of the table, by name."""
+    """The differences between the registered job types and the job_type table, as lists of names."""
 
     added: Sequence[str]
     changed: Sequence[str]
@@ -35,7 +35,7 @@ class Difference:
 
     @property
     def is_none(self) -> bool:
-        """Whether workers with this code may claim every job type that it registers."""
+        """Return whether the table matches the code, so that workers may claim every registered job type."""
         return not (self.added or self.changed)
 
 
@@ -52,15 +52,15 @@ def difference(job_types: Mapping[str, JobType], *, using: str = "owner") -> Dif
 
 
 def sync(job_types: Mapping[str, JobType], *, reason: str = "", using: str = "owner") -> Difference:
-    """Write every definition that differs into the table, with audit entries. Returns what differed before.
+    """Write every changed definition to the table, with audit entries, and return the differences found.
 
-    A hold stays, and so do rows without code. Workers notice the change within seconds. A job that replaces a Celery
-    task stays on its path, because only people switch it.
+    Holds and rows without code are kept. Workers notice the change within seconds. A job that replaces a Celery task
+    keeps running as it does now, because only an operator cuts it over.
     """
     refused = []
     with audit_context(reason=reason, using=using):
         found = difference(job_types, using=using)
-        # Whether an API drops repeats is no part of the fingerprint. The database changes only a row that differs.
+        # `drops_repeats` is not in the fingerprint, so API jobs are always sent. The database skips unchanged rows.
         with_api = [name for name in found.unchanged if job_types[name].api is not None]
         for name in sorted((*found.added, *found.changed, *with_api)):  # workers write in this order too
             job = job_types[name]
@@ -80,22 +80,22 @@ def _definition(job: JobType) -> str:
 
 
 def hold(name: str, *, until: datetime, reason: str, using: str = "owner") -> bool:
-    """Put a job type on hold until then. Running claims go on. False: there is no such job type."""
+    """Stop workers from claiming a job type until `until`. Return False if the job type does not exist."""
     with audit_context(reason=reason, using=using):
         return bool(fetch_value(SQL["hold_job_type"], {"name": name, "until": until, "reason": reason}, using=using))
 
 
 def release_hold(name: str, *, reason: str = "", using: str = "owner") -> bool | None:
-    """Let workers claim a job type again. False: it was not on hold. None: there is no such job type."""
+    """Lift the hold on a job type. Return False if it was not on hold, None if it does not exist."""
     with audit_context(reason=reason, using=using):
         was_held: bool | None = fetch_value(SQL["release_hold"], {"name": name}, using=using)
         return was_held
 
 
 def require(job: JobType, *, using: str = "worker") -> JobType:
-    """The definition of a job type that is in force: the one that the table has. It is read every few seconds.
+    """Return the job type's definition that matches the job_type table, which is cached for a few seconds.
 
-    Raises: JobTypesDiffer if it is none of those here, so that nothing may be claimed.
+    Raises: JobTypesDiffer if none matches, in which case nothing may be claimed.
     """
     known = _cached_fingerprints(using).get(job.name)
     for definition in job.definitions:
@@ -110,7 +110,7 @@ def require(job: JobType, *, using: str = "worker") -> JobType:
 
 
 def matching(job_types: Mapping[str, JobType], *, using: str) -> dict[str, JobType]:
-    """The definitions in force of the job types that are the same here as in the table. The log names the others."""
+    """Return the definitions that match the job_type table, by name, and log the job types that do not."""
     current = {}
     for name, job in job_types.items():
         try:
@@ -121,7 +121,7 @@ def matching(job_types: Mapping[str, JobType], *, using: str) -> dict[str, JobTy
 
 
 def forget() -> None:
-    """Forget what was read of the table, so that the next comparison reads it again."""
+    """Clear the cache of the job_type table."""
     with _cache_lock:
         _cache.clear()
 

@@ -1,4 +1,4 @@
--- The statements that the worker loop needs, apart from the protocol: payloads, and definitions of job types.
+-- Named statements for payloads and job type definitions. The queue's own are in protocol/protocol.sql.
 
 -- name: put_payload
 -- Store a payload. Zero rows: the tenant already has one under this reference, or there is no such tenant.
@@ -9,30 +9,29 @@ ON CONFLICT (tenant_id, payload_ref) DO NOTHING
 RETURNING true;
 
 -- name: get_payload
--- The first bytes of a payload, up to the limit. Zero rows: there is no such payload.
+-- Read the first `limit` bytes of a payload. Zero rows: there is no such payload.
 SELECT substring(p.body FROM 1 FOR %(limit)s)
   FROM fencewatch.payload p
  WHERE p.tenant_id = %(tenant_id)s AND p.payload_ref = %(payload_ref)s;
 
 -- name: payload_exists
--- Whether a tenant has a payload under a reference.
+-- Return whether a tenant has a payload under a reference.
 SELECT EXISTS (SELECT FROM fencewatch.payload p WHERE p.tenant_id = %(tenant_id)s AND p.payload_ref = %(payload_ref)s);
 
 -- name: needs_payload
--- Keep a payload in the bucket that the caller is about to store. False: the tenant takes no work.
+-- Protect from retention a bucket payload that the caller is about to store. False: the tenant accepts no work.
 SELECT fencewatch.needs_payload(%(tenant_id)s, %(payload_ref)s);
 
 -- name: payload_is
--- Whether the bytes under a reference are these. Null: there are none.
+-- Return whether a reference holds exactly these bytes. Null: it holds none.
 SELECT fencewatch.holds_payload(%(tenant_id)s, %(payload_ref)s, %(body)s);
 
 -- name: fingerprints
--- The fingerprints of the job types that the database knows.
+-- List the fingerprint of each job type.
 SELECT t.name, t.fingerprint FROM fencewatch.job_type t WHERE t.name <> 'legacy';
 
 -- name: definitions
--- The fingerprints of all definitions that the database has of each job type from code: two if it replaces a
--- Celery task.
+-- List the fingerprints of each job type that is defined in code: two if it replaces a Celery task.
 SELECT t.name, array_remove(ARRAY[coalesce(r.new_definition ->> 'fingerprint', t.fingerprint),
                                   r.old_definition ->> 'fingerprint'], NULL)
   FROM fencewatch.job_type t
@@ -40,9 +39,9 @@ SELECT t.name, array_remove(ARRAY[coalesce(r.new_definition ->> 'fingerprint', t
  WHERE t.name <> 'legacy' AND t.declared_at IS NULL;
 
 -- name: put_job_type
--- Write a definition and its audit entry (operations/administration.sql). What people decided about the job type stays.
--- `former`: the definition of the Celery task that it replaces. Null: the table has such a definition in force, and
--- this code no longer has one.
+-- Write a definition and its audit entry (operations/administration.sql), keeping operators' decisions about the job
+-- type. `former` is the definition for the Celery task that it replaces. Null: such a definition is in force, but the
+-- code has none.
 SELECT fencewatch.put_job_type(%(definition)s::jsonb, %(former)s::jsonb);
 
 -- name: hold_job_type
@@ -54,5 +53,5 @@ SELECT fencewatch.hold_job_type(%(name)s, %(until)s::timestamptz, %(reason)s);
 SELECT fencewatch.release_hold(%(name)s);
 
 -- name: seconds_since
--- The seconds since a moment, by the database's clock.
+-- Return the seconds since a time, by the database's clock.
 SELECT extract(epoch FROM clock_timestamp() - %(moment)s::timestamptz)::float8;

@@ -1,6 +1,7 @@
-"""Pauses: a provider has asked for one, with a 429 or Retry-After.
+"""Pausing of a job type after its provider responded with 429 or Retry-After.
 
-The database keeps all workers from claiming the job type. This process also gives back what it had claimed before.
+The database stops all workers from claiming the job type. This process also releases the items that it had already
+claimed.
 """
 
 import logging
@@ -15,7 +16,7 @@ from fencewatch.workitems.protocol.providers import pause
 
 log = logging.getLogger(__name__)
 
-_pauses: dict[str, tuple[float, float]] = {}  # by job type: begin and end, on the monotonic clock
+_pauses: dict[str, tuple[float, float]] = {}  # by job type: start and end, on the monotonic clock
 
 
 class Paused(FencewatchError):
@@ -23,7 +24,7 @@ class Paused(FencewatchError):
 
 
 def begin(claim: Claim, call: ApiCall, *, using: str) -> None:
-    """Pause the job type, if its provider has asked this claim for it."""
+    """Pause the claim's job type, if the provider's response asked for that."""
     seconds, name = call.retry_after, claim.job_type
     if seconds is None:
         return
@@ -32,11 +33,11 @@ def begin(claim: Claim, call: ApiCall, *, using: str) -> None:
     try:
         pause(claim.job_type, seconds=seconds, using=using)
     except (DatabaseError, InterfaceError) as error:
-        log.warning("other workers were not told of the pause of %s", name, exc_info=error)
+        log.warning("could not pause %s for other workers", name, exc_info=error)
 
 
 def check(claim: Claim, call: ApiCall) -> None:
-    """Raises: Paused if the item was claimed before a pause that still lasts."""
+    """Raise Paused if the item was claimed before a pause that is still in effect."""
     began, ends = _pauses.get(claim.job_type, (0.0, 0.0))
     if ends and claim.deadline - claim.lease_seconds < began and (left := ends - time.monotonic()) > 0:
         call.retry_after = left

@@ -1,4 +1,4 @@
-"""Producer: it enqueues jobs for the code that has the business data, by that code's own database connection."""
+"""Enqueueing of jobs from application code, on the application's own database connection."""
 
 import inspect
 from collections.abc import Callable, Iterator, Sequence
@@ -41,7 +41,7 @@ _request: ContextVar[Any] = ContextVar("fencewatch_request", default=None)
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Call:
-    """One job to enqueue: its operation, its job type, and the body of its payload."""
+    """One job to enqueue: its operation id, job type and payload bytes."""
 
     operation_id: str
     job_type: str
@@ -52,10 +52,10 @@ class Call:
 def submit(calls: Sequence[Call], *, tenant: str | None, using: str | None = None) -> list[Enqueued]:
     """Enqueue jobs in one statement, inside the caller's transaction if there is one.
 
-    Without `tenant`, it is the one of the running job, or the one that the option TENANT gives. It may be left out
-    while there is only one.
-    Raises: BadIdentifier and BadItem before anything is sent; UnknownTenant, TenantNeeded, NotSetUp; StoreUnreachable
-    if another store has the payloads.
+    `tenant` defaults to the running job's tenant, then to the option TENANT, then to the only tenant.
+
+    Raises: BadIdentifier or BadItem before anything is sent; UnknownTenant, TenantNeeded or NotSetUp; StoreUnreachable
+    if payloads are kept outside PostgreSQL.
     """
     for call in calls:
         check_operation_id(call.operation_id)
@@ -67,15 +67,16 @@ def submit(calls: Sequence[Call], *, tenant: str | None, using: str | None = Non
 
 
 def present_tenant(named: str | None) -> str | None:
-    """The tenant that a call names, or that of the running job, or the one that the option TENANT gives."""
+    """Return the named tenant, or else that of the running job, or else the one from the option TENANT."""
     return named or _of_running_job.get() or _of_caller()
 
 
 def database_of(tenant: str) -> str:
-    """The alias in DATABASES that leads to the database of this tenant, for `transaction.atomic(using=...)`.
+    """Return the alias in DATABASES of this tenant's database, for `transaction.atomic(using=...)`.
 
-    With several databases this takes one question, and waits while the tenant is handed over.
-    Raises: UnknownTenant; LivesElsewhere if no alias leads there; django.db.Error if that database is away.
+    With sharding this runs a query, and waits while the tenant is handed over to another shard.
+
+    Raises: UnknownTenant; LivesElsewhere if no alias points to the shard; django.db.Error if it is unreachable.
     """
     check_tenant_id(tenant)
     aliases = routes.routes(options.DATABASE)
@@ -120,12 +121,12 @@ def _submit(calls: Sequence[Call], tenant: str | None, alias: str) -> list[Enque
 
 
 def tenant_is(tenant_id: str) -> AbstractContextManager[None]:
-    """What the block enqueues belongs to this tenant, unless the call names another one."""
+    """Make this tenant the default for jobs enqueued within the block."""
     return _temporarily(_of_running_job, tenant_id)
 
 
 def request_is(request: Any) -> AbstractContextManager[None]:
-    """What the block enqueues comes from this request. See `fencewatch.middleware`."""
+    """Make this request available to the TENANT function within the block. See `fencewatch.middleware`."""
     return _temporarily(_request, request)
 
 
@@ -139,7 +140,7 @@ def _temporarily(variable: ContextVar[Any], value: Any) -> Iterator[None]:
 
 
 def ask(statement: str, parameters: Sequence[Any], *, using: str) -> list[tuple[Any, ...]]:
-    """Run a statement, and turn the database's refusals into our errors."""
+    """Run a query with binary parameters, and translate known SQLSTATEs into Fencewatch's exceptions."""
     try:
         with LivesElsewhere.if_told(), binary_cursor(using) as cursor:
             cursor.execute(statement, parameters)
@@ -152,10 +153,7 @@ def ask(statement: str, parameters: Sequence[Any], *, using: str) -> list[tuple[
 
 
 def _of_caller() -> str | None:
-    """The tenant that the option TENANT gives: the path of a ContextVar, or of a function.
-
-    The function has no argument, or gets the request.
-    """
+    """Return the tenant from the option TENANT, which names a ContextVar or a function that may take the request."""
     found = _reader(options.TENANT)() if options.TENANT else None
     return None if found is None else str(found)
 

@@ -1,4 +1,4 @@
-"""Reconcile: ask the authoritative system, by operation identity, whether an earlier effect happened."""
+"""Reconciliation, which queries the target system to find out whether an earlier attempt had its effect."""
 
 import json
 import time
@@ -25,11 +25,11 @@ type Reconciler = Callable[[Work], Answer]
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Answer:
-    """The answer of the system: the verdict, the outcome code of an effect that happened, and the evidence.
+    """A reconciler's result: the verdict, an outcome code and the evidence.
 
-    Evidence holds facts that identify nobody, such as a status or a count. Everybody who sees the item can read it, so
-    a provider's own reference belongs into `Work.refer_to` instead.
-    `is_pending`: the system has the operation, and has not finished it.
+    Evidence must identify nobody, because everyone who sees the item can read it. Use facts such as a status or a
+    count, and pass the provider's id to `Work.refer_to`. `is_pending` means that the target has the operation but has
+    not finished it.
     """
 
     verdict: Verdict
@@ -39,31 +39,33 @@ class Answer:
 
     @property
     def is_refusal(self) -> bool:
-        """Whether the system has refused the operation for good: it did not happen, and there is an outcome code."""
+        """Return whether this is a permanent refusal: the verdict "did not happen" with an outcome code."""
         return self.verdict == Verdict.DID_NOT_HAPPEN and bool(self.outcome_code)
 
 
 def happened(outcome_code: str, **evidence: str | int | float | bool | None) -> Answer:
-    """The effect happened. The item succeeds with this outcome code."""
+    """Report from a reconciler that the effect happened. The item succeeds with this outcome code."""
     return Answer(verdict=Verdict.HAPPENED, outcome_code=outcome_code, evidence=evidence)
 
 
 def did_not_happen(**evidence: str | int | float | bool | None) -> Answer:
-    """The effect did not happen, and no earlier write can arrive any more: the door was closed before the look."""
+    """Report from a reconciler that the effect did not happen, and that no late write can cause a duplicate."""
     return Answer(verdict=Verdict.DID_NOT_HAPPEN, evidence=evidence)
 
 
 def cannot_tell(**evidence: str | int | float | bool | None) -> Answer:
-    """There is no certain answer. The item stays unknown, and a person decides."""
+    """Report from a reconciler that there is no certain answer. The item stays unknown until an operator decides."""
     return Answer(verdict=Verdict.CANNOT_TELL, evidence=evidence)
 
 
 def ask(reconciler: Reconciler, work: Work) -> Answer:
-    """Run the reconciler of a job type, and write its verdict into the history under this claim.
+    """Run a job type's reconciler, and record its verdict in the item's history under this claim.
 
-    If the reconciler fails, it cannot tell. The same is true if a look-up at type C finds nothing after the provider
-    may have forgotten the key.
+    The verdict is "cannot tell" if the reconciler fails, or if it finds nothing after the provider's key window has
+    passed.
+
     Raises: OwnershipLost.
+
     See docs/start/concepts.md, "Ask before acting again".
     """
     with traces.reconcile(work) as span:
@@ -74,11 +76,11 @@ def ask(reconciler: Reconciler, work: Work) -> Answer:
 
 
 def earlier_effect_possible(work: Work) -> bool:
-    """Whether the effect of an earlier claim may exist or may still arrive, so that the item must not fail for good.
+    """Return whether an earlier claim's effect may exist or still arrive, in which case the item must not fail.
 
-    At type B without a reconciler, a person's verdict cleared this claim, but closed nothing at the store. At type C an
-    earlier call may arrive after a look that found nothing. The key makes a redrive harmless, but not a final failure;
-    and a 422 may be the answer to another payload under a key that has acted.
+    At target B without a reconciler, an operator's verdict cleared this claim but raised no fence at the store. At
+    target C an earlier call may arrive after a lookup that found nothing. The idempotency key makes a redrive safe, but
+    not a final failure: a 422 may only mean that the key was already used with another payload.
     """
     if work.job.target == Target.B:
         return work.claim.cleared and work.job.reconcile is None
@@ -86,11 +88,12 @@ def earlier_effect_possible(work: Work) -> bool:
 
 
 def answer_of(reconciler: Reconciler, work: Work) -> Answer:
-    """Run the reconciler of a job type, and return an answer that is safe to act on. This writes nothing.
+    """Run a job type's reconciler, and return a verdict that is safe to act on, without recording it.
 
-    Some answers of "it did not happen" would be wrong, and become "cannot tell". The job type may have moved to another
-    system, which never saw the effect. A foreign worker or the job itself may have acted under a key that we do not
-    know. Or the provider has called the operation pending, so that only a refusal can end it.
+    "Did not happen" becomes "cannot tell" if the job type has moved to a system that never saw the effect, if a foreign
+    worker or the job itself may have used another idempotency key, or if the operation was pending and has not been
+    refused.
+
     Raises: OwnershipLost if the target has seen a higher fence.
     """
     if work.claim.acted_elsewhere and not work.has_begun:
@@ -106,14 +109,15 @@ def answer_of(reconciler: Reconciler, work: Work) -> Answer:
 
 
 def clearance_holds(work: Work) -> bool:
-    """Whether a cleared claim may still act without asking. At type C it may only within the window of its key.
+    """Return whether a claim that an earlier verdict cleared may act without reconciling again.
 
-    This also sets until when the claim may begin. If nothing can have happened before, there is no window yet.
+    At target C it may only within the idempotency key's window, whose end is stored in `work.act_before`. If no earlier
+    claim can have acted, the window has not started.
     """
     key, first = work.job.key, work.claim.window_from
     if not work.claim.cleared or work.job.target != Target.C or key is None or first is None:
         return True
-    if work.job.api is not None and not work.job.api.drops_repeats:  # a person's verdict has cleared it, not the key
+    if work.job.api is not None and not work.job.api.drops_repeats:  # cleared by an operator's verdict, not by the key
         return True
     asked_at = time.monotonic()
     left = key.window.total_seconds() - _seconds_since(first, work)
@@ -122,9 +126,9 @@ def clearance_holds(work: Work) -> bool:
 
 
 def may_send_again(work: Work) -> bool:
-    """Whether the same call may be sent again without a look-up, because the API drops it if it has come before.
+    """Return whether the call may be resent without a lookup, because the provider would deduplicate it.
 
-    This is so within the window of its key, if nobody else can have acted with another key or at another system.
+    That holds within the key's window, if no earlier claim can have used another key or another system.
     """
     if work.job.api is None or work.claim.acted_elsewhere or work.claim.held_by_others:
         return False
@@ -151,18 +155,18 @@ def _within_key_window(answer: Answer, work: Work) -> Answer:
     key, first = work.job.key, work.claim.window_from
     if answer.verdict != Verdict.DID_NOT_HAPPEN or answer.is_refusal or work.job.target != Target.C or key is None:
         return answer
-    if work.job.api is not None and not work.job.api.drops_repeats:  # then the key is no door
+    if work.job.api is not None and not work.job.api.drops_repeats:  # the key does not stop a late call
         return cannot_tell(**{**answer.evidence, "repeats": "nobody has said that the provider drops them"})
-    if first is None and not work.claim.must_reconcile:  # this claim itself has begun, and asked afterwards
+    if first is None and not work.claim.must_reconcile:  # this claim itself began, and reconciled afterwards
         return answer
     if first is None:
         return cannot_tell(**{**answer.evidence, "key_window": "unknown"})
     if key.expires_on and _seconds_since(datetime.combine(key.expires_on, clock_time.min, UTC), work) >= 0:
-        # Nobody knows any more how long the provider remembers a key, so it may have forgotten this one.
+        # The key record has expired, so the provider may have forgotten this key.
         return cannot_tell(**{**answer.evidence, "key_record": "ran out"})
     asked_at = time.monotonic()
     age = _seconds_since(first, work)
-    # The next call has to reach the provider within the window too, so the lease of this claim is subtracted.
+    # The next call must also arrive within the window, so a whole lease has to fit into the time left.
     left = key.window.total_seconds() - age
     if left > work.claim.lease_seconds:
         work.act_before = asked_at + left
@@ -175,7 +179,7 @@ def _seconds_since(moment: datetime, work: Work) -> float:
 
 
 def _fit_for_record(evidence: Evidence, work: Work) -> Mapping[str, Any]:
-    """The evidence, or a note that it was left out: because it holds an identifier, or because it is too long."""
+    """Return the evidence, or a note that it was withheld because it is unstorable, too long or holds an identifier."""
     try:
         text = json.dumps(dict(evidence), ensure_ascii=False, allow_nan=False)
         text.encode()

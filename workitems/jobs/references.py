@@ -1,4 +1,4 @@
-"""References: what a provider calls the effect of an item, such as `re_3PqX`, so that it can be found there again."""
+"""Provider references: the provider's own ids for an item's effect, such as `re_3PqX`."""
 
 import logging
 from collections.abc import Iterator
@@ -18,24 +18,24 @@ CHARS = 200
 
 
 class NoReference(FencewatchError):
-    """This cannot be a reference at a provider. The message says why, and never repeats it."""
+    """The value is not a valid provider reference. The message says why, without quoting it."""
 
 
 class References:
-    """The references that one claim notes and reads. `known` are all of them, for whoever has to mask them."""
+    """The provider references that one claim records and reads. `known` collects them, so that logs can mask them."""
 
     def __init__(self, claim: Claim) -> None:
         self._claim = claim
         self.known: set[str] = set()
 
     def read(self, *, using: str) -> tuple[str, ...]:
-        """Those of all claims of the item, the newest first."""
+        """Return the references from all claims of the item, newest first."""
         found = protocol.references(self._claim, using=using)
         self.known.update(found)
         return found
 
     def write(self, reference: object) -> Write:
-        """The write that keeps a new one. Raises: NoReference."""
+        """Return the write that records a new reference. Raise NoReference if it is invalid."""
         if self._claim.target == Target.A:
             raise NoReference("a type A handler has no provider; keep what it refers to in tables of your own.")
         if not (isinstance(reference, str) and reference.isprintable() and 0 < len(reference) <= CHARS):
@@ -45,7 +45,7 @@ class References:
 
     @contextmanager
     def only_logged(self) -> Iterator[None]:
-        """Run the block, which keeps a reference. A failure is only logged: an exception would mean doubt."""
+        """Log and suppress a failure to record a reference, because an exception would put the outcome in doubt."""
         try:
             yield
         except (NoReference, OwnershipLost, DatabaseError, InterfaceError) as error:

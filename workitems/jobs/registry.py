@@ -1,4 +1,4 @@
-"""Registry: the job types that this process knows. A wrong definition stops the start."""
+"""The registry of this process's job types, and the `job_type` decorator. An invalid definition stops start-up."""
 
 import inspect
 import re
@@ -21,7 +21,7 @@ from fencewatch.workitems.jobs.work import Handler
 from fencewatch.workitems.states import SideEffect, Target
 
 _DAY = 86_400
-# Why two of the targets have no reconciler. Pages show this where other job types say how they ask.
+# Why these targets have no reconciler, as shown in the dashboard.
 _NOTHING_TO_ASK = {
     Target.A: "nothing to ask: the effect and the completion are one commit",
     Target.D: "a plain external system cannot be asked by operation identity",
@@ -65,32 +65,31 @@ def job_type(
     instead_of: object = None,
     batch: int | None = None,
 ) -> Callable[[Handler], JobType]:
-    """Register a handler as a job type. The decorated name becomes the `JobType`.
+    """Register a handler as a job type. The handler takes a `Work` and returns an outcome code.
 
-    `owner` takes care of failures, `producer_team` of quarantined payloads, and `system_owner` helps on-call with
-    unknown outcomes. The last two are the owner unless given.
-    `system`: where the effects happen, in a few words. Give another one if the work moves, since the new system knows
-    nothing of earlier effects. The default is the host in `key.source`, or the owner of the system.
-    `progress`: the lease unless given. `attempts_ceiling`: max_attempts unless given.
-    `answer_valid`: 300 seconds unless given; 4 hours for target D, where only people answer and a second one has to
-    agree.
-    `reasons`: forms suggest them. `second_person`: the verbs that take two persons; a redrive of target D always does.
-    `approve_first_run`: every item waits until a person has approved it.
-    `hold_twins`: an item waits for an approval if another one with the same payload was enqueued within this time.
-    Probably a client made a new operation id for its retry.
-    `together`: for target A. The handler gets a list of `Work`, and writes for all of them in one transaction. If it
-    fails, it is called again for each of them alone, with a list of one.
-    `publish_outcomes`: the relay tells other systems how each item ended.
-    `runbook`: the address of a page that says what to do if its work goes wrong. Pages and notices link to it.
-    `api`: for `work.post`, which `job` offers; see `api.Api`.
-    `only_through_work`: the handler reaches its API only through `work`, although its code does not show this. Then
-    an error before its call is no doubt.
-    `instead_of`: the Celery task that this job replaces. Until its cut-over, each operation is handed over
-    to that task; see docs/migrate/cutover.md.
+    The decorated name becomes the `JobType`, which documents the remaining options. Durations given as `int` are in
+    seconds.
+
+    `owner` handles failures, `producer_team` quarantined payloads, and `system_owner` helps on-call with unknown
+    outcomes. The last two default to `owner`.
+    `system`: where the effects happen, in a few words. Change it if the work moves, because the new system knows
+    nothing of earlier effects. It defaults to the host in `key.source`, or to `system_owner`.
+    `progress` defaults to `lease`, and `attempts_ceiling` to `max_attempts`.
+    `answer_valid` defaults to 300 seconds; for target D to 4 hours, because its verdicts need two operators.
+    `second_person`: the actions that need two-person approval. A redrive at target D always does.
+    `hold_twins`: hold an item for approval as a suspected duplicate if one with the same payload was enqueued within
+    this time, as when a client retries with a new operation id.
+    `together`: for target A. The handler takes a list of `Work`, and writes for all in one transaction. If it fails, it
+    is called again for each item, with a list of one.
+    `runbook`: the URL of the job type's runbook, which the dashboard and notifications link to.
+    `api`: the `Api` that `work.post` calls.
+    `only_through_work`: assert that the handler calls its API only through `work`, where static analysis cannot show
+    it. An error before the call then leaves no doubt.
+    `instead_of`: the Celery task that this job replaces, and that gets each operation until the cut-over; see
+    docs/migrate/cutover.md.
     `batch`: an old spelling; see docs/reference/old-spellings.md.
 
-    The handler gets a `Work` and returns an outcome code.
-    Raises: BadJobType if the definition contradicts itself.
+    Raises: BadJobType if the definition is invalid.
     """
     if batch is not None:
         warn("job_type(batch=…)", "no batch: workers choose how many items they claim at once", in_code=True)
@@ -121,7 +120,8 @@ def job_type(
             hold_twins=hold_twins,
             publish_outcomes=publish_outcomes,
             runbook=runbook,
-            no_reconciler_because=no_reconciler_because or _reason(target, reconcile),
+            no_reconciler_because=no_reconciler_because
+            or (_NOTHING_TO_ASK.get(target, "") if reconcile is None else ""),
             schema=schema,
             key=key,
             api=api,
@@ -141,7 +141,7 @@ def job_type(
 
 
 def _is_left_over(job: JobType) -> bool:
-    """Whether its module is not loaded any more: the import failed below this job, and Python starts it again."""
+    """Return whether a job type was registered by an import that later failed, and that Python is now retrying."""
     function: Any = inspect.unwrap(job.handler)
     module = sys.modules.get(getattr(function, "__module__", ""))
     return module is None or getattr(function, "__globals__", module.__dict__) is not module.__dict__
@@ -151,20 +151,13 @@ def _system(key: KeyRecord | None, system_owner: str) -> str:
     return re.sub("^https?://", "", str(key.source if key else system_owner)).partition("/")[0]
 
 
-def _reason(target: Target, reconcile: Reconciler | None) -> str:
-    return _NOTHING_TO_ASK.get(target, "") if reconcile is None else ""
-
-
 def job_types() -> Mapping[str, JobType]:
-    """Every registered job type by name, in the order of registration."""
+    """Return all registered job types by name, in order of registration."""
     return dict(_registered)
 
 
 def load(modules: Iterable[str]) -> Mapping[str, JobType]:
-    """Import the modules that define job types, and return all registered ones.
-
-    Raises: BadJobType if a module is missing, or holds a wrong definition.
-    """
+    """Import the modules that define job types, and return the registry. Raise BadJobType for a bad module."""
     for module in modules:
         try:
             import_module(module)
@@ -172,14 +165,14 @@ def load(modules: Iterable[str]) -> Mapping[str, JobType]:
             if error.name is None or not f"{module}.".startswith(f"{error.name}."):
                 raise
             raise BadJobType(
-                f"FENCEWATCH_JOB_MODULES names {module}, which cannot be imported; mend the name."
+                f"FENCEWATCH_JOB_MODULES names {module}, which cannot be imported; fix the name."
             ) from None
     return job_types()
 
 
 @contextmanager
 def isolated() -> Iterator[None]:
-    """Begin with an empty registry, and put the former one back afterwards. For tests of definitions."""
+    """Use an empty registry within the block, for tests of definitions."""
     former = dict(_registered)
     _registered.clear()
     try:

@@ -1,7 +1,7 @@
-"""Routes: by which of its connections a producer reaches the database of a tenant.
+"""Routing of a producer's calls to the shard that holds the tenant.
 
-A project names its connection to the database east `default@east`. No transaction spans two databases. So inside a
-transaction nothing is sent another way: the job commits with it, or the call fails.
+A project's alias for the shard `east` is `default@east`. No transaction spans two shards, so inside a transaction a
+call is never rerouted: the job commits with the transaction, or the call fails.
 """
 
 import time
@@ -14,22 +14,22 @@ from fencewatch.workitems.conf.databases import MAIN, NAME_KEY
 from fencewatch.workitems.db.statements import is_cut_off
 from fencewatch.workitems.errors import LivesElsewhere, TwoTransactions, UnknownTenant
 
-HAND_OVER_SECONDS = 30.0  # how long a call waits for a tenant that moves
+HAND_OVER_SECONDS = 30.0  # how long a call waits for a tenant move
 AGAIN_SECONDS = 0.1
 MAX_KNOWN = 100_000
 
-# Where each tenant was found. It needs no expiry, because a database refuses a tenant that has left.
+# The shard on which each tenant was last found. Entries need no expiry, because a shard refuses a tenant that has left.
 last_seen: dict[str | None, str] = {}
-_failed: set[str] = set()  # these databases are asked last
+_failed: set[str] = set()  # shards that were unreachable; they are tried last
 
 
 def routes(using: str) -> dict[str, str]:
-    """The alias for each database that this process reaches beside `using`, by name; empty if there is only one."""
+    """Return the connection alias of each shard, by shard name, for the role of `using`. Empty without sharding."""
     others = [alias.partition("@") for alias in connections.settings if "@" in alias]
     if not others or "@" in using:
         return {}
     found: dict[str, str] = {}
-    for role in ("worker", using):  # handlers may use those of their worker, if the project has none
+    for role in ("worker", using):  # handlers may use the worker's aliases if the project has none
         if role in connections.settings:
             found |= {name: f"{role}@{name}" for of_role, _, name in others if of_role == role}
             found[connections[role].settings_dict.get(NAME_KEY, MAIN)] = role
@@ -37,7 +37,7 @@ def routes(using: str) -> dict[str, str]:
 
 
 def of_transaction(using: str) -> str | None:
-    """The alias on which the caller has a transaction, of those that `routes` gives. Raises: TwoTransactions."""
+    """Return the shard alias with an open transaction, or None. Raise TwoTransactions if there are several."""
     opened = {id(connections[alias]): alias for alias in routes(using).values() if _is_open(connections[alias])}
     if len(opened) > 1:
         raise TwoTransactions
@@ -51,7 +51,7 @@ def _is_open(connection: Any) -> bool:
 
 
 def send[Found](tenant: str | None, enqueue: Callable[[str], Found], *, using: str) -> Found:
-    """Call `enqueue` with the alias of the caller's transaction, or without one with that of the tenant's database."""
+    """Call `enqueue` with the alias of the caller's transaction or, if none is open, of the tenant's shard."""
     if not (aliases := routes(using)):
         return enqueue(using)
     if alias := of_transaction(using):
@@ -60,10 +60,10 @@ def send[Found](tenant: str | None, enqueue: Callable[[str], Found], *, using: s
 
 
 def follow[Found](tenant: str | None, call: Callable[[str], Found], *, aliases: dict[str, str]) -> Found:
-    """Call a function with names of databases, until it does not raise LivesElsewhere.
+    """Call a function with one shard name after another, following LivesElsewhere redirects.
 
-    Raises: the error of the tenant's database if that is away. LivesElsewhere if no alias leads there, or if a
-    hand-over does not end.
+    Raises: the connection error if the tenant's shard is unreachable; LivesElsewhere if no alias points to it, or if a
+    tenant move does not finish in time.
     """
     until = time.monotonic() + HAND_OVER_SECONDS
     errors: dict[str, Exception] = {}
@@ -86,7 +86,7 @@ def follow[Found](tenant: str | None, call: Callable[[str], Found], *, aliases: 
         except UnknownTenant as error:
             if name in (wanted, MAIN):
                 raise
-            errors[name], wanted = error, wanted or MAIN  # this database may not have heard of a new tenant yet
+            errors[name], wanted = error, wanted or MAIN  # a new tenant may not have been synced here yet
         except (OperationalError, InterfaceError) as error:
             if not is_cut_off(error) or connections[aliases[name]].in_atomic_block:
                 raise
@@ -102,7 +102,7 @@ def follow[Found](tenant: str | None, call: Callable[[str], Found], *, aliases: 
 
 
 def _dead_end(errors: dict[str, Exception]) -> Exception | None:
-    """Why it is of no use to wait. None: the databases name each other, as in a hand-over."""
+    """Return the error to raise if waiting cannot help, or None if shards redirect to each other, as during a move."""
     pointers = [error for error in errors.values() if isinstance(error, LivesElsewhere)]
     for pointer in pointers:
         if not isinstance(errors.get(pointer.database), LivesElsewhere):

@@ -1,4 +1,4 @@
-"""Payloads in S3, or in a server that speaks as S3 does."""
+"""The payload store for S3 and S3-compatible servers."""
 
 import base64
 import hashlib
@@ -35,19 +35,18 @@ _THERE_ALREADY = {"PreconditionFailed"}
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class S3Payloads:
-    """Payloads as objects of a bucket, each tenant under a prefix of its own.
+    """A payload store that keeps each payload as an S3 object, under one prefix per tenant.
 
-    The key of an object, for producers in any language, is `<prefix>/<tenant part>/<reference part>`. Each part is the
-    SHA-256 of the text's UTF-8 bytes, in 64 lower-case hexadecimal digits (`printf %s "$ref" | sha256sum`). So no id
-    can hold a slash or dots that lead to another tenant, none is too long for S3, and the access log of the bucket
-    shows none.
+    An object's key, for producers in any language, is `<prefix>/<tenant part>/<reference part>`. Each part is the
+    SHA-256 of the UTF-8 text, in 64 lower-case hexadecimal digits (`printf %s "$ref" | sha256sum`). Hashing prevents
+    path traversal to another tenant, bounds the key's length, and keeps ids out of the bucket's access log.
 
-    Allow a producer PutObject for the prefixes of its tenants, workers GetObject and ListBucket, and keepers
-    DeleteObject and ListBucket. Without ListBucket, S3 answers 403 for a missing object, which is no clear answer. The
-    server has to support If-None-Match for PutObject, as S3 does. A producer that may store the same reference again
-    calls `fencewatch.needs_payload(tenant, reference)` first, so that retention does not delete the object meanwhile.
+    Grant producers PutObject on their tenants' prefixes, workers GetObject and ListBucket, and keepers DeleteObject and
+    ListBucket. Without ListBucket, S3 returns an ambiguous 403 for a missing object. The server must support
+    If-None-Match on PutObject. A producer that may store a reference again calls `fencewatch.needs_payload(tenant,
+    reference)` first, so that retention does not delete the object meanwhile.
 
-    References that begin with `replacement/` are kept in PostgreSQL. Each request is sent once.
+    References that begin with `replacement/` are kept in PostgreSQL. Requests are never retried.
     """
 
     bucket: str
@@ -57,12 +56,9 @@ class S3Payloads:
     client: Any = field(default=None, repr=False)
 
     def put(self, *, tenant_id: str, payload_ref: str, body: bytes) -> bytes:
-        """Put the object if there is none, else compare the bytes; see PayloadStore.
-
-        Before that, retention learns that the object is needed. Raises also: UnknownTenant.
-        """
+        """Upload the object unless it exists, and protect it from retention. See PayloadStore, plus UnknownTenant."""
         if payload_ref.startswith(REPLACEMENT):
-            return self._beside.put(tenant_id=tenant_id, payload_ref=payload_ref, body=body)
+            return PostgresPayloads(self.using).put(tenant_id=tenant_id, payload_ref=payload_ref, body=body)
         digest = checked(tenant_id, payload_ref, body)
         parameters = {"tenant_id": tenant_id, "payload_ref": payload_ref}
         with LivesElsewhere.if_told():
@@ -87,17 +83,17 @@ class S3Payloads:
     def get(self, *, tenant_id: str, payload_ref: str) -> bytes | None:
         """Read the object's first LIMIT_BYTES + 1 bytes; see PayloadStore."""
         if payload_ref.startswith(REPLACEMENT):
-            return self._beside.get(tenant_id=tenant_id, payload_ref=payload_ref)
+            return PostgresPayloads(self.using).get(tenant_id=tenant_id, payload_ref=payload_ref)
         return self._read(tenant_id, payload_ref, LIMIT_BYTES + 1)
 
     def exists(self, *, tenant_id: str, payload_ref: str) -> bool:
-        """Ask for the object without reading it; see PayloadStore."""
+        """Return whether the object exists, without downloading it. See PayloadStore."""
         if payload_ref.startswith(REPLACEMENT):
-            return self._beside.exists(tenant_id=tenant_id, payload_ref=payload_ref)
+            return PostgresPayloads(self.using).exists(tenant_id=tenant_id, payload_ref=payload_ref)
         return self._read(tenant_id, payload_ref, 0) is not None
 
     def delete(self, payloads: Sequence[tuple[str, str]]) -> list[tuple[str, str]]:
-        """Delete objects, given by tenant and reference; at most 1,000. Returns those that are not there any more.
+        """Delete up to 1,000 objects, given as (tenant id, reference), and return those that are gone.
 
         The bucket may refuse some, for example because of an object lock. Raises: StoreUnreachable.
         """
@@ -120,15 +116,11 @@ class S3Payloads:
         return deleted
 
     def _refused(self, keys: Sequence[str]) -> dict[str, str]:
-        """Delete these objects. Returns those that are still there, with the reason."""
+        """Delete these objects, and return the error code of each that remains, by key."""
         answer = self._s3.delete_objects(
             Bucket=self.bucket, Delete={"Objects": [{"Key": key} for key in keys], "Quiet": True}
         )
         return {str(error.get("Key")): str(error.get("Code"))[:80] for error in answer.get("Errors", [])}
-
-    @property
-    def _beside(self) -> PostgresPayloads:
-        return PostgresPayloads(self.using)
 
     @property
     def _s3(self) -> Any:
@@ -136,7 +128,7 @@ class S3Payloads:
 
     def _read(self, tenant_id: str, payload_ref: str, limit: int) -> bytes | None:
         key = key_of(self.prefix, tenant_id=tenant_id, payload_ref=payload_ref)
-        with _answered():  # making the client may fail too
+        with _answered():  # creating the client may fail too
             return read_object(self._s3, bucket=self.bucket, key=key, limit=limit)
 
     def _require_same(self, tenant_id: str, payload_ref: str, body: bytes) -> None:
@@ -148,7 +140,7 @@ class S3Payloads:
 
 
 def key_of(prefix: str, *, tenant_id: str, payload_ref: str) -> str:
-    """The key of a payload's object (see S3Payloads): 129 characters after the prefix. Raises: BadIdentifier."""
+    """Return a payload's object key (see S3Payloads), 129 characters after the prefix. May raise BadIdentifier."""
     check_tenant_id(tenant_id)
     check_reference(payload_ref)
     parts = [hashlib.sha256(part.encode()).hexdigest() for part in (tenant_id, payload_ref)]
@@ -156,7 +148,7 @@ def key_of(prefix: str, *, tenant_id: str, payload_ref: str) -> str:
 
 
 def read_object(client: Any, *, bucket: str, key: str, limit: int) -> bytes | None:
-    """The first `limit` bytes of an object, or None if there is no such object. Raises: StoreUnreachable."""
+    """Return the first `limit` bytes of an object, or None if it does not exist. May raise StoreUnreachable."""
     with _answered():
         try:
             stream = client.get_object(Bucket=bucket, Key=key)["Body"]
@@ -171,10 +163,10 @@ def read_object(client: Any, *, bucket: str, key: str, limit: int) -> bytes | No
 
 
 def s3(*, endpoint: str | None = None, connect_timeout: float = 2.0, read_timeout: float = 5.0, **access: Any) -> Any:
-    """A client that sends each request once, so that a worker waits no longer than it should. Timeouts are in seconds.
+    """Create an S3 client that never retries, which bounds a worker's wait. Timeouts are in seconds.
 
-    Credentials and region come from boto3's usual places, or from `access`, in boto3's own words. It sends no checksums
-    that other S3-compatible servers may not know, since each payload is compared with its hash when it is read.
+    Credentials and region come from boto3's defaults, or from boto3 arguments in `access`. Optional checksums are off,
+    because some S3-compatible servers lack them and each payload is verified against its hash anyway.
     """
     client = boto3.session.Session().client(
         "s3",
@@ -193,14 +185,14 @@ def s3(*, endpoint: str | None = None, connect_timeout: float = 2.0, read_timeou
 
 
 def _refuse_redirect(response: Any, **_: Any) -> None:
-    """After a redirect that names no region, boto3 asks for one again and again, until Python's stack is full."""
+    """Raise on a redirect without a region, after which boto3 would recurse until the stack overflows."""
     if response and response[0].status_code in (301, 302, 307) and "x-amz-bucket-region" not in response[0].headers:
         raise StoreUnreachable("the payload store answered with a redirect.")
 
 
 @cache
 def _client(endpoint: str | None, pid: int) -> Any:
-    """One client for each process: a forked child must not share the connections of its parent."""
+    """Return one client per process, because a forked child must not share its parent's connections."""
     return s3(endpoint=endpoint)
 
 
@@ -217,10 +209,7 @@ def _code(error: ClientError) -> str:
 
 @contextmanager
 def _answered() -> Iterator[None]:
-    """Turn every unclear answer into StoreUnreachable.
-
-    The library's message is left out, since it may quote the address.
-    """
+    """Translate S3 and network errors into StoreUnreachable, omitting their message, which may quote the URL."""
     try:
         yield
     except ClientError as error:

@@ -1,4 +1,4 @@
-"""Stores: where the bytes of payloads are. They are found by tenant and reference, never by a reference alone."""
+"""Payload stores, which hold the bytes of payloads. A payload is always addressed by tenant and reference."""
 
 from urllib.parse import urlsplit
 
@@ -16,10 +16,10 @@ __all__ = ["PayloadStore", "PostgresPayloads", "StoreUnreachable", "checked", "d
 
 
 def payload_store(using: str = "worker") -> PayloadStore:
-    """The store that FENCEWATCH_PAYLOADS names. `using` is the database alias of the caller."""
+    """Return the store that FENCEWATCH_PAYLOADS selects. `using` is the caller's database alias."""
     if options.PAYLOADS == "postgresql":
         return PostgresPayloads(using)
-    # Imported only here, because boto3 takes half a second, and not every project has it.
+    # Imported lazily, because boto3 is optional and takes half a second to load.
     from fencewatch.workitems.jobs.s3_payloads import S3Payloads
 
     place = urlsplit(options.PAYLOADS)
@@ -31,9 +31,10 @@ def payload_store(using: str = "worker") -> PayloadStore:
 def store(*, tenant_id: str, payload_ref: str, body: bytes, using: str = "worker") -> bytes:
     """Store a payload in the configured store and return its SHA-256, which `enqueue` takes.
 
-    In PostgreSQL this belongs to the caller's transaction. A bucket has the payload before the commit: after a
-    roll-back an object stays that nothing refers to, and the same bytes may be stored again.
-    Raises: as `PayloadStore.put`.
+    In PostgreSQL the write joins the caller's transaction. In a bucket it is immediate: a rollback leaves an orphaned
+    object, and the same bytes may be stored again.
+
+    Raises: the errors of `PayloadStore.put`.
     """
     return payload_store(using).put(tenant_id=tenant_id, payload_ref=payload_ref, body=body)
 

@@ -1,16 +1,16 @@
--- Submit: how the project that has the business data enqueues jobs, in its own transaction and by its own connection.
--- Its role is a member of fencewatch_producer, and has no right to any table.
+-- The functions with which an application enqueues jobs, in its own transaction and on its own connection. Its role is
+-- a member of fencewatch_producer, and has no table privileges.
 
--- Whether there is such a tenant, and nobody erases it. An error, if it lives in another database.
+-- Return whether the tenant exists and is not being erased. Raise an error if it lives on another shard.
 CREATE OR REPLACE FUNCTION fencewatch.takes_work(of_tenant text) RETURNS boolean
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT coalesce((SELECT fencewatch.require_home(t) FROM fencewatch.tenant t
                       WHERE t.tenant_id = of_tenant AND t.erased_since IS NULL), false)
 $$;
 
--- Whether a tenant's payload has these bytes; null: there is none. It counts as stored now, and retention leaves it
--- until the caller's transaction ends, which may be about to enqueue an item with it. No producer waits for another
--- one. Runs with its owner's rights, since no worker may change a payload.
+-- Return whether a tenant's payload has these bytes, or null if there is none. The payload counts as stored now, and is
+-- safe from retention until the caller's transaction ends, which may enqueue an item with it. Producers do not block
+-- each other. SECURITY DEFINER, because workers may not update payloads.
 CREATE OR REPLACE FUNCTION fencewatch.holds_payload(of_tenant text, of_ref text, with_body bytea) RETURNS boolean
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     UPDATE fencewatch.payload p SET stored_at = clock_timestamp()
@@ -26,7 +26,7 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
        FOR KEY SHARE
 $$;
 
--- The tenant of a call. It may name none while there is only one. Those of a drill do not count (readiness/drill/drills.sql).
+-- Return the named tenant, or the only one if none is named. Drill tenants do not count (readiness/drill/drills.sql).
 CREATE OR REPLACE FUNCTION fencewatch.tenant_of(named text) RETURNS text
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -48,8 +48,8 @@ BEGIN
     RETURN tenants[1];
 END $$;
 
--- Enqueue jobs, and store their payloads under the operation's own name. If a body is null, another store has it. The
--- answers are those of enqueue_many (protocol/enqueue.sql). `trace`: where the caller stands in its trace.
+-- Enqueue jobs, and store each payload under its operation id. A null body is in another store. The results are those
+-- of enqueue_many (protocol/enqueue.sql). `trace` is the caller's traceparent.
 CREATE OR REPLACE FUNCTION fencewatch.submit(
     of_tenant text, new_operations text[], new_hashes bytea[], new_types text[], not_before timestamptz[],
     bodies bytea[], trace text DEFAULT NULL)

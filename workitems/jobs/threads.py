@@ -1,4 +1,4 @@
-"""Threads: what may wait runs in them side by side."""
+"""A small pool of daemon threads for blocking work."""
 
 from collections.abc import Callable, Iterable
 from itertools import count
@@ -8,16 +8,13 @@ from threading import Thread
 from django.db import connections
 
 SLOTS = count(1)
-"""Numbers for the runs of handlers in this process."""
+"""The source of `Work.slot`, which numbers the handler runs in this process."""
 RETURNED = -1
-"""Instead of such a number: no handler runs, and only the last write is missing."""
+"""The value of `Work.slot` when no handler is running and only the final write is outstanding."""
 
 
 class Threads[T]:
-    """Calls `run` with one thing after another, at most `slots` at once.
-
-    Threads start when they are needed. They never keep the process from ending.
-    """
+    """A pool that calls `run` for each queued value, at most `slots` at once. Its daemon threads start on demand."""
 
     def __init__(self, *, slots: int, run: Callable[[T], None]) -> None:
         self._slots = slots
@@ -26,7 +23,7 @@ class Threads[T]:
         self._threads: list[Thread] = []
 
     def add(self, things: Iterable[T]) -> None:
-        """Run these as soon as threads are free."""
+        """Queue values to run as soon as threads are free."""
         for thing in things:
             self._inbox.put(thing)
         while len(self._threads) < self._slots and self._inbox.qsize() > 0:
@@ -35,7 +32,7 @@ class Threads[T]:
             thread.start()
 
     def drain(self) -> list[T]:
-        """The things that have not started. They never will."""
+        """Remove and return the queued values that have not started."""
         things: list[T] = []
         while True:
             try:
@@ -46,7 +43,7 @@ class Threads[T]:
                 things.append(thing)
 
     def close(self, *, waits: bool) -> None:
-        """Let the threads end, and wait for that."""
+        """Stop the threads after the queued values. With `waits`, block until they have exited."""
         for _ in self._threads:
             self._inbox.put(None)
         for thread in self._threads if waits else ():
@@ -56,7 +53,7 @@ class Threads[T]:
         while (thing := self._inbox.get()) is not None:
             self._run(thing)
             for connection in connections.all(initialized_only=True):
-                # Another project may want its connections closed after each use.
+                # A host project may want its connections closed after each use.
                 if connection.errors_occurred or connection.settings_dict["CONN_MAX_AGE"] == 0:
                     connection.close_if_unusable_or_obsolete()
         connections.close_all()

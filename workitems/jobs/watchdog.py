@@ -1,8 +1,7 @@
-"""Watchdog: it ends what makes no progress in the main thread of a process, such as a reconciler.
+"""The watchdog, which interrupts stalled work in a process's main thread, such as a reconciler.
 
-When the lease of a claim has run out, the watchdog raises StoodStill in the handler. Some handlers catch that, and some
-hang in a library that handles no signals. So the process itself ends some time later. By then another worker may have
-the item.
+When the lease expires, it raises StoodStill in the handler. A handler may catch that, or hang in a library that ignores
+signals, so the process exits after a grace period. By then another worker may have the item.
 """
 
 import faulthandler
@@ -14,16 +13,16 @@ from threading import Event, Thread, current_thread, main_thread
 
 from fencewatch.workitems.errors import FencewatchError
 
-GRACE_SECONDS = 30.0  # to ask the target and to write down the outcome
-_SPARE_SECONDS = 1.0  # the database ends a slow statement first, and the connection stays usable
+GRACE_SECONDS = 30.0  # time to reconcile and to write the outcome
+_SPARE_SECONDS = 1.0  # lets the statement timeout fire first, which keeps the connection usable
 
 
 class StoodStill(FencewatchError):
-    """The lease ran out and there was no progress. Send heartbeats, or give the job type a longer lease."""
+    """The lease expired without progress. Send heartbeats, or give the job type a longer lease."""
 
 
 class Watchdog:
-    """One for each process. Before `start`, and in other threads than the main one, it does nothing."""
+    """A per-process timer based on SIGALRM. It is inactive before `start`, and outside the main thread."""
 
     def __init__(self) -> None:
         self._is_on = False
@@ -31,15 +30,12 @@ class Watchdog:
         self._lease = 0.0
 
     def start(self) -> None:
-        """Watch this process from now on. Call this in the main thread, which gets the signals."""
+        """Activate the watchdog. Call this in the main thread, which receives the signals."""
         signal.signal(signal.SIGALRM, self._on_alarm)
         self._is_on = True
 
     def over[T](self, work: Callable[[], T], *, seconds_left: Callable[[], float], lease: float) -> T:
-        """Do some work for as long as its lease lasts, however often that is extended.
-
-        Raises: StoodStill, in the middle of the work.
-        """
+        """Run `work`, and raise StoodStill inside it when its lease, including any extensions, expires."""
         if not self._is_on or current_thread() is not main_thread():
             return work()
         try:
@@ -55,7 +51,7 @@ class Watchdog:
 
     @contextmanager
     def pulse(self, *, within: float) -> Iterator[None]:
-        """End this process if one call in C keeps all its threads from running for so many seconds."""
+        """Exit the process if a C call blocks all Python threads for `within` seconds during the block."""
         if not self._is_on:
             yield
             return
@@ -76,7 +72,7 @@ class Watchdog:
             faulthandler.cancel_dump_traceback_later()
 
     def end_process(self) -> None:
-        """End this process at once, so that whatever started it starts a new one."""
+        """Exit the process at once, so that its supervisor restarts it."""
         if self._is_on:
             os._exit(1)
 
@@ -84,7 +80,7 @@ class Watchdog:
         assert self._seconds_left is not None
         left = max(self._seconds_left(), 0) + _SPARE_SECONDS
         signal.setitimer(signal.ITIMER_REAL, left)
-        # Code in C may stop Python from handling the alarm. It may have extended the lease once more just before.
+        # C code can keep Python from handling the alarm, and the lease may have been extended just before it blocked.
         self._end_process_in(left + self._lease + GRACE_SECONDS)
 
     def _on_alarm(self, *_: object) -> None:
@@ -98,7 +94,7 @@ class Watchdog:
         raise StoodStill
 
     def _end_process_in(self, seconds: float) -> None:
-        # This works even if Python cannot run. It first writes to stderr where each thread is in the code.
+        # This works even if Python cannot run. It prints each thread's traceback to stderr before exiting.
         faulthandler.dump_traceback_later(seconds, exit=True, file=2)
 
 

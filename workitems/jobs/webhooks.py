@@ -1,4 +1,4 @@
-"""Webhooks: the project tells how an operation has ended at its provider, by its own database connection."""
+"""Settling of jobs from provider webhooks, on the application's own database connection."""
 
 import logging
 from dataclasses import dataclass
@@ -26,13 +26,12 @@ _ENDS = {
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Settled:
-    """What `Job.settle` did.
+    """The result of `Job.settle`. `state` is the item's state, if an item was found. `outcome` is one of:
 
-    `applied`: the item has ended so now. `replay`: it had ended so before.
-    `kept`: no item has this reference yet. If a worker notes it within a week, the item ends so.
-    `refused`: nothing changed, `because` the call is `ambiguous`, there is `no_such_item`, the item was `not_sent`, or
-    the call `contradicts` how it has ended.
-    `state`: that of the item, if one was found.
+    `applied`: this call finished the item. `replay`: it had already finished that way.
+    `kept`: no item has this reference yet. The result is applied if a worker records the reference within a week.
+    `refused`: nothing changed; `because` is `ambiguous`, `no_such_item`, `not_sent`, or `contradicts` (the item's
+    outcome).
     """
 
     outcome: Literal["applied", "replay", "kept", "refused"]
@@ -43,7 +42,7 @@ class Settled:
 def settle(
     job_type: str, result: str, *, key: str | None, reference: str | None, tenant: str | None, code: str | None
 ) -> Settled:
-    """See `Job.settle`."""
+    """Apply a webhook's result to an item of this job type. See `Job.settle`."""
     if result not in _ENDS:
         raise BadItem('a webhook settles a job as "succeeded" or "failed".')
     if not (key or reference):

@@ -1,12 +1,11 @@
--- Webhooks: the project tells how an operation has ended at its provider. This ends an item that was sent, under a new
--- fence, and never queues one.
+-- Settling of items from provider webhooks. A webhook finishes a sent item under a new fence, and never queues one.
 
--- What stands for a reference while no item has it. The table holds no identifier, so no erasure has to reach it.
+-- Hash a provider reference that no item has yet. The table then holds no identifier, so erasure can skip it.
 CREATE OR REPLACE FUNCTION fencewatch.reference_hash(of_tenant bytea, of_type text, of_reference text) RETURNS bytea
 LANGUAGE sql STABLE STRICT PARALLEL SAFE
 RETURN sha256(of_tenant || fencewatch.length_prefixed(of_type) || fencewatch.length_prefixed(of_reference));
 
--- The claimed and the unknown items of a tenant and job type. They are few.
+-- List the claimed and unknown items of a tenant and job type, which are few.
 CREATE OR REPLACE FUNCTION fencewatch.undecided_items(t fencewatch.tenant, of_type text)
 RETURNS TABLE (operation_id text, item_id bigint, idempotency_key uuid)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
@@ -20,8 +19,8 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = o
      WHERE w.state = 'unknown' AND w.closed AND w.job_type = of_type AND w.tenant_digest = t.tenant_digest
 $$;
 
--- The operations of a tenant and job type that have this reference. A reference from before schema 3 does not name its
--- operation, and is found only while its item is undecided.
+-- Find the operations of a tenant and job type that have this reference. A reference from before schema 3 does not name
+-- its operation, and is found only while its item is claimed or unknown.
 CREATE OR REPLACE FUNCTION fencewatch.with_reference(t fencewatch.tenant, of_type text, of_reference text)
 RETURNS text[]
 LANGUAGE sql STABLE STRICT SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
@@ -36,8 +35,8 @@ LANGUAGE sql STABLE STRICT SET search_path = pg_catalog, pg_temp SET enable_seqs
      WHERE p.reference = of_reference
 $$;
 
--- The same for a key: that of the enqueue, or the idempotency key. No index has keys of the old form, so they are
--- compared with those of the undecided items, the pending ones, and the newest that have ended.
+-- Find operations by enqueue key or idempotency key. Keys of the old form have no index, so they are compared only with
+-- claimed, unknown, pending and recently finished items.
 CREATE OR REPLACE FUNCTION fencewatch.with_key(t fencewatch.tenant, of_type text, of_key text) RETURNS text[]
 LANGUAGE plpgsql STABLE STRICT SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
 DECLARE
@@ -78,8 +77,8 @@ BEGIN
     RETURN found;
 END $$;
 
--- End one item as a webhook says, if it may have been sent and has not ended. An item that has ended otherwise stays as
--- it is, and its history gets the contradiction, once.
+-- Finish one item as a webhook reports, if it may have been sent and is still open. An item with another outcome is
+-- unchanged, and its history records the contradiction once.
 CREATE OR REPLACE FUNCTION fencewatch.end_by_webhook(
     of_tenant text, of_operation text, next_state text, code text, OUT outcome text, OUT because text, OUT state text)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
@@ -140,7 +139,7 @@ BEGIN
     END IF;
 END $$;
 
--- Keep what a webhook says about a reference that no worker has noted yet. Each call removes some that are a week old.
+-- Store a webhook's result for a reference that no worker has recorded yet. Each call deletes some that are a week old.
 CREATE OR REPLACE FUNCTION fencewatch.keep_webhook(of_hash bytea, next_state text, code text) RETURNS void
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
     DELETE FROM fencewatch.early_webhook e
@@ -152,10 +151,10 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
     ON CONFLICT (reference_hash) DO UPDATE SET state = NULL WHERE e.state <> excluded.state;
 $$;
 
--- Settle the item that a key, a reference or both name. `next_state` is succeeded or failed_terminal. The answers:
+-- Settle the item that a key, a reference or both name. `next_state` is succeeded or failed_terminal. Results:
 --
---   applied  the item has ended so now;
---   replay   it had ended so before;
+--   applied  this call finished the item;
+--   replay   it had already finished that way;
 --   kept     no item has this reference yet: see fencewatch.apply_early_webhook;
 --   refused  nothing changed, because: ambiguous, no_such_item, not_sent, or contradicts.
 CREATE OR REPLACE FUNCTION fencewatch.settle(
@@ -195,8 +194,8 @@ BEGIN
     END IF;
 END $$;
 
--- Apply a webhook that came before its reference was noted. A worker calls this after it has left an item pending or
--- unknown. Returns the new state; null: there was none.
+-- Apply a webhook that arrived before its reference was recorded. A worker calls this after leaving an item pending or
+-- unknown. Return the new state, or null if there was no webhook.
 CREATE OR REPLACE FUNCTION fencewatch.apply_early_webhook(of_tenant text, of_operation text) RETURNS text
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
     WITH early AS MATERIALIZED (

@@ -1,4 +1,4 @@
-"""Work: what a handler gets for one claim. It knows whether the claim still holds, and whether it has begun."""
+"""The context object of handlers, which tracks whether the claim still holds and whether the effect has begun."""
 
 import time
 from collections.abc import Callable, Iterator, Mapping
@@ -13,9 +13,8 @@ from fencewatch.workitems import protocol
 from fencewatch.workitems.errors import BadHandler as BadHandler
 from fencewatch.workitems.errors import FencewatchError, InputRefused, OwnershipLost, Terminal
 from fencewatch.workitems.errors import InDoubt as InDoubt
-from fencewatch.workitems.identifiers import identity_key
 from fencewatch.workitems.jobs import pauses, payloads
-from fencewatch.workitems.jobs.api_call import ApiCall, Calls
+from fencewatch.workitems.jobs.api_call import ApiCall, BaseWork
 from fencewatch.workitems.jobs.codes import is_code as is_code
 from fencewatch.workitems.jobs.codes import kind_of as kind_of
 from fencewatch.workitems.jobs.codes import refusal_of, secrets_in
@@ -31,18 +30,15 @@ type Handler = Callable[[Work], str]
 
 
 class PayloadRefused(FencewatchError):
-    """The payload was not understood. The worker quarantines the item."""
+    """The payload is invalid. The worker quarantines the item."""
 
     def __init__(self, fault: NotUnderstood) -> None:
         super().__init__(f"payload refused: {fault.reason}")
         self.fault = fault
 
 
-class Work(Calls):
-    """One claim, as its handler and its reconciler see it.
-
-    After `OwnershipLost`, stop at once and repeat nothing.
-    """
+class Work(BaseWork):
+    """The context of a handler or reconciler for one claim. After `OwnershipLost`, stop at once and retry nothing."""
 
     def __init__(
         self,
@@ -56,16 +52,16 @@ class Work(Calls):
         self.claim = claim
         self.job = job
         self.using = using
-        self.slot = 0  # number of the run in its worker; zero: it has not started there
-        self.has_started = False  # the handler has started
+        self.slot = 0  # the run's number in its worker; zero: not started
+        self.has_started = False
         self.has_begun = False
         self.is_lost = False
-        self.lost_at = ""  # the verb whose write found no row, if any
+        self.lost_at = ""  # the verb of the write that matched no row, if any
         self.unwritten: Write | None = None  # an outcome that may not have reached the database
-        self.has_reported = False  # the claim is over, and its late outcome is sent
+        self.has_reported = False  # the claim is lost, and its late outcome has been reported
         self.refused_by_target = False  # the target has seen a higher fence
-        self.span: Any = None  # of OpenTelemetry (traces.py)
-        # When the provider may forget the key that was looked up, on this host's monotonic clock.
+        self.span: Any = None  # the OpenTelemetry span (traces.py)
+        # The end of the idempotency key's window, on this host's monotonic clock.
         self.act_before: float | None = None
         self._store = store
         self._deadline = claim.deadline
@@ -78,47 +74,22 @@ class Work(Calls):
     def __repr__(self) -> str:
         return f"<Work {self.claim!r}>"
 
-    @property
-    def tenant_id(self) -> str:
-        """The raw tenant id. It is for the target, never for a log."""
-        return self.claim.tenant_id
-
-    @property
-    def operation_id(self) -> str:
-        """The raw operation id. It is for the target, never for a log."""
-        return self.claim.operation_id
-
-    @property
-    def fence(self) -> int:
-        """The number that each write at the target has to carry."""
-        return self.claim.fence
-
-    @property
-    def identity_key(self) -> str:
-        """The idempotency key: a UUID, or 64 hexadecimal digits in an upgraded installation. No attempt has another."""
-        return self.claim.idempotency_key or identity_key(tenant_id=self.tenant_id, operation_id=self.operation_id)
-
-    @property
-    def key(self) -> str:
-        """The key of this job, as `enqueue` got it. Jobs that follow from this one can use it too, each as its own."""
-        return self.claim.operation_id.removeprefix(f"{self.job.name}/")
-
     def _call_api(self, way: str, /, *arguments: Any, **options: Any) -> Any:
         self.call.is_asked = True
         return getattr(self.api, way)(self, *arguments, **options)
 
     @property
     def api(self) -> Any:
-        """The API that the job names. Raises: BadHandler."""
+        """Return the job's `Api`. Raise BadHandler if it has none."""
         if self.job.api is None:
             raise BadHandler("this job names no API; write @job(api=...) to call one with a key.")
         return self.job.api
 
     @property
     def payload(self) -> Mapping[str, Any]:
-        """The parsed payload: exactly the enqueued bytes, of a known version, and valid by its schema.
+        """Return the parsed payload, verified against its hash and its version's schema.
 
-        Raises: PayloadRefused, after which the worker quarantines the item. Do not catch it.
+        Raises: PayloadRefused, which makes the worker quarantine the item. Do not catch it.
         """
         if self._payload is None:
             body = self.claim.payload
@@ -130,23 +101,23 @@ class Work(Calls):
         return self._payload
 
     def secrets(self) -> Iterator[str]:
-        """What no log may show: the item's identifiers and references, the payload's values, and undeclared keys.
+        """Yield the strings to mask in logs: the item's identifiers and references, payload values and undeclared keys.
 
-        Raises: PayloadRefused, and what the payload store raises.
+        Raises: PayloadRefused, and the payload store's errors.
         """
         yield from (self.tenant_id, self.operation_id, self.claim.payload_ref, self.identity_key)
         yield from self.noted.known
         yield from secrets_in(self.payload, self.job.schema)
 
     def refusal(self, refused: InputRefused) -> NotUnderstood:
-        """A handler's refusal without data: its rule if that is a code, and its path with masked keys."""
+        """Convert a handler's InputRefused into a quarantine reason, masking anything that could be payload data."""
         return refusal_of(refused, self._payload if isinstance(self._payload, dict) else {}, self.job.schema)
 
     def start(self) -> None:
-        """Note that the handler starts now.
+        """Mark the handler as started. The worker calls this.
 
-        At type D this is written into the database, since the handler may act from now on. A job that may reach its API
-        past `work` is stamped, for a system that nobody knows. Raises: OwnershipLost; Paused.
+        At target D the start is recorded in the database, because the handler may act from now on. So is that of a job
+        that may bypass `work` to call its API, as an effect at an unknown system. Raises: OwnershipLost; Paused.
         """
         self._still_mine()
         if self.job.target == Target.D:
@@ -160,28 +131,28 @@ class Work(Calls):
         self.has_started = True
 
     def begin(self) -> None:
-        """Stamp in the database that an outside effect may start now. Call this right before anything is sent.
+        """Record in the database that an external effect may start now (the effect stamp). Call it just before sending.
 
-        Raises: OwnershipLost: do not act. BadHandler for types A and E, which have nothing to stamp; for a second
-        `begin` at type D, which has one call; and at type C after the window of a key that was looked up.
+        Raises: OwnershipLost, after which you must not act. BadHandler at targets A and E, which have no effect to
+        record; on a second call at target D; and at target C once the idempotency key's window has passed.
         """
         self._own(self.next_stamp())
 
     def next_stamp(self) -> Write:
-        """The write of `begin`. Raises: as `begin`."""
+        """Mark the effect as begun, and return the write that `begin` sends. Raise the errors of `begin`."""
         self.check_begin()
-        # Set first: if the answer to the stamp is lost, the stamp may exist, so that the outcome is in doubt.
+        # Set before the write: if its response is lost, the stamp may exist, and the outcome is in doubt.
         self.has_begun = True
         self.call.stamps += 1
         reach = self.job.reach
-        if self.call.is_returned:  # what follows the call
+        if self.call.is_returned:  # this stamp covers the code after the API call
             self.call.is_unseen = bool(reach.clients)
-        elif self.call.is_unseen:  # from here on it acts under our key, unless its code says otherwise
+        elif self.call.is_unseen:  # from here on the job uses our key, unless the analysis says otherwise
             self.call.is_unseen = reach.has_client_before_call if self.call.is_made else not reach.names_key
         return Write(Verb.BEGIN, self.claim, is_unseen=self.call.is_unseen)
 
     def check_begin(self) -> None:
-        """Raise what `begin` raises before it writes anything."""
+        """Check the preconditions of `begin` without writing anything, and raise its errors."""
         if self.job.target == Target.A:
             raise BadHandler(
                 "a type A handler has no outside effect to begin; write in this transaction, or change the target."
@@ -189,16 +160,17 @@ class Work(Calls):
         if self.job.target == Target.E:
             raise BadHandler("a type E handler has no effect to stamp; if a repeat matters, change the target.")
         if self.job.target == Target.D and self.has_begun:
-            raise BadHandler("a type D handler makes one call per claim; a second one is a person's decision.")
+            raise BadHandler("a type D handler makes one call per claim; a second one is an operator's decision.")
         if self.act_before is not None and time.monotonic() >= self.act_before:
-            raise BadHandler("the key's window went by since the look-up; the next claim asks again.")
+            raise BadHandler("the key's window has passed since the lookup; the next claim reconciles again.")
         self._still_mine()
 
     def heartbeat(self, progress: int) -> bool:
-        """Extend the lease because work moved on. `progress` starts at 1 and has to rise.
+        """Report progress and extend the lease. `progress` starts at 1 and must increase.
 
-        Returns False and extends nothing if it did not rise, so that the lease of a loop without progress runs out.
-        Raises: OwnershipLost. BadHandler for type A, whose row lock keeps other workers away.
+        If it has not increased, extend nothing and return False, so that a stuck loop loses its lease.
+
+        Raises: OwnershipLost. BadHandler at target A, where the row lock prevents a takeover.
         """
         write = self.next_heartbeat(progress)
         if write is None:
@@ -207,15 +179,15 @@ class Work(Calls):
         return True
 
     def next_heartbeat(self, progress: int) -> Write | None:
-        """The write of a heartbeat; None if there was no progress. Raises: as `heartbeat`."""
+        """Return the write that `heartbeat` sends, or None without progress. Raise the errors of `heartbeat`."""
         if self.job.target == Target.A:
-            raise BadHandler("a type A handler sends no heartbeat: its row lock keeps others off until it commits.")
+            raise BadHandler("a type A handler sends no heartbeat: its row lock prevents a takeover until it commits.")
         self._still_mine()
         mark = progress + self._first_mark
         return Write(Verb.HEARTBEAT, self.claim, progress=mark) if mark > self._mark else None
 
     def extended(self, heartbeat: Write, *, since: float) -> None:
-        """Note that the lease starts again at this moment, on this host's monotonic clock."""
+        """Restart the local lease timer from `since`, a time on this host's monotonic clock."""
         self._deadline, self._mark = since + self.claim.lease_seconds, heartbeat.progress
 
     def _beat(self, heartbeat: Write) -> None:
@@ -229,21 +201,20 @@ class Work(Calls):
         except OwnershipLost:
             self.lose(write.verb)
             raise
-        if self.is_lost:  # the claim was given up while this waited
+        if self.is_lost:  # the worker abandoned the claim during the write
             raise OwnershipLost
 
     def lose(self, tried: str) -> None:
-        """Note that this verb found no row, so that the claim is over."""
+        """Mark the claim as lost, because the write with the verb `tried` matched no row."""
         self.is_lost = True
         self.lost_at = tried
 
     @contextmanager
     def effect(self) -> Iterator[None]:
-        """Stamp `begin`, then run the block, which acts at the target.
+        """Call `begin`, then run the block, which performs the external effect.
 
-        An exception of the block leaves the outcome in doubt. Three exceptions pass as they are: Terminal, a confirmed
-        final answer; InputRefused, a fault in the input; and OwnershipLost, if the target refuses this fence.
-        Raises: InDoubt for all others, with the kind of exception.
+        Terminal (a confirmed failure), InputRefused (an invalid payload) and OwnershipLost (the target rejected the
+        fence) propagate unchanged. Any other exception leaves the outcome in doubt, and is raised as InDoubt.
         """
         self.begin()
         try:
@@ -256,31 +227,29 @@ class Work(Calls):
             raise meant from error
 
     def refer_to(self, reference: str) -> None:
-        """Keep what the provider calls the effect, such as `re_3PqX`, so that it can be found there again.
+        """Record the provider's id for the effect, such as `re_3PqX`. Call this as soon as the provider has responded.
 
-        Call this as soon as the provider has answered. The reference is committed at once, and also if the claim is
-        lost. Pages show only a digest of it, until somebody reveals it.
-        This raises nothing if the reference cannot be kept: after `begin`, an exception would put a good effect in
-        doubt. The log says why. A reference has 1 to 200 printable characters, and an item has ten at most. Type A has
-        none, since its effect is in this database.
+        The reference is committed at once, even if the claim is lost. The dashboard shows only its digest until a user
+        reveals it. A reference has 1 to 200 printable characters; an item has at most ten, and none at target A. A
+        failure is only logged, because an exception after `begin` would put a successful effect in doubt.
         """
         with self.noted.only_logged():
             self.send(self.noted.write(reference))
 
     @property
     def references(self) -> tuple[str, ...]:
-        """What the provider has called the effects of this item, under any of its claims. The newest is first.
+        """Return the provider's ids for this item's effects, from all its claims, newest first.
 
-        A reconciler can ask by them. No reference proves nothing: a worker may have died before it noted one.
+        A reconciler can look them up. An empty result proves nothing: a worker may have died before recording one.
         """
         return self.noted.read(using=self.using)
 
     def moves_on(self) -> None:
-        """Let the lease start again on this host, while a transaction has locked the item (type A)."""
+        """Restart the local lease timer while a transaction holds the item's row lock (target A)."""
         self._deadline = time.monotonic() + self.claim.lease_seconds
 
     def seconds_left(self) -> float:
-        """The rest of the lease on this host's monotonic clock. The database never allows less."""
+        """Return the seconds until the lease expires, by this host's monotonic clock. The database allows no less."""
         return self._deadline - time.monotonic()
 
     def _still_mine(self) -> None:
@@ -294,7 +263,7 @@ class Work(Calls):
 
 
 def meaning_of(error: Exception, work: Work) -> Exception:
-    """What an exception after `begin` means for the item; see `Work.effect`."""
+    """Return the exception to raise for an error inside `Work.effect`, and record a lost claim."""
     if isinstance(error, OwnershipLost):
         work.refused_by_target = not work.is_lost
         work.is_lost = True

@@ -1,4 +1,7 @@
-"""The lease-plus-fence protocol: what producers and workers do to the work table. Each write carries its condition."""
+"""The queue protocol: every statement that producers and workers run against the work table.
+
+Read enqueue.py, lease.py (claiming) and fence.py (writes under a fencing token), with their SQL in protocol.sql.
+"""
 
 from fencewatch.compat.names import restore
 from fencewatch.workitems.protocol.enqueue import Answer, Enqueued, NewItem, enqueue, enqueue_many

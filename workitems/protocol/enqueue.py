@@ -1,4 +1,4 @@
-"""Enqueue: make the durable row of an operation, with the hash of its payload."""
+"""Enqueueing, which inserts an operation's durable row with the hash of its payload."""
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -32,7 +32,7 @@ _WITH_BODIES = (
 
 
 class Answer(StrEnum):
-    """What an enqueue did."""
+    """The result of an enqueue: a new item, a replay of the same payload, or a conflict with another one."""
 
     ENQUEUED = "enqueued"
     REPLAY = "replay"
@@ -41,7 +41,7 @@ class Answer(StrEnum):
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class NewItem:
-    """Work to enqueue. `payload_hash` is the SHA-256 of the exact payload bytes that `payload_ref` leads to."""
+    """An operation to enqueue. `payload_hash` is the SHA-256 of the exact bytes stored under `payload_ref`."""
 
     tenant_id: str
     operation_id: str
@@ -53,7 +53,7 @@ class NewItem:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Enqueued:
-    """The answer to an enqueue. After a replay or a conflict, state and outcome are those of the existing item."""
+    """The result of an enqueue. After a replay or conflict, `state` and `outcome_code` describe the existing item."""
 
     outcome: Answer
     state: State
@@ -73,8 +73,8 @@ def enqueue(
 ) -> Enqueued:
     """Enqueue one operation, inside the caller's transaction if there is one.
 
-    Take the operation id from the business intent, never from a clock or a retry counter. If the database does not know
-    the job type, the item is accepted and shown as unregistered, and no worker claims it.
+    Derive the operation id from the business intent, never from a clock or a retry counter. An item of an unknown job
+    type is accepted and shown as unregistered, and no worker claims it.
 
     Raises: BadIdentifier and BadItem before anything is sent; UnknownTenant; LivesElsewhere.
     See docs/start/concepts.md, "Work item".
@@ -91,11 +91,11 @@ def enqueue(
 
 
 def enqueue_many(items: Sequence[NewItem], *, using: str = "worker") -> list[Enqueued]:
-    """Enqueue many operations in one statement. The answers have the order of `items`.
+    """Enqueue many operations in one statement, and return the results in the order of `items`.
 
-    If an operation occurs twice in `items`, it is enqueued once, and later places answer replay or conflict.
+    An operation that occurs twice is enqueued once; later occurrences are a replay or a conflict.
 
-    Raises: as `enqueue`. One bad item refuses all of them, and the message names its place.
+    Raises: the errors of `enqueue`. One invalid item fails the whole call, and the message names its position.
     """
     return [
         Enqueued(outcome=Answer(outcome), state=State(state), outcome_code=code, op_digest=bytes(digest))
@@ -137,10 +137,7 @@ def _enqueue(statement: str, items: Sequence[NewItem], *more: Sequence[object], 
 
 @contextmanager
 def binary_cursor(using: str) -> Iterator[CursorWrapper]:
-    """A cursor that sends `%b` as bytes.
-
-    Django's own cursor writes all values into the statement as text. For payloads this takes longer than their enqueue.
-    """
+    """Yield a cursor that binds `%b` parameters in binary. Django's inlines them as text, which is slow."""
     connection: Any = connections[using]
     with connection.cursor() as plain, connection.make_cursor(psycopg.Cursor(plain.connection)) as cursor:
         yield cursor
@@ -159,7 +156,7 @@ def _check(item: NewItem, *, place: int, total: int) -> None:
 
 
 def check_time(available_at: datetime | None, *, name: str = "available_at", where: str = "") -> None:
-    """Raise BadItem for a time before which no worker can wait."""
+    """Raise BadItem if a scheduled time has no time zone, or lies outside the years 2001 to 8998."""
     if available_at is not None and available_at.tzinfo is None:
         raise BadItem(f"{name} must carry its time zone{where}.")
     if available_at is not None and not 2000 < available_at.year < 8999:

@@ -1,16 +1,16 @@
--- Enqueue: the only way in which new work gets into the table. It runs in the caller's transaction, so that the item is
--- committed together with the caller's business write, or not at all.
+-- Enqueueing, the only way for new work to enter the table. It runs in the caller's transaction, so that the item
+-- commits together with the caller's business write, or not at all.
 
--- Whether these texts and this hash have a length that an item can have. 2,500 bytes fit an entry of the primary key
--- together with the tenant, and 2,550 one of payload_leftover. Retention would stop at an item that does not fit.
+-- Return whether an item's identifiers and hash have valid lengths. With the tenant, 2,500 bytes fit an entry of the
+-- primary key, and 2,550 one of payload_leftover. Retention would stop at an item that does not fit.
 CREATE OR REPLACE FUNCTION fencewatch.fits(operation text, payload_hash bytea, payload_ref text) RETURNS boolean
 LANGUAGE sql IMMUTABLE PARALLEL SAFE
 RETURN octet_length(operation) <= 2500 AND char_length(operation) BETWEEN 1 AND 1000
        AND octet_length(payload_hash) BETWEEN 1 AND 64
        AND char_length(payload_ref) BETWEEN 1 AND 2000 AND octet_length(payload_ref) <= 2550;
 
--- What the database fills in for a new item, and whether retention removed the operation before. There is no row if the
--- tenant is unknown. The planner puts this query into the calling statement, so that many items cost one statement.
+-- Return the computed columns of a new item, and whether retention removed the operation earlier. No row: the tenant is
+-- unknown. The planner inlines this query, so that many items cost one statement.
 CREATE OR REPLACE FUNCTION fencewatch.new_item(
     of_tenant text, of_operation text, of_type text, of_state text, not_before timestamptz, clock timestamptz)
 RETURNS TABLE (op_digest bytea, tenant_digest bytea, digest_key_version int, max_attempts int, effect_system text,
@@ -41,12 +41,12 @@ BEGIN ATOMIC
                                      ELSE greatest(not_before, clock) END AS at) due
      WHERE t.tenant_id = of_tenant AND t.erased_since IS NULL
        AND CASE WHEN t.lives_in IS NULL AND t.leaves_for IS NULL THEN k.version IS NOT NULL
-                -- named again, since the planner may try the rows of other tenants first
+                -- repeated, since the planner may evaluate other tenants' rows first
                 WHEN t.tenant_id = of_tenant THEN fencewatch.require_home(t) END;
 END;
 
--- A producer's place in its trace, as the header `traceparent` of W3C Trace Context has it. Null: it is not valid. That
--- is no reason to refuse work. A regular expression takes five times as long.
+-- Return a W3C `traceparent` if it is valid, otherwise null; an invalid one never blocks an enqueue. A regular
+-- expression would take five times as long.
 CREATE OR REPLACE FUNCTION fencewatch.valid_trace(given text) RETURNS text
 LANGUAGE sql IMMUTABLE PARALLEL SAFE
 RETURN CASE WHEN given LIKE '00-________________________________-________________-__'
@@ -56,8 +56,8 @@ RETURN CASE WHEN given LIKE '00-________________________________-_______________
                  AND strpos(given, '-0000000000000000-') = 0   -- no span
             THEN given END;
 
--- Refuse to enqueue with a snapshot from long ago. It shows neither a removed item nor its tombstone, which is an hour
--- older than the removal, so the operation could run again.
+-- Refuse an enqueue with an old snapshot. It could miss both a removed item and its tombstone, which is written an hour
+-- before the removal, and the operation would run again.
 CREATE OR REPLACE FUNCTION fencewatch.require_recent(taken_at timestamptz) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -67,7 +67,7 @@ BEGIN
     END IF;
 END $$;
 
--- The time, for a producer that enqueues.
+-- Return the current time for an enqueue, after checking that the transaction's snapshot is recent.
 CREATE OR REPLACE FUNCTION fencewatch.time_of_enqueue() RETURNS timestamptz
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -86,8 +86,8 @@ BEGIN
     END IF;
 END $$;
 
--- Somebody stored these payloads for operations that are removed, or that have another payload. The keeper deletes them
--- after a day, unless an item has them by then.
+-- Mark payloads that were stored for removed operations, or for operations with another payload. The keeper deletes
+-- them after a day, unless an item refers to them by then.
 CREATE OR REPLACE FUNCTION fencewatch.leave_payloads(of_tenants text[], of_refs text[]) RETURNS void
 LANGUAGE sql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
     INSERT INTO fencewatch.payload_leftover (tenant_id, payload_ref)
@@ -101,23 +101,21 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $
     ON CONFLICT DO NOTHING
 $$;
 
--- Enqueue many operations. The answers have the order of the arrays:
+-- Enqueue many operations. The results are in the order of the arrays:
 --
---   enqueued  the item is new;
---   replay    the operation exists with the same payload and job type: its state and outcome are the answer. An erased
---             operation has no payload hash left, so that every payload is a replay;
---   conflict  the operation exists with another payload or job type: nothing changes.
+-- - enqueued: the item is new;
+-- - replay: the operation exists with the same payload and job type, and its state and outcome are returned. An erased
+-- operation has no payload hash left, so every payload is a replay;
+-- - conflict: the operation exists with another payload or job type, and nothing changes.
 --
--- If the arrays name an operation twice, it is enqueued once, and its later places are a replay or a conflict. If
--- nobody has registered the job type, the item is queued and waits until somebody does.
+-- An operation that occurs twice is enqueued once; later occurrences are a replay or a conflict. An item of an
+-- unregistered job type stays queued until the job type is registered.
 --
--- Three arguments serve messages (messages/intake.sql). An item with a reason is quarantined, with its fault.
--- `tells_all` is false where the sender may be bound to one job type: after a conflict with another job type, it does
--- not learn the state of that item.
+-- Three arguments serve the message intake (messages/intake.sql). An item with a reason is quarantined, with its fault.
+-- `tells_all` is false if the sender may be limited to one job type: after a conflict with another job type, it does
+-- not learn that item's state. `traces` holds each operation's traceparent; a replay keeps the first one.
 --
--- `traces`: where each operation comes from. A replay changes nothing, so that the first trace stays.
---
--- Runs with its owner's rights, because no role that signs in may read the keys.
+-- SECURITY DEFINER, because no login role may read the keys.
 CREATE OR REPLACE FUNCTION fencewatch.enqueue_many(
     new_tenants text[], new_operations text[], new_hashes bytea[], new_refs text[], new_types text[],
     not_before timestamptz[], reasons text[] DEFAULT NULL, faults text[] DEFAULT NULL, tells_all boolean DEFAULT true,
@@ -198,7 +196,7 @@ BEGIN
      ORDER BY u.place;
 END $$;
 
--- A plain INSERT of a producer. The other columns are not the producer's to choose.
+-- Guard a producer's plain INSERT, which may set only the producer's own columns.
 CREATE OR REPLACE FUNCTION fencewatch.guard_insert() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE

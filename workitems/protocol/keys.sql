@@ -1,8 +1,8 @@
--- Idempotency keys. An item gets its key at the enqueue and keeps it, so no setting, restore or move can change the key
--- of a call that may have been sent. workitems/identifiers.py computes both forms too.
+-- Idempotency keys. An item's key is fixed at enqueue, so no setting, restore or move can change the key of a call that
+-- may have been sent. workitems/identifiers.py computes both forms too.
 
--- The key of a new item: a UUID from the installation's namespace, the tenant and the operation. Null: the job type has
--- keys of the old form. The UUID has the marks of version 4, since some providers take no other.
+-- Derive a new item's key from the installation's namespace, the tenant and the operation. It is formatted as a version
+-- 4 UUID, because some providers accept nothing else. Null: the job type uses keys of the old form.
 CREATE OR REPLACE FUNCTION fencewatch.uuid_key(
     n fencewatch.key_namespace, of_tenant text, of_operation text, of_type text)
 RETURNS uuid
@@ -13,13 +13,13 @@ RETURN CASE WHEN n.for_all_types OR replace(of_type, ' (drill)', '') = ANY (n.fo
                                                     || fencewatch.length_prefixed(of_operation)), 'hex'), 32)
                                  PLACING '4' FROM 13) PLACING '8' FROM 17)::uuid END;
 
--- The old form: 64 hexadecimal digits, which are the same in every installation.
+-- Derive a key of the old form: 64 hexadecimal digits, the same in every installation.
 CREATE OR REPLACE FUNCTION fencewatch.hex_key(of_tenant text, of_operation text) RETURNS text
 LANGUAGE sql STABLE STRICT PARALLEL SAFE
 RETURN encode(sha256('fencewatch/key/1'::bytea || fencewatch.length_prefixed(of_tenant)
                      || fencewatch.length_prefixed(of_operation)), 'hex');
 
--- The key of an item, also in the archive, in whichever form it has.
+-- Return the key of a live or archived item, in whichever form it has.
 CREATE OR REPLACE FUNCTION fencewatch.identity_key(of_tenant text, of_operation text) RETURNS text
 LANGUAGE plpgsql STABLE STRICT PARALLEL SAFE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
 BEGIN
@@ -32,8 +32,7 @@ BEGIN
                     fencewatch.hex_key(of_tenant, of_operation));
 END $$;
 
--- Give UUIDs to the items of a job type that are enqueued from now on. It need not be registered yet. False: they get
--- them already.
+-- Switch a job type, registered or not, to UUID keys for new items. False: it already uses them.
 CREATE OR REPLACE FUNCTION fencewatch.use_uuid_keys(of_type text) RETURNS boolean
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -42,8 +41,7 @@ BEGIN
     RETURN FOUND;
 END $$;
 
--- Write an audit entry for each job type whose new items get other keys than before, whoever has made the change. The
--- name `*` stands for all job types.
+-- Write an audit entry for each job type whose form of key changes, whoever changes it. `*` stands for all job types.
 CREATE OR REPLACE FUNCTION fencewatch.enter_key_change() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -59,7 +57,7 @@ BEGIN
     RETURN NULL;
 END $$;
 
--- What the audit log calls the keys of a job type. The start of the namespace tells two of them apart.
+-- Describe a job type's keys for the audit log. The start of the namespace tells two namespaces apart.
 CREATE OR REPLACE FUNCTION fencewatch.kind_of_keys(n fencewatch.key_namespace, of_type text) RETURNS text
 LANGUAGE sql IMMUTABLE PARALLEL SAFE
 RETURN CASE WHEN n.for_all_types OR of_type = ANY (n.for_types)

@@ -1,7 +1,7 @@
--- What follows from a late outcome, the report of a worker whose claim was over (notes.sql): decisions that did not
--- know it are void, and two reported successes are a double effect. Callers have locked the item's row.
+-- The consequences of a late outcome, the report of a worker that had lost its claim (notes.sql). Decisions made
+-- without it become void, and two reported successes are a double effect. Callers have locked the item's row.
 
--- The weightiest late outcome of an item: `complete`, or `park` for a call in doubt. Null: there is neither.
+-- Return an item's most significant late outcome: `complete`, or `park` for a call in doubt. Null: it has neither.
 CREATE OR REPLACE FUNCTION fencewatch.late_outcome_of(of_item bigint) RETURNS text
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN   -- PL/pgSQL keeps the plan over all parts of the history
@@ -11,9 +11,9 @@ BEGIN   -- PL/pgSQL keeps the plan over all parts of the history
                AND NOT e.detail ? 'no_news');
 END $$;
 
--- Why a late outcome says nothing new; null: it does. `sent_again`: its write had arrived, and only the answer was
--- lost. `refused`: the store has turned the write away. `no_such_claim`: the history lacks the claim, and no failover
--- or restore can have lost it.
+-- Return why a late outcome adds nothing, or null if it does. `sent_again`: its write had arrived, and only the
+-- response was lost. `refused`: the store rejected the write. `no_such_claim`: the history lacks the claim, and no
+-- failover or restore can have lost it.
 CREATE OR REPLACE FUNCTION fencewatch.no_news(
     of_item bigint, shift int, my_fence bigint, my_name text, tried text, code text)
 RETURNS text
@@ -28,8 +28,8 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
                 THEN 'no_such_claim' END
 $$;
 
--- Void what was decided about an item and its replacements, and note a double effect. `is_lost`: a failover or a
--- restore has lost the claim that reports.
+-- Void the decisions about an item and its replacements, and record any double effect. `is_lost`: a failover or a
+-- restore has lost the reporting claim.
 CREATE OR REPLACE FUNCTION fencewatch.follow_late_outcome(of_item bytea, tried text, is_lost boolean) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -40,10 +40,9 @@ BEGIN
     PERFORM fencewatch.note_double_effects(of_item) WHERE tried = 'complete';
 END $$;
 
--- Raise the fence of an item. Each answer, form, request and row of a batch is bound to a fence, so none of them acts
--- any more. An item that is about to run on such a decision becomes unknown, and its worker cannot begin. A claim that
--- has begun goes on, but leaves no clearance to a later one. Its clearance becomes 0, which no attempt has: by this
--- the history's trigger knows that it has to look for a double effect.
+-- Raise an item's fence, which invalidates every verdict, form, approval request and batch row bound to the old one. An
+-- item about to run on such a decision becomes unknown, and its worker cannot begin. A claim that has begun continues,
+-- but passes on no clearance: its clearance becomes 0, which tells the history's trigger to check for a double effect.
 CREATE OR REPLACE FUNCTION fencewatch.void_decisions(of_item bytea, tried text, is_lost boolean, is_replacement boolean)
 RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
@@ -97,8 +96,8 @@ BEGIN
     END IF;
 END $$;
 
--- The guard's part of that change. An unknown item starts anew: it is open, its settle time begins, and the schedule
--- asks again.
+-- The guard's part of void_decisions. An unknown item starts afresh: it is reopened, its settle time restarts, and it
+-- is scheduled for reconciling again.
 CREATE OR REPLACE FUNCTION fencewatch.guard_void(former fencewatch.work_item, item fencewatch.work_item)
 RETURNS fencewatch.work_item
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
@@ -127,8 +126,8 @@ BEGIN
     RETURN item;
 END $$;
 
--- How many effects an item is known to have had. Each claim counts that has reported the success of its own call, and
--- not what a look-up found. Several of them are several effects only where nothing has stopped the repeat:
+-- Count an item's known effects. Each claim counts that has reported the success of its own call, and
+-- not what a lookup found. Several of them are several effects only where nothing has stopped the repeat:
 --
 --   - at types D and F, and if the job type has moved to another system between the claims;
 --   - at a provider that is not known to drop repeats, unless it has given them all the same reference;
@@ -157,8 +156,8 @@ BEGIN
                 ELSE least(s.claims, 1) END;
 END $$;
 
--- Note the double effects of an item and of its replacements. A replacement has a key of its own, so its effect adds to
--- that of each operation before it. One more effect opens a closed entry again.
+-- Record the double effects of an item and its replacements. A replacement has its own idempotency key, so its effect
+-- adds to those of the operations before it. A further effect reopens a closed entry.
 CREATE OR REPLACE FUNCTION fencewatch.note_double_effects(of_item bytea) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET enable_nestloop = on AS $$
 BEGIN

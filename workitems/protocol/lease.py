@@ -1,4 +1,4 @@
-"""Lease: which worker has an item, and for how long other workers leave it alone. Safety comes from the fence."""
+"""Claiming items, and sweeping expired leases. A lease only delays takeover; safety comes from the fencing token."""
 
 import time
 from collections.abc import Iterator, Mapping
@@ -16,23 +16,23 @@ from fencewatch.workitems.errors import BadJobType
 from fencewatch.workitems.states import LEGACY, Target
 
 PROTOCOL = statements(Path(__file__).with_name("protocol.sql"))
-FOREIGN = "?"  # work_item.effect_system, after a worker or a job that may have acted under a key of its own
+FOREIGN = "?"  # work_item.effect_system after a worker or job that may have used its own idempotency key
 
 
 class Claim(NamedTuple):
-    """One claim of one item, with the columns of the statement `claim`. Each later write of this worker carries it.
+    """One claim on one item, as the statement `claim` returns it. Every later write of the worker carries it.
 
-    `must_reconcile`: an earlier claim may have acted, so ask before acting.
-    `window_from`: the first moment at which an earlier claim may have acted; None if none can have. The window of a
-    type C key counts from here.
+    `must_reconcile`: an earlier claim may have acted, so reconcile before acting.
+    `window_from`: the earliest time at which an earlier claim may have acted, or None. The idempotency key's window
+    starts here.
     `system`: where the job type acts now. `effect_system`: where an earlier claim acted.
-    `traceparent`: the producer's place in its trace, if it has one.
-    `available_at`: since when the item was due.
-    `payload`: the payload, if it is small and the claim asked for it.
-    `deadline`: the end of the lease on this host's monotonic clock. It is read before the claim is sent, so it is never
-    too late.
+    `traceparent`: the producer's trace context, if any.
+    `available_at`: when the item became due.
+    `payload`: the payload's bytes, if they are small and were requested.
+    `deadline`: the lease's end on this host's monotonic clock. It is measured before the claim is sent, so it errs
+    early.
     `idempotency_key`: None if the item has a key of the old form.
-    `pending_seconds`: how long ago the provider first said that it is pending; None if it never did.
+    `pending_seconds`: the time since the provider first reported the operation as pending, or None.
     """
 
     tenant_id: str
@@ -65,18 +65,18 @@ class Claim(NamedTuple):
 
     @property
     def held_by_others(self) -> bool:
-        """Whether a foreign worker, or a job that went past `work`, may have acted under a key that we do not know."""
+        """Return whether a foreign worker, or a job that bypassed `work`, may have acted under an unknown key."""
         return self.effect_system == FOREIGN
 
     @property
     def acted_elsewhere(self) -> bool:
-        """Whether an earlier claim acted at another system. The present one cannot tell what became of it."""
+        """Return whether an earlier claim acted at another system, so that the current one cannot be asked about it."""
         return self.effect_system not in ("", FOREIGN, self.system)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Swept:
-    """How many items a sweep moved on, by their new state."""
+    """The number of items that a sweep moved, by their new state."""
 
     queued: int
     failed_terminal: int
@@ -85,12 +85,12 @@ class Swept:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Due:
-    """What workers can do of one job type: when the first queued item is due, and whether a lease has run out."""
+    """The available work of one job type: when its first queued item is due, and whether a lease has expired."""
 
-    due_in: float | None  # seconds; below zero: it is due already; None: nothing is queued
+    due_in: float | None  # seconds; negative: already due; None: nothing is queued
     overdue: bool
-    since: datetime  # the search found nothing that is due earlier
-    seconds: float  # how long the database had searched by then
+    since: datetime  # the query found nothing that is due earlier
+    seconds: float  # how long the query had run by then
 
 
 def claim(
@@ -105,17 +105,17 @@ def claim(
     takes_over: bool = True,
     using: str = "worker",
 ) -> list[Claim]:
-    """Claim up to `limit` items of a job type that are due. An item of type D is claimed alone, whatever the limit.
+    """Claim up to `limit` due items of a job type. Items of target D are claimed one at a time.
 
-    `alone`: until the claim has ended, this process runs nothing else. Only such a worker takes over items whose lease
-    ran out, and it takes those first. A single claim is alone unless you say otherwise.
-    `since`: leave out items that were due before this moment, which makes the search quick in a long backlog.
-    Without `takes_over`, it does not search for leases that ran out.
-    With a `fingerprint`, this works only while the database has that definition of the job type. If it is not certain
-    that the claim was replicated, it is not returned, and its lease runs out.
+    `alone` promises that this process runs nothing else until the claim ends; it defaults to `limit == 1`. Only such a
+    worker takes over expired leases, and it takes them first, unless `takes_over` is false. `since` skips items that
+    were due before that time, which keeps the query fast. With `fingerprint`, nothing is claimed unless the database
+    has that definition of the job type. A claim that may not have been replicated is not returned, and its lease
+    expires.
 
-    Raises: RuntimeError inside a transaction, because a claim has to be committed before a worker acts on it.
-    BadJobType for `legacy`: rows without a job type are for workers with plain statements.
+    Raises: RuntimeError inside a transaction, because a claim must commit before a worker acts on it. BadJobType for
+    `legacy`, whose rows belong to foreign workers.
+
     See docs/start/concepts.md, "Lease" and "Fence".
     """
     if connections[using].in_atomic_block:
@@ -139,7 +139,7 @@ def claim(
 
 
 def take(parameters: Mapping[str, Any], *, using: str) -> list[Claim]:
-    """Run the statement `claim`. Call `claim` instead, unless the transaction is rolled back in any case."""
+    """Run the SQL statement `claim`. Call the function `claim` instead, unless the transaction will roll back."""
     before = time.monotonic()
     with watch_replication(using) as watch, _one_trip(using):
         if parameters["limit"] > 1:
@@ -160,16 +160,16 @@ def take(parameters: Mapping[str, Any], *, using: str) -> list[Claim]:
 
 @contextmanager
 def _one_trip(using: str) -> Iterator[None]:
-    """Send several statements at once, in a transaction of their own. Their answers are there after the block."""
+    """Pipeline the block's statements into one round trip and one transaction. Results are available afterwards."""
     with connections[using].wrap_database_errors, connections[using].connection.pipeline():
         yield
 
 
 def due(job_types: Mapping[str, datetime | None], *, seconds_ago: float = 0, using: str = "worker") -> dict[str, Due]:
-    """What workers can do now, by job type. A job type is missing if it is on hold.
+    """Return the available work by job type, omitting job types that are on hold.
 
-    `job_types`: from which moment on to look for queued items of each; None: all of them, and for leases too. A
-    lease counts as overdue if it ran out so many seconds ago.
+    `job_types` maps each name to the earliest due time to search from; None searches all queued items, and expired
+    leases too. A lease counts as overdue if it expired at least `seconds_ago` seconds ago.
     """
     marks.check_in(using=using)
     wanted = {"job_types": list(job_types), "since": list(job_types.values()), "seconds_ago": seconds_ago}
@@ -180,9 +180,9 @@ def due(job_types: Mapping[str, datetime | None], *, seconds_ago: float = 0, usi
 
 
 def sweep(*, limit: int = 1_000, using: str = "keeper") -> Swept:
-    """Move on at most `limit` items whose lease and attempts are used up. Two sweeps may run at once.
+    """Requeue, fail or park up to `limit` items with an expired lease and no attempts left.
 
-    See docs/reference/states-and-actions.md, "States".
+    Sweeps may run concurrently. See docs/reference/states-and-actions.md, "States".
     """
     marks.check_in(using=using)
     moved = dict(fetch_all(PROTOCOL["sweep"], {"limit": limit}, using=using))

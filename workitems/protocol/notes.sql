@@ -1,8 +1,8 @@
--- What workers report about a claim apart from its outcome. Workers cannot write the history themselves, so these
--- functions run with their owner's rights.
+-- Workers' reports about a claim, other than its outcome. Workers cannot write the history themselves, so these
+-- functions are SECURITY DEFINER.
 
--- Write into the history what a claim found out: a `reconcile` with its verdict, or a `check` with the reason why an
--- input was refused. False: the claim is over, and nothing was written.
+-- Add a claim's finding to the history: a `reconcile` with its verdict, or a `check` with the reason for refusing a
+-- payload. False: the claim is lost, and nothing was written.
 CREATE OR REPLACE FUNCTION fencewatch.note(
     of_tenant text, of_operation text, my_fence bigint, my_lease_owner text, noted_verb text, code text,
     noted_detail jsonb)
@@ -29,9 +29,8 @@ BEGIN
     RETURN FOUND;
 END $$;
 
--- Keep an error of a handler or a reconciler while its claim or run lasts. The history gets the kind of error; its text
--- may quote anything and is kept apart. The newest 20 texts of an item are kept. False: the claim or run is over, and
--- nothing was kept.
+-- Record a handler's or reconciler's error. The history gets its kind. Its text may quote anything, so it is stored
+-- separately, the newest 20 per item. False: the claim or run is over, and nothing was stored.
 CREATE OR REPLACE FUNCTION fencewatch.note_error(
     of_tenant text, of_operation text, my_fence bigint, my_name text, of_kind text, error_text text)
 RETURNS boolean
@@ -72,7 +71,7 @@ BEGIN
     RETURN true;
 END $$;
 
--- Whether the history has this claim of this worker. Only a statement that comes to this call locks all its parts.
+-- Return whether the history has this worker's claim. Only a statement that reaches this call locks all its partitions.
 CREATE OR REPLACE FUNCTION fencewatch.had_claim(of_item bigint, my_fence bigint, my_name text) RETURNS boolean
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -83,12 +82,12 @@ BEGIN
                       AND e.verb IN ('claim', 'takeover'));
 END $$;
 
--- Keep the report of a worker whose claim is over: a `late_outcome` with the outcome that it would have written, or a
--- `rejected` with the verb that found no row. The report is a statement of that worker and ends no item; `known_claim`
--- says whether the history has this claim of this worker. A late outcome voids what was decided without it
--- (late_outcomes.sql). There is one entry for each fence, verb and outcome, and at most 20 an hour for one item, beside
--- the first late outcome of each claim. False: nothing was kept, because the claim still holds, there were too many, or
--- a webhook has ended the item and the report adds nothing to it.
+-- Record the report of a worker that has lost its claim: a `late_outcome` with the outcome that it would have written,
+-- or a `rejected` with the verb that matched no row. The report is evidence and finishes no item; `known_claim` says
+-- whether the history has that claim. A late outcome voids the decisions made without it (late_outcomes.sql). There is
+-- one entry per fence, verb and outcome, and at most 20 an hour per item, besides each claim's first late outcome.
+-- False: nothing was stored, because the claim still holds, the limit is reached, or a webhook finished the item and
+-- the report adds nothing.
 CREATE OR REPLACE FUNCTION fencewatch.note_rejected(
     of_tenant text, of_operation text, my_fence bigint, my_lease_owner text, tried text, code text DEFAULT NULL)
 RETURNS boolean
@@ -154,9 +153,9 @@ BEGIN
     RETURN true;
 END $$;
 
--- Keep what the provider calls the effect of an item, and return the item's state. This also counts when the claim is
--- over: then people need the reference most. But the worker must have had this claim, or the process this reconcile
--- run. An item keeps the first ten references. No row: nothing was kept.
+-- Record the provider's id for an item's effect, and return the item's state. This also works after the claim is lost,
+-- when operators need the reference most, but the caller must have held that claim or reconcile run. An item keeps its
+-- first ten references. No row: nothing was stored.
 CREATE OR REPLACE FUNCTION fencewatch.refer(
     of_tenant text, of_operation text, my_fence bigint, my_name text, noted text)
 RETURNS SETOF text
@@ -196,7 +195,7 @@ BEGIN
     SELECT item_state FROM fencewatch.provider_reference p WHERE p.item_id = of_item AND p.reference = noted;
 END $$;
 
--- The references of an item, the newest first, for a reconciler that asks the provider by them.
+-- List an item's provider references, newest first, for a reconciler to look up.
 CREATE OR REPLACE FUNCTION fencewatch.references_of(of_tenant text, of_operation text) RETURNS SETOF text
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT p.reference

@@ -1,7 +1,7 @@
--- Which workers are there, and how one is woken that has nothing to do.
+-- Worker presence, and the waking of idle workers.
 
--- After each report: note which job types that worker has, at most once a minute, and remove workers that have left.
--- The row of the last one stays, and says since when none runs.
+-- After each report, record the worker's job types (at most once a minute), and delete workers that have left. The last
+-- worker's row stays, to show since when none has been running.
 CREATE OR REPLACE FUNCTION fencewatch.keep_presence(with_types jsonb) RETURNS void
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
     INSERT INTO fencewatch.job_type_presence (job_type)
@@ -19,10 +19,10 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
                            FOR UPDATE SKIP LOCKED)
 $$;
 
--- A worker reports every few seconds that it runs: with the job types of its code (name and fingerprints), with how
--- many handlers it can run at once, how many items it has, and how many end in a second. `now_sleeps`: it has nothing
--- to do, and listens on its channel. Returns whether it was here first. Only older workers, which take no turns
--- (maintenance/leader_election.sql), read this: the first of them does the regular duties.
+-- Record a worker's report, sent every few seconds: its job types with their fingerprints, its concurrency, the items
+-- it holds and its throughput per second. `now_sleeps`: it is idle and listens on its channel. Return whether it is the
+-- longest-running worker. Only older workers without leader election (maintenance/leader_election.sql) use that, to
+-- decide who runs the periodic tasks.
 CREATE OR REPLACE FUNCTION fencewatch.report_work(
     of_worker text, with_types jsonb, has_slots int, holds int, ends_a_second float8, now_sleeps boolean)
 RETURNS boolean
@@ -46,15 +46,15 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
                                                            WHERE o.worker = of_worker))
 $$;
 
--- A worker that ends says so. The next report of another worker removes its row.
+-- Record that a worker has exited. The next report of another worker deletes its row.
 CREATE OR REPLACE FUNCTION fencewatch.report_end(of_worker text) RETURNS void
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     UPDATE fencewatch.worker_presence SET sleeps = false, held = 0, slots = 0
      WHERE worker = of_worker AND db_role = session_user
 $$;
 
--- Wake workers that sleep and can run what was just enqueued: as many as there are items, and one more, since one of
--- them may have died. A notification makes commits wait for each other, so none is sent while no worker sleeps.
+-- Wake idle workers that can run the new items: one per item, and one more in case one has died. NOTIFY serialises
+-- commits, so none is sent while no worker is idle.
 CREATE OR REPLACE FUNCTION fencewatch.wake_workers() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -71,10 +71,9 @@ BEGIN
     RETURN NULL;
 END $$;
 
--- Wait until no other worker claims items of this job type, at most a fifth of a second. A claim that starts while
--- another one runs would lock the items which that one takes, and their workers could not write about them meanwhile.
--- Call this right before the claim, in the same transaction. If the other worker needs longer, the claim starts anyway:
--- that is slow, but safe.
+-- Wait up to 0.2 seconds until no other worker is claiming this job type. Overlapping claims would lock each other's
+-- items, and delay the writes for them. Call this just before the claim, in the same transaction. After the timeout the
+-- claim starts anyway, which is slow but safe.
 CREATE OR REPLACE FUNCTION fencewatch.await_turn(of_type text) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '200ms' AS $$
 BEGIN
@@ -89,7 +88,7 @@ EXCEPTION WHEN lock_not_available THEN
     NULL;
 END $$;
 
--- The channel of a worker. Names of channels are short.
+-- Return a worker's notification channel. Channel names must be short.
 CREATE OR REPLACE FUNCTION fencewatch.channel_of(worker text) RETURNS text
 LANGUAGE sql IMMUTABLE PARALLEL SAFE
 RETURN 'fencewatch_' || left(encode(sha256(convert_to(worker, 'UTF8')), 'hex'), 40);

@@ -1,37 +1,36 @@
--- The statements that workers run, by name. Each one that changes an item names its tenant, its operation, its state
--- and the fence that it acts on, so that a worker which lost its claim changes nothing. The table itself is in
--- migrations/0001/work_item.sql. In short:
+-- The statements that workers run, by name. Each one that changes an item names its tenant, operation, state and fence,
+-- so that a worker that has lost its claim changes nothing. The table is in migrations/0001/work_item.sql. In short:
 --
---   work_item (tenant_id, operation_id) is the primary key; payload_hash, payload_ref and job_type never change;
---   state is queued, claimed, succeeded, failed_terminal, unknown or quarantined; only a claimed item has a lease;
---   each claim raises the fence: the guard makes it greatest(fence + 1, (timeline << 32) + 1);
---   a queued item has attempts < max_attempts.
+-- - (tenant_id, operation_id) is the primary key; payload_hash, payload_ref and job_type never change;
+-- - state is queued, claimed, succeeded, failed_terminal, unknown or quarantined; only a claimed item has a lease;
+-- - each claim raises the fence: the guard makes it greatest(fence + 1, (timeline << 32) + 1);
+-- - a queued item has attempts < max_attempts.
 --
--- Times are those of the database. They are written as clock_timestamp() and compared with (SELECT clock_timestamp()):
+-- Times are the database's. They are written as clock_timestamp() and compared with (SELECT clock_timestamp()), because
 -- now() is the start of the transaction and would shorten leases.
 --
--- Statements for several items lock their rows in the order of the arrays, which callers sort by key, and skip rows
--- that somebody else has locked. So none of them waits for another. Where a row is missing from the answer, the caller
--- asks once more, for this item alone: without SKIP LOCKED, and joined by its key instead of its ctid, since the row
--- may have a new version after the wait (writes.py). Only that answer says that a claim is over.
+-- Batch statements lock rows in the order of their arrays, which callers sort by key, and skip locked rows, so they
+-- never wait for each other. If a row is missing from the result, the caller retries that item alone (writes.py):
+-- without SKIP LOCKED, and joined by key instead of ctid, since the row may have a new version after the wait. Only
+-- that result shows that a claim is lost.
 
 -- name: claim
--- Take items of one job type: due ones, of type D one at a time; or `overdue` ones, whose lease ran out, for a worker
--- that runs nothing else meanwhile. Zero rows: there are none, or other workers were quicker.
+-- Claim items of one job type: due ones (one at a time at target D), or `overdue` ones, whose lease has expired, for a
+-- worker that runs nothing else. Zero rows: there are none, or other workers were quicker.
 --
--- An overdue item needs an attempt that is left, unless its claim ran beside others: then any of them may have ended
--- the process, and the claim does not count.
+-- An overdue item needs an attempt left, unless it shared its process with others: any of them may have crashed it, so
+-- that claim does not count.
 --
--- `since`: leave out what is due earlier. While a long query keeps PostgreSQL from removing the index entries of items
--- that were claimed, a search from the start would read all of them again at each claim. It stands in a sub-select,
--- because under row security PostgreSQL hands no condition with a bare `coalesce` to the index.
+-- `since` skips items that were due earlier. While an old snapshot keeps the index entries of claimed items alive,
+-- every claim would otherwise read them all. It is in a sub-select, because under row security PostgreSQL does not use
+-- a bare `coalesce` as an index condition.
 --
--- A tenant rests shortly before it moves to another database. With `<> ALL` in the place of `nullif`, the planner would
--- expect no rows where there are few tenants.
+-- A tenant's items are skipped shortly before it moves to another shard. With `<> ALL` instead of `nullif`, the planner
+-- would expect no rows where there are few tenants.
 --
--- The rows are found by ctid and not by key. They are locked, so their ctid cannot change, and no statistics can turn
--- the join into a scan of the table. `w.state || ''` keeps the planner from reading the whole index of queued items
--- again, which it does if its statistics are from a time when the queue was empty.
+-- Rows are joined by ctid, not by key. They are locked, so their ctid cannot change, and no statistics can turn the
+-- join into a table scan. `w.state || ''` keeps the planner from rereading the whole index of queued items, which it
+-- does if its statistics date from an empty queue.
 UPDATE fencewatch.work_item w
    SET state = 'claimed',
        fence = w.fence + 1,
@@ -85,7 +84,7 @@ RETURNING w.tenant_id, w.operation_id, w.job_type, t.target, w.fence, w.lease_ow
           w.cleared_for_attempt IS NOT DISTINCT FROM w.attempts AS cleared, w.op_digest, w.first_effect_at,
           fencewatch.window_from(w, t.system, (SELECT fencewatch.timeline())) AS window_from, t.system,
           fencewatch.acted_in(w, t, (SELECT fencewatch.timeline())) AS effect_system, w.traceparent,
-          -- Small payloads come along, which saves a question for each item. Null: ask the store.
+          -- Small payloads are returned too, which saves a query per item. Null: read it from the store.
           CASE WHEN %(with_payload)s
                THEN (SELECT p.body FROM fencewatch.payload p
                       WHERE p.tenant_id = w.tenant_id AND p.payload_ref = w.payload_ref
@@ -95,9 +94,8 @@ RETURNING w.tenant_id, w.operation_id, w.job_type, t.target, w.fence, w.lease_ow
           (pg_current_wal_insert_lsn() - '0/0')::bigint AS lsn;   -- for the high-water mark
 
 -- name: due
--- What workers can do now, by job type: in how many seconds the first queued item is due, and whether a lease ran out
--- some seconds ago. Leases are looked at only without `since` (worker/claim_cursor.py). A job type on hold is missing from the
--- answer.
+-- Return, by job type, the seconds until its first queued item is due, and whether a lease expired some seconds ago.
+-- Leases are checked only without `since` (worker/claim_cursor.py). Job types on hold are omitted.
 SELECT t.name, extract(epoch FROM q.available_at - clock_timestamp())::float8 AS due_in,
        o.found IS NOT NULL AS overdue,
        least(q.available_at, asked.at) AS since,
@@ -124,8 +122,8 @@ SELECT t.name, extract(epoch FROM q.available_at - clock_timestamp())::float8 AS
  WHERE t.name <> ALL ((SELECT fencewatch.held_types())::text[]);
 
 -- name: begin
--- Note that outside effects may start now. A row is missing from the answer if its claim is over, or if a failover
--- or a restore since then may have lost a later claim, which may have acted: do not act.
+-- Record that external effects may start now. A row is missing from the result if its claim is lost, or if a failover
+-- or restore since then may have lost a later claim that acted. The worker must then not act.
 WITH mine AS MATERIALIZED (
     SELECT w.ctid AS at, w.tenant_id, w.operation_id, w.fence, mine.system, mine.place
       FROM unnest(%(tenants)b::text[], %(operations)b::text[], %(fences)b::bigint[], %(owners)b::text[],
@@ -151,9 +149,8 @@ UPDATE fencewatch.work_item w
 RETURNING mine.place, w.state, (pg_current_wal_insert_lsn() - '0/0')::bigint;
 
 -- name: lock
--- Lock items for a write in the same database (type A), so that nobody can take them over before the transaction ends.
--- This also limits the time of the transaction's statements, and of the silence between them, whatever role and session
--- say. A row is missing from the answer in the same cases as at `begin`.
+-- Lock items for a write in the same database (target A), which prevents a takeover until the transaction ends. Also
+-- set the transaction's statement and idle timeouts, overriding role and session. Rows are missing as for `begin`.
 SELECT mine.place, w.state, set_config('statement_timeout', %(statement)s, true),
        set_config('idle_in_transaction_session_timeout', %(silence)s, true)
   FROM unnest(%(tenants)b::text[], %(operations)b::text[], %(fences)b::bigint[], %(owners)b::text[])
@@ -170,8 +167,8 @@ SELECT mine.place, w.state, set_config('statement_timeout', %(statement)s, true)
    FOR UPDATE OF w;
 
 -- name: heartbeat
--- Extend leases because work moved on. A row is missing from the answer if its claim is over, or if there was no
--- progress since the last heartbeat. At type D the first heartbeat starts the handler, on the conditions of `begin`.
+-- Extend leases after progress. A row is missing from the result if its claim is lost, or if there was no progress
+-- since the last heartbeat. At target D the first heartbeat marks the handler's start, on the conditions of `begin`.
 WITH mine AS MATERIALIZED (
     SELECT w.ctid AS at, w.tenant_id, w.operation_id, w.fence, mine.lease_seconds, mine.progress, mine.place
       FROM unnest(%(tenants)b::text[], %(operations)b::text[], %(fences)b::bigint[], %(owners)b::text[],
@@ -201,10 +198,9 @@ UPDATE fencewatch.work_item w
 RETURNING mine.place, w.state, (pg_current_wal_insert_lsn() - '0/0')::bigint;
 
 -- name: finish
--- End claims: succeeded, failed_terminal, unknown (the outcome is not known) or quarantined (the input was not
--- understood; `fault` says where and by which rule). A row is missing from the answer if its claim is over. It is also
--- missing if it would fail after a failover which may have lost a later claim, since that one may have acted; and if it
--- would be quarantined after it has begun, since then the outcome is in doubt.
+-- End claims as succeeded, failed_terminal, unknown or quarantined (`fault` names the path and rule). A row is missing
+-- from the result if its claim is lost; if it would fail after a failover that may have lost a later claim that acted;
+-- or if it would be quarantined after `begin`, when its outcome is in doubt.
 WITH mine AS MATERIALIZED (
     SELECT w.ctid AS at, w.tenant_id, w.operation_id, w.fence, mine.next_state, mine.outcome_code, mine.fault,
            mine.place
@@ -238,15 +234,15 @@ UPDATE fencewatch.work_item w
 RETURNING mine.place, w.state;
 
 -- name: release
--- Give an item back that has not begun. It is queued again, after a pause that doubles with each attempt that counts:
--- at most an hour, of which half is random. If no attempt is left, the item has failed; or it is unknown, if an earlier
--- claim may have acted.
+-- Release items that have not begun. Each is queued again after a backoff that doubles with each counted attempt: at
+-- most an hour, half of it random. Without attempts left it fails, or becomes unknown if an earlier claim may have
+-- acted.
 --
--- Attempts never fall. A claim that does not count is added to unspent_attempts instead. There are two such claims.
--- Either the turn of the item never came in its worker (`waiting`): then it keeps its place in the queue. Or something
--- on our side was missing, and `away` says what: then it is tried again within five minutes, as often as it takes.
+-- `attempts` never decreases, so a claim that does not count is added to unspent_attempts. There are two kinds. With
+-- `waiting`, the handler never started, and the item keeps its place in the queue. With `away`, the named dependency of
+-- the worker was unavailable, and the item is retried within five minutes, without limit.
 --
--- A row is missing from the answer if its claim is over or has begun.
+-- A row is missing from the result if its claim is lost or has begun.
 WITH mine AS MATERIALIZED (
     SELECT w.ctid AS at, w.tenant_id, w.operation_id, w.fence, mine.place, mine.away, t.backoff_seconds,
            mine.waiting, d.unspent,
@@ -290,8 +286,8 @@ UPDATE fencewatch.work_item w
 RETURNING mine.place, w.state;
 
 -- name: refer
--- Keep what the provider calls the effects of these items, also if their claims are over (notes.sql). A row is missing
--- from the answer if nothing was kept.
+-- Record the provider's ids for these items' effects, even if their claims are lost (notes.sql). A row is missing from
+-- the result if nothing was stored.
 SELECT mine.place, noted.state
   FROM unnest(%(tenants)b::text[], %(operations)b::text[], %(fences)b::bigint[], %(owners)b::text[],
               %(references)b::text[])
@@ -300,8 +296,7 @@ SELECT mine.place, noted.state
        AS noted (state);
 
 -- name: withdraw
--- Take back the stamps of claims that have certainly done nothing (providers.sql). A row is missing from the answer if
--- its claim is over.
+-- Withdraw the effect stamps of claims that certainly did nothing (providers.sql). A missing row: the claim is lost.
 SELECT mine.place, done.state
   FROM unnest(%(tenants)b::text[], %(operations)b::text[], %(fences)b::bigint[], %(owners)b::text[],
               %(systems)b::text[])
@@ -310,8 +305,7 @@ SELECT mine.place, done.state
                                               mine.system) AS done (state);
 
 -- name: defer
--- Queue items again that are pending or rate-limited at their provider (providers.sql). A row is missing from the
--- answer if its claim is over.
+-- Requeue items that are pending or rate-limited at their provider (providers.sql). A missing row: the claim is lost.
 SELECT mine.place, done.state
   FROM unnest(%(tenants)b::text[], %(operations)b::text[], %(fences)b::bigint[], %(owners)b::text[],
               %(codes)b::text[], %(seconds)b::float8[])
@@ -320,5 +314,6 @@ SELECT mine.place, done.state
                                      mine.seconds) AS done (state);
 
 -- name: sweep
--- Move on items whose lease and attempts are used up (sweep.sql). Zero rows: there are none, or another sweep has them.
+-- Move items with an expired lease and no attempts left (sweep.sql). Zero rows: there are none, or another sweep has
+-- them.
 SELECT to_state AS state, count(*) AS moved FROM fencewatch.sweep(%(limit)s) GROUP BY to_state;

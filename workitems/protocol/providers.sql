@@ -1,9 +1,8 @@
--- What a worker writes when its provider has neither finished nor refused an operation. The guard allows these changes
--- only to the owner's functions, so that no plain statement can erase a stamp by mistake.
+-- A worker's writes for operations that its provider has neither finished nor refused. The guard allows these changes
+-- only to the owner's functions, so that no plain statement can erase an effect stamp by mistake.
 
--- Take back the stamp of a claim that has certainly done nothing: its request never left, or the provider turned it
--- away. The stamp of an earlier claim is in force again, with `earlier_system`. Returns the state; no row: the claim is
--- over.
+-- Withdraw the effect stamp of a claim that certainly did nothing: its request was never sent, or the provider rejected
+-- it. An earlier claim's stamp applies again, with `earlier_system`. Return the state; no row: the claim is lost.
 CREATE OR REPLACE FUNCTION fencewatch.withdraw_stamp(
     of_tenant text, of_operation text, my_fence bigint, my_lease_owner text, earlier_system text)
 RETURNS SETOF text
@@ -25,9 +24,8 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_s
     RETURNING w.state
 $$;
 
--- Queue an item of type C again for so many seconds, an hour at most. `code` says why: `pending` or
--- `away:rate_limited`. The claim costs no attempt. Its stamp stays, so the next claim asks before it acts. Returns the
--- state; no row: the claim is over.
+-- Requeue a target C item after a delay of at most an hour. `code` is `pending` or `away:rate_limited`. The claim costs
+-- no attempt. Its effect stamp stays, so the next claim reconciles first. Return the state; no row: the claim is lost.
 CREATE OR REPLACE FUNCTION fencewatch.defer(
     of_tenant text, of_operation text, my_fence bigint, my_lease_owner text, code text, seconds float8)
 RETURNS SETOF text
@@ -50,9 +48,9 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_s
     RETURNING w.state
 $$;
 
--- Let no worker claim a job type for so many seconds, an hour at most (fencewatch.held_types). A pause never gets
--- shorter. `since` stays while pauses follow each other within a minute. A worker that sees only some tenants must not
--- stop the work of others.
+-- Stop workers from claiming a job type for some seconds, at most an hour (fencewatch.held_types). A pause is never
+-- shortened. `since` is kept while pauses follow each other within a minute. A worker that sees only some tenants must
+-- not stop the work of others.
 CREATE OR REPLACE FUNCTION fencewatch.pause_job_type(of_type text, seconds float8) RETURNS void
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     INSERT INTO fencewatch.rate_limit AS r (job_type, since, until)
@@ -64,8 +62,8 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
            until = greatest(r.until, excluded.until)
 $$;
 
--- The keys of the three newest effects of a job type at its present system, from the last week. A look-up that finds
--- one of them works, so that its 404 means something.
+-- List the idempotency keys of a job type's three newest effects at its current system, from the last week. If a lookup
+-- finds one of them, it works, and its 404 can be trusted.
 CREATE OR REPLACE FUNCTION fencewatch.known_effects(of_type text) RETURNS SETOF text
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
     SELECT coalesce(w.idempotency_key::text, fencewatch.hex_key(w.tenant_id, w.operation_id))
@@ -80,8 +78,8 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET e
      LIMIT 3
 $$;
 
--- Whether an item was put back into the queue after it was unknown, or a failover may have lost that. A provider that
--- drops no repeats may then have two operations for it, and the refusal of one says nothing about the other.
+-- Return whether an item was requeued after being unknown, or a failover may have lost that fact. A provider that does
+-- not deduplicate may then have two operations for it, and the refusal of one says nothing about the other.
 CREATE OR REPLACE FUNCTION fencewatch.was_redriven(of_tenant text, of_operation text) RETURNS boolean
 LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
     SELECT EXISTS (SELECT FROM fencewatch.work_item w

@@ -1,4 +1,4 @@
-"""Messages that could not become items are kept for the producer team."""
+"""Storage of messages that could not become items, for the producer team to inspect."""
 
 import hashlib
 
@@ -11,11 +11,11 @@ KEPT_BYTES = 1_048_576
 def reject_intake(
     body: bytes, *, source: str, reason: str, tenant_id: str | None = None, job_type: str = "", using: str = "worker"
 ) -> int:
-    """Keep a message without a readable identity, and return its number.
+    """Store a message that has no readable identity, and return its id. Acknowledge the message after this commits.
 
-    `source` names the intake, and `reason` the rule that the message broke. Only the first KEPT_BYTES are kept, with
-    hash and length of the whole message. If it comes again, it is only counted. An unknown `tenant_id` is not kept.
-    Acknowledge the message after this is committed. Raises: BadItem; LivesElsewhere.
+    `source` names the intake, and `reason` the broken rule. The first KEPT_BYTES are stored, with the whole message's
+    hash and length. A repeated message is only counted. An unknown `tenant_id` is dropped. Raises: BadItem;
+    LivesElsewhere.
     """
     if not 1 <= len(source) <= 200 or not 1 <= len(reason) <= 100 or "\x00" in source + reason + job_type:
         raise BadItem("source is a name of 1 to 200 characters, reason one of 1 to 100, and neither holds NUL.")

@@ -1,9 +1,9 @@
 -- Refusals that the producer team should see: enqueues of a known operation with another payload, and messages without
 -- a readable identity.
 
--- Keep a conflict, and answer `conflict` in any case. At most 20 payloads are kept for one item, and at most 200
--- conflicts of one transaction, since a producer whose serialisation changed repeats a whole day. If two callers have
--- the same conflict at once, the second one keeps nothing instead of waiting, so that they cannot block each other.
+-- Record a conflict, and return `conflict` in any case. At most 20 payloads are kept per item, and 200 conflicts per
+-- transaction, because a producer whose serialisation changed may repeat a whole day. If two callers have the same
+-- conflict at once, the second records nothing instead of waiting, so that they cannot block each other.
 CREATE OR REPLACE FUNCTION fencewatch.note_conflict(of_tenant text, of_operation text, new_hash bytea) RETURNS text
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '20ms' AS $$
 DECLARE
@@ -34,8 +34,8 @@ EXCEPTION WHEN lock_not_available THEN
     RETURN 'conflict';
 END $$;
 
--- Keep a message that could not become an item: its first megabyte, and the hash and length of the whole. If the same
--- message comes again, it is counted. The tenant is kept only if it exists.
+-- Store a message that could not become an item: its first megabyte, and the hash and length of the whole. A repeated
+-- message is only counted. The tenant is stored only if it exists.
 CREATE OR REPLACE FUNCTION fencewatch.reject_intake(
     of_tenant text, of_source text, of_type text, why text, message bytea, whole_hash bytea, whole_size bigint)
 RETURNS bigint
@@ -65,7 +65,7 @@ CREATE POLICY owner_all ON intake_rejected TO fencewatch_owner USING (true) WITH
 CREATE POLICY web_by_context ON enqueue_conflict FOR SELECT TO fencewatch_web
     USING ((SELECT fencewatch.context_sees_all())
            OR tenant_digest = ANY ((SELECT fencewatch.context_tenants())::bytea[]));
--- Messages without a readable tenant are shown to people who see all tenants.
+-- Messages without a readable tenant are shown to users who see all tenants.
 CREATE POLICY web_by_context ON intake_rejected FOR SELECT TO fencewatch_web
     USING ((SELECT fencewatch.context_sees_all())
            OR tenant_digest = ANY ((SELECT fencewatch.context_tenants())::bytea[]));

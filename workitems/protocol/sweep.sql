@@ -1,14 +1,14 @@
--- What becomes of items whose worker died and whose attempts are used up.
+-- The sweep, which handles items whose worker died and whose attempts are used up.
 
--- Move on at most max_rows claimed items whose lease ran out and which have no attempt left:
+-- Move at most max_rows claimed items whose lease has expired and which have no attempt left:
 --
 --   - queued, if the claim does not count, since the handler of the item never started. At type D only 20 times,
---     so that a handler which ends its process at its first line does not do so for ever;
+--     so that a handler which crashes its process at its first line does not do so for ever;
 --   - failed_terminal (`never_begun`), if no claim began;
 --   - unknown, in every other case.
 --
 -- A sweep skips locked rows, so it never waits. Two sweeps at once share the rows. If a late completion and a sweep
--- meet, the one that locked the row first wins. There is no advisory lock, because any role that may sign in could take
+-- meet, the one that locked the row first wins. There is no advisory lock, because any login role could take
 -- it and keep it.
 CREATE OR REPLACE FUNCTION fencewatch.sweep(max_rows int) RETURNS TABLE (swept bytea, to_state text)
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -59,15 +59,15 @@ BEGIN
     RETURNING w.op_digest, w.state;
 END $$;
 
--- How often a sweep moved an item on. Runs with its owner's rights, because keepers do not read the history.
+-- Count how often a sweep has moved an item. SECURITY DEFINER, because keepers cannot read the history.
 CREATE OR REPLACE FUNCTION fencewatch.times_swept(of_item bigint) RETURNS bigint
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT count(*) FROM fencewatch.work_event e WHERE e.item_id = of_item AND e.verb = 'sweep'
 $$;
 
--- Let items wait for an approval of their first run if their job type demands one only since their enqueue; at most
--- max_rows at a time. Runs with its owner's rights, because nobody else may change these columns. Workers with plain
--- statements are kept from such items by the policy worker_write alone.
+-- Hold up to max_rows items for approval whose job type has required approve_first_run only since their enqueue.
+-- SECURITY DEFINER, because no other role may change these columns. For foreign workers, only the policy worker_write
+-- blocks such items.
 CREATE OR REPLACE FUNCTION fencewatch.hold_first_runs(max_rows int) RETURNS void
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     UPDATE fencewatch.work_item w

@@ -1,11 +1,10 @@
--- How ended items are removed, and how their identity is kept: a tombstone stays, so that a late enqueue of the same
--- operation is still a replay or a conflict.
+-- Removal of finished items. A tombstone keeps each one's identity, so that a late enqueue of the same operation is
+-- still a replay or a conflict.
 
--- Remove these items, if they have ended. This takes two calls, an hour apart: the first one writes a tombstone for the
--- item, and the second one removes the item. In between every enqueue sees the item, and afterwards every enqueue sees
--- the tombstone; only a transaction that took its snapshot more than an hour before could miss both. The history
--- stays. The answer also names the payloads of the removed items. If an item moves to the archive at this moment, the
--- next call removes it there.
+-- Remove these items if they have finished. This takes two calls an hour apart: the first writes the tombstone, and the
+-- second deletes the item. Every enqueue thus sees one or the other, unless its snapshot is more than an hour old. The
+-- history stays. The result also names the removed items' payloads. An item that is being archived right now is removed
+-- by the next call.
 CREATE OR REPLACE FUNCTION fencewatch.bury(
     of_tenants text[], of_operations text[],
     OUT tombstones bigint, OUT removed bigint, OUT payload_tenants text[], OUT payload_refs text[])
@@ -64,10 +63,10 @@ BEGIN
     tombstones := fencewatch.write_tombstones(of_tenants, of_operations, for_archive => false);
 END $$;
 
--- Write the tombstones of these items, if they have ended, and return how many were written.
+-- Write the tombstones of those items that have finished, and return their number.
 --
--- Retention removes an item an hour after it wrote the tombstone, so that people can still correct a wrong rule. An
--- item in the archive has an old tombstone already. Retention writes it again, and the hour starts then.
+-- Retention removes an item an hour after writing its tombstone, so that operators can still correct a wrong rule. An
+-- archived item already has an old tombstone; retention rewrites it, and the hour starts then.
 CREATE OR REPLACE FUNCTION fencewatch.write_tombstones(
     of_tenants text[], of_operations text[], for_archive boolean, OUT tombstones bigint)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
@@ -99,10 +98,9 @@ BEGIN
     GET DIAGNOSTICS tombstones = ROW_COUNT;
 END $$;
 
--- A row can be removed only if its tombstone has the same content and is so old that no enqueue can have missed it, or
--- if its whole tenant is being erased, which takes no new work any more. A move removes the rows of a tenant
--- that lives in another database. In an adopted table, any other DELETE of a finished row writes the tombstone itself
--- (retention/deletes.sql).
+-- Allow a DELETE only if the row's tombstone has the same content and is too old for any enqueue to have missed it, if
+-- its tenant is being erased and so accepts no work, or if its tenant has moved to another shard. In an adopted table,
+-- any other DELETE of a finished row writes the tombstone itself (retention/deletes.sql).
 CREATE OR REPLACE FUNCTION fencewatch.require_tombstone() RETURNS trigger
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -140,8 +138,8 @@ BEGIN
     RETURN OLD;
 END $$;
 
--- The tombstone of an operation, under any key that its tenant still has; no row if there is none. Runs with its
--- owner's rights, because no other role may read the keys.
+-- Return an operation's tombstone, if any, under any key that its tenant still has. SECURITY DEFINER, because no other
+-- role may read the keys.
 CREATE OR REPLACE FUNCTION fencewatch.tombstone_of(of_tenant text, of_operation text) RETURNS SETOF fencewatch.tombstone
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp ROWS 1 AS $$
     SELECT t.*

@@ -1,7 +1,4 @@
-"""Writes: what the holder of a claim writes about its item. Each write has a condition on the claim.
-
-Many writes can share one statement and one commit. Each of them gets its own answer.
-"""
+"""Batched fenced writes. Many writes share one statement and one commit, and each gets its own result."""
 
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import nullcontext
@@ -19,7 +16,7 @@ from fencewatch.workitems.states import State
 
 
 class Verb(StrEnum):
-    """What happens to the item. The functions in fence.py and providers.sql say more."""
+    """The kind of a fenced write. fence.py and providers.sql describe each one."""
 
     BEGIN = "begin"
     HEARTBEAT = "heartbeat"
@@ -43,7 +40,7 @@ ENDS_IN = {
 
 @dataclass(slots=True)
 class Write:
-    """One write under a claim. Which of the other fields count depends on the verb."""
+    """One fenced write under a claim. The verb determines which of the optional fields apply."""
 
     verb: Verb
     claim: Claim
@@ -51,16 +48,16 @@ class Write:
     detail: Mapping[str, Any] = field(default_factory=dict)  # quarantine: where the payload is wrong
     progress: int = 0  # heartbeat
     waiting: bool = False  # release: the handler never started
-    away: str | None = None  # release: what was missing on our side
+    away: str | None = None  # release: the dependency that was unavailable
     reference: str = ""  # refer
     seconds: float = 0  # defer: until the item is due again
-    is_unseen: bool = False  # begin: the handler may act under a key of its own
+    is_unseen: bool = False  # begin: the handler may act without our idempotency key
 
 
 def send(writes: Sequence[Write], *, using: str, waits: bool = True) -> list[State | None]:
-    """Write all this in one commit. Returns the new states in the order of `writes`; None: the claim is over.
+    """Send the writes in one commit, and return the new states in the same order, with None for each lost claim.
 
-    With `waits=False`, None may also mean that somebody else has locked the item at this moment.
+    With `waits=False`, None may also mean that another transaction has locked the item.
     """
     groups: dict[str, list[int]] = {}
     # All batch statements lock their rows in the order of their keys.
@@ -85,7 +82,7 @@ def send(writes: Sequence[Write], *, using: str, waits: bool = True) -> list[Sta
 def _run(
     name: str, places: Sequence[int], writes: Sequence[Write], states: list[State | None], *, using: str, waits: bool
 ) -> int:
-    """Run one statement. Returns its position in the WAL if an effect may follow it, or else 0."""
+    """Run one statement and fill in `states`. Return its WAL position if an effect may follow, otherwise 0."""
     group = [writes[place] for place in places]
     parameters = {**keys_of([write.claim for write in group]), **_MORE[name](group)}
     rows = fetch_all(_text(name, waits=waits), parameters, using=using)
@@ -104,7 +101,7 @@ def _text(name: str, *, waits: bool) -> str:
 
 
 def keys_of(claims: Sequence[Claim]) -> dict[str, list[Any]]:
-    """The arrays by which a batch statement finds its claims."""
+    """Return the array parameters that identify these claims in a batch statement."""
     return {
         "tenants": [claim.tenant_id for claim in claims],
         "operations": [claim.operation_id for claim in claims],
@@ -114,7 +111,7 @@ def keys_of(claims: Sequence[Claim]) -> dict[str, list[Any]]:
 
 
 def fault_of(detail: Mapping[str, Any]) -> str:
-    """Where a payload is wrong, which rule it breaks, and the schema's value: `/amount type integer`.
+    """Format a payload violation as path, rule and the schema's value, such as `/amount type integer`.
 
     The inbox groups items by this text. For an unsupported version, the value is that version: `/version known 7`.
     """

@@ -1,6 +1,6 @@
-"""Export of traces: a process sends its spans to the collector that OpenTelemetry's own variables name.
+"""Export of spans to the collector that the standard OTEL_* variables name.
 
-Without them, OpenTelemetry is not even imported. See docs/operate/traces.md.
+Without these variables, OpenTelemetry is not imported. See docs/operate/traces.md.
 """
 
 import atexit
@@ -11,18 +11,17 @@ from typing import Any
 
 log = logging.getLogger(__name__)
 
-END_SECONDS = 2.0  # a process that ends waits so long for its last spans to be sent
+END_SECONDS = 2.0  # how long an exiting process waits for its last spans to be sent
 
-_provider: Any = None  # the one that was made here
+_provider: Any = None  # the TracerProvider created here, if any
 _ADDRESSES = ("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", "OTEL_EXPORTER_OTLP_ENDPOINT")
 _PROTOCOLS = ("OTEL_EXPORTER_OTLP_TRACES_PROTOCOL", "OTEL_EXPORTER_OTLP_PROTOCOL")
 
 
 def start(process: str) -> None:
-    """Send the spans of this process from now on, if an address is set. Call this after the last fork.
+    """Start exporting this process's spans, if an endpoint is configured. Call this after the last fork.
 
-    If the project has a TracerProvider already, that one is used. Nobody waits for the collector: spans are sent in the
-    background, and left out if too many wait.
+    A project's own TracerProvider takes precedence. Spans are sent in the background, and dropped if the queue is full.
     """
     global _provider
     if not is_wanted():
@@ -53,13 +52,15 @@ def start(process: str) -> None:
 
 
 def is_wanted() -> bool:
-    """Whether the environment asks for traces, in a way that works here."""
+    """Return whether the environment configures a trace exporter that is supported here."""
     if os.environ.get("OTEL_SDK_DISABLED", "").strip().lower() == "true" or not _first(_ADDRESSES):
         return False
     if os.environ.get("OTEL_TRACES_EXPORTER", "").strip() not in ("", "otlp"):
         return False
     if _first(_PROTOCOLS) not in ("", "http/protobuf"):
-        log.warning("no traces are sent: set OTEL_EXPORTER_OTLP_PROTOCOL to http/protobuf, and the address to its port")
+        log.warning(
+            "no traces are sent: set OTEL_EXPORTER_OTLP_PROTOCOL to http/protobuf, and the endpoint to its port"
+        )
         return False
     return True
 
@@ -69,7 +70,7 @@ def _first(names: tuple[str, ...]) -> str:
 
 
 def end() -> None:
-    """Send what is left. A collector that does not answer holds up no process."""
+    """Flush the remaining spans, waiting at most END_SECONDS for the collector."""
     global _provider
     provider, _provider = _provider, None
     if provider is not None:

@@ -1,9 +1,7 @@
-"""Traces: the spans of an item, by OpenTelemetry. docs/operate/traces.md lists them.
+"""The OpenTelemetry spans of an item, as listed in docs/operate/traces.md.
 
-There are spans only in a process that has loaded OpenTelemetry and has a TracerProvider: that of the project, or the
-one that `trace_export` makes. In all others, each function here only looks up a module.
-
-No span holds an identifier, a payload or the text of an exception.
+Spans exist only if the process has imported OpenTelemetry and has a TracerProvider, the project's or that of export.py.
+Otherwise each function costs one module lookup. No span holds an identifier, a payload or an exception's message.
 """
 
 import re
@@ -21,19 +19,19 @@ if TYPE_CHECKING:
 
 _TRACEPARENT = re.compile(r"00-([0-9a-f]{32})-([0-9a-f]{16})-([0-9a-f]{2})")
 _NOTHING: AbstractContextManager[None] = nullcontext()
-_found: tuple[Any, "Tracer | None"] = (None, None)  # the last provider, and our tracer of it
+_found: tuple[Any, "Tracer | None"] = (None, None)  # the last provider seen, and its tracer
 _next_id: ContextVar[int | None] = ContextVar("fencewatch_span_id", default=None)
 
 
 class Attempt(Protocol):
-    """What spans need to know of a claim in work: `Work` itself."""
+    """The part of `Work` that spans use."""
 
     claim: Any
     span: Any
 
 
 def tracer() -> "Tracer | None":
-    """Our tracer; None if nothing is traced in this process."""
+    """Return Fencewatch's tracer, or None if this process does not trace."""
     global _found
     api: Any = sys.modules.get("opentelemetry.trace")
     if api is None or not hasattr(api, "use_span"):  # another thread may be loading it
@@ -53,7 +51,7 @@ def _tracer_of(provider: Any) -> "Tracer":
 
 
 class _Ids:
-    """Makes the ids of our spans: those of attempts as `_id_of` says, and all others as the project wants them."""
+    """An id generator that gives attempt spans the id from `_id_of`, and delegates all others to the project's."""
 
     def __init__(self, others: Any) -> None:
         self._others = others
@@ -62,26 +60,21 @@ class _Ids:
         return getattr(self._others, name)
 
     def generate_span_id(self) -> int:
-        """Called by OpenTelemetry for each new span."""
+        """Return the id for a new span. OpenTelemetry calls this."""
         return _next_id.get() or int(self._others.generate_span_id())
 
 
 def _id_of(trace_id: int, op_digest: bytes, attempt: int) -> int:
-    """The id of the span of an attempt. Whoever has the item can derive it, so links between attempts need no storage.
+    """Derive the span id of an attempt, so that later attempts can link to it without storing it.
 
-    An item never has the same attempt twice, unless a failover lost the first one.
+    An attempt number repeats only if a failover lost its first use.
     """
     made = sha256(trace_id.to_bytes(16) + op_digest + attempt.to_bytes(4)).digest()
     return int.from_bytes(made[:8]) or 1
 
 
-# ---------------------------------------------------------------------------------------------------------------------
-# Producers
-# ---------------------------------------------------------------------------------------------------------------------
-
-
 def enqueue(job_types: Collection[str]) -> AbstractContextManager["Span | None"]:
-    """The span of one enqueue, of one item or of many. Its items carry `traceparent` of it."""
+    """Return a context manager for the span of one enqueue call. The new items store its `traceparent`."""
     ours = tracer()
     if ours is None:
         return _NOTHING
@@ -93,7 +86,7 @@ def enqueue(job_types: Collection[str]) -> AbstractContextManager["Span | None"]
 
 
 def traceparent(span: "Span | None") -> str | None:
-    """The header `traceparent` of a span. It also says if the span is not recorded, so that workers record none."""
+    """Return a span's `traceparent` header. It includes the sampling flag, so that workers follow that decision."""
     if span is None:
         return None
     context = span.get_span_context()
@@ -103,7 +96,7 @@ def traceparent(span: "Span | None") -> str | None:
 
 
 def answered(span: "Span | None", rows: list[tuple[Any, ...]]) -> list[tuple[Any, ...]]:
-    """Note the answer to the enqueue of a single item. The rows begin with the answer, and may end with the digest."""
+    """Add the result of a single-item enqueue to the span, and return `rows` (result first, optional digest last)."""
     if span is not None and len(rows) == 1:
         answer, *more = rows[0]
         span.set_attribute("fencewatch.answer", answer)
@@ -112,13 +105,8 @@ def answered(span: "Span | None", rows: list[tuple[Any, ...]]) -> list[tuple[Any
     return rows
 
 
-# ---------------------------------------------------------------------------------------------------------------------
-# Workers
-# ---------------------------------------------------------------------------------------------------------------------
-
-
 def start(work: Attempt) -> None:
-    """Start the span of an attempt. `end` ends it, perhaps in another thread."""
+    """Start the span of an attempt. `end` closes it, possibly in another thread."""
     ours = tracer()
     if ours is None or work.span is not None:
         return
@@ -138,21 +126,21 @@ def start(work: Attempt) -> None:
 
 
 def attempt(work: Attempt) -> AbstractContextManager[Any]:
-    """Run the block in the span of this attempt, which starts now unless it has."""
+    """Return a context manager that makes the attempt's span current, starting it if needed."""
     start(work)
     return _NOTHING if work.span is None else _within(work.span)
 
 
 def outcome(work: Attempt, code: str | None) -> None:
-    """Note the outcome code that an attempt writes."""
+    """Add the attempt's outcome code to its span."""
     if work.span is not None and code and work.span.is_recording():
         work.span.set_attribute("fencewatch.outcome_code", str(code))
 
 
 def end(work: Attempt, ended: str) -> None:
-    """Note how an attempt ended, and end its span."""
+    """Record how an attempt ended, and close its span."""
     span, work.span = work.span, None
-    if span is None or not span.is_recording():  # a handler that was given up may return later
+    if span is None or not span.is_recording():  # an abandoned handler may return later
         return
     span.set_attribute("fencewatch.ended", str(ended))
     if ended != "completed":
@@ -161,23 +149,23 @@ def end(work: Attempt, ended: str) -> None:
 
 
 def effect(work: Attempt) -> AbstractContextManager["Span | None"]:
-    """The span of what a handler does at its target."""
+    """Return a context manager for the span of a handler's external effect."""
     return _step("effect", work)
 
 
 def reconcile(work: Attempt) -> AbstractContextManager["Span | None"]:
-    """The span of a question to the authoritative system."""
+    """Return a context manager for the span of a reconcile."""
     return _step("reconcile", work)
 
 
 def note(span: "Span | None", **facts: str | None) -> None:
-    """Add facts to a span, under our names."""
+    """Set `fencewatch.*` attributes on a span."""
     if span is not None:
         span.set_attributes({f"fencewatch.{name}": str(value) for name, value in facts.items() if value is not None})
 
 
 def _step(name: str, work: Attempt) -> AbstractContextManager["Span | None"]:
-    """A span within the attempt. A reconciler that has no claim continues the item's trace."""
+    """Return a child span of the attempt or, for a reconcile run without an attempt, of the producer's span."""
     ours = tracer()
     if ours is None:
         return _NOTHING
@@ -198,17 +186,12 @@ def _facts(work: Attempt) -> dict[str, Any]:
     }
 
 
-# ---------------------------------------------------------------------------------------------------------------------
-# People
-# ---------------------------------------------------------------------------------------------------------------------
-
-
 def verb(
     name: str, *, op_digest: bytes | None = None, job_type: str = "", given: str | None = None
 ) -> AbstractContextManager["Span | None"]:
-    """The span of a person's verb. `given` is the item's `traceparent`.
+    """Return a context manager for the span of an operator action. `given` is the item's `traceparent`.
 
-    It belongs to the trace of the request, if that has one, and otherwise to the trace of the item.
+    The span joins the request's trace if there is one, and otherwise the item's.
     """
     ours = tracer()
     if ours is None:
@@ -220,18 +203,13 @@ def verb(
     return _span(ours, name, job_type, kind="INTERNAL", facts=facts, context=context, links=_links(origin))
 
 
-# ---------------------------------------------------------------------------------------------------------------------
-# Parts of all spans
-# ---------------------------------------------------------------------------------------------------------------------
-
-
 def valid(given: object) -> str | None:
-    """A `traceparent` that somebody sent, or None: a wrong one is no reason to refuse work. The database checks more."""
+    """Return `given` if it looks like a `traceparent`, otherwise None. An invalid header never blocks an enqueue."""
     return given if isinstance(given, str) and _TRACEPARENT.fullmatch(given) else None
 
 
 def trace_id(given: str | None) -> str:
-    """The trace that a `traceparent` names; empty if there is none, or if its spans are not recorded."""
+    """Return the trace id in a `traceparent`, or "" if there is none or the trace is not sampled."""
     found = _TRACEPARENT.fullmatch(given or "")
     return found[1] if found and int(found[3], 16) & 1 else ""
 
@@ -241,7 +219,7 @@ def _api() -> Any:
 
 
 def _origin(given: str | None) -> "SpanContext | None":
-    """The producer's span."""
+    """Parse a `traceparent` into the producer's span context."""
     parts = _TRACEPARENT.fullmatch(given or "")
     if parts is None:
         return None
@@ -251,14 +229,14 @@ def _origin(given: str | None) -> "SpanContext | None":
 
 
 def _under(origin: "SpanContext | None") -> Any:
-    """A context in which new spans belong to the producer's. None: in which they begin a trace."""
+    """Return a context whose parent is the producer's span, or an empty one that starts a new trace."""
     from opentelemetry.context import Context
 
     return Context() if origin is None else _api().set_span_in_context(_api().NonRecordingSpan(origin), Context())
 
 
 def _links(origin: "SpanContext | None", op_digest: bytes = b"", last_attempt: int = 0) -> "list[Link]":
-    """Links to the producer's span, and to that of the last attempt."""
+    """Return links to the producer's span and to that of the previous attempt."""
     if origin is None:
         return []
     api = _api()
@@ -271,7 +249,7 @@ def _links(origin: "SpanContext | None", op_digest: bytes = b"", last_attempt: i
 
 
 def _message(name: str, kind: str) -> dict[str, Any]:
-    """The attributes that the conventions for messaging demand."""
+    """Return the attributes that OpenTelemetry's messaging conventions require."""
     return {"messaging.system": "fencewatch", "messaging.operation.name": name, "messaging.operation.type": kind}
 
 

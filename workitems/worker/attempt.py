@@ -1,4 +1,4 @@
-"""Attempt: one claim, from its payload to its outcome. Nothing here repeats an effect."""
+"""One attempt: reconcile if needed, validate the payload, run the handler, and write the outcome."""
 
 import logging
 from collections.abc import Sequence
@@ -32,11 +32,10 @@ log = logging.getLogger(__name__)
 
 
 def carry_out(work: Work) -> ClaimOutcome:
-    """Work on one claim until it has an outcome.
+    """Process one claim until it has an outcome.
 
-    This asks first if an earlier claim may have acted, then checks the payload, runs the handler and writes the
-    outcome. If the process is ended (SystemExit, KeyboardInterrupt), nothing is written: the stamp stays, the lease
-    runs out, and the next claim asks first. If the watchdog ends the handler, that is an exception like any other.
+    On SystemExit or KeyboardInterrupt nothing is written: the effect stamp stays, the lease expires, and the next claim
+    reconciles first. A watchdog timeout is handled like any other exception.
     """
     with traces.attempt(work):
         try:
@@ -55,12 +54,12 @@ def _run(work: Work) -> ClaimOutcome:
             return ClaimOutcome.COMPLETED
         work.start()
         return write(work, outcome(work, _call(work)))
-    except Exception as error:  # noqa: BLE001 - every kind of failure is a doubt or a release
+    except Exception as error:  # noqa: BLE001 - `settle` handles every kind of failure
         return settle(error, work)
 
 
 def reconcile_first(work: Work) -> ClaimOutcome | None:
-    """Ask the system what became of earlier claims, if they may have acted. None: the handler may act now."""
+    """Reconcile if an earlier claim may have acted. Return the claim's outcome, or None if the handler may run."""
     if not work.claim.must_reconcile and clearance_holds(work):
         return None
     if work.job.reconcile is None:
@@ -69,25 +68,22 @@ def reconcile_first(work: Work) -> ClaimOutcome | None:
         return None if provider_steps.asks_by_repeat(work) else write(work, last)
     answer = ask(work.job.reconcile, work)
     if answer.verdict == Verdict.HAPPENED:
-        # With `work.call.found`, the handler runs again to its end, and sends nothing.
-        return (
-            None if work.call.found is not None else write(work, Write(Verb.COMPLETE, work.claim, answer.outcome_code))
-        )
+        # With `work.call.found`, the handler runs again to finish, and sends nothing.
+        if work.call.found is not None:
+            return None
+        return write(work, Write(Verb.COMPLETE, work.claim, answer.outcome_code))
     if step := provider_steps.after_answer(answer, work):
         return write(work, step)
     if answer.verdict == Verdict.DID_NOT_HAPPEN or (work.call.found_nothing and may_send_again(work)):
         return None
-    # Later this function can still run to its end. If the item was parked, a person would only settle the effect.
+    # Release, so that the handler can still finish later. For a parked item, an operator could only settle the effect.
     if work.job.api is not None and work.call.is_unanswered:
         return write(work, Write(Verb.RELEASE, work.claim))
     return write(work, Write(Verb.PARK, work.claim, "cannot_tell"))
 
 
 def carry_out_together(works: Sequence[Work]) -> list[ClaimOutcome]:
-    """Work on several claims of one job type in one transaction (type A, `together`).
-
-    If it fails, nothing of it is left, and each item runs by itself.
-    """
+    """Process several claims in one transaction (target A with `together`). If it fails, run each item separately."""
     eligible = [work for work in works if not work.claim.must_reconcile and _is_readable(work)]
     ended: dict[Work, ClaimOutcome] = {}
     if len(eligible) > 1:
@@ -95,7 +91,7 @@ def carry_out_together(works: Sequence[Work]) -> list[ClaimOutcome]:
             traces.start(work)
         try:
             ended = dict.fromkeys(_in_transaction(eligible), ClaimOutcome.COMPLETED)
-        except Exception as error:  # noqa: BLE001 - each item then finds out by itself what it means
+        except Exception as error:  # noqa: BLE001 - each item then handles its own error
             _reset_connection(eligible[0].using)
             log.info("%d items of %s run one by one (%s)", len(eligible), eligible[0].job.name, type(error).__name__)
     return [ended[work] if work in ended else carry_out(work) for work in works]
@@ -110,7 +106,7 @@ def _is_readable(work: Work) -> bool:
 
 
 def _in_transaction(works: Sequence[Work]) -> list[Work]:
-    """Run the handler of type A and complete the items in one commit. Returns those whose claims held."""
+    """Run a target A handler and complete its items in one commit. Return the works whose claims held."""
     with fenced_transaction(works) as held:
         for work in held:
             work.start()
@@ -131,10 +127,10 @@ def _call(work: Work) -> object:
 
 
 def outcome(work: Work, returned: object) -> Write:
-    """What to write after a handler has returned this. Raises: BadHandler; what its call raised."""
+    """Return the final write for a handler's return value. Raise BadHandler, or the error of the handler's API call."""
     if work.call.error is not None:
         raise work.call.error
-    # It was run again to learn how an earlier call has ended.
+    # The handler was rerun to learn the result of an earlier call, but made no call.
     is_repeat = work.claim.must_reconcile and work.call.found is None and not work.call.stamps
     if work.job.api is not None and work.claim.first_effect_at and is_repeat:
         raise InDoubt("returned_without_call")
@@ -152,10 +148,10 @@ def _code(code: object) -> str:
 
 
 def settle(error: Exception, work: Work) -> ClaimOutcome:
-    """Decide what an exception means, and write that.
+    """Write the outcome that follows from an exception.
 
-    What may have acted is in doubt: only an explicit Terminal is a failure. If the handler cannot have acted, the item
-    is released. Otherwise it is reconciled, or parked.
+    Only an explicit Terminal fails the item. If the handler cannot have acted, the item is released. Otherwise the
+    outcome is in doubt, and the item is reconciled or parked.
     """
     try:
         if isinstance(error, OwnershipLost):
@@ -166,7 +162,7 @@ def settle(error: Exception, work: Work) -> ClaimOutcome:
             provider_steps.before_quarantine(work)
             return _quarantine(work, work.refusal(error))
         if isinstance(work.call.error, Terminal) and not isinstance(error, Terminal):
-            error = work.call.error  # whatever the function made of the refusal
+            error = work.call.error  # the provider's refusal overrides what the handler raised
         return _after(error, work)
     except OwnershipLost:
         late_reports.keep_loss(work)
@@ -200,11 +196,10 @@ def _after(error: Exception, work: Work) -> ClaimOutcome:
 def _in_doubt(error: Exception, work: Work) -> ClaimOutcome:
     doubt = Write(Verb.PARK, work.claim, f"ambiguous:{kind_of(error)}")
     if isinstance(error, BadHandler) and work.job.api is not None:
-        return write(work, doubt)  # it would do the same again
+        return write(work, doubt)  # a retry would break the same rule
     if work.job.reconcile is None:
-        return (
-            ClaimOutcome.LEFT if provider_steps.may_repeat(work) else write(work, doubt)
-        )  # the next claim sends the same again
+        # If the call may be repeated, the next claim sends it again.
+        return ClaimOutcome.LEFT if provider_steps.may_repeat(work) else write(work, doubt)
     try:
         answer = ask(work.job.reconcile, work)
     except OwnershipLost:
@@ -212,9 +207,9 @@ def _in_doubt(error: Exception, work: Work) -> ClaimOutcome:
         work.has_reported = True
         raise
     except (DatabaseError, InterfaceError) as fault:
-        # A verdict counts only if it is written down. The next claim asks again; if this one parked the item, a person
-        # would have to.
-        log.warning("the answer on %s is not on record", show(work.claim.op_digest), exc_info=fault)
+        # An unrecorded verdict does not count. Leave the item to the next claim, because parking it would need an
+        # operator.
+        log.warning("could not record the verdict for %s", show(work.claim.op_digest), exc_info=fault)
         return ClaimOutcome.LEFT
     if answer.verdict == Verdict.HAPPENED:
         if work.call.found is not None and work.call.is_made:
@@ -222,21 +217,19 @@ def _in_doubt(error: Exception, work: Work) -> ClaimOutcome:
         return write(work, Write(Verb.COMPLETE, work.claim, answer.outcome_code))
     if step := provider_steps.after_answer(answer, work):
         return write(work, step)
-    # The write of this claim may still be under way, and its own fence does not stop it. So the next claim asks again.
+    # This claim's write may still be in flight, and its own fence does not block it. So the next claim reconciles
+    # again.
     if work.job.api is None:
         return ClaimOutcome.LEFT if answer.verdict == Verdict.DID_NOT_HAPPEN else write(work, doubt)
     is_missing = answer.verdict == Verdict.DID_NOT_HAPPEN or work.call.found_nothing
-    return (
-        ClaimOutcome.LEFT
-        if work.call.is_unanswered or (is_missing and provider_steps.may_repeat(work))
-        else write(work, doubt)
-    )
+    can_retry = work.call.is_unanswered or (is_missing and provider_steps.may_repeat(work))
+    return ClaimOutcome.LEFT if can_retry else write(work, doubt)
 
 
 def _run_to_the_end(work: Work) -> ClaimOutcome:
-    """Run a handler again whose call has succeeded. It gets the answer without a second call.
+    """Rerun a handler whose API call turned out to have succeeded. It receives the response without a second call.
 
-    If it fails, the lease runs out, and the next claim does the same.
+    If the handler fails, the lease expires and the next claim does the same.
     """
     work.call = ApiCall(found=work.call.found, stamps=work.call.stamps)
     try:
@@ -252,10 +245,7 @@ def _run_to_the_end(work: Work) -> ClaimOutcome:
 
 
 def _reset_connection(using: str) -> None:
-    """Make sure that a statement can be sent. Django opens a new connection after one that is closed here.
-
-    This closes a broken connection, and one whose statement still runs because the watchdog interrupted this process.
-    """
+    """Close the connection if it is broken, or still busy with a statement that the watchdog interrupted."""
     connection = connections[using].connection
     status = TransactionStatus.IDLE if connection is None else connection.info.transaction_status
     if status == TransactionStatus.ACTIVE:
@@ -266,7 +256,7 @@ def _reset_connection(using: str) -> None:
 
 
 def _outage(error: Exception, work: Work) -> str | None:
-    """Which part on our side was missing, so that the item never reached its target. None: it was something else."""
+    """Return the name of the unavailable dependency that kept the item from its target, or None for other errors."""
     if isinstance(error, ImportError):  # a module is missing in this release
         return "code"
     if isinstance(error, BrokerAway):

@@ -1,8 +1,7 @@
-"""Clerk: it writes for all handlers of a process, over a few connections.
+"""The batch writer, which groups concurrent handlers' writes into one statement and commit.
 
-What handlers ask for while one statement runs goes together into the next one, with one commit. Each of them gets its
-own answer, and `begin` returns only after the commit. What handlers wait for, such as stamps and heartbeats, has a
-connection of its own.
+Writes that arrive while a statement runs go into the next one. Each gets its own result, and `begin` returns only after
+the commit. Writes that handlers block on, such as effect stamps and heartbeats, have their own connection.
 """
 
 from collections.abc import Callable
@@ -27,16 +26,13 @@ _HANDLERS_WAIT = frozenset({Verb.BEGIN, Verb.HEARTBEAT, Verb.REFER})
 
 
 class BatchWriter:
-    """Writes in threads of its own, which `close` ends.
-
-    `connects`: open the connections now, so that the first handler need not wait for them.
-    """
+    """Background threads that write for all handlers of a process. With `connects`, they connect eagerly."""
 
     def __init__(self, *, using: str, connects: bool = False) -> None:
         self._connects = connects
         self._urgent: Inbox = SimpleQueue()
         self._endings: Inbox = SimpleQueue()
-        # Each of these may have to wait for somebody else's lock.
+        # These writes go one by one, because each may wait for a row lock.
         self._single: Threads[tuple[Write, Reply]] = Threads(slots=8, run=partial(self._write_singly, using))
         self._threads = [
             Thread(target=self._write_many, args=(box, using), daemon=True) for box in (self._urgent, self._endings)
@@ -45,7 +41,7 @@ class BatchWriter:
             thread.start()
 
     def send(self, write: Write) -> State:
-        """Write this, and wait for the answer. Raises: as `protocol.write`."""
+        """Queue a write, wait for it, and return the item's new state. Raise the errors of `protocol.write`."""
         answers: list[State | Exception] = []
         waits = Lock()
         waits.acquire()
@@ -61,8 +57,8 @@ class BatchWriter:
         return answers[0]
 
     def ask(self, write: Write, reply: Reply) -> None:
-        """Write this soon. `reply` is called in another thread, with the new state or with what `send` would raise."""
-        # The first comes with a note in the same transaction, and the others skip no locked row.
+        """Queue a write without waiting. Another thread calls `reply` with the new state or the exception."""
+        # A quarantine adds a history entry in the same transaction, and the other two cannot skip locked rows.
         if write.verb in (Verb.QUARANTINE, Verb.WITHDRAW, Verb.DEFER):
             self._single.add([(write, reply)])
         elif write.verb in _HANDLERS_WAIT:
@@ -71,7 +67,7 @@ class BatchWriter:
             self._endings.put((write, reply))
 
     def close(self) -> None:
-        """Write everything that was asked for, and end the threads."""
+        """Flush the queued writes, and stop the threads."""
         for inbox, thread in zip((self._urgent, self._endings), self._threads, strict=True):
             inbox.put(None)
             thread.join()
@@ -84,7 +80,7 @@ class BatchWriter:
         is_open = True
         while is_open:
             asked = [inbox.get()]
-            asked += [inbox.get() for _ in range(min(inbox.qsize(), MAX_BATCH - 1))]  # nobody else takes from it
+            asked += [inbox.get() for _ in range(min(inbox.qsize(), MAX_BATCH - 1))]  # this is the only consumer
             is_open = None not in asked
             if batch := [one for one in asked if one is not None]:
                 self._write_batch(batch, using)
@@ -93,7 +89,7 @@ class BatchWriter:
     def _write_batch(self, batch: list[tuple[Write, Reply]], using: str) -> None:
         try:
             states = protocol.send([write for write, _ in batch], using=using, waits=False)
-        except Exception as error:  # noqa: BLE001 - it belongs to those who asked
+        except Exception as error:  # noqa: BLE001 - it is passed to the callers
             cut_off = is_cut_off(error)
             if cut_off:
                 connections[using].close()
@@ -102,7 +98,7 @@ class BatchWriter:
                 reply(error) if cut_off else self._single.add([(write, reply)])
             return
         for (write, reply), state in zip(batch, states, strict=True):
-            if state is None:  # the claim is over, or somebody else has locked the item
+            if state is None:  # the claim is lost, or another transaction has locked the item
                 self._single.add([(write, reply)])
             else:
                 reply(state)
@@ -111,7 +107,7 @@ class BatchWriter:
         write, reply = asked
         try:
             reply(protocol.write(write, using=using))
-        except Exception as error:  # noqa: BLE001 - it belongs to whoever asked
+        except Exception as error:  # noqa: BLE001 - it is passed to the caller
             if isinstance(error, DatabaseError | InterfaceError):
                 connections[using].close()
             reply(error)

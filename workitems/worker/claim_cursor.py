@@ -1,9 +1,9 @@
-"""Lookout: how far back a worker looks for due items.
+"""The claim cursor, which limits how far back a worker searches for due items.
 
-While somebody holds an old snapshot, PostgreSQL keeps the index entries of all items that ran since. A search from the
-start reads them all. So a worker goes on from where its last claim ended. Items that were committed late or given back
-lie before that place, and so do leases that ran out. For these it looks further back: the longer that takes, the more
-seldom. Without an old snapshot it takes no time to speak of.
+While any session holds an old snapshot, PostgreSQL keeps the index entries of all items that ran since, and a search
+from the start reads them all. So a worker resumes where its last claim ended. Late commits, released items and expired
+leases lie before that point, so it also searches further back: the slower that search, the less often. Without an old
+snapshot it is cheap.
 """
 
 import time
@@ -21,31 +21,31 @@ RECENT = timedelta(seconds=2)  # most producers commit within this time
 
 @dataclass(slots=True)
 class Throttle:
-    """Keeps a search to its share of the time."""
+    """A rate limit that keeps one kind of query to SHARE of the elapsed time."""
 
-    seconds: float = 0.0  # the shorter of the last two searches: a single slow one may be chance
+    seconds: float = 0.0  # the shorter of the last two durations, since one slow query may be chance
     _last: float = 0.0
     _ended_at: float = 0.0
 
     def took(self, seconds: float) -> None:
-        """Note a search that has just ended."""
+        """Record the duration of a query that has just finished."""
         self.seconds, self._last, self._ended_at = min(seconds, self._last), seconds, time.monotonic()
 
     def is_throttled(self) -> bool:
-        """Whether it is too early for the next search."""
+        """Return whether it is too early for the next query."""
         return time.monotonic() < self._ended_at + min(self.seconds / SHARE, LONGEST_REST_SECONDS)
 
 
 @dataclass(slots=True)
 class ClaimCursor:
-    """`since`: by job type, where the next claim begins."""
+    """A worker's position in each job type's queue. `since` holds the due time at which the next claim starts."""
 
     since: dict[str, datetime | None] = field(default_factory=dict)
     whole: Throttle = field(default_factory=Throttle)
     recent: Throttle = field(default_factory=Throttle)
 
     def poll(self, names: Iterable[str], *, is_idle: bool, seconds_ago: float, using: str) -> dict[str, protocol.Due]:
-        """As `protocol.due`. `is_idle`: if it finds nothing, the worker ends or sleeps, so it looks back sooner."""
+        """Call `protocol.due` from the cursor's position. With `is_idle`, search further back first."""
         since = {name: self.since.get(name) for name in names}
         pace = None
         if not self.whole.is_throttled() or (is_idle and self.whole.seconds < QUICK_SECONDS):

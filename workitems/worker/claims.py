@@ -1,4 +1,4 @@
-"""Claims: those that a worker process holds, how each of them ends, and what becomes of handlers that hang."""
+"""Tracking of the claims that a worker process holds, including those whose handlers hang."""
 
 import copy
 import faulthandler
@@ -29,36 +29,36 @@ from fencewatch.workitems.worker.wakeup import Wakeup
 
 log = logging.getLogger(__name__)
 
-SPARE_SECONDS = 1.0  # the database ends a slow statement first, and the connection stays usable
+SPARE_SECONDS = 1.0  # lets the statement timeout fire first, which keeps the connection usable
 RETRY_SECONDS = 2.0
 _LEVELS = {ClaimOutcome.LOST: logging.WARNING, ClaimOutcome.LEFT: logging.WARNING}
 
 
 class Claims:
-    """The main thread adds claims, and the threads of handlers end them."""
+    """The set of claims that this process holds. The main thread adds them, and handler threads end them."""
 
     def __init__(self, *, writer: BatchWriter, wakeup: Wakeup) -> None:
         self.held: set[Work] = set()
-        self.notify_at = -1  # the bell rings when no more claims than this are held
+        self.notify_at = -1  # wake the main thread when at most this many claims are held
         self._writer = writer
         self._wakeup = wakeup
         self._lane_of: dict[str, Lane] = {}
         self._counting = Lock()
-        self._late: set[Work] = set()  # whose lease had run out at the last look
-        self._settling: dict[Work, float] = {}  # claims that were given up, and when
-        self._stuck: set[Work] = set()  # handlers that were given up, and still run
-        self._unwritten: deque[Work] = deque(maxlen=10_000)  # whose outcome waits for the database
+        self._late: set[Work] = set()  # claims whose lease had expired at the last check
+        self._settling: dict[Work, float] = {}  # abandoned claims, and when they were abandoned
+        self._stuck: set[Work] = set()  # abandoned handlers that are still running
+        self._unwritten: deque[Work] = deque(maxlen=10_000)  # claims whose outcome waits for the database to return
         self._write_at = 0.0
 
     def add(self, lane: Lane, works: Collection[Work]) -> None:
-        """Hold these claims of one job type."""
+        """Start tracking these claims of one job type."""
         with self._counting:
             self._lane_of[lane.job.name] = lane
             self.held.update(works)
             lane.held += len(works)
 
     def end(self, work: Work, ended: ClaimOutcome) -> None:
-        """Note how a claim ended. Whatever comes later about it changes nothing."""
+        """Record how a claim ended. Later calls for the same claim are not counted."""
         traces.end(work, ended)
         if ended != ClaimOutcome.COMPLETED:
             item, fence = show(work.claim.op_digest), work.claim.fence
@@ -77,30 +77,30 @@ class Claims:
 
     @property
     def stuck_slots(self) -> int:
-        """How many slots are taken by handlers that were given up."""
+        """Return the number of slots that abandoned handlers still occupy."""
         return len({work.slot for work in tuple(self._stuck)})
 
     def watch(self, loop: Loop | None) -> None:
-        """Give up handlers whose lease ran out without progress. Call this every half a second."""
+        """Cancel or abandon handlers whose lease has expired. Call this every half second."""
         now = time.monotonic()
         for work, since in tuple(self._settling.items()):
             if now - since > GRACE_SECONDS:
                 self.end(work, ClaimOutcome.LEFT)
-        # After a pause of the whole process, every lease may have run out. So each handler gets a moment to notice.
+        # After the whole process was paused, every lease may have expired. Each handler gets one more check to notice.
         late = {work for work in tuple(self.held) if work.seconds_left() < -SPARE_SECONDS} - self._settling.keys()
         before, self._late = self._late, late
         for work in late & before:
-            if work.slot == 0:  # it waits for a slot in vain
+            if work.slot == 0:  # it never got a slot
                 self.give_back(work)
             elif work.slot > 0 and work.job.is_async and loop is not None and work.seconds_left() > -GRACE_SECONDS:
                 loop.cancel(work)
             elif work.slot > 0:
                 self._give_up(work)
             elif work.seconds_left() < -GRACE_SECONDS:
-                self.end(work, ClaimOutcome.LEFT)  # the database does not answer
+                self.end(work, ClaimOutcome.LEFT)  # the final write is hanging
 
     def write_late(self) -> None:
-        """Write the outcomes that did not reach the database within their lease. Call this every half a second."""
+        """Retry the outcomes that did not reach the database within their lease. Call this every half second."""
         while self._unwritten and time.monotonic() >= self._write_at:
             work = self._unwritten[0]
             try:
@@ -119,18 +119,13 @@ class Claims:
         self._writer.ask(Write(Verb.RELEASE, work.claim, waiting=True), partial(self._released, work))
 
     def _released(self, work: Work, answer: State | Exception) -> None:
-        is_lost = isinstance(answer, OwnershipLost)
-        self.end(
-            work,
-            ClaimOutcome.LOST
-            if is_lost
-            else ClaimOutcome.LEFT
-            if isinstance(answer, Exception)
-            else ClaimOutcome.RELEASED,
-        )
+        if isinstance(answer, Exception):
+            self.end(work, ClaimOutcome.LOST if isinstance(answer, OwnershipLost) else ClaimOutcome.LEFT)
+        else:
+            self.end(work, ClaimOutcome.RELEASED)
 
     def _give_up(self, work: Work) -> None:
-        """Settle a claim whose handler does not return. The handler keeps its slot, and can write nothing any more."""
+        """Abandon a hanging handler and settle its claim. The handler keeps its slot, but can no longer write."""
         duplicate = copy.copy(work)
         work.is_lost = True
         with self._counting:
@@ -141,13 +136,13 @@ class Claims:
             self._settling[duplicate] = time.monotonic()
             self._stuck.add(work)
         log.error("the handler of %s does not return; it keeps its slot", show(work.claim.op_digest))
-        faulthandler.dump_traceback(file=2)  # where each thread is in the code
+        faulthandler.dump_traceback(file=2)
         Thread(target=self._settle, args=(duplicate,), daemon=True).start()
 
     def _settle(self, work: Work) -> None:
         ended = ClaimOutcome.LEFT
         try:
-            # The transaction of type A holds the item. The server ends it, and a later claim runs the item again.
+            # At target A the transaction locks the item. The server times it out, and a later claim reruns the item.
             if work.job.target != Target.A:
                 ended = settle(StoodStill(), work)
         finally:
@@ -156,7 +151,7 @@ class Claims:
 
 
 def _only_worker_knows(work: Work) -> bool:
-    """True for the outcome of a call that may be missing in the database, and that no look-up will find."""
+    """Return whether the claim has an outcome that may be missing from the database, and that no lookup can recover."""
     if work.unwritten is None or work.unwritten.verb not in (Verb.COMPLETE, Verb.FAIL, Verb.PARK):
         return False
     api = work.job.api

@@ -1,6 +1,6 @@
-"""Engine: the handlers of a worker process run side by side. It claims for them, and watches over them.
+"""The engine, a worker's main loop: it claims items, runs their handlers concurrently, and watches their leases.
 
-Handlers that are `async def` run in one event loop, and all others in threads. The clerk writes for all of them.
+`async def` handlers run in one event loop, and all others in threads. The batch writer writes for all of them.
 """
 
 import logging
@@ -35,22 +35,21 @@ from fencewatch.workitems.worker.wakeup import Wakeup
 
 log = logging.getLogger(__name__)
 
-POLL_SECONDS = (0.005, 2.0)  # the pause between two looks for due items: at first, and at most
-BUSY_POLL_SECONDS = 1.0  # a worker that has enough to do still looks so often
-IDLE_SECONDS = 0.04  # after so long without work, a worker wants to be woken by the database
+POLL_SECONDS = (0.005, 2.0)  # the shortest and longest pause between polls for due items
+BUSY_POLL_SECONDS = 1.0  # a busy worker still polls this often
+IDLE_SECONDS = 0.04  # after this long without work, a worker listens for notifications
 WATCH_SECONDS = 0.5
 OVERDUE_SECONDS = 2.0
 TOGETHER = 200  # items in one transaction
-CONNECTIONS = 10  # each handler of type A that runs has one
+CONNECTIONS = 10  # one for each running handler of target A
 
 _claim_numbers = count(1)
 
 
 class Engine:
-    """Runs job types until `run` returns. Use it once.
+    """A single-use loop that runs items of the given job types, up to `concurrency` handlers at once.
 
-    `concurrency`: how many handlers run at once. `overdue` is called if leases have run out: only a worker that runs
-    nothing else takes over such items.
+    It calls `overdue` when it finds expired leases, because only a worker that runs nothing else may take them over.
     """
 
     def __init__(
@@ -71,7 +70,7 @@ class Engine:
         self._using = using
         self._overdue = overdue
         self._presence = presence
-        self._store = store or payload_store(using)  # made first: if this fails, no claim is lost
+        self._store = store or payload_store(using)  # before claiming, so that a failure loses no claim
         self._cursor = cursor or ClaimCursor()
         self._wakeup = Wakeup()
         self._writer = BatchWriter(using=using, connects=presence is not None)
@@ -85,8 +84,8 @@ class Engine:
     def run(self, *, seconds: float, stop: Callable[[], bool], until_idle: bool) -> Counter[ClaimOutcome]:
         """Work until `seconds` have passed, `stop` returns true or, with `until_idle`, nothing is due.
 
-        Items that have not started are then released, and handlers that run are waited for. Returns how claims ended.
-        Raises, with `until_idle`: django.db.Error if the database cannot be reached.
+        Then release the items that have not started, wait for running handlers, and return the count of each claim
+        outcome. With `until_idle`, raise django.db.Error if the database is unreachable.
         """
         ends_at = time.monotonic() + seconds
         longest = max((lane.job.lease for lane in self.lanes.values()), default=0)
@@ -102,13 +101,13 @@ class Engine:
                 try:
                     self._watch()
                     if time.monotonic() >= self._poll_due_at:
-                        self._poll(until_idle=until_idle)  # a job type with a long backlog must not hide the others
+                        self._poll(until_idle=until_idle)  # one job type's backlog must not hide the others
                     if self._claim() or (self._poll(until_idle=until_idle) and self._claim()):
                         self._pause, self._idle = POLL_SECONDS[0], 0.0
                     elif until_idle and not self._claims.held and not self._waiting():
                         break
                     elif self._idle >= IDLE_SECONDS and not self._waiting() and self._start_listening():
-                        continue  # something may have come just before: look once more
+                        continue  # poll once more, in case work arrived just before
                     else:
                         self._wait(min(self._pause, ends_at - time.monotonic()))
                         self._idle += self._pause
@@ -124,11 +123,11 @@ class Engine:
             self._finish()
 
     def wake(self) -> None:
-        """Let `run` look at `stop` at once. For another thread, or for the handler of a signal."""
+        """Make `run` check `stop` at once. It is safe to call from another thread or a signal handler."""
         self._wakeup.notify()
 
     def _claim(self) -> bool:
-        """Claim items of the job type whose turn it is. Returns whether there were any."""
+        """Claim items of the next job type in round-robin order, and return whether there were any."""
         for lane in sorted(self._waiting(), key=lambda lane: lane.last_claim):
             limit = lane.limit(self._free(lane))
             if limit < 1:
@@ -155,10 +154,10 @@ class Engine:
         return False
 
     def _free(self, lane: Lane) -> int:
-        """How many slots this job type may use. It leaves one for the others."""
+        """Return the number of slots that this job type may use. One is reserved for the other job types."""
         others = len(self._claims.held) - lane.held
         if self.slots > 1:
-            others = min(others, self.slots - 1)  # some of them only wait
+            others = min(others, self.slots - 1)  # some of them are only waiting for a slot
         free = self.slots - lane.held - others - self._claims.stuck_slots
         if lane.job.target == Target.A:
             free = min(free, CONNECTIONS - sum(one.held for one in self.lanes.values() if one.job.target == Target.A))
@@ -185,7 +184,7 @@ class Engine:
             work.slot = slot
         try:
             ended = carry_out_together(works) if works[0].job.together else [carry_out(works[0])]
-        except BaseException as error:  # such as SystemExit: it ends this handler, and not the others
+        except BaseException as error:  # such as SystemExit, which must stop only this handler
             log.error("%s of %s ended its thread", show(works[0].claim.op_digest), works[0].job.name, exc_info=error)
         finally:
             if works[0].job.target != Target.A:
@@ -194,12 +193,12 @@ class Engine:
                 self._claims.end(work, how)
 
     def _waiting(self) -> list[Lane]:
-        """The job types that have due items, but too few free slots."""
+        """Return the lanes that have due items and are not paused."""
         now = time.monotonic()
         return [lane for lane in self.lanes.values() if lane.is_due and lane.paused_until <= now]
 
     def _poll(self, *, until_idle: bool) -> bool:
-        """Find out which job types have due items. Returns whether any has."""
+        """Query which job types have due items, and return whether any has."""
         now = time.monotonic()
         if self._waiting() and now < self._poll_due_at:
             return False
@@ -224,7 +223,7 @@ class Engine:
         return bool(self._waiting())
 
     def _start_listening(self) -> bool:
-        """Let the next enqueue wake this worker. Returns whether that is new."""
+        """Subscribe to wakeups from enqueues, and return whether the worker was not subscribed before."""
         if self._presence is None:
             return False
         slept = self._presence.sleeps
@@ -251,7 +250,7 @@ class Engine:
         self._claims.notify_at = -1
 
     def _watch(self) -> None:
-        """Report that this worker runs, and give up handlers whose lease ran out without progress."""
+        """Check for hanging handlers, retry unwritten outcomes and report presence, at most every WATCH_SECONDS."""
         now = time.monotonic()
         if now - self._watched_at < WATCH_SECONDS:
             return

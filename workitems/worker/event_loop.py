@@ -1,4 +1,4 @@
-"""Loop: an event loop in a thread of its own, in which `async def` handlers run side by side."""
+"""Concurrent execution of `async def` handlers on an event loop in its own thread."""
 
 import asyncio
 import logging
@@ -24,13 +24,13 @@ log = logging.getLogger(__name__)
 
 
 class Loop:
-    """Runs at most `slots` handlers at once. `ended` is called in any thread with each work and how it ended."""
+    """A scheduler for up to `slots` async handlers. It reports each outcome to `ended`, from any thread."""
 
     def __init__(self, *, slots: int, writer: BatchWriter, ended: Callable[[Work, ClaimOutcome], None]) -> None:
         self._loop = event_loop()
         self._free = slots
         self._writer = writer
-        # for what may wait: look-ups, errors, large payloads
+        # for blocking steps: lookups, error handling, large payloads
         self._blocking: Threads[Callable[[], None]] = Threads(slots=8, run=lambda task: task())
         self._ended = ended
         self._waiting: deque[Work] = deque()
@@ -39,7 +39,7 @@ class Loop:
         self._is_called = False
 
     def add(self, works: Iterable[Work]) -> None:
-        """Run these as soon as slots are free. Called from another thread."""
+        """Queue works to run as soon as slots are free. It is called from another thread."""
         self._loop.call_soon_threadsafe(self._add, works)
 
     def _add(self, works: Iterable[Work]) -> None:
@@ -47,7 +47,7 @@ class Loop:
         self._fill()
 
     def drain(self) -> list[Work]:
-        """The works that have not started. They never will."""
+        """Remove and return the queued works that have not started."""
         works = asyncio.run_coroutine_threadsafe(self._drain(), self._loop)
         try:
             return works.result(timeout=5)
@@ -70,7 +70,7 @@ class Loop:
             task.cancel()
 
     def close(self, *, waits: bool) -> None:
-        """End the threads that it has started, and wait for that."""
+        """Stop the helper threads. With `waits`, block until they have exited."""
         self._blocking.close(waits=waits)
 
     def _fill(self) -> None:
@@ -98,7 +98,7 @@ class Loop:
                 self._ended(work, ended)
 
     async def _carry_out(self, work: Work) -> ClaimOutcome | None:
-        """As `attempt.carry_out`. Only what is quick runs in this thread. None: the clerk writes the outcome."""
+        """Process a claim like `attempt.carry_out`, but without blocking. Return None if the batch writer ends it."""
         claim = work.claim
         try:
             if claim.must_reconcile or claim.cleared:
@@ -108,7 +108,7 @@ class Loop:
             if claim.payload is None:
                 await self._in_thread(getattr, work, "payload")
             _ = work.payload
-            if work.job.target == Target.D or not work.job.reach.is_only_work:  # the start is written
+            if work.job.target == Target.D or not work.job.reach.is_only_work:  # `start` writes to the database
                 await self._in_thread(work.start)
             else:
                 work.start()
@@ -116,7 +116,7 @@ class Loop:
             last = outcome(work, await handler(AsyncWork(work, self._ask)))
         except asyncio.CancelledError:
             return await self._in_thread(settle, StoodStill(), work)
-        except Exception as error:  # noqa: BLE001 - every kind of failure is a doubt or a release
+        except Exception as error:  # noqa: BLE001 - `settle` handles every kind of failure
             return await self._in_thread(settle, error, work)
         if work.is_lost:
             return await self._in_thread(write, work, last)
@@ -162,7 +162,7 @@ class Loop:
         return answer
 
     def _reply(self, future: asyncio.Future[Any], answer: Any) -> None:
-        """Called in other threads. One call wakes the loop for all answers that have come until then."""
+        """Resolve a future from another thread. Results that arrive together share one wakeup of the loop."""
         self._answers.append((future, answer))
         if not self._is_called:
             self._is_called = True

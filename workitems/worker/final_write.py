@@ -1,4 +1,4 @@
-"""The last write of a claim, and how the claim has ended."""
+"""The final write of a claim, with retries after a broken connection."""
 
 import logging
 from contextlib import suppress
@@ -22,25 +22,24 @@ _PAUSES = (0, 1, 2, 4, *[8] * 30)  # seconds between tries to write an outcome
 
 
 class ClaimOutcome(StrEnum):
-    """How a worker's claim ended."""
+    """The way in which a worker's claim ended."""
 
     COMPLETED = "completed"
     FAILED = "failed"
     RELEASED = "released"
     PARKED = "parked"
     QUARANTINED = "quarantined"
-    LOST = "lost"  # a newer claim exists, or the item has moved on: nothing was written
-    AWAY = "away"  # released, because payload store, database or code was missing
-    LEFT = "left"  # the lease runs out; the next claim has a higher fence, and asks first
+    LOST = "lost"  # a newer claim exists or the item changed, so nothing was written
+    AWAY = "away"  # released, because the payload store, database, broker or code was unavailable
+    LEFT = "left"  # left to expire; the next claim has a higher fence, and reconciles first
 
 
 def write(work: Work, last: Write) -> ClaimOutcome:
-    """Write an outcome, on the condition that the claim still holds.
+    """Write a claim's outcome, provided that the claim still holds.
 
-    If the write finds no row, it is never tried again. If the connection breaks, the write is sent again, for some
-    minutes at most and only while the lease lasts. The first one may have arrived, but its condition makes a second one
-    harmless. Otherwise a person would have to find out what this worker knows. If the database itself refuses the
-    write, that is final, and the lease runs out.
+    After a broken connection the write is retried while the lease lasts, for some minutes at most, which spares an
+    operator an unknown item. Its condition makes a duplicate harmless. A write that matches no row is never retried.
+    Nor is one that the database rejects; the lease then expires.
     """
     traces.outcome(work, last.outcome_code)
     if work.is_lost:  # the handler caught OwnershipLost and went on
@@ -70,9 +69,9 @@ def write(work: Work, last: Write) -> ClaimOutcome:
 
 
 def write_late(work: Work) -> None:
-    """Write the outcome that a broken connection held up beyond the lease, or report it as a late outcome.
+    """Write an outcome that an outage delayed beyond the lease, or record it as a late outcome if the claim is lost.
 
-    Raises: django.db.Error while the database cannot be reached.
+    Raises: django.db.Error while the database is unreachable.
     """
     assert work.unwritten is not None
     try:
@@ -83,7 +82,7 @@ def write_late(work: Work) -> None:
 
 
 def ends_as(last: Write) -> ClaimOutcome:
-    """How a claim ended whose last write this was."""
+    """Return the claim outcome that corresponds to a final write."""
     return ClaimOutcome.AWAY if last.away else _ENDS[last.verb]
 
 

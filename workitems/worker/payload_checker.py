@@ -1,7 +1,8 @@
-"""Checker: it looks at payloads for producer teams, in the same way as a worker does before it runs a handler.
+"""The payload checker, which validates payloads for producer teams exactly as a worker would.
 
-Besides workers, only this process reads payloads. What it writes down holds no value of them. An approval needs such a
-check, which counts only under the same fence of the item, and only as long as the job type says.
+Its results hold no payload value. Approving a quarantined item requires such a check, which is valid only under the
+item's current fence and for a time that the job type sets.
+
 See docs/reference/states-and-actions.md, "Producer teams".
 """
 
@@ -34,7 +35,7 @@ _TAKE = f"SELECT {', '.join(_COLUMNS)} FROM fencewatch.take_check(%s, %s)"  # no
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class TakenCheck:
-    """A check that this process has taken, and where its payload is."""
+    """A payload check that this process has claimed, with the payload's location."""
 
     check_id: int
     owner: str
@@ -51,7 +52,7 @@ class TakenCheck:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Checked:
-    """The result of a check. `reason`: why the payload is not understood; None if it is."""
+    """The result of a payload check. `reason` says why the payload is invalid, and is None if it is valid."""
 
     reason: QuarantineReason | None
     findings: Mapping[str, Any]
@@ -60,26 +61,26 @@ class Checked:
 
     @classmethod
     def unanswered(cls, cause: str) -> Self:
-        """The store gave no answer. The page shows the cause, and the schedule tries again."""
+        """Return the result for an unreachable store. The dashboard shows the cause, and the check is rescheduled."""
         return cls(reason=QuarantineReason.PAYLOAD_MISSING, findings={"not_read": cause, "try_again": True})
 
 
 def schedule(job_types: Mapping[str, JobType] | None = None, *, limit: int = 20, using: str = "reconciler") -> int:
-    """Start at most `limit` checks that are due without a person, of these job types or of all. Returns how many."""
+    """Create up to `limit` automatic checks that are due, for these job types or for all. Return their number."""
     names = None if job_types is None else list(job_type_table.matching(job_types, using=using))
     return int(fetch_value("SELECT fencewatch.schedule_checks(%s, %s)", [limit, names], using=using))
 
 
 def take(job_types: Collection[str], *, owner: str, using: str = "reconciler") -> TakenCheck | None:
-    """Take the next check of these job types. None: no check waits."""
+    """Claim the next waiting check for these job types, or return None."""
     row = fetch_row(_TAKE, [list(job_types), owner], using=using)
     return None if row is None else TakenCheck(owner=owner, **dict(zip(_COLUMNS, row, strict=True)))
 
 
 def carry_out(taken: TakenCheck, job: JobType, *, store: PayloadStore | None = None, using: str = "reconciler") -> bool:
-    """Check the payload and write down the result. False: the item has changed meanwhile.
+    """Check the payload and record the result. Return False if the item has changed meanwhile.
 
-    Raises: django.db.Error or the store's own error if they cannot be reached. The check then expires.
+    Raises: django.db.Error or the store's error if either is unreachable. The check then expires.
     """
     ends_at = time.monotonic() + _SECONDS
     return watchdog.over(
@@ -102,7 +103,7 @@ def _carry_out(taken: TakenCheck, job: JobType, *, store: PayloadStore, using: s
 
 
 def land(taken: TakenCheck, checked: Checked, *, using: str = "reconciler") -> bool:
-    """Write down the result of a check. False: the item has changed meanwhile."""
+    """Record the result of a check. Return False if the item has changed meanwhile."""
     reason = checked.reason and str(checked.reason)
     parameters = [taken.check_id, taken.owner, reason, checked.hash_found, checked.size, json.dumps(checked.findings)]
     landed = bool(fetch_value("SELECT fencewatch.land_check(%s, %s, %s, %s, %s, %s::jsonb)", parameters, using=using))
@@ -111,7 +112,7 @@ def land(taken: TakenCheck, checked: Checked, *, using: str = "reconciler") -> b
 
 
 def findings_of(body: bytes | None, found: Mapping[str, Any] | NotUnderstood, job: JobType) -> Mapping[str, Any]:
-    """The result of a check as plain JSON: paths, rules, types and lengths. No value, and no key that may be data."""
+    """Return a check's findings as JSON: paths, rules, types and lengths, but no values or undeclared keys."""
     shown = preview(body, job.schema)
     facts: dict[str, Any] = {
         "encoding": shown.encoding,
@@ -120,24 +121,19 @@ def findings_of(body: bytes | None, found: Mapping[str, Any] | NotUnderstood, jo
         **(asdict(shown.place) if shown.place else {}),
         "is_cut": shown.is_cut,
         "structure": shown.structure,
-        "faults": [{"path": fault.path, "rule": fault.rule, "detail": fault.detail} for fault in shown.faults],
+        "faults": [asdict(fault) for fault in shown.faults],
     }
     if isinstance(found, NotUnderstood):
-        facts |= {
-            "path": found.detail.get("path", ""),
-            "rule": found.detail.get("rule", ""),
-            "known": found.detail.get("known"),
-            "found": found.detail.get("found"),
-        }
+        facts |= {name: found.detail.get(name) for name in ("path", "rule", "known", "found")}
     return {name: fact for name, fact in facts.items() if fact not in (None, "", [], False)}
 
 
 def check_waiting(
     job_types: Mapping[str, JobType], *, seconds: float, stop: Callable[[], bool] = never, using: str = "reconciler"
 ) -> int:
-    """Check one payload after another until none waits, `seconds` have passed or `stop` returns true. Returns how many.
+    """Run waiting checks until none is left, `seconds` have passed or `stop` returns true. Return their number.
 
-    A job type whose definition here differs from the table's is left alone, since its schema may be an old one.
+    Job types that differ from the job_type table are skipped, because their schema may be outdated.
     """
     ends_at, count = time.monotonic() + seconds, 0
     eligible = job_type_table.matching(job_types, using=using)

@@ -1,4 +1,4 @@
-"""What a claim of type C writes if its provider has refused, is pending, or asks for a pause."""
+"""The final writes for target C claims whose provider has refused, is pending, or has imposed a rate limit."""
 
 import logging
 
@@ -16,12 +16,13 @@ from fencewatch.workitems.states import PENDING, RATE_LIMITED, Target
 log = logging.getLogger(__name__)
 
 PENDING_TOO_LONG = "pending_too_long"
-# If a provider forgets keys sooner than somebody has said, later repeats would double every pending operation.
+# Pending operations are polled by resending only this long. If the provider forgot keys sooner than declared, later
+# resends would duplicate every one of them.
 REPEAT_PENDING_SECONDS = 1_800
 
 
 def after_answer(answer: Answer, work: Work) -> Write | None:
-    """The last write after a look-up that has not found a success. None: nothing of this kind applies."""
+    """Return the final write for a lookup that found a refusal, a pending operation or a rate limit; otherwise None."""
     if work.job.target != Target.C:
         return None
     pauses.begin(work.claim, work.call, using=work.using)
@@ -33,9 +34,9 @@ def after_answer(answer: Answer, work: Work) -> Write | None:
 
 
 def after_error(error: Exception, work: Work) -> Write | None:
-    """The last write after a handler has raised. None: nothing of this kind applies.
+    """Return the final write for a handler's exception, or None if no provider-specific rule applies.
 
-    If the claim has certainly done nothing, this takes its stamp back. Raises: OwnershipLost.
+    If the claim has certainly done nothing, withdraw its effect stamp. Raises: OwnershipLost.
     """
     call = work.call
     kind = call.outcome.kind if call.outcome else None
@@ -54,7 +55,7 @@ def after_error(error: Exception, work: Work) -> Write | None:
 
 
 def before_quarantine(work: Work) -> None:
-    """Take back the stamp of the start, if the job refuses its input before its call. Raises: OwnershipLost."""
+    """Withdraw the effect stamp of `Work.start` if the job refuses its input before its API call."""
     if work.call.is_unseen and not work.call.stamps and not work.job.reach.has_client_before_call:
         _withdraw_stamp(work)
 
@@ -74,9 +75,9 @@ def _withdraw_stamp(work: Work) -> None:
 def _after_terminal(error: Terminal, work: Work) -> Write | None:
     call, api = work.call, work.job.api
     kind = call.outcome.kind if call.outcome else None
-    # The provider has one operation for the key, so what it says of that one also holds for earlier calls.
+    # The provider has one operation per key, so its response also covers earlier calls.
     is_one = (api is None or api.drops_repeats) and not work.claim.held_by_others
-    if call.is_unseen and error is call.error:  # the refusal says nothing of what the job has done past `work`
+    if call.is_unseen and error is call.error:  # the refusal does not cover what the job did without `work`
         return Write(Verb.PARK, work.claim, f"ambiguous:{error.outcome_code}"[:100])
     has_answer = (call.is_returned and kind != "refused") or bool(call.outcome and call.outcome.conclusive)
     if has_answer and is_one and kind != "pending" and call.found is None:
@@ -90,35 +91,35 @@ def _after_terminal(error: Terminal, work: Work) -> Write | None:
 
 
 def contested(error: Terminal, work: Work) -> Write:
-    """The job says that it has failed, but its call may have acted. The schedule leaves such an item to people."""
+    """Return the write that parks an item for an operator: its job reported a failure, but its call may have acted."""
     return Write(Verb.PARK, work.claim, f"contested:{error.outcome_code if is_code(error.outcome_code) else ''}"[:100])
 
 
 def asks_by_repeat(work: Work) -> bool:
-    """Whether a claim without a look-up may send the call again. The reply to a repeat tells how it stands."""
+    """Return whether a job without a lookup may resend its call to learn the operation's status."""
     age = work.claim.pending_seconds
     return (age is None or (age < REPEAT_PENDING_SECONDS and work.job.reach.is_only_work)) and may_send_again(work)
 
 
 def may_repeat(work: Work) -> bool:
-    """Whether the next claim may send this claim's call again. It checks the window of the key itself."""
+    """Return whether the next claim may resend this claim's call. That claim checks the key's window itself."""
     api, call = work.job.api, work.call
     return api is not None and api.drops_repeats and not call.is_unseen and (not call.outcome or call.outcome.repeat)
 
 
 def is_asked_to_wait(work: Work) -> bool:
-    """Whether the reply says pending or is a rate limit. Neither is an error."""
+    """Return whether the response reports a pending operation or a rate limit. Neither is an error."""
     outcome = work.call.outcome
     return outcome is not None and (outcome.kind == "pending" or outcome.pauses)
 
 
 def was_pending(work: Work) -> bool:
-    """Whether the provider has told an earlier claim that the operation is pending, and is still the provider."""
+    """Return whether the job type's current provider told an earlier claim that the operation is pending."""
     return work.claim.pending_seconds is not None and work.job.target == Target.C and not work.claim.acted_elsewhere
 
 
 def pending(work: Work) -> Write:
-    """Ask again after as long as it has been pending, which doubles the pause. After the deadline, a person decides."""
+    """Return the write that defers a pending item with exponential backoff, or parks it after `pending_for`."""
     age = work.claim.pending_seconds or 0.0
     left = (PENDING_FOR if work.job.api is None else work.job.api.pending_for).total_seconds() - age
     if left <= 0:
@@ -127,16 +128,16 @@ def pending(work: Work) -> Write:
 
 
 def rate_limited(work: Work) -> Write:
-    """Wait as long as the provider has asked, without losing an attempt."""
+    """Return the write that defers the item for as long as the provider asked, without costing an attempt."""
     return Write(Verb.DEFER, work.claim, RATE_LIMITED, seconds=work.call.retry_after or 0)
 
 
 def apply_early_webhook(last: Write, work: Work) -> None:
-    """After an item was left pending or unknown, apply a webhook that came before its reference was noted."""
+    """Apply a stored webhook to an item left pending or unknown, if it arrived before the reference was recorded."""
     if work.job.api is None and not work.noted.known:
         return
     if last.verb == Verb.PARK or last.outcome_code == PENDING:
         try:
             providers.apply_early_webhook(work.claim, using=work.using)
-        except (DatabaseError, InterfaceError) as error:  # the next ask tries again
-            log.warning("no webhook of %s was looked for", show(work.claim.op_digest), exc_info=error)
+        except (DatabaseError, InterfaceError) as error:  # the next poll tries again
+            log.warning("could not check for an early webhook of %s", show(work.claim.op_digest), exc_info=error)

@@ -1,7 +1,8 @@
-"""Reconciler: it asks the target for runs that people or the schedule started, and writes the verdicts.
+"""The reconciler, which executes requested and scheduled reconcile runs for unknown items, and records the verdicts.
 
-No transaction is open while a target is asked. If the process dies, its run expires. The next run raises the fence, in
-the row and at the target, so that a late verdict changes nothing.
+No transaction is open while a target is queried. If the process dies, its run expires. The next run raises the fence,
+in the row and at the target, so that a late verdict changes nothing.
+
 See docs/start/concepts.md, "Fence the target before the lookup".
 """
 
@@ -35,12 +36,12 @@ log = logging.getLogger(__name__)
 
 
 class Landed(StrEnum):
-    """What a verdict changed."""
+    """The effect of a recorded verdict on its item."""
 
     SUCCEEDED = "succeeded"
-    FAILED = "failed"  # the provider has refused it for good
+    FAILED = "failed"  # the provider refused it permanently
     REDRIVEN = "redriven"
-    UNKNOWN = "unknown"  # written down, and people decide
+    UNKNOWN = "unknown"  # recorded, and an operator decides
     OVERTAKEN = "overtaken"  # the item has changed, or another run has it: nothing was written
 
 
@@ -54,7 +55,7 @@ _LANDED = {
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Run:
-    """A run that this process has taken, and the item under the run's fence, as its reconciler sees it."""
+    """A reconcile run that this process has claimed, with the item under the run's fence."""
 
     run_id: int
     owner: str
@@ -62,15 +63,15 @@ class Run:
 
 
 def schedule(job_types: Mapping[str, JobType] | None = None, *, limit: int = 10, using: str = "reconciler") -> int:
-    """Start at most `limit` runs that are due without a person, of these job types or of all. Returns how many."""
+    """Create up to `limit` scheduled reconcile runs that are due, for these job types or all. Return their number."""
     names = None if job_types is None else list(_reconcilable(job_types, using=using))
     return int(fetch_value("SELECT fencewatch.schedule_reconciles(%s, %s)", [limit, names], using=using))
 
 
 def take(job_types: Collection[str], *, owner: str, using: str = "reconciler") -> Run | None:
-    """Take the next run of these job types. None: no run waits, or the database is suspended.
+    """Claim the next reconcile run for these job types. Return None if none waits, or the database is suspended.
 
-    Raises: RuntimeError inside a transaction, because others have to see that the run is taken before it asks.
+    Raises: RuntimeError inside a transaction, because the claim must commit before the target is queried.
     """
     if connections[using].in_atomic_block:
         raise RuntimeError("take() was called inside a transaction; a run must be taken for all to see before it asks.")
@@ -85,29 +86,23 @@ def take(job_types: Collection[str], *, owner: str, using: str = "reconciler") -
         return None
     row: dict[str, Any] = dict(zip(names, rows[0], strict=True))
     run_id, seconds = row.pop("run_id"), row.pop("seconds")
+    row["target"] = Target(row["target"])
     claim = Claim(
-        **{
-            **row,
-            "target": Target(row["target"]),
-            "payload_hash": bytes(row["payload_hash"]),
-            "op_digest": bytes(row["op_digest"]),
-        },
+        **row,
         worker=owner,
         lease_seconds=seconds,
         must_reconcile=row["window_from"] is not None,
         cleared=False,
-        payload=None,
-        available_at=None,
         deadline=before + seconds,
     )
     return Run(run_id=run_id, owner=owner, claim=claim)
 
 
 def carry_out(run: Run, job: JobType, *, store: PayloadStore | None = None, using: str = "reconciler") -> Landed:
-    """Close the door at the target under the run's fence, look, and write the verdict.
+    """Call the job type's reconciler under the run's fence, and record the verdict.
 
-    If the target has seen a higher fence, the run cannot tell. Raises: django.db.Error if the database cannot be
-    reached; the run then expires.
+    If the target has seen a higher fence, the verdict is "cannot tell". Raises: django.db.Error if the database is
+    unreachable; the run then expires.
     """
     work = Work(run.claim, job, store=store or payload_store(using), using=using)
     work.call.only_asks = True
@@ -138,7 +133,7 @@ def _ask(work: Work) -> Answer:
 
 
 def land(run: Run, answer: Answer, *, using: str = "reconciler") -> Landed:
-    """Write a verdict under its run's fence. Returns what it changed."""
+    """Record a verdict under its run's fence, and return its effect on the item."""
     code = answer.outcome_code if answer.verdict == Verdict.HAPPENED or answer.is_refusal else None
     parameters = [run.run_id, run.owner, str(answer.verdict), code, json.dumps(dict(answer.evidence))]
     state = fetch_value("SELECT fencewatch.land_verdict(%s, %s, %s, %s, %s::jsonb)", parameters, using=using)
@@ -150,9 +145,9 @@ def land(run: Run, answer: Answer, *, using: str = "reconciler") -> Landed:
 def reconcile_waiting(
     job_types: Mapping[str, JobType], *, seconds: float, stop: Callable[[], bool] = never, using: str = "reconciler"
 ) -> int:
-    """Carry out one run after another until none waits, `seconds` have passed or `stop` returns true. Returns how many.
+    """Execute waiting runs until none is left, `seconds` have passed or `stop` returns true. Return their number.
 
-    Job types take turns, so that a system which answers slowly or not at all does not hold up the others.
+    Job types are served round-robin, so that one slow target does not delay the others.
     """
     ends_at, asked = time.monotonic() + seconds, 0
     eligible = _reconcilable(job_types, using=using)

@@ -1,4 +1,4 @@
-"""Worker: it claims items and runs their handlers, many at once or a single one."""
+"""Entry points for running jobs: one item, all due items, or those whose lease has expired."""
 
 import logging
 import os
@@ -35,33 +35,34 @@ _rescued_at = -_RESCUE_SECONDS
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Ran:
-    """One claim, and how it ended."""
+    """A claim and its outcome."""
 
     claim: Claim
     ended: ClaimOutcome
 
 
 def worker_name() -> str:
-    """`<hostname>/<pid>/<8 hex>`: the lease owner of this process. Its forked children share the last part."""
+    """Return this process's lease owner name, `<hostname>/<pid>/<8 hex>`. Forked children share the last part."""
     return f"{socket.gethostname()[:150]}/{os.getpid()}/{_of_this_start}"
 
 
 def never() -> bool:
-    """The stop flag of a loop that nobody stops."""
+    """Return False. This is the default `stop` callback."""
     return False
 
 
 def run_one(
     job: JobType, *, worker: str | None = None, store: PayloadStore | None = None, using: str = "worker"
 ) -> Ran | None:
-    """Claim one item of a job type and work on it, in this thread, until it has an outcome. None: nothing is due.
+    """Claim one item of a job type and process it in this thread. Return None if nothing is due.
 
-    Items whose lease ran out come first. Run nothing else in this process meanwhile.
-    Raises: JobTypesDiffer if code and table have different definitions; django.db.Error if the database cannot be
-    reached.
+    Items with an expired lease come first. Run nothing else in this process meanwhile.
+
+    Raises: JobTypesDiffer if the definition differs from the job_type table; django.db.Error if the database is
+    unreachable.
     """
     job = job_type_table.require(job, using=using)
-    store = store or payload_store(using)  # made first: if this fails, no claim is lost
+    store = store or payload_store(using)  # before claiming, so that a failure loses no claim
     claims = protocol.claim(
         job_type=job.name,
         worker=worker or worker_name(),
@@ -88,12 +89,12 @@ def work_until_idle(
     using: str = "worker",
     stop: Callable[[], bool] = never,
 ) -> Counter[ClaimOutcome]:
-    """Run what is due of these job types until nothing is, `seconds` have passed or `stop` returns true.
+    """Run due items until none is left, `seconds` have passed or `stop` returns true. Return the count of each outcome.
 
-    `concurrency`: how many handlers run at once. The job types take turns. One whose definition here differs from the
-    table's is left alone, and the log names it. One is also left alone for some seconds after ten items in a row that
-    could not run because code, payload store or database was missing. A process that calls this again and again passes
-    the same `lookout`.
+    Up to `concurrency` handlers run at once, and job types are served round-robin. A job type that differs from the
+    job_type table is skipped and logged. One is paused for ten seconds after ten consecutive items found the code,
+    payload store or database unavailable. A process that calls this repeatedly should pass the same claim cursor as
+    `lookout`.
     """
     engine = Engine(
         job_types,
@@ -110,23 +111,20 @@ def work_until_idle(
 def rescue(
     job_types: Iterable[JobType], *, stop: Callable[[], bool] = never, using: str = "worker"
 ) -> Counter[ClaimOutcome]:
-    """Run the items whose lease ran out, one after the other, in this thread. Run nothing else in this process."""
+    """Run the items with an expired lease one by one, in this thread. Run nothing else in this process meanwhile."""
     ended: Counter[ClaimOutcome] = Counter()
     jobs = job_type_table.matching({job.name: job for job in job_types}, using=using)
     while not stop():
         late = [jobs[name] for name, due in protocol.due(dict.fromkeys(jobs), using=using).items() if due.overdue]
         runs = [ran.ended for job in late if (ran := run_one(job, using=using)) is not None]
-        if not runs:  # or what is left is locked
+        if not runs:  # none is left, or the rest are locked
             break
         ended.update(runs)
     return ended
 
 
 def start_rescuer() -> None:
-    """Start a process that runs the items whose lease ran out; two at most.
-
-    One of these items may have ended the process of its worker, so each runs alone.
-    """
+    """Start one of at most two subprocesses for expired leases. Such an item runs alone, as it may crash its worker."""
     global _rescued_at
     _rescuers[:] = [process for process in _rescuers if process.poll() is None]
     if len(_rescuers) < 2 and time.monotonic() - _rescued_at >= _RESCUE_SECONDS:
@@ -138,7 +136,7 @@ def start_rescuer() -> None:
 
 
 def end_rescuers() -> None:
-    """Let them finish their present item, and wait for that."""
+    """Ask the rescue subprocesses to exit after their current item, and wait for them."""
     for process in _rescuers:
         process.terminate()
     for process in _rescuers:

@@ -1,7 +1,7 @@
-"""Tasks: wake-ups for workers. They carry no data; the work table says what is due.
+"""The Celery tasks that wake workers. They carry no data, because the work table says what is due.
 
-If a wake-up is lost, the next beat replaces it. If it comes twice, the second one finds nothing due. So it is
-acknowledged early, never repeated and has no result, and a process that cannot reach the broker goes on without it.
+The next beat replaces a lost wakeup, and a duplicate finds nothing to do. So the tasks are acknowledged early, never
+retried and have no result, and a process continues if the broker is unreachable.
 """
 
 import logging
@@ -23,22 +23,21 @@ from fencewatch.workitems.worker.runner import never, work_until_idle
 
 log = logging.getLogger(__name__)
 
-BROKER_REST_SECONDS = 5.0  # after a failure, so that enqueuing does not wait for a broker
+BROKER_REST_SECONDS = 5.0  # the pause after a failure, so that enqueues do not wait for the broker
 SWEEP_ROWS = 1_000
 SWEEP_ROUNDS = 20
-SLOW_SWEEP_SECONDS = 0.15  # a sweep that finds nothing takes so long only under an old snapshot (claim_cursor.py)
+SLOW_SWEEP_SECONDS = 0.15  # an empty sweep is this slow only under an old snapshot (claim_cursor.py)
 
 _cursor = ClaimCursor()
 _sweeps = Throttle()
 
-# The process that runs the worker sets this: whether it was asked to end.
+# Hooks that the worker process sets: whether it is shutting down, and a counter of finished items.
 shutting_down: Callable[[], bool] = never
-# It may also count the items that this process has ended.
 count_ended: Callable[[int], None] | None = None
 
 
 class Publisher:
-    """Sends the wake-ups of one task, and counts those that it could not send."""
+    """A callable that sends one task's wakeups, and counts in `unsent` those that it could not send."""
 
     def __init__(self, task: str) -> None:
         self.unsent = 0
@@ -67,34 +66,34 @@ publish_check = Publisher("check")
 
 
 def wake_on_commit(*, using: str = "worker") -> None:
-    """Wake a worker after the transaction on `using` has committed; at once if none is open.
+    """Wake a worker when the transaction on `using` commits, or at once if none is open.
 
-    Never raises and never waits long. Without a broker, the next beat finds the work.
+    This never raises or blocks for long. Without a broker, the next beat finds the work.
     """
     transaction.on_commit(publish, using=using, robust=True)
 
 
 def ask_on_commit(*, using: str = "default") -> None:
-    """Wake a reconciler after the transaction on `using` has committed. Beat does so too, some seconds later."""
+    """Wake a reconciler when the transaction on `using` commits, instead of waiting for the next beat."""
     transaction.on_commit(publish_reconcile, using=using, robust=True)
 
 
 def check_on_commit(*, using: str = "default") -> None:
-    """Wake a process that checks payloads after the transaction on `using` has committed. Beat does so too."""
+    """Wake a payload checker when the transaction on `using` commits, instead of waiting for the next beat."""
     transaction.on_commit(publish_check, using=using, robust=True)
 
 
 def _shuffled() -> dict[str, JobType]:
-    """All job types in random order, so that processes which start together begin with different ones."""
+    """Return all job types in random order, so that processes that start together begin with different ones."""
     job_types = list(registry.job_types().values())
     random.shuffle(job_types)
     return {job.name: job for job in job_types}
 
 
 def wake() -> None:
-    """Work until nothing is due, the time is used up or the process is to end.
+    """Run due items until none is left, the time budget is spent or the process shuts down.
 
-    Tasks have no time limit: the engine follows the leases of running claims.
+    The Celery task needs no time limit, because the engine enforces each claim's lease.
     """
     connections["worker"].close_if_unusable_or_obsolete()
     try:
@@ -106,8 +105,7 @@ def wake() -> None:
             stop=lambda: shutting_down(),
         )
     except Exception as error:
-        # Most often the database cannot be reached. This is not raised, because Celery would print the message, which
-        # may quote a row.
+        # Usually the database is unreachable. Do not re-raise: Celery would print the message, which may quote a row.
         log.error("wake-up ended early", exc_info=error)
         connections["worker"].close()  # a handler may have changed this session, such as its search_path
         return
@@ -118,7 +116,7 @@ def wake() -> None:
 
 
 def sweep() -> None:
-    """Move on items whose lease and attempts are used up. Two sweeps may run at once."""
+    """Requeue, fail or park items with an expired lease and no attempts left. Sweeps may run concurrently."""
     if _sweeps.seconds > SLOW_SWEEP_SECONDS and _sweeps.is_throttled():
         return
     connections["keeper"].close_if_unusable_or_obsolete()
@@ -138,7 +136,7 @@ def sweep() -> None:
 
 
 def reconcile() -> None:
-    """Start the reconcile runs that are due, and carry out waiting ones. If the task dies, its run expires."""
+    """Schedule the reconcile runs that are due, and execute the waiting ones. If the task dies, its run expires."""
     connections["reconciler"].close_if_unusable_or_obsolete()
     try:
         reconciler.schedule(registry.job_types())
@@ -149,11 +147,11 @@ def reconcile() -> None:
         log.error("reconciling ended early", exc_info=error)
         return
     if asked:
-        log.info("asked for %d reconciles", asked)
+        log.info("ran %d reconciles", asked)
 
 
 def check() -> None:
-    """Start the checks of payloads that are due, and carry out waiting ones. If the task dies, its check expires."""
+    """Schedule the payload checks that are due, and execute the waiting ones. If the task dies, its check expires."""
     connections["reconciler"].close_if_unusable_or_obsolete()
     try:
         payload_checker.schedule(registry.job_types())
@@ -164,21 +162,21 @@ def check() -> None:
         log.error("checking ended early", exc_info=error)
         return
     if checked:
-        log.info("looked at %d payloads", checked)
+        log.info("checked %d payloads", checked)
 
 
 class SideWork:
-    """Reconciles and checks after a wake-up for work, at most once in a few seconds.
+    """Reconciles and payload checks that run after a work wakeup, at most once every few seconds.
 
-    While a target is slow, all processes that have the code of its job type are busy. Processes without that code then
-    get the wake-ups for reconciles, but cannot ask. Yet at such a time most items are unknown.
+    While a target is slow, every process that has its job type's code is busy, so reconcile wakeups go to processes
+    that cannot serve them. That is exactly when most items become unknown.
     """
 
     def __init__(self) -> None:
         self._done_at = time.monotonic()
 
     def do_if_due(self) -> None:
-        """Do this work, unless this process did so a moment ago."""
+        """Run reconciles and payload checks, unless this process did so within RECONCILE_EVERY_SECONDS."""
         if time.monotonic() - self._done_at < options.RECONCILE_EVERY_SECONDS or shutting_down():
             return
         reconcile()

@@ -1,4 +1,4 @@
-"""Bell: the main thread of a worker sleeps until a handler or the database wakes it."""
+"""The wakeup on which a worker's main thread sleeps until a handler or the database signals it."""
 
 import select
 import socket
@@ -7,26 +7,26 @@ from typing import Any
 
 
 class Wakeup:
-    """Any thread may ring it."""
+    """An event that any thread may signal, built on a socket pair so that it can be polled with a connection."""
 
     def __init__(self) -> None:
         self._sender, self._receiver = socket.socketpair()
         self._sender.setblocking(False)
 
     def notify(self) -> None:
-        """Wake the thread that waits, or the next one that would."""
-        with suppress(OSError):  # it rings already, or nobody will wait any more
+        """Wake the waiting thread, or make the next `wait` return at once."""
+        with suppress(OSError):  # a wakeup is already pending, or the socket is closed
             self._sender.send(b"!")
 
     def wait(self, seconds: float, *, connection: Any = None) -> None:
-        """Wait until it rings, until a notification comes on a psycopg connection, or so many seconds.
+        """Block until `notify` is called, the psycopg `connection` gets a notification, or `seconds` have passed.
 
-        Raises: psycopg.OperationalError if that connection broke.
+        Raises: psycopg.OperationalError if the connection is broken.
         """
         if connection is not None and next(connection.notifies(timeout=0), None) is not None:
-            return  # it came during another statement
+            return  # it arrived during another statement
         sources = [self._receiver] if connection is None else [self._receiver, connection]
-        poll = select.poll()  # `select.select` knows only the first thousand files of a process
+        poll = select.poll()  # `select.select` cannot handle file descriptors above 1023
         for source in sources:
             poll.register(source, select.POLLIN)
         ready = {number for number, _ in poll.poll(max(seconds, 0) * 1_000)}
@@ -37,6 +37,6 @@ class Wakeup:
                 pass
 
     def close(self) -> None:
-        """Free its sockets."""
+        """Close the sockets."""
         self._sender.close()
         self._receiver.close()

@@ -99,7 +99,7 @@ def test_a_second_revoke_changes_nothing_and_an_unknown_number_is_refused(tenant
 @pytest.mark.parametrize(
     ("overrides", "sentence"),
     [
-        ({"tenant": "nobody"}, "There is no such tenant, or it is being erased. `fencewatch tenant add`"),
+        ({"tenant": "nobody"}, "`fencewatch tenant add`"),
         ({"tenant": ""}, "tenant_id is empty"),
         ({"tenant": "a\x00b"}, "tenant_id holds a NUL"),
         ({"job_type": "nothing.here"}, "No such job type; `fencewatch sync_job_types`"),

@@ -1,4 +1,4 @@
-"""Bytecode: where the instructions of one function call `work`, and what they import. See reach.py."""
+"""Bytecode helpers for call_graph.py, which find a function's calls of `work` and its imports."""
 
 import dis
 from collections.abc import Iterator, Mapping
@@ -9,12 +9,12 @@ _CALLS = frozenset({"post", "put", "patch", "delete", "call_sdk"})
 
 
 def names_in(argument: object) -> tuple[object, ...]:
-    """The variables that an instruction names. Some name two."""
+    """Return the variable names in an instruction's argument. Fused instructions have two."""
     return argument if isinstance(argument, tuple) else (argument,)
 
 
 def calls_of_work(steps: list[dis.Instruction], *, first: tuple[str, ...]) -> Iterator[tuple[int, int]]:
-    """For each call such as `work.post(…)`: the step that names the method, and the one that makes the call."""
+    """Yield, for each call such as `work.post(…)`, the indexes of the method lookup and of the call instruction."""
     for start, step in enumerate(steps):
         is_of_work = steps[start - 1].opname.startswith(("LOAD_FAST", "LOAD_DEREF", "STORE_FAST_LOAD"))
         if step.opname != "LOAD_ATTR" or step.argval not in _CALLS or not is_of_work:
@@ -33,7 +33,7 @@ def calls_of_work(steps: list[dis.Instruction], *, first: tuple[str, ...]) -> It
 
 
 def given_to_sdk(steps: list[dis.Instruction], calls: Mapping[int, int]) -> set[int]:
-    """The steps that make the function of `work.call_sdk`: its argument, and an inner function that this names."""
+    """Return the indexes of the instructions that build the argument of `work.call_sdk`, inner functions included."""
     given = {at for start, end in calls.items() if steps[start].argval == "call_sdk" for at in range(start + 1, end)}
     names = {steps[at].argval for at in given if isinstance(steps[at].argval, str)}
     inner = {at for at, step in enumerate(steps) if isinstance(step.argval, CodeType) and step.argval.co_name in names}
@@ -54,7 +54,7 @@ def is_for_closure(steps: list[dis.Instruction]) -> bool:
 
 
 def imports(steps: list[dis.Instruction]) -> Iterator[tuple[str, str, str | None]]:
-    """For each name that is imported: its variable, its module, and its name in that module, if it is no module."""
+    """Yield (variable, module, attribute) for each import. The attribute is None if the module itself is imported."""
     module = ""
     for at, step in enumerate(steps[:-1]):
         if step.opname == "IMPORT_NAME":

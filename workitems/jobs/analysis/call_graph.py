@@ -1,6 +1,7 @@
-"""Reach: whether a job can reach its provider past `work`, as far as its bytecode shows.
+"""Static analysis of whether a job can call its provider without going through `work`.
 
-Only what is known to be harmless counts as harmless. The project's own functions and classes are followed.
+The analysis reads bytecode and follows the project's own functions and classes. Only allow-listed code counts as
+harmless.
 """
 
 import builtins
@@ -33,20 +34,10 @@ from fencewatch.workitems.jobs.analysis.bytecode import (
     uses_result,
 )
 
-# Modules by which a job may reach its provider, and all that reach other systems.
+# Modules that can call a provider. CLIENTS adds those that reach other external systems.
 _HTTP = (
-    *(
-        "aiohttp",
-        "boto3",
-        "botocore",
-        "grpc",
-        "http.client",
-        "httpx",
-        "requests",
-        "socket",
-        "urllib.request",
-        "urllib3",
-    ),
+    *("aiohttp", "grpc", "http.client", "httpx", "requests", "socket", "urllib.request", "urllib3"),
+    *("boto3", "botocore"),
     *("Adyen", "braintree", "gocardless_pro", "mollie", "paypalserversdk", "sendgrid", "square", "stripe", "twilio"),
 )
 CLIENTS = frozenset((*_HTTP, "django.core.mail", "ftplib", "paramiko", "pika", "redis", "smtplib", "websockets"))
@@ -70,30 +61,30 @@ _MAX_VALUES = 10_000
 
 @dataclass(kw_only=True, slots=True)
 class Reach:
-    """What a function uses besides `work`."""
+    """The result of the analysis: everything that a function uses besides `work`."""
 
     clients: set[str] = field(default_factory=set)  # HTTP clients and SDKs, outside the function of `call_sdk`
-    unknown: set[str] = field(default_factory=set)  # code that cannot be judged
+    unknown: set[str] = field(default_factory=set)  # code that cannot be analysed
     calls_work: bool = False
     has_client_before_call: bool = False
     names_key: bool = False  # it reads `work.identity_key`
-    judges_reply: bool = False  # it takes the reply of its call, and then may raise Terminal
-    words: set[str] = field(default_factory=set)  # the texts in its code, in lower case
+    judges_reply: bool = False  # it uses the response to its call, and may then raise Terminal
+    words: set[str] = field(default_factory=set)  # its string constants, in lower case
 
     @property
     def is_only_work(self) -> bool:
-        """Whether it can act only through `work`."""
+        """Return whether the function can have external effects only through `work`."""
         return not (self.clients or self.unknown)
 
 
 def reach_of(function: Callable[..., Any]) -> Reach:
-    """Read the function, and all that it names. Its module must be loaded completely."""
+    """Analyse a function and everything that it references. Its module must be fully imported."""
     attributes: set[str] = set()
-    while True:  # of an object only the attributes count that some code names, and they may lead to more code
+    while True:  # repeat to a fixed point: only attributes that the code names are followed, and they may name more
         walk = _Walk(package=str(getattr(function, "__module__", "")).partition(".")[0], attributes=attributes)
         try:
             walk.value(function, getattr(function, "__name__", "the function"))
-        except Exception as error:  # noqa: BLE001 - looking at a foreign object may run its code
+        except Exception as error:  # noqa: BLE001 - inspecting a foreign object may run its code
             walk.found.unknown.add(f"code that raised {type(error).__name__}")
         if walk.named <= attributes:
             return walk.found
@@ -101,7 +92,7 @@ def reach_of(function: Callable[..., Any]) -> Reach:
 
 
 def ignores_key(function: Callable[..., Any]) -> bool:
-    """Whether this function certainly uses neither its first argument nor `work.identity_key`."""
+    """Return True if the function certainly uses neither its first argument nor `work.identity_key`."""
     place = int(isinstance(function, MethodType))  # after `self`
     code = getattr(function, "__code__", None)
     if not isinstance(function, FunctionType | MethodType) or code is None or code.co_argcount <= place:
@@ -116,14 +107,14 @@ def _within(path: str, modules: Any) -> str | None:
 
 
 class _Walk:
-    """One walk through the code, in the order in which it runs."""
+    """One pass over the code, in execution order."""
 
     def __init__(self, *, package: str, attributes: set[str]) -> None:
         self.found = Reach()
-        self.named: set[str] = set()  # the attributes that this walk has met
+        self.named: set[str] = set()  # the attribute names seen in this pass
         self._package = package
         self._attributes = sorted(attributes)
-        self._seen: dict[tuple[int, bool], Any] = {}  # the values stay alive, so that no id comes twice
+        self._seen: dict[tuple[int, bool], Any] = {}  # keeps the values alive, so that no id is reused
         self._is_after_call = False  # the code here runs only if the call through `work` has succeeded
         self._has_reply = False
 
@@ -131,7 +122,7 @@ class _Walk:
         if issubclass(type(value), _DATA) or (id(value), self._is_after_call) in self._seen:
             return
         self._seen[id(value), self._is_after_call] = value
-        if issubclass(type(value), LazyObject):  # each question about it would build it
+        if issubclass(type(value), LazyObject):  # inspecting it would evaluate it
             self.found.unknown.add(name)
             self.value(vars(value).get("_setupfunc"), name)
             return
@@ -150,7 +141,7 @@ class _Walk:
                 self.value(part, name)
         elif not (issubclass(kind, BaseException | Enum) or _is_builtin(value)):
             self._library(path, name)
-            if inspect.isfunction(value):  # a decorator of a library may hide a function of the project
+            if inspect.isfunction(value):  # a library's decorator may wrap a project function
                 self.value(getattr(value, "__wrapped__", None), name)
 
     def _library(self, path: str, name: str) -> None:
@@ -163,7 +154,7 @@ class _Walk:
             self.found.unknown.add(name)
 
     def _parts(self, value: Any, kind: type) -> list[Any] | None:
-        """What a container, a wrapper or an object of the project consists of. None: it is something else."""
+        """Return the values inside a container, a wrapper or a project object; None for anything else."""
         if isinstance(value, Mapping | list | tuple | set | frozenset | deque) and not self._is_of_project(kind):
             return [*(value.values() if isinstance(value, Mapping) else value), getattr(value, "default_factory", None)]
         if isinstance(value, functional.cached_property):
@@ -189,7 +180,7 @@ class _Walk:
     def _is_of_project(self, defined: Any) -> bool:
         module = inspect.getmodule(defined)
         file = defined.__code__.co_filename if isinstance(defined, FunctionType) else getattr(module, "__file__", "")
-        # A wrapper of a library has the `__module__` of what it wraps, but its own globals.
+        # A library's wrapper has the `__module__` of the wrapped function, but its own globals.
         home = defined.__globals__.get("__name__") if isinstance(defined, FunctionType) else defined.__module__
         package = str(home).partition(".")[0]
         is_library = not file or file.startswith((*_LIBRARIES, "<frozen"))
@@ -226,10 +217,10 @@ class _Walk:
             elif step.opcode in _OF_VARIABLES and "LOAD" in step.opname and not is_for_closure(steps[at:]):
                 for one in (str(one) for one in names_in(name) if one in variables):
                     self._chain(one, variables[one], steps[at + 1 :])
-        self._is_after_call = before  # nothing shows whether the caller runs this code, or when
+        self._is_after_call = before  # it is not known whether or when the caller runs this code
 
     def _imports(self, steps: list[dis.Instruction], function: FunctionType) -> Iterator[tuple[str, Any]]:
-        """The variables that imports within a function set."""
+        """Yield the name and value of each variable that an import inside the function binds."""
         for variable, module, attribute in imports(steps):
             try:
                 found = import_module(module, function.__globals__.get("__package__"))
@@ -240,7 +231,7 @@ class _Walk:
                 self.found.unknown.add(module)
 
     def _chain(self, name: str, value: Any, following: list[dis.Instruction]) -> None:
-        """Judge what a name stands for. Of a module or the settings only the attribute counts that is read."""
+        """Analyse the value behind a name. For a module or the settings, analyse only the attribute that is read."""
         while following[0].opname == "LOAD_ATTR":
             attribute, is_ours = following[0].argval, type(value).__module__.startswith("fencewatch.")
             if is_ours and attribute in ("enqueue", "aenqueue"):
@@ -249,11 +240,8 @@ class _Walk:
                 self._library("httpx", name)
             if not issubclass(type(value), LazySettings | ModuleType):
                 break
-            if (
-                inspect.ismodule(value)
-                and attribute != "Terminal"
-                and _within(f"{value.__name__}.{attribute}", _HARMLESS)
-            ):
+            is_plain = inspect.ismodule(value) and attribute != "Terminal"
+            if is_plain and _within(f"{value.__name__}.{attribute}", _HARMLESS):
                 return
             name, value, following = f"{name}.{attribute}", getattr(value, attribute, None), following[1:]
         if value is Terminal and following[0].opname not in ("CHECK_EXC_MATCH", "BUILD_TUPLE"):
@@ -263,7 +251,7 @@ class _Walk:
         self.value(value, name)
 
     def _models(self) -> None:
-        """Judge the methods of all models and their managers that have a name which the code uses."""
+        """Analyse every model or manager method whose name the code uses."""
         self.found.unknown |= {f"{name}()" for name in self._attributes if name.removeprefix("a") in _SENDS_SIGNALS}
         for model in apps.get_models():
             for owner in (model, *(type(manager) for manager in model._meta.managers)):
@@ -281,7 +269,7 @@ def _is_builtin(value: Any) -> bool:
 
 
 def _is_written(member: Any) -> bool:
-    """Whether somebody wrote this method. Those that `dataclass` makes have no file."""
+    """Return whether a method has a source file, unlike those that `dataclass` generates."""
     return isinstance(member, FunctionType) and not inspect.unwrap(member).__code__.co_filename.startswith("<")
 
 

@@ -1,0 +1,1 @@
+"""Classification of provider responses as success, pending, refusal, retry or doubt. Start with classifier.py."""

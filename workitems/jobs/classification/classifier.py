@@ -1,4 +1,4 @@
-"""The default classifier: it reads the reply of a call or a look-up, and takes only a plain success for one."""
+"""The default classifier for provider responses. It accepts only an unambiguous success as a success."""
 
 import json
 import re
@@ -12,7 +12,7 @@ from fencewatch.workitems.jobs.classification import statuses
 from fencewatch.workitems.jobs.classification.outcome import Outcome
 from fencewatch.workitems.jobs.classification.sdk import UNKNOWN_REQUEST
 
-# Replies that refuse a request for good, unless their body says that its key was used.
+# HTTP statuses that mean a permanent refusal, unless the body says that the idempotency key was already used.
 REFUSALS = frozenset({400, 402, 404, 405, 406, 410, 413, 414, 415, 422})
 
 _STATUS_FIELDS = ("status", "state", "resultCode", "result", "outcome")
@@ -26,7 +26,7 @@ _ERROR_FIELDS = frozenset(
     | {"failed", "failedentrycount", "failedrecordcount", "functionerror", "unprocesseditems"}
 )
 
-# The start of an error's body is searched. Every repetition in these patterns has a limit, so the time is linear.
+# Only the start of an error body is searched. Every quantifier is bounded, so matching takes linear time.
 _SEARCHED_BYTES = 2**16
 _KEY_WAS_USED = re.compile(
     rb"idempoten|previous.request|request.already|duplicate.(?:batch|invoice|key|payment|refund|request|trans)"
@@ -50,14 +50,15 @@ def classify(
     pending: Collection[str] = (),
     refused: Collection[str] = (),
 ) -> Outcome:
-    """Judge a reply by its HTTP status and its JSON body. `final`: the HTTP statuses that refuse for good.
+    """Classify a response by its HTTP status and JSON body.
 
-    `succeeded`, `pending` and `refused` name more words that a status in the body may be. They overrule the usual ones.
+    `final` lists the HTTP statuses that mean a permanent refusal. `succeeded`, `pending` and `refused` list further
+    values of the body's status field, and override the built-in ones.
     """
     if not response.is_success:
         return _of_error(response, final)
     if response.status_code in (206, 207):
-        return Outcome.doubt(f"http_{response.status_code}")  # they speak of parts
+        return Outcome.doubt(f"http_{response.status_code}")  # these describe partial results
     content = _content_of(response).strip()
     if content.lower() == b"ok" and response.status_code != 202 and not _is_lookup(response):
         return Outcome.succeeded()
@@ -72,7 +73,7 @@ def classify(
 
 
 def json_of(response: httpx.Response) -> Any:
-    """The body as JSON, or None if it is none."""
+    """Return the parsed JSON body, or None if the body is not JSON."""
     try:
         return json.loads(_content_of(response))
     except (ValueError, RecursionError):
@@ -80,7 +81,7 @@ def json_of(response: httpx.Response) -> Any:
 
 
 def reference_in(resource: Mapping[str, Any]) -> str | None:
-    """The provider's id in a JSON object."""
+    """Return the provider's id from a JSON object, or None."""
     for name in _REFERENCE_FIELDS:
         found = resource.get(name)
         if isinstance(found, str | int) and not isinstance(found, bool) and found != "":
@@ -89,7 +90,7 @@ def reference_in(resource: Mapping[str, Any]) -> str | None:
 
 
 def at(value: Any, *path: str | int) -> Any:
-    """What JSON has at this path of names and positions, or None."""
+    """Return the value at a path of keys and indexes in parsed JSON, or None."""
     try:
         for step in path:
             value = value[step]
@@ -105,7 +106,7 @@ def _of_body(response: httpx.Response, body: _Object, words: Mapping[str, str]) 
     said = _statuses_of_parts(body) or [status for layer in layers for status in _statuses_in(layer)]
     kinds = {words.get(status) or _kind_of(status, response, body) for status in said}
     if kinds & {"asked_for", "ambiguous"}:
-        reference = ""  # none is noted, since a look-up would take what this call has cancelled for a refusal
+        reference = ""  # record none: a lookup would mistake what this call cancelled for a refusal
     if "ambiguous" in kinds:
         return Outcome.doubt("cancelled", reference=reference, repeat=False)
     if kinds == {"refused"}:
@@ -116,7 +117,7 @@ def _of_body(response: httpx.Response, body: _Object, words: Mapping[str, str]) 
     if set(said) <= OF_ENVELOPES and _has_nested_failure(body):
         return Outcome.doubt("mixed_statuses", reference=reference)
     if said and set(said) <= OF_ENVELOPES and reference is None and _is_lookup(response):
-        return Outcome.doubt("no_status")  # the look-up has succeeded, and has named no operation
+        return Outcome.doubt("no_status")  # the lookup succeeded, but named no operation
     if any(map(names_an_error, layers)):
         return Outcome.doubt("error_in_reply", reference=reference)
     if not kinds:
@@ -129,7 +130,7 @@ def _of_body(response: httpx.Response, body: _Object, words: Mapping[str, str]) 
 
 
 def _has_nested_failure(value: Any, depth: int = 4) -> bool:
-    """Return whether a nested object reports no success, in a reply whose own status decides nothing."""
+    """Return whether a nested object has a pending or refused status."""
     parts = value.values() if isinstance(value, Mapping) else _list(value)
     inner = [part for part in parts if isinstance(part, Mapping | list)] if depth else []
     is_said = any(status in _NOT_DONE for part in inner if isinstance(part, Mapping) for status in _statuses_in(part))
@@ -137,7 +138,7 @@ def _has_nested_failure(value: Any, depth: int = 4) -> bool:
 
 
 def _resource_in(body: _Object) -> _Object:
-    """The object that the reply is about. Some providers wrap it, as in {"refund": {...}}."""
+    """Return the object that the response describes. Some providers wrap it, as in {"refund": {...}}."""
     inner = {name: value for name, value in body.items() if isinstance(value, Mapping)}
     if reference_in(body) is None:
         with_id = [value for value in inner.values() if reference_in(value)]
@@ -150,7 +151,7 @@ def _resource_in(body: _Object) -> _Object:
 
 
 def _statuses_in(layer: _Object) -> list[str]:
-    """What the status fields of an object say. A word that is not known counts only in the first of them."""
+    """Return the values of an object's status fields. An unrecognised value counts only in the first field."""
     found = [layer[name] for name in _STATUS_FIELDS if isinstance(layer.get(name), str)]
     words = [_word(value) for value in found or [layer[name] for name in layer if _is_status(name, layer[name])]]
     if _word(layer.get("response")).endswith("-received]"):  # Adyen's classic API: "[refund-received]"
@@ -159,16 +160,16 @@ def _statuses_in(layer: _Object) -> list[str]:
 
 
 def _is_status(name: str, value: Any) -> bool:
-    """Whether an unusual field is a status, such as `payment_status`, or a `status` that is a number."""
+    """Return whether a non-standard field holds a status, such as `payment_status` or a numeric `status`."""
     if name != "status":
         is_known = name.lower().endswith(("state", "result_code")) and _word(value) in _NOT_DONE
         return is_known or (name[-6:].lower() == "status" and isinstance(value, str))
-    # Envelopes have true there, or the HTTP status. That says nothing of the effect.
+    # Envelopes put `true` or the HTTP status here, which says nothing about the effect.
     return value is not True and not (isinstance(value, int) and 200 <= value < 300)
 
 
 def _statuses_of_parts(body: _Object) -> list[str]:
-    """PayPal calls an order COMPLETED, and a batch of payouts SUCCESS, also if the payment in it was declined."""
+    """Return the statuses of the payments in a PayPal order or payout batch, which can complete despite a decline."""
     if at(body, "batch_header", "batch_status") == "SUCCESS":
         return [_word(at(item, "transaction_status")) for item in _list(body.get("items"))]
     if body.get("status") != "COMPLETED":
@@ -203,7 +204,7 @@ def _kind_of(status: str, response: httpx.Response, body: _Object) -> str:
 
 
 def _asks_for(request: httpx.Request, status: str) -> bool:
-    """Whether this status is the aim of the call, as `canceled` is that of a POST to /payments/7/cancel."""
+    """Return whether the request aimed at this status, as a POST to /payments/7/cancel aims at `canceled`."""
     if request.method == "GET":
         return False
     verb = "cancel" if request.method == "DELETE" else request.url.path.rstrip("/").rpartition("/")[2]
@@ -228,7 +229,7 @@ def _without_status(response: httpx.Response, layers: list[_Object], reference: 
     if any(flag is False for flag in flags):
         return Outcome.doubt("error_in_reply", reference=reference)
     if _is_lookup(response):
-        # It also finds operations that failed, and its `ok` is about the look-up.
+        # A lookup also finds failed operations, and its `ok` refers to the lookup itself.
         has_happened = layers[-1].get("paid") is True
     else:
         has_happened = reference is not None or response.status_code in (201, 204) or any(f is True for f in flags)
@@ -243,7 +244,7 @@ def _of_error(response: httpx.Response, final: Collection[int]) -> Outcome:
         return Outcome.pending(reference=created[1].decode())
     advice = headers.get("Stripe-Should-Retry") or headers.get("Transient-Error")  # the second is Adyen's
     if status in final:
-        # A 402 quotes the declined payment, with whatever the project has put into it.
+        # A 402 quotes the declined payment, including arbitrary text from the project, so it is not searched.
         if status != 402 and _KEY_WAS_USED.search(content) and not _KEY_IS_MALFORMED.search(content):
             may_end = advice == "true" if advice else bool(_IS_UNDER_WAY.search(content))
             return Outcome.doubt("key_was_used", repeat=may_end)
@@ -258,7 +259,7 @@ def _content_of(response: httpx.Response) -> bytes:
     try:
         return response.content
     except httpx.ResponseNotRead:
-        return b"?"  # not empty, and no JSON
+        return b"?"  # neither empty nor JSON
 
 
 def _request_of(response: httpx.Response) -> httpx.Request:

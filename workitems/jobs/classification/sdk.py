@@ -1,7 +1,7 @@
-"""SDKs: turn what an official SDK returns or raises back into the provider's HTTP reply, for the classifier.
+"""Conversion of SDK results and exceptions back into HTTP responses, for the classifier.
 
-No SDK is imported here. Each is known by the package of its classes, so that another library's error with a `status`
-is never taken for the provider's refusal.
+No SDK is imported. Each is recognised by the package of its classes, so that another library's error with a `status`
+attribute is never mistaken for the provider's refusal.
 """
 
 import json
@@ -11,9 +11,9 @@ from typing import Any
 import httpx
 
 UNKNOWN_REQUEST = httpx.Request("POST", "https://sdk.invalid/")
-"""The request of a reply whose SDK does not say what it has sent."""
+"""A placeholder request for responses whose SDK does not expose what it sent."""
 
-# They describe the bytes on the wire, which the SDK has decoded.
+# These headers describe the bytes on the wire, which the SDK has already decoded.
 _OF_THE_WIRE = frozenset({"content-encoding", "content-length", "transfer-encoding"})
 # AWS reports most rate limits with the HTTP status 400.
 _THROTTLED = ("Throttl", "TooManyRequests", "RequestLimitExceeded", "ProvisionedThroughputExceeded", "SlowDown")
@@ -22,17 +22,17 @@ type _Reader = Callable[[Any], httpx.Response | None]
 
 
 def reply_of_result(result: Any) -> httpx.Response | None:
-    """The reply behind what an SDK returned. None: it has no form that is known here."""
+    """Return the HTTP response behind an SDK's result, or None if its form is not recognised."""
     return _read(result, _of_package(result, _RESULTS), _of_client, _of_data)
 
 
 def reply_of_error(error: Exception) -> httpx.Response | None:
-    """The reply behind what an SDK raised. None: there was none, or the error does not have it."""
+    """Return the HTTP response behind an SDK's exception, or None if it carries none."""
     return _read(error, _of_package(error, _ERRORS) or (lambda raised: _of_client(raised.response)))
 
 
 def http_reply(value: Any) -> httpx.Response | None:
-    """The value as a reply of httpx, if it is the reply of an HTTP client such as httpx or requests."""
+    """Convert the response of an HTTP client such as requests to an httpx.Response. Return None for other values."""
     return _read(value, _of_client)
 
 
@@ -41,7 +41,7 @@ def _read(value: Any, *readers: _Reader | None) -> httpx.Response | None:
         try:
             if (reply := reader(value)) is not None:
                 return reply
-        except Exception:  # noqa: BLE001, S112 another version of an SDK may have any form; no reply means doubt
+        except Exception:  # noqa: BLE001, S112 - other SDK versions may differ; no response means doubt
             continue
     return None
 
@@ -64,7 +64,7 @@ def _reply(status: Any, body: Any, headers: Any = None, request: Any = None) -> 
 
 
 def _request(sent: Any) -> httpx.Request:
-    """Only the method and the path, since the rest may hold a secret."""
+    """Copy only the method and path of a request, because the rest may hold a secret."""
     method = getattr(sent, "method", None) or getattr(sent, "http_method", None)
     url = getattr(sent, "url", None) or getattr(sent, "query_url", None)
     if not (isinstance(method, str) and url):
@@ -73,19 +73,19 @@ def _request(sent: Any) -> httpx.Request:
 
 
 def _of_client(reply: Any) -> httpx.Response | None:
-    """httpx and requests have `content`, PayPal's SDK has `text`, and urllib3 has `data`."""
+    """Convert a client's response. The body is `content` in httpx and requests, `text` at PayPal, `data` in urllib3."""
     status = getattr(reply, "status_code", None) or reply.status
     headers = reply.headers
     try:
         bodies = (getattr(reply, name, None) for name in ("content", "text", "body", "data"))
         body = next(body for body in bodies if isinstance(body, str | bytes))
     except (StopIteration, RuntimeError):
-        body = "unread"  # a stream, as from urllib and aiohttp: its status still tells a failure
+        body = "unread"  # a stream, as from urllib or aiohttp; its status can still show a failure
     return _reply(status, body, headers, getattr(reply, "request", None))
 
 
 def _of_data(result: Any) -> httpx.Response | None:
-    """A dict, or a model of pydantic: the SDKs of Square and Mollie return these, and raise after any error."""
+    """Convert a dict or pydantic model. Square's and Mollie's SDKs return these, and raise on any error."""
     if hasattr(result, "model_dump"):
         result = result.model_dump(mode="json", by_alias=True, exclude_none=True, warnings=False)
     if not isinstance(result, Mapping):
@@ -94,7 +94,7 @@ def _of_data(result: Any) -> httpx.Response | None:
         return _reply(200, dict(result))
     about = result["ResponseMetadata"]
     body = {name: value for name, value in result.items() if name != "ResponseMetadata"}
-    # Most replies of AWS have neither an id nor a status. Its request id shows that AWS has answered, and no proxy.
+    # Most AWS responses have neither an id nor a status. A request id shows that AWS responded, not a proxy.
     status = 201 if about.get("RequestId") else about["HTTPStatusCode"]
     return _reply(status, body, about.get("HTTPHeaders"))
 
@@ -117,7 +117,7 @@ def _of_square(result: Any) -> httpx.Response | None:
 
 
 def _of_gocardless_error(error: Any) -> httpx.Response | None:
-    # After a 409 the SDK fetches what was created. An error of that request says nothing of the effect.
+    # After a 409 the SDK fetches the existing resource. An error in that fetch says nothing about the effect.
     if type(error.__context__).__name__ == "IdempotentCreationConflictError":
         error = error.__context__
     if hasattr(error, "error"):
@@ -139,7 +139,7 @@ def _of_twilio_error(error: Any) -> httpx.Response | None:
 def _of_boto_error(error: Any) -> httpx.Response | None:
     about, said = error.response["ResponseMetadata"], error.response["Error"]
     if about.get("RetryAttempts"):
-        return None  # this is only the last of several replies, and an earlier request may have acted
+        return None  # this is only the last of several responses, and an earlier request may have acted
     is_throttled = any(word in str(said.get("Code")) for word in _THROTTLED)
     return _reply(429 if is_throttled else about["HTTPStatusCode"], {"Error": said}, about.get("HTTPHeaders"))
 

@@ -1,7 +1,7 @@
-"""Statuses: the words by which providers say how an operation stands, in lower case.
+"""The status values that providers use for an operation, in lower case.
 
-A word that is in none of these sets means doubt. That is so on purpose for `charged_back`, `reversed` and
-`partially_delivered`, after which a part of the effect has happened.
+Any other value means doubt. `charged_back`, `reversed` and `partially_delivered` are omitted on purpose, because part
+of the effect has happened.
 """
 
 SUCCEEDED = frozenset(
@@ -33,7 +33,7 @@ REFUSED = CANCELLED | {
     *("bounced", "customer_approval_denied", "funds_returned"),  # GoCardless
     "funds_refunded",  # Wise
 }
-# The last part of a path, and the statuses that a call to it is meant to bring about.
+# The statuses that a call aims at, by the last segment of its path.
 ASKED_FOR = {
     "cancel": CANCELLED,
     "void": CANCELLED,

@@ -1,4 +1,7 @@
-"""Payloads: a worker understands one completely, or refuses it. `jobs/stores.py` keeps their bytes."""
+"""Strict parsing, validation and canonical encoding of payloads.
+
+A worker runs a payload only if it is fully valid; start with `check`. `jobs/stores.py` stores the bytes.
+"""
 
 import hashlib
 import hmac
@@ -25,17 +28,17 @@ LIMIT_DEPTH = 64
 LIMIT_FAULTS = 20
 
 _BOM = b"\xef\xbb\xbf"
-# One match for each bracket. Strings are skipped as a whole, so that brackets in them do not count. The expression
-# never goes back in the text, so that no input makes it slow.
+# Matches once per bracket, skipping whole strings so that brackets in them do not count. It never backtracks, so no
+# input makes it slow.
 _NESTING = re.compile(rb'(?:[^"\[\]{}]++|"(?:[^"\\]++|\\.)*+"?)*+([\[\]{}]|\Z)', re.DOTALL)
 _SURROGATE = re.compile(rb"\\u[dD][89a-fA-F]")
 _TOO_LARGE = "holds a whole number beyond 2^53 - 1, which not every reader keeps; send it as text"
-_SAFE = 2**53 - 1  # the largest whole number that every program keeps
+_SAFE = 2**53 - 1  # the largest integer that every JSON parser keeps exact
 _EXACT_DIGITS = 800  # a double has at most 767 significant decimal digits
 _FAULT_DETAIL_CHARS = 200
-_WANTED_CHARS = 80  # of the schema's value, in what an item stores about its fault
+_WANTED_CHARS = 80  # limit for the schema's value in an item's stored violation
 _LARGEST_SHOWN_VERSION = 999
-# Keywords whose value in the schema says what was expected. The values of others would be whole schemas.
+# Keywords whose value states what was expected. The values of other keywords are whole schemas.
 _SAYS_ITSELF = frozenset(
     re.findall(
         r"\w+",
@@ -47,7 +50,7 @@ _SAYS_ITSELF = frozenset(
 
 @dataclass(frozen=True, slots=True)
 class NotUnderstood:
-    """Why a payload was refused: the reason, and which rule is broken where. It holds no value of the payload."""
+    """The reason for refusing a payload, with the broken rule and its path. It holds no payload value."""
 
     reason: QuarantineReason
     detail: Mapping[str, Any]
@@ -55,9 +58,9 @@ class NotUnderstood:
 
 @dataclass(frozen=True, kw_only=True, slots=True, order=True)
 class Fault:
-    """One broken rule of a schema: where (`*` for undeclared keys), which rule, and what the schema expected there.
+    """One schema violation: its path (`*` for undeclared keys), the rule, and what the schema expected.
 
-    `detail` is text of the schema, never of the payload. It is empty if the name of the rule says enough.
+    `detail` quotes the schema, never the payload. It is empty if the rule's name says enough.
     """
 
     path: str
@@ -66,7 +69,7 @@ class Fault:
 
 
 class Unparseable(ValueError):
-    """These bytes are no strict JSON. `rule` is the broken rule, and `offset` the first wrong byte, if known."""
+    """The bytes are not strict JSON. `rule` names the broken rule, and `offset` the first invalid byte, if known."""
 
     def __init__(self, rule: str, offset: int | None = None) -> None:
         super().__init__(rule)
@@ -77,11 +80,11 @@ class Unparseable(ValueError):
 def check(
     *, body: bytes | None, payload_hash: bytes, schemas: Mapping[int, JsonSchema]
 ) -> Mapping[str, Any] | NotUnderstood:
-    """Parse a payload, if its bytes are exactly the enqueued ones and follow a schema that the job type has.
+    """Verify and parse a payload. Return its value, or a `NotUnderstood` that says why it is refused.
 
-    The bytes have to hash to `payload_hash` and to be strict JSON: UTF-8 without a byte order mark, no duplicate keys,
-    no NaN, limited in size and depth. The value has to be an object whose `version` is a whole number that the job type
-    knows, and to follow the schema of that version.
+    The bytes must hash to `payload_hash` and be strict JSON: UTF-8 without a byte order mark, no duplicate keys, no
+    NaN, at most 1 MiB and 64 levels deep. The value must be an object whose integer `version` is a key of `schemas`,
+    and must satisfy that schema.
     """
     if body is None:
         return NotUnderstood(QuarantineReason.PAYLOAD_MISSING, {"rule": "exists"})
@@ -106,22 +109,23 @@ def check(
 
 
 def version_of(value: Mapping[str, Any], schemas: Mapping[int, JsonSchema]) -> int | None:
-    """The payload's `version`, if it is a whole number that the job type knows. Otherwise None."""
+    """Return the payload's `version` if it is an integer that `schemas` has, otherwise None."""
     version = value.get("version")
     return version if isinstance(version, int) and not isinstance(version, bool) and version in schemas else None
 
 
 def _found_version(value: Mapping[str, Any]) -> Mapping[str, Any]:
-    """The payload's own version, if it is a small whole number. Anything else may be data, and is not recorded."""
+    """Return the payload's version for the record, if it is a small integer. Anything else may be sensitive data."""
     version = value.get("version")
     return {"found": version} if type(version) is int and 0 <= version <= _LARGEST_SHOWN_VERSION else {}
 
 
 def parse(body: bytes) -> Any:
-    """Read strict JSON: RFC 8259, with unique keys and whole characters as in I-JSON (RFC 7493).
+    """Parse strict JSON: RFC 8259, with unique keys and no lone surrogates as in I-JSON (RFC 7493).
 
-    Whole numbers stay exact, however large. Numbers with a fraction or an exponent become doubles, and are refused if a
-    double cannot give the written digits back, so that nothing is rounded silently.
+    Integers stay exact, however large. Numbers with a fraction or exponent become doubles, and are refused if the
+    double does not round-trip to the written digits.
+
     Raises: Unparseable, whose message is the name of the broken rule.
     """
     if body.startswith(_BOM):
@@ -146,11 +150,10 @@ def parse(body: bytes) -> Any:
 
 
 def canonical(value: Any) -> bytes:
-    """The canonical body of a JSON value (RFC 8785). Equal values give equal bytes and one hash, in every language.
+    """Encode a JSON value canonically (RFC 8785), so that equal values have the same bytes and hash in every language.
 
-    Raises: BadItem, whose message holds no value, for values without such a body: whole numbers beyond ±(2^53 - 1),
-    also as floats; NaN and infinities; halves of surrogate pairs; keys that are not text; and types that JSON does not
-    have. Also for bodies that no worker would read, beyond LIMIT_DEPTH or LIMIT_BYTES.
+    Raises: BadItem for integers beyond ±(2^53 - 1), even as floats; NaN and infinities; lone surrogates; non-string
+    keys; non-JSON types; and bodies beyond LIMIT_DEPTH or LIMIT_BYTES. The message quotes no value.
     """
     try:
         body = rfc8785.dumps(value)
@@ -158,7 +161,9 @@ def canonical(value: Any) -> bytes:
     except rfc8785.IntegerDomainError:
         raise BadItem(f"the payload {_TOO_LARGE}.") from None
     except rfc8785.FloatDomainError:
-        raise BadItem("the payload holds NaN or an infinity, which JSON has not; leave the member out.") from None
+        raise BadItem(
+            "the payload holds NaN or an infinity, which JSON does not allow; leave the member out."
+        ) from None
     except RecursionError:
         raise BadItem(f"the payload is nested deeper than {LIMIT_DEPTH} levels; flatten it.") from None
     except (ValueError, TypeError, AttributeError) as error:
@@ -182,14 +187,14 @@ def _why_not_canonical(error: Exception) -> str:
     if "keys" in message:
         return "has a key that is not text; make it a string"
     if isinstance(error, UnicodeEncodeError) or "UTF-8" in message:
-        return "holds half of a surrogate pair, which is not text; mend it at the producer"
+        return "holds half of a surrogate pair, which is not text; fix it at the producer"
     if "unsupported" in message:
-        return "holds a value that JSON has not; make it text or a number"
+        return "holds a value that JSON cannot represent; make it text or a number"
     return _TOO_LARGE
 
 
 def _too_deep(body: bytes) -> bool:
-    """Whether brackets are nested deeper than LIMIT_DEPTH. It stops reading at the first one that is."""
+    """Return whether brackets nest deeper than LIMIT_DEPTH, stopping at the first that does."""
     if body.count(b"[") + body.count(b"{") <= LIMIT_DEPTH:
         return False
     depth = 0
@@ -216,7 +221,7 @@ def _no_constant(_: str) -> NoReturn:
 
 
 def _exact(text: str) -> float:
-    """The number as a double, if that gives the written digits back. Otherwise it is refused."""
+    """Parse a number as a double. Raise Unparseable if it does not round-trip to the written digits."""
     number = float(text)
     if repr(number) == text:
         return number
@@ -244,14 +249,14 @@ _STRICT = json.JSONDecoder(object_pairs_hook=_unique, parse_constant=_no_constan
 
 
 def faults(value: Any, schema: JsonSchema) -> tuple[Fault, ...]:
-    """The rules of a schema that a value breaks, at most LIMIT_FAULTS, always in the same order."""
+    """Return a value's schema violations in a stable order, at most LIMIT_FAULTS."""
     keys = declared(schema)
     found = {_fault(error, keys) for error in broken_rules(value, schema)}
     return tuple(sorted(found)[:LIMIT_FAULTS])
 
 
 def _schema_fault(value: Mapping[str, Any], schema: JsonSchema) -> Mapping[str, Any] | None:
-    """The most telling fault, and how many more there are. None: the value follows the schema."""
+    """Return the most relevant schema violation and the count of the others, or None if the value is valid."""
     broken = broken_rules(value, schema)
     if not broken:
         return None
@@ -282,7 +287,7 @@ def _rule(error: ValidationError) -> str:
 
 
 def _path(error: ValidationError, keys: AbstractSet[str]) -> str:
-    """Where in the payload a rule is broken. A key that the schema does not declare may be data, and becomes `*`."""
+    """Return the JSON pointer of a violation. Undeclared keys may be sensitive data, and become `*`."""
     return "/" + "/".join(_step(step, keys) for step in error.absolute_path)
 
 
@@ -293,7 +298,7 @@ def _step(step: str | int, keys: AbstractSet[str]) -> str:
 
 
 def masked(pointer: str, value: Any, schema: JsonSchema) -> str:
-    """A JSON pointer into a payload (RFC 6901) without data: positions and declared keys stay, others become `*`."""
+    """Return a JSON pointer (RFC 6901) with undeclared keys replaced by `*`. Array indexes and declared keys stay."""
     keys, shown = declared(schema), []
     for step in pointer.removeprefix("/").split("/") if pointer else []:
         name = step.replace("~1", "/").replace("~0", "~")
@@ -308,7 +313,7 @@ def masked(pointer: str, value: Any, schema: JsonSchema) -> str:
 
 
 def declared(schema: Any) -> frozenset[str]:
-    """Every key that a schema declares under `properties`, at any depth."""
+    """Return every key that a schema declares under `properties`, at any depth."""
     return frozenset(_declared(schema))
 
 

@@ -1,4 +1,4 @@
-"""Why a payload is invalid, in plain words. Every page and every command uses these functions."""
+"""Human-readable explanations of invalid payloads, shared by the dashboard and the commands."""
 
 import json
 import re
@@ -16,7 +16,7 @@ _REASONS: dict[str, str] = {
     QuarantineReason.SCHEMA_INVALID: "Payload breaks its schema",
     QuarantineReason.PAYLOAD_MISSING: "Payload missing",
     QuarantineReason.HANDLER_REFUSED: "Handler refused the payload",
-    # of messages that name no operation
+    # for intake messages that name no operation
     "tenant_id": "Tenant missing or unknown",
     "other_tenant": "Sender may not use this tenant",
     "other_job_type": "Sender may not use this job type",
@@ -72,22 +72,21 @@ _BROKEN_WITHOUT_VALUE = {
     "not": "has a form that is not allowed",
     "false": "is not allowed",
     "checkable": "cannot be checked",
-    # of messages
+    # for intake messages
     "date-time": "must be a date and time with a time zone, such as 2026-03-01T14:30:00Z",
     "hexadecimal": "must be 64 hexadecimal digits",
     "reference": "must be a valid payload reference",
 }
-# `/amount minimum 1`: a key in the path may contain a space, so the keyword is searched for by its name.
+# Parses `/amount minimum 1`. A key in the path may contain a space, so the keyword is matched by name.
 _RULE = "|".join([*_BROKEN, *_BROKEN_WITHOUT_VALUE, "known"])
 _VALUE = rf"{'|'.join([*JSON_TYPES, 'true', 'false'])}|[-0-9\"\[{{].*"
 _FAULT = re.compile(rf"(?P<path>/.*?) (?P<rule>{_RULE})(?: (?P<value>{_VALUE}))?")
 
 
 def quarantined_because(reason: str | None, fault: str = "") -> str:
-    """Why an item is quarantined, such as `/amount must be an integer`.
+    """Explain why an item is quarantined, such as `/amount must be an integer`.
 
-    `fault` is what the item stores about it: the path, the broken rule, and the schema's value, as in `/amount type
-    integer`.
+    `fault` is the item's stored violation: path, rule and the schema's value, as in `/amount type integer`.
     """
     match reason, *_parts(fault):
         case QuarantineReason.SCHEMA_INVALID, path, rule, value if rule:
@@ -106,12 +105,12 @@ def quarantined_because(reason: str | None, fault: str = "") -> str:
 
 
 def unreadable(rule: str) -> str:
-    """Why bytes cannot be read as a payload, by the rule of strict JSON that they break."""
+    """Explain why a payload cannot be parsed, given the name of the strict JSON rule that it breaks."""
     return f"Payload {_UNREADABLE.get(rule, f'cannot be read: {rule}')}"
 
 
 def broken_rule(path: str, rule: str, value: str = "") -> str:
-    """One broken rule of a schema, such as `/amount must be an integer`. `value` is the schema's own, as JSON."""
+    """Explain one schema violation, such as `/amount must be an integer`. `value` is the schema's value, as JSON."""
     subject = path if path.strip("/") else "Payload"
     if rule not in _BROKEN:
         return f"{subject} {_BROKEN_WITHOUT_VALUE.get(rule, f'breaks the rule {rule}')}"
@@ -130,7 +129,7 @@ def broken_rule(path: str, rule: str, value: str = "") -> str:
 
 
 def _values(text: str) -> list[Any]:
-    """The values of `"a"`, `["a", "b"]` or `1, 2`. Text that was cut is one value."""
+    """Parse `"a"`, `["a", "b"]` or `1, 2` into a list. Truncated text becomes a single value."""
     try:
         found = json.loads(f"[{text}]")
     except ValueError:
@@ -149,7 +148,7 @@ def _with_article(name: str) -> str:
 
 
 def _parts(fault: str) -> tuple[str, str, str]:
-    """The path, the rule and the schema's value. For an unsupported version, the value is that version."""
+    """Split a stored violation into path, rule and the schema's value (or the unsupported version)."""
     found = _FAULT.fullmatch(fault)
     if found:
         return found["path"], found["rule"], found["value"] or ""

@@ -1,4 +1,4 @@
-"""Where JSON breaks a rule, by line and column. Nothing of its content is told."""
+"""Location of JSON errors by line and column, without quoting the content."""
 
 import json
 import re
@@ -7,14 +7,14 @@ from dataclasses import dataclass
 from fencewatch.workitems.jobs.payloads import LIMIT_DEPTH, Unparseable, parse
 from fencewatch.workitems.jobs.payloads.explanations import unreadable
 
-# A string, with the colon if it is a key; a bracket; or another value. The expression never goes back in the text.
+# Matches a string (with its colon if it is a key), a bracket or another value. It never backtracks.
 _TOKEN = re.compile(rb'("(?:[^"\\]++|\\.)*+"?)(\s*+:)?|[\[\]{}]|[^\s"\[\]{},:]++', re.DOTALL)
 _SURELY_VALID = re.compile(rb'"[^\\]*+|-?[0-9]{1,99}|true|false|null')
 
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """A place in a text as editors count it: from 1, and in characters."""
+    """A position in a text, counted from 1 and in characters."""
 
     line: int
     column: int
@@ -24,7 +24,7 @@ class Place:
 
 
 def place_of(body: bytes, refused: Unparseable) -> Place | None:
-    """Where these bytes break the rule for which `parse` has refused them. None: that is not known."""
+    """Return the position of the error that `parse` raised for these bytes, or None if it cannot be found."""
     offset = _offset_of(body, refused.rule) if refused.offset is None else refused.offset
     if offset is None:
         return None
@@ -33,13 +33,13 @@ def place_of(body: bytes, refused: Unparseable) -> Place | None:
 
 
 def why_unparseable(body: bytes, refused: Unparseable) -> str:
-    """Such as `Payload is not valid JSON at line 3, column 7`."""
+    """Describe a parse error, such as `Payload is not valid JSON at line 3, column 7`."""
     place = place_of(body, refused)
     return f"{unreadable(refused.rule)}{f' at {place}' if place else ''}"
 
 
 def first_fault(body: bytes) -> Place | None:
-    """Where bytes stop being strict JSON. None: nowhere."""
+    """Return the position of the first violation of strict JSON, or None."""
     try:
         parse(body)
     except Unparseable as refused:
@@ -48,12 +48,12 @@ def first_fault(body: bytes) -> Place | None:
 
 
 def is_too_deep(body: bytes) -> bool:
-    """True if objects and arrays are nested deeper than LIMIT_DEPTH."""
+    """Return whether objects and arrays nest deeper than LIMIT_DEPTH."""
     return _offset_of(body, "depth") is not None
 
 
 def _offset_of(body: bytes, rule: str) -> int | None:
-    """Python's parser tells no place for the rules that strict JSON adds, so the tokens are read again one by one."""
+    """Find a violation by scanning the tokens, because Python's parser gives no offset for the strict rules."""
     keys: list[set[str]] = []  # of each open object or array
     for token in _TOKEN.finditer(body):
         broken = ""

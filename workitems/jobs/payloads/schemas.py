@@ -1,4 +1,4 @@
-"""Schemas: what a job type's JSON schemas must not hold, so that nothing is fetched and nothing stays unchecked."""
+"""Checks of a job type's JSON schemas, which reject remote references, unchecked formats and slow keywords."""
 
 from collections.abc import Iterator, Mapping
 from typing import Any
@@ -11,7 +11,7 @@ _LARGEST_VERSION = 1_000_000
 
 
 def schema_faults(schemas: object) -> Iterator[str]:
-    """What is wrong with the schemas of a job type, one sentence each. A message puts them after the word "schema"."""
+    """Yield one message for each error in a job type's schemas. Each continues a sentence that starts with "schema"."""
     if not isinstance(schemas, Mapping) or not schemas:
         yield "must map each payload version to its JSON schema; without one no payload can be understood."
         return
@@ -22,7 +22,7 @@ def schema_faults(schemas: object) -> Iterator[str]:
 
 
 def faults_of_schema(schema: Any) -> Iterator[str]:
-    """The faults of one schema, in the same form."""
+    """Yield one message for each error in a single schema."""
     try:
         VALIDATOR.check_schema(dict(schema))
     except (SchemaError, TypeError, ValueError) as error:
@@ -38,7 +38,7 @@ def faults_of_schema(schema: Any) -> Iterator[str]:
 
 
 def keywords(schema: object) -> Iterator[tuple[str, object]]:
-    """Every key of a schema with its value, at any depth."""
+    """Yield every key of a schema with its value, at any depth."""
     if isinstance(schema, Mapping):
         for keyword, value in schema.items():
             yield keyword, value

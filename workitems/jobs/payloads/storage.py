@@ -17,7 +17,7 @@ OTHER_BYTES = "payload_ref holds other bytes already, and a payload is never edi
 
 
 class StoreUnreachable(FencewatchError):
-    """The payload store failed or gave an ambiguous response, so the payload's state is unknown. The item is released."""
+    """The payload store failed or gave an ambiguous response. The item is released for a retry."""
 
 
 class PayloadStore(Protocol):
@@ -31,7 +31,7 @@ class PayloadStore(Protocol):
         """
 
     def get(self, *, tenant_id: str, payload_ref: str) -> bytes | None:
-        """Return the stored bytes, or None. A body over LIMIT_BYTES is cut one byte after it. May raise StoreUnreachable."""
+        """Return the stored bytes, at most LIMIT_BYTES + 1 of them, or None. May raise StoreUnreachable."""
 
     def exists(self, *, tenant_id: str, payload_ref: str) -> bool:
         """Return whether the tenant has a payload under this reference. May raise StoreUnreachable."""

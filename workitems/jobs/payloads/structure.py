@@ -1,4 +1,4 @@
-"""Structure: the keys, types and lengths of a payload, for people who may not see its values."""
+"""Previews of a payload's keys, types and lengths, for users who may not see its values."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -19,9 +19,9 @@ from fencewatch.workitems.states import QuarantineReason
 
 DEPTH = 8
 MEMBERS = 50  # of each object
-ELEMENTS = 3  # of each array: the first
+ELEMENTS = 3  # of each array, from its start
 NODES = 500
-REGION = 64  # bytes; a region does not show which character is wrong
+REGION = 64  # bytes; coarse, so that a region does not reveal the invalid character
 
 # A part of a structure, as plain JSON: {"type": ..., "length" | "digits" | "count": ..., "members" | "elements": [...],
 # "cut": ...}
@@ -33,11 +33,11 @@ _WIDE_MARKS = (b"\xff\xfe", b"\xfe\xff")
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Preview:
-    """What people may see of a payload without a reveal.
+    """The facts about a payload that users may see without revealing its values.
 
-    `reason`: why it is not understood now; None if it is. Whether its bytes are the enqueued ones is another check.
-    `region`: the first and the last byte offset near the fault. `place`: its line and column.
-    `size`: in bytes. Of a payload over LIMIT_BYTES only the beginning was read, and `is_cut` is true.
+    `reason`: why the payload is invalid now, or None. Its hash is checked separately.
+    `region`: the first and last byte offset around a parse error. `place`: the error's line and column.
+    `size`: in bytes. Of a payload over LIMIT_BYTES only the start was read, and `is_cut` is true.
     """
 
     size: int
@@ -53,10 +53,7 @@ class Preview:
 
 
 def preview(body: bytes | None, schemas: Mapping[int, JsonSchema]) -> Preview:
-    """The structure of a payload, and its faults by the schema of its version.
-
-    With an unknown version all keys are masked.
-    """
+    """Return a payload's structure and schema violations. If its version is unknown, all keys are masked."""
     if body is None:
         return Preview(size=0, reason=QuarantineReason.PAYLOAD_MISSING, rule="exists")
     encoding = encoding_of(body)
@@ -89,16 +86,16 @@ def preview(body: bytes | None, schemas: Mapping[int, JsonSchema]) -> Preview:
 
 
 def structure(value: Any, schema: JsonSchema) -> Node:
-    """Types, lengths and declared keys of a JSON value, as plain JSON. Of an undeclared key only the length is shown.
+    """Describe a JSON value by its types, lengths and declared keys. Undeclared keys show only their length.
 
-    It shows at most DEPTH levels, MEMBERS of an object, ELEMENTS of an array and NODES in all. `cut` says what is
-    missing.
+    The result has at most DEPTH levels, MEMBERS per object, ELEMENTS per array and NODES in total. `cut` says what is
+    omitted.
     """
     return _Walk(declared(schema)).node(value, depth=1)
 
 
 def encoding_of(body: bytes) -> str:
-    """A guess from the first bytes, for a producer who looks for the fault. Payloads are never read by it."""
+    """Guess a payload's encoding as a debugging hint for its producer. Parsing always uses UTF-8."""
     for mark, name in _MARKS:
         if body.startswith(mark):
             return name
@@ -130,7 +127,7 @@ def _why_not(value: Any, version: int | None, found: tuple[Fault, ...]) -> tuple
 
 
 def region_of(offset: int | None, size: int) -> tuple[int, int] | None:
-    """The first and the last offset of the bytes around a fault."""
+    """Return the first and last offset of the REGION-sized block that contains an error."""
     if offset is None or not size:
         return None
     first = min(offset, size - 1) // REGION * REGION
@@ -138,7 +135,7 @@ def region_of(offset: int | None, size: int) -> tuple[int, int] | None:
 
 
 class _Walk:
-    """One walk over a value. It counts the nodes that may still be shown."""
+    """One traversal of a value, limited to NODES nodes."""
 
     def __init__(self, keys: frozenset[str]) -> None:
         self._keys = keys

@@ -1,6 +1,7 @@
-"""Validator: it checks values by JSON Schema (draft 2020-12). Its time grows in proportion to the size of the value.
+"""JSON Schema validation (draft 2020-12) in time linear in the size of the value.
 
-This matters because anybody may send a value. A slow `pattern` stays slow, but the owner of the job type wrote it.
+Payloads are untrusted, so none may make validation slow. The exception is a slow `pattern`, which the job's owner
+controls.
 """
 
 import json
@@ -14,11 +15,10 @@ from jsonschema import Draft202012Validator, FormatChecker
 from jsonschema.exceptions import ValidationError
 from jsonschema.validators import extend
 
-FORMATS = FormatChecker(
-    set(Draft202012Validator.FORMAT_CHECKER.checkers) - {"regex"}
-)  # compiling a regex may take minutes
+# Without `regex`, because compiling an untrusted regular expression may take minutes.
+FORMATS = FormatChecker(set(Draft202012Validator.FORMAT_CHECKER.checkers) - {"regex"})
 TOO_SLOW = {"unevaluatedProperties": "additionalProperties", "unevaluatedItems": "items"}
-"""Rules that compare every part of a value with every other, and what to write instead."""
+"""Keywords whose validation takes quadratic time, and their replacements."""
 
 
 def _unique_items(validator: Any, wanted: bool, value: Any, _: Any) -> Iterator[ValidationError]:
@@ -28,7 +28,7 @@ def _unique_items(validator: Any, wanted: bool, value: Any, _: Any) -> Iterator[
 
 
 def _text_of(value: Any) -> str:
-    """A text that only equal JSON values share: 1 and 1.0 are equal, 1 and true are not."""
+    """Serialise a JSON value so that only equal values match: 1 and 1.0 are equal, 1 and true are not."""
     match value:
         case dict():
             return f"{{{','.join(f'{json.dumps(key)}:{_text_of(value[key])}' for key in sorted(value))}}}"
@@ -42,37 +42,19 @@ def _text_of(value: Any) -> str:
 
 VALIDATOR = extend(Draft202012Validator, {"uniqueItems": _unique_items})  # type: ignore[no-untyped-call]
 
-_MAX_FAULTS = 1_000  # enough: a payload may have a megabyte of wrong elements
-# Rules that both libraries understand alike. Patterns and formats are not among them.
-_PLAIN = frozenset(
-    [
-        "$schema",
-        "$comment",
-        "title",
-        "description",
-        "default",
-        "examples",
-        "type",
-        "const",
-        "enum",
-        "required",
-        "minimum",
-        "maximum",
-        "exclusiveMinimum",
-        "exclusiveMaximum",
-        "minLength",
-        "maxLength",
-        "minItems",
-        "maxItems",
-        "minProperties",
-        "maxProperties",
-    ]
-)
+_MAX_FAULTS = 1_000  # a payload may have a megabyte of invalid elements
+# Keywords on which jsonschema and the faster jsonschema_rs agree. They differ on patterns and formats.
+_PLAIN = {
+    *("$schema", "$comment", "title", "description", "default", "examples"),
+    *("type", "const", "enum", "required"),
+    *("minimum", "maximum", "exclusiveMinimum", "exclusiveMaximum"),
+    *("minLength", "maxLength", "minItems", "maxItems", "minProperties", "maxProperties"),
+}
 _quick: dict[int, tuple[Mapping[str, Any], Callable[[Any], bool]]] = {}
 
 
 def broken_rules(value: Any, schema: Mapping[str, Any]) -> list[ValidationError]:
-    """The rules of a schema that a value breaks."""
+    """Return a value's schema violations, at most 1,000."""
     if _surely_follows(value, schema):
         return []
     validator = VALIDATOR(dict(schema), registry=referencing.Registry(), format_checker=FORMATS)
@@ -84,11 +66,11 @@ def broken_rules(value: Any, schema: Mapping[str, Any]) -> list[ValidationError]
 
 
 def _surely_follows(value: Any, schema: Mapping[str, Any]) -> bool:
-    """Whether a quick look says that a value follows its schema. If it does not, VALIDATOR decides, and says why."""
+    """Return True if the fast validator accepts the value. Otherwise VALIDATOR decides, and gives the reasons."""
     known = _quick.get(id(schema))
     if known is None:
-        looks = jsonschema_rs.Draft202012Validator(dict(schema)).is_valid if _is_plain(schema) else _never
-        known = _quick[id(schema)] = (schema, looks)  # it holds the schema, so that no other gets its id
+        is_valid = jsonschema_rs.Draft202012Validator(dict(schema)).is_valid if _is_plain(schema) else _never
+        known = _quick[id(schema)] = (schema, is_valid)  # keep the schema alive, so that its id is not reused
     return known[1](value)
 
 

@@ -1,1 +1,1 @@
-"""Providers: how their replies are read, and the presets for Stripe, Adyen and PayPal. See docs/guides/providers.md."""
+"""The `Api` class (start with api.py), and its presets for Stripe, Adyen and PayPal. See docs/guides/providers.md."""

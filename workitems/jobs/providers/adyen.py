@@ -15,10 +15,10 @@ from fencewatch.workitems.jobs.providers.preset import Preset, SecretHeader, wit
 
 
 class Adyen(Preset):
-    """Adyen, with its API key. It has no look-up: its webhook ends what is pending.
+    """The `Api` preset for Adyen. It has no lookup, so pending operations are settled by webhook.
 
-    `live_prefix`: the account's prefix for live addresses. Without it, calls go to the test platform.
-    The other options are those of `Api`. See docs/guides/providers.md, "Presets".
+    `live_prefix` is the account's prefix for live URLs; without it, calls go to the test platform. The other options
+    are those of `Api`. See docs/guides/providers.md, "Presets".
     """
 
     promise = KeyRecord(
@@ -38,7 +38,7 @@ class Adyen(Preset):
         **options: Any,
     ) -> None:
         if live_prefix and not re.fullmatch(r"[\w-]+", live_prefix, re.ASCII):
-            raise BadJobType("Adyen: live_prefix is only the first part of the address, as in 1797a841fbb37ca7-Shop.")
+            raise BadJobType("Adyen: live_prefix is only the first part of the URL, as in 1797a841fbb37ca7-Shop.")
         live = f"https://{live_prefix}-checkout-live.adyenpayments.com/checkout"
         address = f"{live if live_prefix else 'https://checkout-test.adyen.com'}/v{version}"
         auth = SecretHeader("X-API-Key", self._secret("api_key", api_key))
@@ -46,7 +46,7 @@ class Adyen(Preset):
 
 
 def classify_adyen(response: httpx.Response, *, final: Collection[int] = REFUSALS) -> Outcome:
-    """As the default classifier, with Adyen's error codes. A payment link that is `active` has been made."""
+    """Classify a response with Adyen's error codes. An `active` payment link is a success."""
     outcome = classify(response, final=final, succeeded=("active",))
     code = at(json_of(response), "errorCode")
     return with_code(outcome, f"adyen_{code}" if isinstance(code, str) else None)  # some look like an HTTP status

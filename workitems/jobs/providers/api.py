@@ -1,4 +1,4 @@
-"""Api: a provider that jobs call over HTTP, by `work.post` or by its SDK. See docs/guides/providers.md."""
+"""A provider's HTTP API, which jobs call through `work.post` or an SDK. See docs/guides/providers.md."""
 
 import inspect
 import re
@@ -22,26 +22,26 @@ from fencewatch.workitems.jobs.targets.idempotent_api import FINAL, KEY_HEADER, 
 from fencewatch.workitems.jobs.targets.sent_once import refuse_repeats
 from fencewatch.workitems.jobs.work import Work
 
-type _Got = tuple[httpx.Response, Exception | None]  # a reply, and the error of an SDK that held it
+type _Got = tuple[httpx.Response, Exception | None]  # a response, and the SDK exception that carried it
 
 
 class Api:
-    """An API that jobs call with an idempotency key. `fencewatch.providers` has presets.
+    """An HTTP API that jobs call with an idempotency key. `fencewatch.providers` has presets.
 
-    `remembers_keys`: for how long it drops repeats of a key. Without this or `checked`, no call is ever repeated.
-    `checked`: what the provider promises in detail, and who has read it.
-    `key_header`: None if the job puts `work.identity_key` into the request itself.
-    `classify`: turns a reply of the call or the look-up into an `Outcome`.
-    `look_up`: where the API says what became of an operation: a path with `{key}` or `{reference}`, or a function that
-    gets the `Work` and returns a path or None.
-    `pending_for`: after this time, a pending item becomes unknown.
-    `max_reply_bytes`: a larger reply is doubt.
-    `final`: the HTTP statuses that refuse for good, for the default classifier.
-    `read`: turns a successful reply of the look-up into `happened`, `did_not_happen` or `cannot_tell`.
-    All other options are those of httpx.Client, such as `headers` and `auth`.
+    `remembers_keys`: how long the provider deduplicates a key. Without this or `checked`, no call is ever retried.
+    `checked`: the provider's guarantee in detail, and who verified it.
+    `key_header`: the header for the key; None if the job puts `work.identity_key` into the request itself.
+    `classify`: turns a response to the call or the lookup into an `Outcome`.
+    `look_up`: where to query an operation's status: a path with `{key}` or `{reference}`, or a function that takes the
+    `Work` and returns a path or None.
+    `pending_for`: the time after which a pending item becomes unknown.
+    `max_reply_bytes`: a larger response leaves the outcome in doubt.
+    `final`: the HTTP statuses that the default classifier treats as a permanent refusal.
+    `read`: turns a successful lookup response into `happened`, `did_not_happen` or `cannot_tell`.
+    `timeout` is in seconds. All other options go to httpx.Client, such as `headers` and `auth`.
     """
 
-    system: str | None = None  # what pages call the provider; None: the host of its address, or of `checked.source`
+    system: str | None = None  # the provider's name in the dashboard; None: the host of its URL or of `checked.source`
 
     def __init__(
         self,
@@ -61,13 +61,13 @@ class Api:
     ) -> None:
         _check(base_url, look_up=look_up, classify=classify, pending_for=pending_for, max_reply_bytes=max_reply_bytes)
         self.drops_repeats = remembers_keys is not None or checked is not None
-        # Without a promise the window is never used. It is part of the fingerprint, and so it stays an hour.
+        # Without a guarantee the window is unused. It must stay an hour, because it is part of the fingerprint.
         window = timedelta(hours=1) if remembers_keys is None else remembers_keys
         self.key = checked or KeyRecord(window=window, source=base_url)
         refusals = classifier.REFUSALS if final is FINAL else {*final, 402}
         self.classify: Classifier = classify or partial(classifier.classify, final=refusals)
         self.pending_for = pending_for
-        # A part of the definition of its jobs. The address is left out, since staging may have another one.
+        # Part of each job's fingerprint. The base URL is omitted, since staging may use another one.
         self.usage = {"key_header": key_header, "look_up": _name(look_up), "final": sorted(final)}
         if classify is not None:
             self.usage["classify"] = _name(classify)
@@ -77,28 +77,28 @@ class Api:
 
     @cached_property
     def client(self) -> httpx.Client:
-        """For ordinary handlers."""
+        """Return the shared HTTP client for synchronous handlers."""
         return http(**self._of_client)
 
     @cached_property
     def async_client(self) -> httpx.AsyncClient:
-        """For `async def` handlers."""
+        """Return the shared HTTP client for `async def` handlers."""
         return async_http(**self._of_client)
 
     def prepare(self, options: dict[str, Any], key: str) -> dict[str, Any]:
-        """The httpx options of a call as they are sent. A preset encodes the body here."""
+        """Return the httpx options to send for a call. Presets override this to encode the body."""
         return options
 
     def get(self, url: str) -> httpx.Response:
-        """Read from the API once, within the size limit. Raises: InDoubt; httpx.HTTPError."""
+        """Send one GET request. Raise InDoubt if the response is too large, httpx.HTTPError if there is none."""
         refuse_repeats(self.client)
         return Exchange(request_of(self.client, "GET", url), limit=self._limit).send(self.client)
 
     def send(self, work: Work, method: str, url: str, json: Any, **options: Any) -> httpx.Response:
-        """Make the call of `work.post`.
+        """Send the request of `work.post`, and return the successful response.
 
-        If the effect happened already, this sends nothing and returns what the look-up has found. So the handler can
-        run again to its end.
+        If a lookup has already found the effect, send nothing and return the lookup's response, so that the handler can
+        finish.
         """
 
         def call() -> _Got:
@@ -113,7 +113,7 @@ class Api:
         return _once(work, call)
 
     async def send_async(self, work: Any, method: str, url: str, json: Any, **options: Any) -> httpx.Response:
-        """As `send`, for `async def` handlers."""
+        """Send the request of `work.post` for an `async def` handler. See `send`."""
 
         async def call() -> _Got:
             client = self.async_client
@@ -130,21 +130,21 @@ class Api:
         return await _once_async(work, call)
 
     def call_sdk(self, work: Work, function: Callable[[str], Any]) -> httpx.Response:
-        """Make the call of `work.call_sdk`. See `send`."""
+        """Run the function of `work.call_sdk`, and return the provider's response. See `send`."""
 
         def call() -> _Got:
             self._refuse_keyless(function)
             with work.effect():
                 try:
                     result = function(work.identity_key)
-                except Exception as error:  # noqa: BLE001 - it may hold the provider's reply
+                except Exception as error:  # noqa: BLE001 - it may carry the provider's response
                     return self._of_sdk(work, None, error), error
                 return self._of_sdk(work, result, None), None
 
         return _once(work, call)
 
     async def call_sdk_async(self, work: Any, function: Callable[[str], Any]) -> httpx.Response:
-        """As `call_sdk`, for `async def` handlers."""
+        """Run the function of `work.call_sdk` for an `async def` handler. See `call_sdk`."""
 
         async def call() -> _Got:
             self._refuse_keyless(function)
@@ -152,21 +152,21 @@ class Api:
                 try:
                     result = function(work.identity_key)
                     result = await result if inspect.isawaitable(result) else result
-                except Exception as error:  # noqa: BLE001 - it may hold the provider's reply
+                except Exception as error:  # noqa: BLE001 - it may carry the provider's response
                     return self._of_sdk(work.sync, None, error), error
                 return self._of_sdk(work.sync, result, None), None
 
         return await _once_async(work, call)
 
     def _exchange(self, work: Work, client: Any, method: str, url: str, options: dict[str, Any]) -> Exchange:
-        """The request. All that can be wrong with it shows here, before the stamp."""
+        """Build and validate the request, so that any mistake in it is raised before `begin`."""
         refuse_repeats(client)
         refuse_final(self._final)
         key = work.identity_key
         options = self.prepare({name: value for name, value in options.items() if value is not None}, key)
         auth = options.pop("auth", httpx.USE_CLIENT_DEFAULT)
         if options.pop("follow_redirects", False):
-            raise BadHandler("a call that follows redirects is sent again by itself; leave follow_redirects out.")
+            raise BadHandler("a call that follows redirects is resent automatically; leave follow_redirects out.")
         headers = httpx.Headers(options.pop("headers", None))
         if "files" in options:  # httpx would choose another boundary for each attempt, and so another body
             headers.setdefault("Content-Type", f"multipart/form-data; boundary={key}")
@@ -193,7 +193,7 @@ class Api:
         return reply
 
     def _judge(self, work: Work, reply: httpx.Response) -> str | None:
-        """Note the outcome. If an error reply only names what an earlier call has created, returns its address."""
+        """Record a response's outcome. If it is an error that points to an earlier call's resource, return that URL."""
         outcome = work.call.outcome = judge(reply, self.classify, work)
         if reply.is_success or outcome.kind != "pending" or not re.fullmatch(r"[\w-]+", outcome.reference or ""):
             return None
@@ -208,7 +208,7 @@ class Api:
 
 
 def _once(work: Work, call: Callable[[], _Got]) -> httpx.Response:
-    """Make the job's one call, unless its effect was found, and return the reply of a success."""
+    """Make the job's one call, unless a lookup has found its effect, and return the successful response."""
     with _only_call(work) as reply:
         if reply is None:
             reply, cause = call()
@@ -216,7 +216,7 @@ def _once(work: Work, call: Callable[[], _Got]) -> httpx.Response:
                 work.refer_to(reference)
             _raise_unless_success(work, reply, cause)
         work.call.is_returned = True
-        if work.job.reach.clients:  # what follows may act under a key of its own
+        if work.job.reach.clients:  # the rest of the handler may act without our idempotency key
             work.begin()
         return reply
 
@@ -235,9 +235,10 @@ async def _once_async(work: Any, call: Callable[[], Awaitable[_Got]]) -> httpx.R
 
 
 def _raise_unless_success(work: Work, reply: httpx.Response, cause: Exception | None) -> None:
-    """A function that raises Terminal after its call reads the reply itself.
+    """Raise the call's error, unless the response is a success.
 
-    So it also gets one that says no with a 2xx, and the error is raised when it ends.
+    A job that may raise Terminal after its call inspects the response itself. It therefore also receives a negative 2xx
+    response, and the error is raised when the job returns.
     """
     call = work.call
     assert call.outcome is not None
@@ -252,7 +253,7 @@ def _raise_unless_success(work: Work, reply: httpx.Response, cause: Exception | 
 
 
 def _knows_status(work: Work, reply: httpx.Response, outcome: Outcome) -> bool:
-    """True if the job's code names the reply's status and raises Terminal for others, so that it judges the reply."""
+    """Return whether the job interprets this status itself: its code names the status, and can raise Terminal."""
     reach = work.job.reach
     if not reach.judges_reply or "classify" in work.job.api.usage or outcome.kind in ("succeeded", "refused"):
         return False
@@ -263,12 +264,12 @@ def _knows_status(work: Work, reply: httpx.Response, outcome: Outcome) -> bool:
 
 def _reference(work: Work, reply: httpx.Response) -> str | None:
     named = work.call.outcome.reference if work.call.outcome else None
-    return reference_of(reply) if named is None else named  # an empty one says that none is to be noted
+    return reference_of(reply) if named is None else named  # an empty reference means: record none
 
 
 def _check(base_url: str, *, look_up: object, classify: object, pending_for: object, max_reply_bytes: object) -> None:
     if not re.match("https?://.", base_url):
-        raise BadJobType(f"Api: {base_url} is no address; write it as in https://payments.example.")
+        raise BadJobType(f"Api: {base_url} is not a URL; write it as in https://payments.example.")
     if not (look_up is None or callable(look_up) or re.search(r"\{(key|reference)\}", str(look_up))):
         raise BadJobType("Api: look_up must contain {key} or {reference}, as in /refunds/by-key/{key}.")
     if not (classify is None or callable(classify)):
@@ -280,7 +281,7 @@ def _check(base_url: str, *, look_up: object, classify: object, pending_for: obj
 
 
 def _name(given: Any) -> str | None:
-    """A path as it is, and a function by its name."""
+    """Return a path unchanged, or the name of a function."""
     if given is None or isinstance(given, str):
         return given
     function = getattr(given, "func", given)
@@ -289,9 +290,9 @@ def _name(given: Any) -> str | None:
 
 @contextmanager
 def _only_call(work: Work) -> Iterator[httpx.Response | None]:
-    """Run the block, which makes the call, and keep its error, so that a handler cannot hide it.
+    """Guard the job's one call, and record its error so that the handler cannot swallow it.
 
-    Gives what is known of the effect already. Raises: BadHandler for a second call.
+    Yield the lookup's response if the effect is already known. Raise BadHandler on a second call.
     """
     call = work.call
     try:

@@ -1,4 +1,4 @@
-"""The look-up of an Api: it asks the provider what became of an operation, by its key or its reference."""
+"""The lookup of an `Api`, which queries an operation's status by idempotency key or provider reference."""
 
 import json
 from collections.abc import Callable
@@ -19,7 +19,7 @@ from fencewatch.workitems.protocol.providers import known_effects, was_redriven
 from fencewatch.workitems.states import Verdict
 
 FOUND = "found_by_look_up"
-"""The outcome of a job that was unknown until its effect was found. What follows its call has not run."""
+"""The outcome code of a job whose effect a lookup found. The code after its API call has not run."""
 
 type Path = str | Callable[[Work], str | None]
 type Reader = Callable[[httpx.Response], Answer]
@@ -37,7 +37,7 @@ class Provider(Protocol):
 
 @dataclass(frozen=True)
 class LookUp:
-    """The reconciler of the jobs of an API."""
+    """The reconciler for jobs that use an `Api`."""
 
     api: Provider
     path: Path
@@ -61,11 +61,11 @@ class LookUp:
 
     @property
     def is_by_key(self) -> bool:
-        """True if the path needs only the idempotency key. Only then can a 404 mean that the call never arrived."""
+        """Return whether the path needs only the idempotency key, so that a 404 can mean the call never arrived."""
         return isinstance(self.path, str) and "{reference}" not in self.path
 
     def works(self, work: Work) -> bool | None:
-        """Whether it finds one of the newest effects of the job type now. None: there is none to ask about."""
+        """Return whether the lookup finds one of the job type's latest known effects, or None if there are none."""
         keys = known_effects(work.job.name, using=work.using) if self.is_by_key else ()
         for key in keys:
             reply = self.api.get(str(self.path).replace("{key}", key))
@@ -88,7 +88,7 @@ class LookUp:
         return url.replace("{reference}", quote(references[0], safe="")) if references else None
 
     def _not_found(self, work: Work) -> Answer:
-        work.call.found_nothing = True  # a worker repeats the call in any case, if the provider drops repeats
+        work.call.found_nothing = True  # a worker retries the call anyway, if the provider deduplicates
         if work.call.only_asks and self.works(work):
             return did_not_happen(asked="by key", status=404)
         return cannot_tell(status=404, look_up="not known to work")
@@ -101,9 +101,9 @@ class LookUp:
         answer = self.read(reply) if self.read else cannot_tell(answer=outcome.code)
         if answer.verdict == Verdict.CANNOT_TELL:
             answer = self._answer(outcome, work) or answer
-            # After a status that nobody knows, a repeat would only bring back the first reply, which is older.
+            # After an unrecognised status, a retry would only replay the first response, which is older.
             work.call.found_nothing = outcome.code in ("not_in_list", "no_status", "unparseable_reply")
-        # The function runs again to its end, unless it would repeat what it has done past `work`.
+        # The handler runs again to finish, unless it would repeat something that it did without `work`.
         is_unseen = work.call.is_unseen or work.claim.held_by_others or work.job.reach.has_client_before_call
         if answer.verdict == Verdict.HAPPENED and not is_unseen:
             work.call.found = reply if self.read else own
@@ -113,7 +113,7 @@ class LookUp:
         if outcome.kind == "pending":
             return Answer(verdict=Verdict.CANNOT_TELL, evidence={"answer": "pending"}, is_pending=True)
         if outcome.code in CANCELLED and work.claim.pending_seconds is None:
-            return None  # the job's own call may have been to cancel it
+            return None  # the job's own call may have been the cancellation
         if outcome.kind == "refused" and (self.api.drops_repeats or not was_redriven(work.claim, using=work.using)):
             code = refusal_code(outcome)
             return Answer(verdict=Verdict.DID_NOT_HAPPEN, outcome_code=code, evidence={"answer": code})
@@ -121,13 +121,13 @@ class LookUp:
 
 
 def reference_of(reply: httpx.Response) -> str | None:
-    """The provider's id in a reply, for a classifier that names none."""
+    """Return the provider's id from a successful response, as a fallback if the classifier gives none."""
     body = json_of(reply) if reply.is_success else None
     return reference_in(body) if isinstance(body, dict) else None
 
 
 def _own(reply: httpx.Response, names: set[str]) -> httpx.Response | None:
-    """The reply, or of a list the one entry that holds one of these names. A list may be of anybody's operations."""
+    """Return the response or, for a list, the entry that contains one of `names`; None unless exactly one does."""
     entries: Any = json_of(reply)
     if isinstance(entries, dict) and reference_in(entries) is None:
         inner = entries.get("_embedded", entries)

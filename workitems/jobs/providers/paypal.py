@@ -18,9 +18,10 @@ _TRY_LATER = (401, 403, 429)
 
 
 class PayPal(Preset):
-    """PayPal, with the credentials of an app. Its look-up finds refunds; give another `look_up` for other objects.
+    """The `Api` preset for PayPal, which authenticates with an app's credentials.
 
-    The other options are those of `Api`. See docs/guides/providers.md, "Presets".
+    Its lookup finds refunds; pass `look_up` for other objects. The other options are those of `Api`. See
+    docs/guides/providers.md, "Presets".
     """
 
     promise = KeyRecord(
@@ -42,18 +43,18 @@ class PayPal(Preset):
         super().__init__(base_url, classify_paypal, **{**own, **options})
 
     def prepare(self, options: dict[str, Any], key: str) -> dict[str, Any]:
-        """Ask for the whole object, since the short one of an order hides a declined payment."""
+        """Request the full representation, because an order's short one hides a declined payment."""
         headers = httpx.Headers(options.get("headers"))
         headers.setdefault("Prefer", "return=representation")
         prepared = {**options, "headers": headers}
-        # Payouts drop a repeat by this field.
+        # The Payouts API deduplicates by this field.
         if isinstance(batch := at(options, "json", "sender_batch_header"), Mapping):
             prepared["json"] = {**options["json"], "sender_batch_header": {"sender_batch_id": key, **batch}}
         return prepared
 
 
 def classify_paypal(response: httpx.Response, *, final: Collection[int] = REFUSALS) -> Outcome:
-    """As the default classifier, with PayPal's error codes. An authorization that is CREATED has been granted."""
+    """Classify a response with PayPal's error codes. A CREATED authorization is a success."""
     body = json_of(response)
     links = at(body, "links") if isinstance(at(body, "links"), list) else []
     is_authorization = any(at(link, "rel") == "void" for link in links)
@@ -62,15 +63,16 @@ def classify_paypal(response: httpx.Response, *, final: Collection[int] = REFUSA
 
 
 class _Token(httpx.Auth):
-    """Gets an OAuth token, and a new one when it is old or refused.
+    """OAuth authentication that renews its token when it expires or is rejected.
 
-    `auth_flow` could read the token only if httpx read every reply whole, whatever its size. So there are two flows.
-    If PayPal gives no token and no reason to wait, the request goes without one: its 401 proves that nothing was done.
+    There are separate sync and async flows, because with `auth_flow` httpx would read every response in full, whatever
+    its size. If PayPal issues no token and no reason to wait, the request is sent without one: its 401 proves that
+    nothing was done.
     """
 
     def __init__(self, url: str, login: str) -> None:
         self._url, self._login = url, base64.b64encode(login.encode()).decode()
-        self._held = ("", 0.0)  # the token and its end by the monotonic clock, as one value since threads share it
+        self._held = ("", 0.0)  # the token and its monotonic expiry, in one value because threads share it
 
     def sync_auth_flow(self, request: httpx.Request) -> Generator[httpx.Request, httpx.Response]:
         def trace(event: str, info: Any) -> None:
@@ -101,7 +103,7 @@ class _Token(httpx.Auth):
         return token if time.monotonic() < ends else ""
 
     def _asking(self, request: httpx.Request, trace: Callable[..., Any]) -> httpx.Request:
-        """The request for a token. By `trace` the call learns of a failed connection, which leaves no doubt."""
+        """Build the token request. `trace` reports a failed connection, which proves that the main call is unsent."""
         return httpx.Request(
             "POST",
             self._url,

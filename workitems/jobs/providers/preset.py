@@ -1,4 +1,4 @@
-"""Preset: an Api that knows what one provider promises."""
+"""The base class and helpers of provider presets."""
 
 from collections.abc import Callable, Generator
 from dataclasses import replace
@@ -15,13 +15,13 @@ from fencewatch.workitems.jobs.providers.api import Api
 
 
 class Preset(Api):
-    """An option of `Api` that the project gives replaces the preset's own.
+    """An `Api` preconfigured for one provider. Options that the project passes override the preset's.
 
-    Its promise names nobody who has verified it, and never expires: no release may stop a project's jobs by its age.
+    Its key record has no verifier and no expiry date, so that an ageing release never stops a project's jobs.
     """
 
     promise: ClassVar[KeyRecord]
-    source: ClassVar[str]  # where the promise was read, and when
+    source: ClassVar[str]  # where and when the guarantee was read
 
     def __init__(self, base_url: str, classifier: Callable[..., Outcome], **options: Any) -> None:
         if (window := options.pop("remembers_keys", self.promise.window)) is not None:
@@ -31,7 +31,7 @@ class Preset(Api):
         self.system = next(kind.__name__ for kind in type(self).__mro__ if Preset in kind.__bases__)
 
     def _secret(self, name: str, given: object) -> str:
-        """Without the line end of a file. An error of httpx about a bad header would quote it. Raises: BadJobType."""
+        """Strip a secret, and raise BadJobType unless it is a valid header value. httpx's own error would quote it."""
         secret = given.strip() if isinstance(given, str) else None
         if secret is None or not (secret.isascii() and secret.isprintable()):
             raise BadJobType(f"{type(self).__name__}: {name} must be one line of ASCII text.")
@@ -39,7 +39,7 @@ class Preset(Api):
 
 
 class SecretHeader(httpx.Auth):
-    """Sets a header as a request is sent. Among the client's `headers`, the value would show in their repr."""
+    """Authentication that sets a header at send time, which keeps the secret out of the client's header repr."""
 
     def __init__(self, name: str, value: str) -> None:
         self._name, self._value = name, value.strip()
@@ -50,6 +50,6 @@ class SecretHeader(httpx.Auth):
 
 
 def with_code(outcome: Outcome, code: object) -> Outcome:
-    """A refusal with the provider's own code in place of the HTTP status. Free text is left out: everybody sees it."""
+    """Replace a refusal's HTTP status with the provider's error code. Ignore free text, since all users see it."""
     is_code = isinstance(code, str) and len(code) <= 60 and code.isascii() and code.replace("_", "").isalnum()
     return replace(outcome, code=str(code).lower()) if outcome.kind == "refused" and is_code else outcome

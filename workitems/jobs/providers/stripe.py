@@ -17,7 +17,7 @@ from fencewatch.workitems.jobs.definition import KeyRecord
 from fencewatch.workitems.jobs.providers.preset import Preset, SecretHeader, with_code
 from fencewatch.workitems.jobs.work import Work
 
-# The prefix of an id, and where its object is found.
+# The API path of an object, by the prefix of its id.
 _PATHS = {
     "ch": "charges",
     "cn": "credit_notes",
@@ -39,7 +39,7 @@ _MADE = ("active", "draft", "issued", "past_due", "paused", "trialing", "uncolle
 
 
 class Stripe(Preset):
-    """Stripe, with its secret key. The other options are those of `Api`. See docs/guides/providers.md, "Presets"."""
+    """The `Api` preset for Stripe. The other options are those of `Api`. See docs/guides/providers.md, "Presets"."""
 
     promise = KeyRecord(
         window=timedelta(hours=24),
@@ -54,7 +54,7 @@ class Stripe(Preset):
         super().__init__(base_url, classify_stripe, **{"auth": auth, "look_up": by_stripe_id, **options})
 
     def prepare(self, options: dict[str, Any], key: str) -> dict[str, Any]:
-        """Turn `json`, `data` and `params` into the nested form that Stripe reads, such as `metadata[order]=7`."""
+        """Encode `json`, `data` and `params` in Stripe's nested form, such as `metadata[order]=7`."""
         prepared = dict(options)
         bodies = [prepared.pop(name) for name in ("json", "data") if name in prepared]
         if not all(isinstance(body, Mapping) for body in bodies):
@@ -67,9 +67,9 @@ class Stripe(Preset):
 
 
 def classify_stripe(response: httpx.Response, *, final: Collection[int] = REFUSALS) -> Outcome:
-    """As the default classifier, with Stripe's error codes and the statuses of invoices and subscriptions."""
+    """Classify a response with Stripe's error codes and its invoice and subscription statuses."""
     body = json_of(response)
-    is_offer = at(body, "object") in ("checkout.session", "invoice")  # the call has made it; somebody may pay it later
+    is_offer = at(body, "object") in ("checkout.session", "invoice")  # creating it is the effect; payment comes later
     outcome = classify(
         response,
         final=final,
@@ -80,13 +80,13 @@ def classify_stripe(response: httpx.Response, *, final: Collection[int] = REFUSA
     if outcome.code == "no_status" and outcome.reference and at(body, "object"):
         return Outcome.succeeded(reference=outcome.reference)  # such as a transfer, which exists only if it was made
     if outcome.kind == "refused" and response.status_code == 402 and at(body, "error", "type") == "card_error":
-        # A decline is saved under the key. So an earlier call was declined too, or will be when it arrives.
+        # Stripe saves a decline under the key, so an earlier call was declined too, or will be when it arrives.
         outcome = replace(outcome, conclusive=True)
     return with_code(outcome, at(body, "error", "code") or at(body, "last_payment_error", "code"))
 
 
 def by_stripe_id(work: Work) -> str | None:
-    """The path of what the call has made. Stripe has no search by key, so without an id there is none."""
+    """Return the API path of the object that the call created, or None without an id: Stripe has no search by key."""
     for reference in work.references:
         if (found := re.fullmatch(r"([a-z]+)_\w+", reference, re.ASCII)) and found[1] in _PATHS:
             return f"/v1/{_PATHS[found[1]]}/{reference}"
@@ -108,6 +108,6 @@ def _text(value: object, name: str) -> str:
         return str(int(value.timestamp()))
     if isinstance(value, float | Decimal):
         return format(Decimal(str(value)), "f")  # Stripe refuses an exponent
-    if isinstance(value, set | frozenset):  # another process would send another order under the same key
+    if isinstance(value, set | frozenset):  # a retry in another process would send another order under the same key
         raise BadHandler(f"{name} is a set, which has no order; send a list.")
     return str(value)

@@ -1,1 +1,1 @@
-"""Targets: adapters for the four target types. Each one keeps late workers and repeats from doing harm."""
+"""One adapter per target type, each protecting against stale workers and retries. Start with same_database.py."""

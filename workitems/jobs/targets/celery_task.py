@@ -1,7 +1,7 @@
-"""Type F, Celery task: until its cut-over, a job still runs as the Celery task that it replaces.
+"""Target F, which runs a job as the Celery task that it replaces until the cut-over.
 
-A worker then only hands each operation over. It makes sure that the broker takes messages, stamps `begin`, and sends
-one message. If nobody knows whether the message arrived, a person decides. What Celery does with it is Celery's matter.
+The worker probes the broker, calls `begin`, and sends one message per operation. If delivery is uncertain, an operator
+decides. What Celery does with the message is not tracked.
 """
 
 import inspect
@@ -19,11 +19,11 @@ from fencewatch.workitems.jobs.work import Work
 from fencewatch.workitems.states import Target
 
 HANDED_OVER = "handed_over"
-"""The outcome of an operation that Celery got. It says nothing about how the task ended."""
+"""The outcome code of an operation that was sent to Celery. It says nothing about the task's result."""
 
 _ANSWER_SECONDS = 10
 _NOWHERE = "fencewatch.nowhere"  # no queue has this name
-# Without confirmation, RabbitMQ may lose a message that was sent. Each transport leaves out what it does not know.
+# Without publisher confirms, RabbitMQ may lose a sent message. Each transport ignores options that it does not know.
 _OPTIONS = {
     "confirm_publish": True,
     "read_timeout": _ANSWER_SECONDS,
@@ -35,14 +35,14 @@ _OPTIONS = {
 
 
 class BrokerAway(FencewatchError):
-    """The broker of the Celery task takes no messages. Nothing was sent, and the item waits."""
+    """The Celery task's broker is not accepting messages. Nothing was sent, and the item will be retried."""
 
 
 def in_place_of(job: JobType, task: object) -> dict[str, Any]:
-    """What differs in the definition that hands the operations of a job over to a Celery task.
+    """Return the `JobType` fields that make a job hand its operations to a Celery task.
 
-    `task`: the task, or a signature of it with options such as a queue.
-    Raises: BadJobType if it is none of these, or takes other arguments.
+    `task` is the task, or a signature with options such as a queue. Raise BadJobType if it is neither, or takes other
+    arguments.
     """
     name = _name_of(task)
     if name is None:
@@ -64,12 +64,12 @@ def in_place_of(job: JobType, task: object) -> dict[str, Any]:
         "key": None,
         "together": False,
         "foreign_claims": False,
-        "publish_outcomes": False,  # nobody knows here how the task ends
+        "publish_outcomes": False,  # the task's result is not known here
     }
 
 
 def _name_of(task: Any) -> str | None:
-    """None: it is no task that Celery knows. Celery drops messages with a wrong name, so a name alone is not enough."""
+    """Return the name of a registered Celery task, or None. Bare names are refused: Celery drops misspelt ones."""
     if not hasattr(task, "apply_async"):
         return None
     if task.name not in task.app.tasks or (isinstance(task, dict) and task.get("immutable")):
@@ -78,7 +78,7 @@ def _name_of(task: Any) -> str | None:
 
 
 def _check_arguments(name: str, task: Any, schema: JsonSchema) -> None:
-    """Refuse a task that cannot be called with the arguments of the job."""
+    """Raise BadJobType if the task cannot be called with the job's arguments."""
     if "properties" not in schema:
         return
     run = getattr(task, "type", task).run
@@ -93,13 +93,14 @@ def _check_arguments(name: str, task: Any, schema: JsonSchema) -> None:
 
 def _hand_over(task: Any, work: Work) -> str:
     signature = _signature(task)
-    # The same for each attempt, so that people can find the task in Celery's logs.
+    # The id is the same for every attempt, so that operators can find the task in Celery's logs.
     task_id = str(UUID(work.identity_key.replace("-", "")[:32]))
     arguments = {name: value for name, value in work.payload.items() if name != "version"}
     with _pool_of(signature.app).producer() as producer:
         try:
             with work.effect():
-                # With `ignore_result` Celery does not wait for a result here. Its worker follows the header.
+                # `ignore_result` keeps this process from waiting for a result. The Celery worker obeys the header
+                # instead.
                 signature.apply_async(
                     kwargs=arguments,
                     task_id=task_id,
@@ -126,7 +127,7 @@ def _signature(task: Any) -> Any:
 
 
 class _ProducerPool:
-    """Connections to the broker of one Celery application. A connection that has failed is closed."""
+    """A pool of producers for one Celery application's broker. Failed connections are closed, not reused."""
 
     def __init__(self, app: Any) -> None:
         self._app = app
@@ -134,7 +135,7 @@ class _ProducerPool:
 
     @contextmanager
     def producer(self) -> Iterator[Any]:
-        """A producer whose broker takes messages. Raises: BrokerAway."""
+        """Lend a producer whose broker is accepting messages. Raise BrokerAway if there is none."""
         try:
             producer = self._checkout()
         except Exception as error:
@@ -152,7 +153,7 @@ class _ProducerPool:
                 producer = self._free.get_nowait()
                 try:
                     _probe(producer.channel)
-                except Exception:  # noqa: BLE001 - it broke while nobody used it
+                except Exception:  # noqa: BLE001 - the connection broke while idle
                     _close(producer)
                 else:
                     return producer
@@ -168,15 +169,15 @@ class _ProducerPool:
 
 
 def _probe(channel: Any) -> None:
-    """Wait for an answer of the broker that a full one does not give, since it would not take the message either."""
+    """Probe the broker with a write that fails if it is full or down, as the real message would."""
     client: Any = getattr(channel, "client", None)
     if hasattr(client, "lpushx"):  # Redis
         from redis.exceptions import NoPermissionError
 
-        with suppress(NoPermissionError):  # some users may write to Celery's lists only
+        with suppress(NoPermissionError):  # some Redis users may write only to Celery's lists
             client.lpushx(_NOWHERE, "")  # it adds nothing, since there is no such list
         return
-    if hasattr(channel, "basic_publish_confirm"):  # a full RabbitMQ takes one message, and then reads nothing more
+    if hasattr(channel, "basic_publish_confirm"):  # a full RabbitMQ accepts one message, then stops reading
         channel.basic_publish(channel.prepare_message(b""), exchange="", routing_key=_NOWHERE)
     channel.basic_qos(0, 1, False)
 

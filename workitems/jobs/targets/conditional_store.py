@@ -1,7 +1,7 @@
-"""Type B, conditional store: DynamoDB refuses a write if it has seen a higher fence.
+"""Target B, a conditional store: DynamoDB rejects a write if it has seen a higher fencing token.
 
-The write itself holds the condition. Each region of a global table checks it against its own copy, so all workers and
-reconcilers must use the same region.
+Each region of a global table checks the condition against its own copy, so all workers and reconcilers must use one
+region.
 """
 
 from collections.abc import Callable, Collection, Iterator, Mapping
@@ -22,19 +22,17 @@ if TYPE_CHECKING:
 SEEN = "fencewatch_seen_fence"  # the highest fence that the store has seen, with or without an effect
 ACTED = "fencewatch_effect_fence"  # the fence of the write that had the effect; missing: no effect
 OPERATION = "fencewatch_operation"  # the operation to which the record belongs
-# There is no record at the key, or one of this operation. Fences of two items cannot be compared, and a record without
-# these marks was written by another program, perhaps an older worker for this very operation.
+# The key has no record, or one of this operation. Fences of different items are not comparable, and a record without
+# these attributes was written by another program, perhaps an older worker for this same operation.
 _OURS_AND_NO_HIGHER_FENCE = "attribute_not_exists(#key) OR (#operation = :operation AND #seen <= :fence)"
-# If a person's verdict cleared this claim, or a reconciler closed nothing, an earlier write may still arrive before
-# this one.
+# If an operator's verdict cleared this claim, or a reconciler raised no fence, an earlier write may still arrive first.
 _AND_NOTHING_WRITTEN = f"({_OURS_AND_NO_HIGHER_FENCE}) AND attribute_not_exists(#acted)"
-# Answers which mean that the request was refused, nothing was written, and the same request will always be refused.
-# Answers about throttling, access and load do not mean that.
+# Error codes that mean a permanent refusal with nothing written. Throttling, access and load errors are not among them.
 FINAL = frozenset({"ValidationException"})
 
-# A key as DynamoDB writes it: {"pk": {"S": "..."}}. Each operation has a record of its own, so tenant and operation
-# belong in the key. The record holds fence and effect: if something removes it (a TTL, a clean-up) while a write may be
-# under way, the door is open again.
+# A key in DynamoDB's format: {"pk": {"S": "..."}}. Each operation needs its own record, so include tenant and
+# operation. The record holds the fence: if a TTL or clean-up removes it while a write is in flight, that write is no
+# longer fenced.
 type Key = Mapping[str, Any]
 
 
@@ -47,11 +45,11 @@ def dynamodb(
     connect_timeout: float = 3.0,
     read_timeout: float = 10.0,
 ) -> "DynamoDBClient":
-    """A client that sends each request once: a silent retry would be a second effect without a stamp.
+    """Create a DynamoDB client that never retries, because a silent retry could be an unrecorded second effect.
 
-    Without keys, boto3 looks for credentials in its usual places. Timeouts are in seconds.
+    Without keys, boto3 uses its default credentials. Timeouts are in seconds.
     """
-    return boto3.session.Session().client(  # its own session: the default one is not safe between threads
+    return boto3.session.Session().client(  # the default session is not thread-safe
         "dynamodb",
         region_name=region,
         endpoint_url=endpoint,
@@ -74,13 +72,14 @@ def conditional_put(
     item: Mapping[str, Any],
     final: Collection[str] = FINAL,
 ) -> None:
-    """Stamp `begin`, then write the item if the store has seen no higher fence at its key, and no effect.
+    """Call `begin`, then write the item unless its key has a higher fence or an effect already.
 
-    The record of an operation is written once: if two writes are under way, the store takes one of them. `final` holds
-    error codes of the store that mean that the request was refused for good and nothing was written.
-    Raises: OwnershipLost if the store has seen a higher fence, so that a newer claim acts. Terminal(`refused_<code>`)
-    for a final answer. InDoubt for any other answer or none, if an effect exists already, and if the record belongs to
-    another operation or has none of our marks. BadHandler, before `begin`, for a client that may repeat requests.
+    Of two concurrent writes for one operation, the store accepts one. `final` lists the error codes that mean a
+    permanent refusal with nothing written.
+
+    Raises: OwnershipLost if the store has seen a higher fence. Terminal(`refused_<code>`) for a code in `final`.
+    InDoubt for any other error, an existing effect, or a record that another operation or program wrote. BadHandler,
+    before `begin`, if the client may retry.
     """
     _refuse_retries(client)
     fence, operation = {"N": str(work.fence)}, {"S": work.identity_key}
@@ -96,11 +95,12 @@ def conditional_put(
 
 
 def raise_fence(work: Work, *, client: "DynamoDBClient", table: str, key: Key) -> Mapping[str, Any] | None:
-    """Close the door to writes with lower fences, then look. Returns the item if there is an effect, else None.
+    """Raise the record's fence to block stale writes. Return the record if it holds an effect, otherwise None.
 
-    One update does both, and DynamoDB returns the item after it. So no later read could give an older answer.
-    Raises: OwnershipLost if the store has seen a higher fence. InDoubt if the record belongs to another operation or
-    has none of our marks. BadHandler for a client that may repeat requests.
+    A single update raises the fence and returns the record, so the result cannot be a stale read.
+
+    Raises: OwnershipLost if the store has seen a higher fence. InDoubt if another operation or program wrote the
+    record. BadHandler if the client may retry.
     """
     _refuse_retries(client)
     fence, operation = {"N": str(work.fence)}, {"S": work.identity_key}
@@ -122,10 +122,11 @@ def raise_fence(work: Work, *, client: "DynamoDBClient", table: str, key: Key) -
 def fence_then_look(
     *, client: "DynamoDBClient", table: str, key: Callable[[Work], Key], outcome_code: str
 ) -> Reconciler:
-    """A reconciler for this store: it raises the fence at the operation's record and reads what is there.
+    """Return a reconciler that raises the fence on the operation's DynamoDB record and then reads it.
 
-    If there is an effect, it happened, with `outcome_code`. If there is none, it did not happen, and no write with a
-    lower fence can arrive any more. Without a clear answer, it cannot tell.
+    Its verdict is "happened", with `outcome_code`, if the record holds an effect. Otherwise it is "did not happen", and
+    no write with a lower fence can succeed any more. On an error it is "cannot tell".
+
     See docs/start/concepts.md, "Fence the target before the lookup".
     """
 
@@ -139,10 +140,9 @@ def fence_then_look(
 
 
 def _refuse_retries(client: "DynamoDBClient") -> None:
-    """Refuse a client that may repeat a request, as boto3 does by default.
+    """Raise BadHandler if the client may retry requests, as boto3 does by default.
 
-    The setting that is checked also includes AWS_MAX_ATTEMPTS and a profile's max_attempts. It does not show handlers
-    that somebody registered for the client's `needs-retry` events.
+    The check covers AWS_MAX_ATTEMPTS and a profile's max_attempts, but not custom handlers of `needs-retry` events.
     """
     retries: Mapping[str, object] = getattr(client.meta.config, "retries", None) or {}
     if retries.get("total_max_attempts") != 1:
@@ -154,7 +154,7 @@ def _refuse_retries(client: "DynamoDBClient") -> None:
 
 @contextmanager
 def _refusal_named(work: Work, *, final: Collection[str] = ()) -> Iterator[None]:
-    """Turn a refusal into its meaning: lost ownership for a higher fence, a final answer, or doubt."""
+    """Translate a DynamoDB error into OwnershipLost (a higher fence), Terminal (a code in `final`) or InDoubt."""
     try:
         yield
     except ClientError as error:

@@ -1,7 +1,4 @@
-"""Type C, idempotent API: the provider drops repeats of a key within its window.
-
-This drops repeats, but does not fence.
-"""
+"""Target C, an idempotent API: the provider deduplicates calls by key within a time window, but does not fence."""
 
 from collections.abc import Callable, Collection
 from functools import partial
@@ -37,8 +34,7 @@ __all__ = [
 ]
 
 KEY_HEADER = "Idempotency-Key"
-# Answers which mean that the request was refused and nothing was done. Other 4xx answers may mean "under way" or "who
-# are you?".
+# Statuses that mean a refusal with nothing done. Other 4xx statuses may mean "in progress" or "not authenticated".
 FINAL = frozenset({400, 422})
 # These ask to try again later, or say that the first call is still under way. So do redirects and 5xx answers.
 _NEVER_FINAL = frozenset({408, 409, 425, 429})
@@ -56,16 +52,15 @@ def idempotent_call(
     classify: Classifier | None = None,
     **options: Any,
 ) -> httpx.Response:
-    """Stamp `begin`, then call once with the operation's key. `options` are those of httpx, such as `data`.
+    """Call `begin`, then send one request with the operation's idempotency key, and return a 2xx response.
 
-    All attempts have the same key, and tenants have different ones.
-    Returns a 2xx answer, for the handler to read. If it says pending or failed, the item does not succeed, whatever the
-    handler returns. `classify` can judge otherwise (docs/guides/providers.md).
-    `final` holds answers that mean that the request was refused for good and nothing was done; 402 always does. Add to
-    FINAL the codes for which the provider's documentation says this: often 403, 404, 410, 413 and 415.
-    Raises: Terminal(`refused_<status>`) for a final answer. InDoubt for any other answer, and for none. BadHandler,
-    before `begin`, for a client that is set to repeat requests (see `sent_once`), and for a `final` that no answer can
-    be.
+    Every attempt sends the same key, and tenants never share one. `options` go to httpx, such as `data`. If the
+    response says pending or failed, the item does not succeed, whatever the handler returns; `classify` overrides this
+    (docs/guides/providers.md). `final` lists the statuses that mean a permanent refusal with nothing done; 402 always
+    does. Extend FINAL by those that the provider documents, often 403, 404, 410, 413 and 415.
+
+    Raises: Terminal(`refused_<status>`) for a final status. InDoubt for any other error, or no response. BadHandler,
+    before `begin`, if the client may resend requests (see `sent_once`) or `final` is invalid.
     """
     exchange = _exchange(work, client, method, url, header, final, json=json, **options)
     with work.effect(), exchange.noting_unsent(work):
@@ -84,7 +79,7 @@ async def async_idempotent_call(
     classify: Classifier | None = None,
     **options: Any,
 ) -> httpx.Response:
-    """As `idempotent_call`, for `async def` handlers."""
+    """Send one request with the idempotency key from an `async def` handler. See `idempotent_call`."""
     exchange = _exchange(work.sync, client, method, url, header, final, json=json, **options)
     async with work.effect():
         with exchange.noting_unsent(work.sync):
@@ -111,17 +106,18 @@ def _judged(work: Work, reply: httpx.Response, final: Collection[int], classify:
 
 
 def refuse_final(final: Collection[int]) -> None:
-    """Raises: BadHandler if one of these statuses cannot be a refusal for good."""
+    """Raise BadHandler if one of these HTTP statuses cannot mean a permanent refusal."""
     if any(status not in range(400, 500) or status in _NEVER_FINAL for status in final):
         raise BadHandler("final takes answers of the 400s that nobody is asked to repeat: not 408, 409, 425 or 429.")
 
 
 def look_up(*, client: httpx.Client, url: str) -> httpx.Response | None:
-    """Ask the provider by key what became of an operation. Returns its answer, or None if it knows of none (404).
+    """Query the provider for an operation by its idempotency key. Return the response, or None for a 404.
 
-    The key is the door: within its window, a late first call and a redrive can only be one effect.
-    Raises: InDoubt for any other answer; httpx.HTTPError for none. BadHandler for a client that follows redirects,
-    since the page at another address, such as a sign-in, says nothing about the operation.
+    Within the key's window, a late first call and a redrive have only one effect, so a 404 makes a redrive safe.
+
+    Raises: InDoubt for any other status; httpx.HTTPError if there is no response. BadHandler if the client follows
+    redirects, because another page, such as a sign-in form, says nothing about the operation.
     """
     refuse_repeats(client)
     response = Exchange(request_of(client, "GET", url)).send(client)
@@ -135,11 +131,12 @@ def look_up(*, client: httpx.Client, url: str) -> httpx.Response | None:
 def look_up_by_key(
     *, client: httpx.Client, url: Callable[[Work], str], verdict: Callable[[httpx.Response], Answer]
 ) -> Reconciler:
-    """A reconciler that asks the provider by the operation's key. The key is the door, so it only has to look.
+    """Return a reconciler that queries the provider by the operation's idempotency key.
 
-    `url` gives the address to ask, usually with `work.identity_key`. 404 means that it did not happen; the worker
-    believes this only within the window of the key. `verdict` reads a 2xx answer. With any other answer, or if
-    `verdict` fails, it cannot tell.
+    `url` builds the URL, usually from `work.identity_key`. `verdict` interprets a 2xx response. A 404 means "did not
+    happen", which the worker trusts only within the key's window. Any other status, or an error in `verdict`, means
+    "cannot tell".
+
     See docs/start/concepts.md, "Fence the target before the lookup".
     """
 

@@ -1,7 +1,6 @@
-"""Type D, plain external system: no fence, no key and no look-up. The intent is recorded, and then there is one call.
+"""Target D, a plain external system without fencing, idempotency keys or lookups: record the intent, then call once.
 
-It has no reconciler: such a system cannot tell what became of an operation, so a person has to find out. A system that
-can be asked by one of our keys is type C.
+There is no reconciler, so an operator resolves unknown outcomes. A system that can be queried by our key is target C.
 """
 
 from collections.abc import Callable
@@ -13,12 +12,13 @@ __all__ = ["http", "single_attempt"]
 
 
 def single_attempt[T](work: Work, call: Callable[[], T]) -> T:
-    """Stamp `begin`, which records the intent, then make the one call.
+    """Call `begin`, which records the intent, then make the one call and return its result.
 
-    If the call raises anything but Terminal, the outcome is in doubt, and the item is parked for a person. The client
-    in `call` must not repeat requests, and nothing here can check that. The client that `http` gives sends each request
-    once. Others have a setting for it (requests and urllib3: `Retry(0)`).
+    If the call raises anything but Terminal, the item becomes unknown and an operator decides. The client in `call`
+    must not retry, which cannot be checked here: use `http`, or `Retry(0)` with requests and urllib3.
+
     Raises: InDoubt; Terminal; OwnershipLost.
+
     See docs/start/concepts.md, "Target types".
     """
     with work.effect():

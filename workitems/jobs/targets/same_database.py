@@ -1,7 +1,7 @@
-"""Type A, same database: the row lock, the business write and the completion are one transaction.
+"""Target A, the same database: the row lock, the business write and the completion share one transaction.
 
-It has no reconciler, because the effect exists if and only if the completion does. If a worker dies before the commit,
-neither exists. While its commit is under way, it holds the lock of the row.
+No reconciler is needed, because the effect exists if and only if the completion does. If a worker dies before the
+commit, neither exists; during the commit it still holds the row lock.
 """
 
 import re
@@ -19,8 +19,8 @@ from fencewatch.workitems.conf.databases import MAIN, NAME_KEY
 from fencewatch.workitems.jobs.watchdog import GRACE_SECONDS
 from fencewatch.workitems.jobs.work import BadHandler, Work
 
-# What a type A handler may send to another database: statements that read, and those by which Django opens connections
-# and transactions. `WITH … INSERT` begins like a read but writes, so it does not match.
+# The statements that a type A handler may send to another database: reads, and Django's connection and transaction
+# set-up. `WITH … INSERT` starts like a read but writes, so it does not match.
 _READS = re.compile(
     r"[\s(]*(SELECT|WITH|SHOW|SET|SAVEPOINT|RELEASE|ROLLBACK)\b(?!.*[()]\s*(INSERT|UPDATE|DELETE|MERGE)\b)",
     re.IGNORECASE | re.DOTALL,
@@ -33,20 +33,21 @@ _SESSION = re.compile(r"\s*(SET|RESET|DISCARD)\s+(?!LOCAL\b|TRANSACTION\b|CONSTR
 
 @contextmanager
 def fenced_transaction(works: Sequence[Work]) -> Iterator[list[Work]]:
-    """Open a transaction that first locks the items, so that nobody can take them over before the commit.
+    """Open a transaction that locks the items against takeover, and yield the works whose claims still hold.
 
-    Whatever this thread then does with this database through Django belongs to the transaction, under every alias:
-    models, cursors, `transaction.atomic()` and `on_commit`. Threads that a handler starts have connections of their
-    own, outside it. A statement may take as long as the lease, and so may the time between two statements. Check the
-    state of your business row too: the fence says who may write, not whether the write makes sense.
-    Gives those works whose claims still hold.
-    Raises: OwnershipLost, after the transaction was rolled back, if no claim holds. BadHandler, inside, for a write to
-    another database.
+    All of this thread's Django access to this database joins the transaction, under every alias: models, cursors,
+    `transaction.atomic()` and `on_commit`. Threads that the handler starts do not. Each statement, and each gap between
+    two, may take as long as the lease. Check your business row's state too: the fence decides who may write, not
+    whether the write still makes sense.
+
+    Raises: OwnershipLost, after rolling back, if no claim holds. BadHandler for a write to another database in the
+    block.
+
     See docs/start/concepts.md, "Target types".
     """
     using, lease = works[0].using, works[0].claim.lease_seconds
     with _session_ends_if_changed(connections[using]), transaction.atomic(using=using):
-        # The server ends a silent transaction later than the worker would. This is for workers whose machine has died.
+        # The server's idle timeout is longer than the worker's own. It covers workers whose machine has died.
         held = protocol.lock(*(work.claim for work in works), silence=lease + GRACE_SECONDS, using=using)
         with _all_aliases_mean(connections[using]), _moves_on_with_statements(works):
             yield [work for work, holds in zip(works, held, strict=True) if holds]
@@ -54,7 +55,7 @@ def fenced_transaction(works: Sequence[Work]) -> Iterator[list[Work]]:
 
 @contextmanager
 def _session_ends_if_changed(connection: BaseDatabaseWrapper) -> Iterator[None]:
-    """Close the connection after a handler that has changed its session, such as the time zone."""
+    """Close the connection afterwards if the handler changed a session setting, such as the time zone."""
     changed: list[bool] = []
 
     def note(execute: Callable[..., Any], sql: object, *rest: Any) -> Any:
@@ -72,7 +73,7 @@ def _session_ends_if_changed(connection: BaseDatabaseWrapper) -> Iterator[None]:
 
 @contextmanager
 def _moves_on_with_statements(works: Sequence[Work]) -> Iterator[None]:
-    """Let the leases start again with each statement. The row locks keep other workers away."""
+    """Restart the local lease timers at each statement. The row locks already prevent a takeover."""
 
     def send(execute: Callable[..., Any], *statement: Any) -> Any:
         try:
@@ -89,7 +90,7 @@ def _moves_on_with_statements(works: Sequence[Work]) -> Iterator[None]:
 
 @contextmanager
 def _all_aliases_mean(fenced: BaseDatabaseWrapper) -> Iterator[None]:
-    """In this thread, all aliases of this database lead to the fenced connection, and other connections only read."""
+    """Point this thread's aliases for this database at the fenced connection, and make other connections read-only."""
     with ExitStack() as until_the_end:
         for alias in connections:
             other = connections[alias]
@@ -104,9 +105,9 @@ def _all_aliases_mean(fenced: BaseDatabaseWrapper) -> Iterator[None]:
 
 @contextmanager
 def cursors_of_project(using: str) -> Iterator[None]:
-    """Let the handler of another project get cursors of the kind that its models are used to.
+    """Use the host project's kind of cursor within the block.
 
-    With ours, the server binds the parameters, and it does not accept each query of Django in this form.
+    The worker's cursors bind parameters on the server, which does not work for every query that Django generates.
     """
     connection, given = connections[using].connection, connections.settings[options.DATABASE]
     if options.is_own_project() or given["OPTIONS"].get("server_side_binding"):
@@ -120,20 +121,20 @@ def cursors_of_project(using: str) -> Iterator[None]:
 
 
 def _leads_to(other: BaseDatabaseWrapper, fenced: BaseDatabaseWrapper) -> bool:
-    """Whether an alias may mean the fenced connection."""
-    # Another project says so itself; the addresses may differ.
+    """Return whether an alias points to the same database as the fenced connection."""
+    # A host project declares this through the option DATABASE, and the DSNs may differ.
     if other.alias in (options.DATABASE, f"{options.DATABASE}@{fenced.settings_dict.get(NAME_KEY, MAIN)}"):
         return True
     if options.is_own_project() or _place(other) is None:
         return _place(other) in (_place(fenced), None)
-    # In another project, an alias of the same database may lead to another schema.
+    # In a host project, another alias for the same database may use another schema.
     given = connections.settings[options.DATABASE]
     session = (other.settings_dict["OPTIONS"].get("options"), *(_place(other) or ()))
     return session == (given["OPTIONS"].get("options"), *(str(given[part]) for part in _PLACE))
 
 
 def _place(connection: BaseDatabaseWrapper) -> tuple[str, ...] | None:
-    """Where a connection leads. None for an alias without a database."""
+    """Return a connection's engine, host, port and database name, or None if it has no database."""
     settings = connection.settings_dict
     return tuple(str(settings[part]) for part in _PLACE) if settings["NAME"] else None
 

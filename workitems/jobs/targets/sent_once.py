@@ -1,4 +1,4 @@
-"""Sent once: an HTTP client for handlers, and a guard that refuses to send a request a second time."""
+"""HTTP clients for handlers that never send a request twice, and guards for other clients."""
 
 import socket
 from collections.abc import Awaitable, Callable, Mapping
@@ -16,18 +16,18 @@ type AsyncTrace = Callable[[str, Mapping[str, Any]], Awaitable[None]]
 
 
 def http(*, base_url: str, timeout: float = 10.0, **options: Any) -> httpx.Client:
-    """A client that sends each request once and follows no redirect: a repeat would be an effect without a stamp.
+    """Create an httpx client that never retries or follows redirects, because a resend could be an unrecorded effect.
 
-    `timeout` is in seconds, for each of connecting, sending, the first answer and every pause in it. `options` are
-    those of httpx.Client. Whatever they are, a request that would be sent again raises InDoubt (`sent_again`).
+    `timeout` is in seconds, and applies separately to connecting, sending and each read. `options` go to httpx.Client.
+    Whatever they are, an attempt to resend a request raises InDoubt (`sent_again`).
     """
     return httpx.Client(base_url=base_url, timeout=timeout, **_once_only(options, httpx.HTTPTransport, _watch, timeout))
 
 
 def async_http(*, base_url: str, timeout: float = 10.0, **options: Any) -> httpx.AsyncClient:
-    """As `http`, for `async def` handlers. `options` are those of httpx.AsyncClient.
+    """Create an async httpx client that never resends a request. See `http`.
 
-    Unless you give `limits`, each handler gets a connection: one that waits for it would be in doubt after a while.
+    Connections are unlimited unless you pass `limits`, because a pool timeout would put the outcome in doubt.
     """
     options.setdefault("limits", httpx.Limits(max_connections=None, max_keepalive_connections=100))
 
@@ -47,8 +47,8 @@ def _once_only(
     of_transport: dict[str, Any] = {
         name: options[name] for name in ("verify", "cert", "limits", "http1", "http2") if name in options
     }
-    # Linux would go on sending a request into a cut network for minutes, also after its timeout and after the end of
-    # the process. It would then arrive after people have found no effect.
+    # Otherwise Linux retransmits into a network partition for minutes, even after the timeout or the process's exit.
+    # The request could then arrive after an operator has found no effect.
     if hasattr(socket, "TCP_USER_TIMEOUT") and isinstance(timeout, int | float):
         of_transport["socket_options"] = [
             (socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, int(min(timeout, 86_400) * 1000))
@@ -62,27 +62,23 @@ def _once_only(
 
 
 def once() -> Trace:
-    """For `extensions={"trace": once()}` of one httpx request: raise InDoubt (`sent_again`) if it would be sent again.
+    """Return an httpx trace hook for one request, which raises InDoubt (`sent_again`) instead of resending it.
 
-    It acts when the first byte is sent, so it notices redirects, answers to a challenge (httpx.DigestAuth) and
-    transports that repeat requests. A connection that failed has sent nothing, and may be tried again. It cannot notice
-    transports that do not use httpcore, nor proxies and gateways on the way. Source: httpx, "Request extensions",
-    trace.
+    Pass it as `extensions={"trace": once()}`. It fires before the first byte is sent, so it catches redirects,
+    authentication challenges (httpx.DigestAuth) and retrying transports. A failed connection has sent nothing, and may
+    be retried. It cannot see transports that bypass httpcore, nor proxies and gateways. Source: httpx, "Request
+    extensions", trace.
     """
     return Once()
 
 
 def async_once() -> AsyncTrace:
-    """As `once`, for a request of httpx.AsyncClient."""
+    """Return the trace hook of `once` for a request of httpx.AsyncClient."""
     return Once().of_async
 
 
 def refuse_repeats(client: httpx.Client | httpx.AsyncClient) -> None:
-    """Refuse a client that is set to repeat requests.
-
-    Call this before `begin`: the item is then released, not in doubt.
-    Raises: BadHandler.
-    """
+    """Raise BadHandler if a client may resend requests. Call this before `begin`, while nothing is in doubt."""
     if client.follow_redirects:
         raise BadHandler("a client that follows redirects sends again by itself; set follow_redirects=False.")
     if isinstance(client.auth, httpx.DigestAuth):
