@@ -1,4 +1,4 @@
-"""A job's call to its API: what is sent, when it is repeated, and what a look-up proves."""
+"""A job's call to its API: what is sent, when it is repeated, and what a lookup proves."""
 
 import gzip
 from datetime import timedelta

@@ -179,7 +179,7 @@ def test_a_mismatch_answer_is_doubt_if_the_key_may_have_acted(
             answer(404),
             answer(404),
             answer(422),
-        ]  # the look-up does not know the payment yet
+        ]  # the lookup does not know the payment yet
         run_one(job)
         let_leases_run_out(superuser)
         run_one(job)

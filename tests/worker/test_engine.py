@@ -1,4 +1,4 @@
-"""Handlers run side by side in one process, in threads or in an event loop. One clerk writes for all of them."""
+"""Handlers run concurrently in one process, in threads or an event loop, and share one batch writer."""
 
 import asyncio
 import hashlib

@@ -19,7 +19,7 @@ class Means(Enum):
     RATE_LIMIT = auto()
     NOT_SIGNED_IN = auto()
     CREATED_BEFORE = auto()  # it names what an earlier request has made
-    DOUBT = auto()  # it may have acted, and a look-up or a repeat under the key tells
+    DOUBT = auto()  # it may have acted, and a lookup or a repeat under the key tells
     LASTING_DOUBT = auto()  # it may have acted, and a repeat would get the same reply
 
 
@@ -44,7 +44,7 @@ class Provider:
     succeeded: Reply
     pending: Reply
     rows: tuple[Row, ...]
-    listed: Callable[[Any], Any] | None = None  # if its look-up gives a list: that list, with this element
+    listed: Callable[[Any], Any] | None = None  # if its lookup gives a list: that list, with this element
 
 
 def by_status(make: Callable[[str], Reply], source: str, what: str = "", **words: str) -> Iterator[Row]:

@@ -1,4 +1,4 @@
-"""Each documented reply of eight providers, as a call and as a look-up, through a job, a worker and the database.
+"""Each documented reply of eight providers, as a call and as a lookup, through a job, a worker and the database.
 
 Each row runs with the guide's preset or recipe, and with a bare `Api`, which has the default classifier.
 """
@@ -34,7 +34,7 @@ AS_A_CALL: dict[Means, tuple[Stand, Stand]] = {
     Means.DOUBT: (("claimed", 1), ("succeeded", 1)),
     Means.LASTING_DOUBT: (("unknown", 1), ("unknown", 1)),
 }
-# For an item that is pending. An error is about the look-up, and says nothing of the operation.
+# For an item that is pending. An error is about the lookup, and says nothing of the operation.
 AS_A_LOOK_UP = {Means.SUCCEEDED: "succeeded", Means.REFUSED: "failed_terminal"}
 DOES_NOTHING = (Means.REFUSED, Means.RATE_LIMIT, Means.NOT_SIGNED_IN)
 NUMBER = re.compile(r"7700\d{4}0077")
