@@ -32,9 +32,6 @@ class ReconcileRun(ReadOnlyModel):
     class Meta(ReadOnlyModel.Meta):
         db_table = '"fencewatch"."reconcile_run"'
 
-    def __str__(self) -> str:
-        return f"run {self.run_id} under fence {self.fence}"
-
 
 class ActionToken(ReadOnlyModel):
     """An action's idempotency token with its stored first result, visible to the user who sent it."""
@@ -86,9 +83,6 @@ class PayloadCheck(ReadOnlyModel):
     class Meta(ReadOnlyModel.Meta):
         db_table = '"fencewatch"."payload_check"'
 
-    def __str__(self) -> str:
-        return f"check {self.check_id} under fence {self.fence}"
-
 
 class Replacement(ReadOnlyModel):
     """The link between a replaced operation and its replacement."""
@@ -103,9 +97,6 @@ class Replacement(ReadOnlyModel):
 
     class Meta(ReadOnlyModel.Meta):
         db_table = '"fencewatch"."replacement"'
-
-    def __str__(self) -> str:
-        return f"replaced at {self.at}"
 
 
 class SecondPersonRequest(ReadOnlyModel):
@@ -135,9 +126,6 @@ class SecondPersonRequest(ReadOnlyModel):
 
     class Meta(ReadOnlyModel.Meta):
         db_table = '"fencewatch"."second_person_request"'
-
-    def __str__(self) -> str:
-        return f"{self.verb} asked for under fence {self.fence}"
 
 
 class TeamMember(ReadOnlyModel):
@@ -175,9 +163,6 @@ class EnqueueConflict(ReadOnlyModel):
     class Meta(ReadOnlyModel.Meta):
         db_table = '"fencewatch"."enqueue_conflict"'
 
-    def __str__(self) -> str:
-        return f"conflict of {self.job_type}"
-
 
 class Twin(ReadOnlyModel):
     """A suspected duplicate: an item with an earlier item's payload but a different operation id."""
@@ -192,9 +177,6 @@ class Twin(ReadOnlyModel):
 
     class Meta(ReadOnlyModel.Meta):
         db_table = '"fencewatch"."twin"'
-
-    def __str__(self) -> str:
-        return f"twin of {self.job_type}"
 
 
 class IntakeRejected(ReadOnlyModel):
@@ -216,9 +198,6 @@ class IntakeRejected(ReadOnlyModel):
 
     class Meta(ReadOnlyModel.Meta):
         db_table = '"fencewatch"."intake_rejected"'
-
-    def __str__(self) -> str:
-        return f"{self.reason} from {self.source}"
 
 
 class NoticeChannel(ReadOnlyModel):
@@ -268,9 +247,6 @@ class Batch(ReadOnlyModel):
     class Meta(ReadOnlyModel.Meta):
         db_table = '"fencewatch"."batch"'
 
-    def __str__(self) -> str:
-        return f"{self.verb} of {self.items} items"
-
 
 class BatchItem(ReadOnlyModel):
     """One item of a batch, with its state and fence when it was added, its forecast and its result."""
@@ -294,6 +270,3 @@ class BatchItem(ReadOnlyModel):
 
     class Meta(ReadOnlyModel.Meta):
         db_table = '"fencewatch"."batch_item"'
-
-    def __str__(self) -> str:
-        return f"{self.place}: {self.result}"

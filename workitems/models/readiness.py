@@ -22,9 +22,6 @@ class ControlCheck(ReadOnlyModel):
     class Meta(ReadOnlyModel.Meta):
         db_table = '"fencewatch"."control_check"'
 
-    def __str__(self) -> str:
-        return self.code
-
 
 class Statement(ReadOnlyModel):
     """A user's attestation about a job type, such as its owner or runbook, with an expiry date."""
@@ -41,9 +38,6 @@ class Statement(ReadOnlyModel):
 
     class Meta(ReadOnlyModel.Meta):
         db_table = '"fencewatch"."statement"'
-
-    def __str__(self) -> str:
-        return self.kind
 
 
 class Drill(ReadOnlyModel):
@@ -63,6 +57,3 @@ class Drill(ReadOnlyModel):
 
     class Meta(ReadOnlyModel.Meta):
         db_table = '"fencewatch"."drill"'
-
-    def __str__(self) -> str:
-        return self.fault

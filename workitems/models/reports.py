@@ -29,9 +29,6 @@ class Report(ReadOnlyModel):
     class Meta(ReadOnlyModel.Meta):
         db_table = '"fencewatch"."report"'
 
-    def __str__(self) -> str:
-        return f"report of {self.lines} lines"
-
 
 class ReportPart(ReadOnlyModel):
     """One encrypted chunk of an uploaded report."""
@@ -45,9 +42,6 @@ class ReportPart(ReadOnlyModel):
 
     class Meta(ReadOnlyModel.Meta):
         db_table = '"fencewatch"."report_part"'
-
-    def __str__(self) -> str:
-        return f"part {self.number}"
 
 
 class ReportItem(ReadOnlyModel):
@@ -66,9 +60,6 @@ class ReportItem(ReadOnlyModel):
     class Meta(ReadOnlyModel.Meta):
         db_table = '"fencewatch"."report_item"'
 
-    def __str__(self) -> str:
-        return self.finding
-
 
 class ReportColumns(ReadOnlyModel):
     """The saved column mapping for a job type's reports that have these headings."""
@@ -84,6 +75,3 @@ class ReportColumns(ReadOnlyModel):
 
     class Meta(ReadOnlyModel.Meta):
         db_table = '"fencewatch"."report_columns"'
-
-    def __str__(self) -> str:
-        return self.job_type

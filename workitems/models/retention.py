@@ -21,9 +21,6 @@ class RetentionRule(ReadOnlyModel):
     class Meta(ReadOnlyModel.Meta):
         db_table = '"fencewatch"."retention_rule"'
 
-    def __str__(self) -> str:
-        return self.kind
-
 
 class RetentionRound(ReadOnlyModel):
     """The single row that records when retention last scanned the whole work table."""
@@ -35,9 +32,6 @@ class RetentionRound(ReadOnlyModel):
 
     class Meta(ReadOnlyModel.Meta):
         db_table = '"fencewatch"."retention_round"'
-
-    def __str__(self) -> str:
-        return "a round"
 
 
 class RetentionCount(ReadOnlyModel):
@@ -58,9 +52,6 @@ class RetentionCount(ReadOnlyModel):
     class Meta(ReadOnlyModel.Meta):
         db_table = '"fencewatch"."retention_count"'
 
-    def __str__(self) -> str:
-        return self.job_type
-
 
 class LegalHold(ReadOnlyModel):
     """A legal hold, which blocks the removal of a tenant's data or of one operation."""
@@ -78,9 +69,6 @@ class LegalHold(ReadOnlyModel):
 
     class Meta(ReadOnlyModel.Meta):
         db_table = '"fencewatch"."legal_hold"'
-
-    def __str__(self) -> str:
-        return f"hold {self.hold_id}"
 
 
 class Erasure(ReadOnlyModel):

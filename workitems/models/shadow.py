@@ -36,9 +36,6 @@ class ShadowPeriod(ReadOnlyModel):
     class Meta(ReadOnlyModel.Meta):
         db_table = '"fencewatch"."shadow_period"'
 
-    def __str__(self) -> str:
-        return self.application
-
 
 class ShadowTask(ReadOnlyModel):
     """Shadow mode's statistics for one Celery task. Durations are in seconds."""
@@ -84,6 +81,3 @@ class ShadowFinding(ReadOnlyModel):
 
     class Meta(ReadOnlyModel.Meta):
         db_table = '"fencewatch"."shadow_finding"'
-
-    def __str__(self) -> str:
-        return self.label

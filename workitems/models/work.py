@@ -8,7 +8,7 @@ import datetime
 
 from django.db import models
 
-from fencewatch.workitems.identifiers import full, show
+from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.models.querysets import ReadOnlyQuerySet, TenantQuerySet, WorkItemQuerySet, refuse
 from fencewatch.workitems.states import LEGACY, State
 
@@ -184,11 +184,6 @@ class Item(ReadOnlyModel):
     def __str__(self) -> str:
         return show(bytes(self.op_digest))
 
-    @property
-    def full_digest(self) -> str:
-        """The full digest in hex, as used in URLs."""
-        return full(bytes(self.op_digest))
-
 
 class WorkItem(Item):
     """An item in the live work table."""
@@ -231,9 +226,6 @@ class WorkEvent(ReadOnlyModel):
     class Meta(ReadOnlyModel.Meta):
         db_table = '"fencewatch"."work_event"'
 
-    def __str__(self) -> str:
-        return f"{self.verb} under fence {self.fence}"
-
 
 class ItemKey(ReadOnlyModel):
     """The index entry of an item's digest. The raw operation id in the same row is deliberately not a field."""
@@ -246,9 +238,6 @@ class ItemKey(ReadOnlyModel):
     class Meta(ReadOnlyModel.Meta):
         db_table = '"fencewatch"."item_key"'
 
-    def __str__(self) -> str:
-        return show(bytes(self.op_digest))
-
 
 class FormerDigest(ReadOnlyModel):
     """An item's digest from before a key rotation, visible for as long as old links stay valid."""
@@ -260,9 +249,6 @@ class FormerDigest(ReadOnlyModel):
 
     class Meta(ReadOnlyModel.Meta):
         db_table = '"fencewatch"."former_digest"'
-
-    def __str__(self) -> str:
-        return show(bytes(self.former))
 
 
 class WorkerPresence(ReadOnlyModel):

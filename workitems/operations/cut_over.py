@@ -14,7 +14,7 @@ from fencewatch.workitems.operations.actions import ActionResult, submit_action
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class Replacing:
+class CutOverStatus:
     """The cut-over status of a job type that replaces a Celery task."""
 
     name: str
@@ -27,18 +27,18 @@ class Replacing:
     reasons: Sequence[str]  # the job type's suggested reasons
 
 
-def replacing(*, using: str = DASHBOARD) -> tuple[Replacing, ...]:
+def replacing(*, using: str = DASHBOARD) -> tuple[CutOverStatus, ...]:
     """Return the cut-over status of each job type that replaces a Celery task, sorted by name."""
     with connections[using].cursor() as cursor:
         cursor.execute("SELECT * FROM fencewatch.cut_overs()")
         names = [column.name for column in cursor.description or ()]
-        return tuple(Replacing(**dict(zip(names, row, strict=True))) for row in cursor.fetchall())
+        return tuple(CutOverStatus(**dict(zip(names, row, strict=True))) for row in cursor.fetchall())
 
 
 def may_switch(*, using: str = DASHBOARD) -> tuple[datetime, bool]:
     """Return the database time, and whether the current user may both cut over and switch back."""
-    sql = "SELECT clock_timestamp(), fencewatch.person_may('cut_over', NULL) AND fencewatch.person_may('switch_back', NULL)"
-    at, may = fetch_row(sql, using=using)
+    allowed = "fencewatch.person_may('cut_over', NULL) AND fencewatch.person_may('switch_back', NULL)"
+    at, may = fetch_row(f"SELECT clock_timestamp(), {allowed}", using=using)
     return at, bool(may)
 
 

@@ -33,7 +33,7 @@ class Failover:
 
 
 _SENTENCES = {
-    "not_permitted": "You may not do this. It needs a role for all tenants with this right.",
+    "not_permitted": "You may not do this. It needs a role for all tenants with this permission.",
     "reason_missing": "Enter a reason of 1 to 2,000 characters.",
     "evidence_missing": "Enter the evidence: where the old primary stopped and where the new one started. 1 to 8,000"
     " characters.",
@@ -42,8 +42,8 @@ _SENTENCES = {
     "withdrawn": "It was withdrawn. Propose it again.",
     "confirmed_already": "It is already confirmed.",
     "expired": "The proposal expired after 24 hours. Propose it again.",
-    "proposer_may_no_longer": "The person who proposed it may no longer do this. Propose it yourself, and let another"
-    " person confirm.",
+    "proposer_may_no_longer": "The user who proposed it no longer has the permission. Propose it yourself, and let"
+    " another user confirm.",
     "same_person": "You proposed it yourself. Another person must confirm it.",
 }
 
@@ -71,7 +71,7 @@ def _decide(verb: str, failover_id: int, reason: str, using: str) -> FailoverRes
     return FailoverResult(outcome=outcome, because=because)
 
 
-def everything(*, using: str = DASHBOARD) -> list[Failover]:
+def list_records(*, using: str = DASHBOARD) -> list[Failover]:
     """Return the newest 200 failover records, newest first. Empty unless the user sees all tenants."""
     sql = (
         "SELECT f.failover_id, f.from_timeline, f.to_timeline, f.proposed_at,"

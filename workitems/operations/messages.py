@@ -12,17 +12,16 @@ _BECAUSE = {
     "no_such_job_type": "There is no job type with this name.",
     "not_permitted": "Your roles in this tenant do not allow this. Ask an administrator.",
     "token_missing": "This form is not valid for you. Reload the page and use the new form.",
-    "token_reused": "This form was sent before with other content. The first answer counts. Reload the page for a new"
-    " form.",
+    "token_reused": "This form was already submitted with different input. Reload the page for a new form.",
     "reason_missing": "Enter a reason of 1 to 2,000 characters.",
-    "answered_no": "Its system answered that it did not happen. Decide about it alone.",
+    "answered_no": "Its target system reported that it did not happen. Decide about it separately.",
     "reason_names_the_item": "The reason contains the item's real id, which must not be in the log. Use its digest"
     " instead.",
     "changed_meanwhile": "It changed after you opened the page, so nothing was done. Check it again, then decide.",
     "not_seen": "Something happened to it that your page did not show yet. Check it again, then decide.",
-    "position_lost": "The database has changed to another server since you opened the page. It may lack what the page"
-    " showed. Check it again, then decide.",
-    "position_missing": "This form does not say how old its page is. Check the page again, then decide.",
+    "position_lost": "The database has failed over to another server since you opened the page. It may lack what the"
+    " page showed. Check it again, then decide.",
+    "position_missing": "This form does not say when its page was read. Check the page again, then decide.",
     "locked": "Another change still locks it, so nothing was done. Try again in a few seconds.",
     "not_unknown": "Only for unknown items.",
     "ended": "It has ended, and this never changes. If it failed and is still wanted, enqueue a new operation.",
@@ -30,27 +29,27 @@ _BECAUSE = {
     "reconcile_runs": "A reconcile is running. Wait until it answers or expires.",
     "no_fresh_answer": "Reconcile first. This needs a valid answer that the effect did not happen.",
     "no_fresh_verdict": "Record a verdict first. This needs a valid verdict that the effect did not happen.",
-    "second_person_needed": "This needs a second person. Send a request.",
-    "second_person_asked": "A request already waits for a second person.",
-    "one_person_is_enough": "This needs no second person. Do it yourself.",
+    "second_person_needed": "This needs a second approver. Send a request.",
+    "second_person_asked": "A request already waits for a second approver.",
+    "one_person_is_enough": "This needs no second approver. Do it yourself.",
     "no_such_request": "There is no such request, or you may not see it.",
     "decided_already": "Another person decided first.",
     "request_expired": "The request expired. Send a new one if it is still needed.",
-    "requester_may_no_longer": "The person who sent the request may no longer do this. Send a new request if it is"
+    "requester_may_no_longer": "The user who sent the request no longer has the permission. Send a new request if it is"
     " still needed.",
     "own_request": "This is your own request. Another person must decide.",
     "not_your_request": "Only the person who sent the request can withdraw it. Decline it instead.",
-    "not_your_team": "It belongs to another producer team, which must decide. `fencewatch team add` adds people to a"
+    "not_your_team": "It belongs to another producer team, which must decide. `fencewatch team add` adds users to a"
     " team.",
-    "not_quarantined": "Its payload needs no decision.",
+    "not_quarantined": "It is not quarantined, so its payload needs no decision.",
     "archived": "It is finished and in the archive, so nothing changes it any more.",
     "replaced_already": "A new operation already replaces it.",
     "looked_before_settled": "Reconcile again. An earlier call may still have been running when the system answered.",
     "first_run_waits": "Its producer team must approve or reject its first run.",
     "seen_to_already": "Another person marked these as seen, or new ones came in. The list is up to date now.",
-    "tenant_closed": "This tenant is being erased, so none of its work begins any more.",
+    "tenant_closed": "This tenant is being erased, so none of its work can start.",
     "suspended": "No item can be changed while the database is suspended.",
-    "no_such_verb": "There is no such verb.",
+    "no_such_verb": "There is no such action.",
 }
 _BECAUSE |= {
     because: sentence

@@ -15,7 +15,7 @@ _ROUNDS = 3  # a round skips locked rows, and the next round finds them
 
 
 @dataclass(frozen=True, kw_only=True)
-class Redigested:
+class RedigestProgress:
     """The progress of `redigest`: rows changed in the last batch, and in the whole run so far."""
 
     changed: int
@@ -46,7 +46,7 @@ def rotate_tenant_key(*, tenant_id: str, reason: str = "", using: str = "owner")
 
 def redigest(
     *, tenant_id: str, resolve_days: int = RESOLVE_DAYS, batch: int = 1_000, reason: str = "", using: str = "owner"
-) -> Iterator[Redigested]:
+) -> Iterator[RedigestProgress]:
     """Recompute a tenant's item digests under its newest key, yielding progress after each committed batch.
 
     Old links keep resolving for `resolve_days` (0 to 3,650). The run can be interrupted and restarted at any point.
@@ -65,7 +65,7 @@ def redigest(
             in_round += changed
             total += changed
             if changed:
-                yield Redigested(changed=changed, total=total)
+                yield RedigestProgress(changed=changed, total=total)
         if not in_round or not rows_left(tenant_id=tenant_id, using=using):
             break
     # Retention scans the table in physical order and may have missed rows that these updates moved. Restart its scan.

@@ -18,7 +18,7 @@ type Key = tuple[str, str, str, str]
 
 
 @dataclass(frozen=True, kw_only=True)
-class Mark:
+class Assignment:
     """A user's assignment to a cause on the overview."""
 
     person: int
@@ -30,7 +30,7 @@ class Mark:
 
 
 @dataclass(frozen=True, kw_only=True)
-class LastTime:
+class LastBatch:
     """The last finished batch for an item list. `done` counts its successes, or is None if the batch is too large."""
 
     batch_id: UUID
@@ -49,25 +49,25 @@ class OpenBatch:
     stage: str
 
 
-def marks() -> Mapping[Key, list[Mark]]:
+def marks() -> Mapping[Key, list[Assignment]]:
     """Return the assignments that this user may see, by cause, newest first."""
     found = defaultdict(list)
     rows = fetch_all(statements(_SQL)["taken"], using=DASHBOARD)
     for name, state, because, fault, person, at, later_until, note, is_whole in rows:
-        mark = Mark(person=person, at=at, later_until=later_until, note=note, is_whole=is_whole)
+        mark = Assignment(person=person, at=at, later_until=later_until, note=note, is_whole=is_whole)
         found[state, name, because, fault].append(mark)
     return found
 
 
-def valid_marks(
-    found: Iterable[Mark], *, since: datetime.datetime, at: datetime.datetime
-) -> tuple[tuple[Mark, ...], bool]:
+def active_assignments(
+    found: Iterable[Assignment], *, since: datetime.datetime, at: datetime.datetime
+) -> tuple[tuple[Assignment, ...], bool]:
     """Return the assignments that still apply to a cause, and whether the cause is snoozed.
 
     An assignment that covers all the viewer's tenants supersedes older ones, of which only the notes remain. An
     assignment older than all current items has lapsed, unless its snooze is still running.
     """
-    shown: list[Mark] = []
+    shown: list[Assignment] = []
     stands_later = is_replaced = False
     for mark in found:
         is_later = mark.later_until is not None and mark.later_until > at
@@ -85,12 +85,12 @@ def open_batches(queries: Iterable[str]) -> Mapping[str, OpenBatch]:
     return {query: OpenBatch(batch_id=found, made_by=person, stage=stage) for query, found, person, stage in rows}
 
 
-def last_times(queries: Iterable[str]) -> Mapping[str, LastTime]:
+def last_batches(queries: Iterable[str]) -> Mapping[str, LastBatch]:
     """Return the last finished batch of each item list, keyed by the list's query string."""
     rows = fetch_all(
         statements(_SQL)["last_times"], {"queries": sorted(set(queries)), "counted": COUNTED}, using=DASHBOARD
     )
     return {
-        query: LastTime(batch_id=batch_id, verb=verb, ended_at=ended_at, items=items, done=done)
+        query: LastBatch(batch_id=batch_id, verb=verb, ended_at=ended_at, items=items, done=done)
         for query, batch_id, verb, ended_at, items, done in rows
     }

@@ -18,16 +18,16 @@ from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db import shards
 from fencewatch.workitems.db.statements import fetch_all, statements
 from fencewatch.workitems.queries.cause_history import (
-    LastTime,
-    Mark,
+    Assignment,
+    LastBatch,
     OpenBatch,
-    last_times,
+    active_assignments,
+    last_batches,
     marks,
     open_batches,
-    valid_marks,
 )
 from fencewatch.workitems.queries.cause_labels import went_wrong
-from fencewatch.workitems.queries.item import NextAsk
+from fencewatch.workitems.queries.item import NextReconcile
 from fencewatch.workitems.queries.job_facts import JobFacts, facts_of, registered_types
 from fencewatch.workitems.queries.reading import Parts
 from fencewatch.workitems.queries.scope import Filters
@@ -116,12 +116,12 @@ class Waiting(Cause):
     kinds: tuple[Kind, ...]  # most frequent first
     urgency: int
     is_mine: bool = False  # this user may act on the items
-    next_ask: NextAsk | None = None  # the earliest scheduled reconcile of the oldest items
+    next_ask: NextReconcile | None = None  # the earliest scheduled reconcile of the oldest items
     left_to_people: bool | None = None  # an old item has no scheduled reconcile; None if the query timed out
     in_decision: bool = False  # an open request or batch suspends scheduled reconciles
-    marks: tuple[Mark, ...] = ()
+    marks: tuple[Assignment, ...] = ()
     is_later: bool = False  # snoozed
-    last_time: LastTime | None = None
+    last_time: LastBatch | None = None
     open_batch: OpenBatch | None = None
     database: str = field(default_factory=shards.shown_name)
 
@@ -169,7 +169,7 @@ def causes(
     names = {tally.job_type for tally in tallies}
     registered = registered_types(names)
     facts = {name: facts_of(name, registered.get(name)) for name in names}
-    taken = parts.read("who has taken what", marks) or {}
+    taken = parts.read("who has taken each cause", marks) or {}
     found = [
         _waiting(
             Cause(facts=facts[key[1]], state=key[0], because=key[2], fault=key[3]),
@@ -181,7 +181,7 @@ def causes(
         for key, group in groups.items()
     ]
     found.sort(key=lambda one: (one.is_later, one.urgency, one.since, one.query))
-    scheduled = parts.read("what Fencewatch asks next", lambda: _scheduled(found)) or found
+    scheduled = parts.read("scheduled reconciles", lambda: _scheduled(found)) or found
     return tuple(parts.read("batches", lambda: _with_batches(scheduled)) or scheduled)
 
 
@@ -226,18 +226,13 @@ def _state_of(tally: Tally) -> str:
 
 
 def _waiting(
-    cause: Cause,
-    tallies: Sequence[Tally],
-    *,
-    at: datetime.datetime,
-    is_cut: bool,
-    taken: Sequence[Mark],
+    cause: Cause, tallies: Sequence[Tally], *, at: datetime.datetime, is_cut: bool, taken: Sequence[Assignment]
 ) -> Waiting:
     urgency = min(_urgency(tally, cause.facts) for tally in tallies)
     since = min(tally.since for tally in tallies)
     if cause.state == STALLED and at - since < _SOON:
         urgency = _BY_ITSELF
-    valid, is_later = valid_marks(taken, since=since, at=at)
+    valid, is_later = active_assignments(taken, since=since, at=at)
     return Waiting(
         **vars(cause),
         count=sum(tally.count for tally in tallies),
@@ -299,15 +294,15 @@ def _scheduled(shown: Sequence[Waiting]) -> list[Waiting]:
 def _with_batches(shown: Sequence[Waiting]) -> list[Waiting]:
     """Add each cause's open batch and last finished batch."""
     queries = [one.query for one in shown]
-    ended, begun = last_times(queries), open_batches(queries)
+    ended, begun = last_batches(queries), open_batches(queries)
     return [replace(one, last_time=ended.get(one.query), open_batch=begun.get(one.query)) for one in shown]
 
 
-def _next_asks(items: list[bytes]) -> dict[bytes, NextAsk | None]:
+def _next_asks(items: list[bytes]) -> dict[bytes, NextReconcile | None]:
     """Return each item's next scheduled reconcile, or None for an item that awaits a user's decision."""
     rows = _query("next_asks", {"items": items}) if items else []
     return {
-        bytes(item): None if at is None else NextAsk(due_at=at, number=number, at_most=most)
+        bytes(item): None if at is None else NextReconcile(due_at=at, number=number, at_most=most)
         for item, at, number, most in rows
     }
 

@@ -20,7 +20,7 @@ _FULL = re.compile(r"[0-9a-fA-F]{64}")
 
 
 @dataclass(frozen=True, kw_only=True)
-class Wanted:
+class DigestQuery:
     """A parsed digest: either the full hex form, or a short base32 prefix."""
 
     full: str = ""
@@ -48,16 +48,16 @@ class Found:
     more: bool
 
 
-def read(text: str) -> Wanted | None:
+def read(text: str) -> DigestQuery | None:
     """Parse a pasted digest, ignoring spaces, hyphens and invisible characters. Return None if it is not a digest."""
     bare = re.sub(r"[\s-]", "", plain(text))
     if _FULL.fullmatch(bare):
-        return Wanted(full=bare.lower())
+        return DigestQuery(full=bare.lower())
     short = _SHORT.fullmatch(bare.upper())
     if short is None:
         return None
     groups = [short[1][i : i + 4] for i in range(0, len(short[1]), 4)]
-    return Wanted(short="op_" + "-".join(groups), has_prefix=bare.upper().startswith("OP_"))
+    return DigestQuery(short="op_" + "-".join(groups), has_prefix=bare.upper().startswith("OP_"))
 
 
 def current(scope: Scope, digest: bytes) -> bytes | None:
@@ -76,7 +76,7 @@ def listed(digests: Sequence[bytes], *, more: bool) -> Found:
     return Found(rows=rows_of(digests, at=at), at=at, more=more)
 
 
-def find(scope: Scope, wanted: Wanted) -> Found:
+def find(scope: Scope, wanted: DigestQuery) -> Found:
     """Return the items in `scope` whose digest starts with the prefix, in digest order.
 
     This uses a range condition, because LIKE cannot use the index under row-level security.

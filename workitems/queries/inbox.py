@@ -134,7 +134,7 @@ def inbox(scope: Scope, teams: tuple[str, ...] = ()) -> Inbox:
         first_runs = parts.read("first runs", lambda: _query("first_runs", params)) or []
         conflicts = parts.read("conflicts", lambda: _query("conflicts", params)) or []
         rejected = parts.read("refused messages", lambda: _query("rejected", params)) or []
-        twins = parts.read("twins", lambda: producers(tenants)) or ()
+        twins = parts.read("suspected duplicates", lambda: producers(tenants)) or ()
     return Inbox(
         at=at,
         teams=teams,

@@ -27,9 +27,9 @@ from fencewatch.workitems.queries.history import (
 from fencewatch.workitems.queries.lost_claims import (
     EarlierWorker,
     earlier_worker,
+    most_significant_outcome,
     silent_workers,
     start_of,
-    weightiest_outcome,
 )
 from fencewatch.workitems.queries.payload_checks import CheckRun, newest_check, waits_for_producer
 from fencewatch.workitems.queries.reading import database_clock, in_parts, stamp_of
@@ -40,7 +40,7 @@ from fencewatch.workitems.states import State
 
 
 @dataclass(frozen=True, kw_only=True)
-class NextAsk:
+class NextReconcile:
     """The next automatic reconcile of an unknown item, which is try `number` of `at_most`."""
 
     due_at: datetime.datetime
@@ -75,7 +75,7 @@ class Item(Row):
     earlier_workers: tuple[EarlierWorker, ...] = ()  # workers that may still act on an unknown item
     double: DoubleEffect | None = None
     runs: tuple[Run, ...] = ()  # newest first
-    next_ask: NextAsk | None = None  # None if no automatic reconcile is scheduled
+    next_ask: NextReconcile | None = None  # None if no automatic reconcile is scheduled
     payload_check: CheckRun | None = None  # the latest one
     requests: tuple[Request, ...] = ()  # approval requests, newest first
     replaced_by: str = ""  # digest of the operation that replaced this one, or empty
@@ -225,7 +225,7 @@ def item(scope: Scope, digest: bytes, *, before_event: int | None = None) -> Ite
         lines=tuple(lines),
         older_events=lines[-1].first.event_id if lines and lines[-1].first is not shown[-1] else None,
         contradiction=contradiction,
-        late_outcome=_bearing(weightiest_outcome(newest), row, newest),
+        late_outcome=_bearing(most_significant_outcome(newest), row, newest),
         has_errors=any(event.verb == "error" for event in newest),
         began_before_history=history is not None
         and len(newest) <= EVENTS_READ
@@ -251,7 +251,8 @@ def _details(found: Any, silent: Sequence[str], *, at: datetime.datetime) -> dic
         "SELECT fencewatch.reference_digest(own.digest), p.digests, p.fences, n.due_at, n.number, n.at_most,"
         " (SELECT t.first_digest FROM fencewatch.twin t WHERE t.op_digest = own.digest),"
         " ARRAY(SELECT right(w.worker, 8) FROM fencewatch.worker_presence w"
-        " WHERE right(w.worker, 8) = ANY (%(starts)s::text[]) AND w.seen_at > %(at)s::timestamptz - interval '1 minute'),"
+        " WHERE right(w.worker, 8) = ANY (%(starts)s::text[])"
+        " AND w.seen_at > %(at)s::timestamptz - interval '1 minute'),"
         " d.effects, d.at, d.closed_at, d.closed_by"
         " FROM (SELECT %(digest)s::bytea) own (digest)"
         " CROSS JOIN LATERAL fencewatch.provider_digests(own.digest) p"
@@ -269,7 +270,7 @@ def _details(found: Any, silent: Sequence[str], *, at: datetime.datetime) -> dic
         "reference_short": show(reference, prefix="ref") if reference else "",
         "provider_references": at_provider,
         "runs": runs_of(found, at=at),
-        "next_ask": None if due_at is None else NextAsk(due_at=due_at, number=number, at_most=at_most),
+        "next_ask": None if due_at is None else NextReconcile(due_at=due_at, number=number, at_most=at_most),
         "payload_check": newest_check(found, at=at) if waits_for_producer(found) else None,
         "requests": requests_of(found, at=at),
         "replaced_by": replaced_by,

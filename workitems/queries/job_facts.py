@@ -5,7 +5,6 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 from fencewatch.workitems.models import JobType
-from fencewatch.workitems.models.querysets import DatabaseClock
 from fencewatch.workitems.queries.reading import select
 from fencewatch.workitems.states import DUPLICATE_RISK, LEGACY, TARGET_NAME, State, Target, next_owner
 
@@ -19,8 +18,8 @@ _MAY_BE_ALIVE = (
     " system."
 )
 _EARLIER = (
-    "An attempt before the one that quarantined it may have acted. Look it up in the other system first. If it happened,"
-    " reject it: it becomes unknown, and a reconcile ends it."
+    "An attempt before the one that quarantined it may have acted. Look it up in the other system first. If it"
+    " happened, reject it: it becomes unknown, and a reconcile ends it."
 )
 
 
@@ -133,7 +132,7 @@ class JobFacts:
         if self.target == Target.D and self.foreign_claims:
             return "A worker may send it again after a lost lease"
         if self.drops_repeats is False:
-            return "Nobody has said that the provider drops repeats. A retry may send it again"
+            return "The provider is not known to deduplicate. A retry may send it again"
         risk = DUPLICATE_RISK[Target(self.target)].format(window=self.key_window)
         return f"{risk}, as the file of job types says" if self.is_foreign else risk
 
@@ -187,12 +186,6 @@ def registered_types(names: Iterable[str] | None = None) -> dict[str, JobType]:
     which = "true" if names is None else "i.name = ANY (%(names)s::text[])"
     found = select(JobType, f"WHERE {which} ORDER BY i.name", {"names": list(names or ())})
     return {row.name: row for row in found if not row.name.endswith(" (drill)")}
-
-
-def hold_of(name: str) -> JobFacts | None:
-    """Return a job type's facts if it is on hold now, otherwise None."""
-    held = JobType.objects.filter(name=name, held_until__gt=DatabaseClock()).first()
-    return None if held is None else facts_of(name, held)
 
 
 def held_words(facts: JobFacts) -> str:

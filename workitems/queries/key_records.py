@@ -41,13 +41,8 @@ def ending_facts(*, at: datetime.datetime, using: str = DASHBOARD) -> list[JobFa
 
 def ending_keys(scope: Scope, *, at: datetime.datetime) -> Sequence[EndingKey]:
     """Return the expired and expiring key records, with the number of queued items that each expired one blocks."""
-    return [
-        EndingKey(
-            facts=facts,
-            is_over=facts.key_is_over(at),
-            waiting=counted(scope, Filters(states=(State.QUEUED,), job_types=(facts.name,)), at=at)
-            if facts.key_is_over(at)
-            else None,
-        )
-        for facts in ending_facts(at=at)
-    ]
+    keys = []
+    for facts in ending_facts(at=at):
+        is_over, queued = facts.key_is_over(at), Filters(states=(State.QUEUED,), job_types=(facts.name,))
+        keys.append(EndingKey(facts=facts, is_over=is_over, waiting=counted(scope, queued, at=at) if is_over else None))
+    return keys

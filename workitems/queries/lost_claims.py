@@ -41,7 +41,7 @@ def earlier_worker(name: str, *, running: Collection[str]) -> EarlierWorker:
     return EarlierWorker(name=name, host=host, pid=pid, reports=bool(found) and start_of(name) in running)
 
 
-def weightiest_outcome(events: Sequence[Event]) -> Event | None:
+def most_significant_outcome(events: Sequence[Event]) -> Event | None:
     """Return the newest late success that a worker reported, or failing that its newest other late outcome."""
     late = [event for event in events if event.is_news and not event.is_by_webhook]
     return next((event for event in late if event.tried == "complete"), next(iter(late), None))

@@ -14,6 +14,21 @@ from fencewatch.workitems.queries.situations import spell as spell
 from fencewatch.workitems.queries.stored import stored_items
 from fencewatch.workitems.states import State, Target
 
+_UNCHANGED = (  # the columns that a Row copies from the stored item
+    *("job_type", "foreign_claimed", "failed_over", "effect_fence", "effect_at", "since", "fence", "lease_owner"),
+    *(
+        "lease_expires_at",
+        "progress",
+        "progress_at",
+        "outcome_code",
+        "fault",
+        "closed",
+        "is_pending",
+        "updated_at",
+        "enqueued_at",
+    ),
+)
+
 
 @dataclass(frozen=True, kw_only=True)
 class Row:
@@ -103,7 +118,8 @@ class Row:
         item = self.stored
         if not self.is_pending or self.state is State.CLAIMED or not self.can_ask:
             return None
-        return max(filter(None, (item.available_at, item.paused_until, self.facts.held_until)))  # type: ignore[no-any-return]
+        times = (item.available_at, item.paused_until, self.facts.held_until)
+        return max(filter(None, times))  # type: ignore[no-any-return]
 
     @property
     def can_ask(self) -> bool:
@@ -189,44 +205,28 @@ def _fields(item: Any, facts: JobFacts) -> dict[str, Any]:
     unspent = item.unspent_attempts
     asks = item.is_pending and state is State.CLAIMED  # such a claim counts only if it ends the item
     return {
+        **{name: getattr(item, name) for name in _UNCHANGED},
         "stored": item,
         "digest": bytes(item.op_digest),
         "full": full(item.op_digest),
         "short": show(item.op_digest),
         "tenant_digest": bytes(item.tenant_digest),
         "tenant_label": item.label or show(item.tenant_digest, prefix="tn"),
-        "job_type": item.job_type,
         "facts": facts,
         "state": state,
         "lapsed": lapsed,
         "without_progress": item.is_without_progress,
         "waiting": item.waiting_in_worker,
-        "foreign_claimed": item.foreign_claimed,
-        "failed_over": item.failed_over,
-        "effect_fence": item.effect_fence,
-        "effect_at": item.effect_at,
-        "since": item.since,
         "age_seconds": max(0.0, item.age),
         "due_in_seconds": -item.age if state is State.QUEUED and item.age < 0 else None,
-        "fence": item.fence,
         "attempts": item.attempts - unspent - asks,
         "max_attempts": item.max_attempts - unspent,
         "unspent": unspent,
-        "lease_owner": item.lease_owner,
-        "lease_expires_at": item.lease_expires_at,
         "lease_left_seconds": item.lease_left,
-        "progress": item.progress,
-        "progress_at": item.progress_at,
         "silent_seconds": item.silent_for,
-        "outcome_code": item.outcome_code,
-        "fault": item.fault,
         "awaits_approval": item.start_when_approved is not None,
-        "closed": item.closed,
         "held": situations.is_held(item),
-        "is_pending": item.is_pending,
         "waits_for_pause": situations.waits_for_pause(item),
-        "updated_at": item.updated_at,
-        "enqueued_at": item.enqueued_at,
         "next_owner": _next_owner(item, state=state, facts=facts, lapsed=lapsed),
         "reason": situations.reason(item, state=state, facts=facts, lapsed=lapsed),
         "acted": situations.acted(item),

@@ -228,9 +228,10 @@ def pending_range(state: State, scope: Scope) -> IndexRange:
         start = "SELECT unnest(%(tenants)s::bytea[]), ''::text"
         further = "i.tenant_digest = walk.tenant AND i.job_type > walk.kind"
     pairs = (
-        f"WITH RECURSIVE walk (tenant, kind) AS ({start} UNION ALL SELECT n.* FROM walk CROSS JOIN LATERAL ("  # noqa: S608
-        f"SELECT i.tenant_digest, i.job_type FROM fencewatch.work_item i WHERE i.state = 'queued' AND {_PENDING}"
-        f" AND {further} ORDER BY i.tenant_digest, i.job_type LIMIT 1) n) SELECT * FROM walk WHERE kind <> ''"
+        f"WITH RECURSIVE walk (tenant, kind) AS ({start} UNION ALL SELECT n.* FROM walk"  # noqa: S608
+        " CROSS JOIN LATERAL (SELECT i.tenant_digest, i.job_type FROM fencewatch.work_item i"
+        f" WHERE i.state = 'queued' AND {_PENDING} AND {further} ORDER BY i.tenant_digest, i.job_type LIMIT 1) n)"
+        " SELECT * FROM walk WHERE kind <> ''"
     )
     within = f"{_PENDING} AND i.tenant_digest = part.tenant AND i.job_type = part.kind"
     return IndexRange(state=state, source=f"({pairs}) AS part", within=within, since="i.pending_since")

@@ -33,11 +33,8 @@ def spell(seconds: float) -> str:
 
 def is_held(item: Any) -> bool:
     """Return whether an item's job type is on hold."""
-    return (
-        item.registered is not None
-        and item.registered.held_until is not None
-        and item.registered.held_until > item.clock
-    )
+    held_until = item.registered and item.registered.held_until
+    return held_until is not None and held_until > item.clock
 
 
 def waits_for_pause(item: Any) -> bool:
@@ -57,16 +54,12 @@ def acted(item: Any) -> str:
         return f"it may have acted since {_moment(item.effect_at)}"
     if item.foreign_claimed:
         return "a worker of another program had it, so it may have acted"
-    if (
-        item.state == State.CLAIMED
-        and not item.waiting_in_worker
-        and item.registered
-        and item.registered.target == Target.D
-    ):
+    target = item.registered and item.registered.target
+    if item.state == State.CLAIMED and not item.waiting_in_worker and target == Target.D:
         return "its handler has started, so it may have acted"
     if item.failed_over:
         return "a failover or a restore may have lost one of its claims, so it may have acted"
-    if item.registered is not None and item.registered.target == Target.A:
+    if target == Target.A:
         return "it has not acted: its effect is saved together with its outcome"
     return "it has not acted"
 
@@ -174,7 +167,7 @@ def _next_ask(item: Any, *, facts: JobFacts) -> str:
     if is_held(item):
         return f"{held_words(facts)} After that, Fencewatch asks again."
     due_in = (max(item.available_at, item.paused_until or item.clock) - item.clock).total_seconds()
-    return f"Fencewatch asks again in {spell(due_in)}." if due_in >= 1 else "The next ask is due."
+    return f"Fencewatch asks again in {spell(due_in)}." if due_in >= 1 else "The next poll is due."
 
 
 def _paused(item: Any) -> str:

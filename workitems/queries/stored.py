@@ -20,7 +20,8 @@ _NAMES = (
 _ROWS = f"""
 SELECT i.*, (SELECT t.label FROM fencewatch.tenant t WHERE t.tenant_digest = i.tenant_digest),
        (i.state = 'claimed' AND {WITHOUT_PROGRESS}) IS TRUE, {FAILED_OVER}, r.since, r.until,
-       i.state = 'unknown' AND (i.fence >> 32) - i.timeline_shift <> ALL ((SELECT fencewatch.safe_timelines())::bigint[])
+       i.state = 'unknown'
+       AND (i.fence >> 32) - i.timeline_shift <> ALL ((SELECT fencewatch.safe_timelines())::bigint[])
   FROM (SELECT {columns_of(WorkItem)}, NULL::timestamptz FROM fencewatch.work_item i
          WHERE i.ctid = ANY ((SELECT fencewatch.places_of(%(digests)b::bytea[]))::tid[])
         UNION ALL

@@ -67,7 +67,7 @@ def workers(scope: Scope) -> Workers:
     """Return the workers with their claims in `scope`, counting the oldest 10,000 claims of each index range."""
     at = database_clock()
     with in_parts() as parts:
-        rows = parts.read("what the workers hold", lambda: _claims(scope)) or []
+        rows = parts.read("the claims of each worker", lambda: _claims(scope)) or []
     by_name: dict[str, Counter[str]] = defaultdict(Counter)
     for name, job_type, count, _, _ in rows:
         if job_type is not None:

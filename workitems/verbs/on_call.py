@@ -58,7 +58,7 @@ ON_CALL = (
         done="Will run again",
         effect="Puts the item back to `queued`, with the same identity, and grants one more attempt.",
         condition="A valid `did_not_happen`. Attempts are below the ceiling. Type C: the provider still remembers the"
-        " key. Where nothing stops a repeat, as at type D: a second person agrees.",
+        " key. Where nothing prevents a duplicate, as with type D: a second approver agrees.",
         states=(State.UNKNOWN,),
         leads_to=(State.QUEUED,),
         changes=("max_attempts", "available_at", "cleared_for_attempt"),
@@ -80,10 +80,10 @@ ON_CALL = (
         button="Record verdict",
         does="records what you found out yourself",
         done="Verdict recorded",
-        effect="Records what a person found out. Happened: `succeeded`. Did not happen: still `unknown`, but it can run"
+        effect="Records what a user found out. Happened: `succeeded`. Did not happen: still `unknown`, but it can run"
         " again. Nobody can find out: closed as unresolved.",
         condition="The system was asked first, if there is a reconciler. The settle time is over. There is evidence,"
-        " unless nobody can find out. Against the system's own answer: a second person agrees.",
+        " unless nobody can find out. Against the system's own answer: a second approver agrees.",
         states=(State.UNKNOWN,),
         leads_to=(State.UNKNOWN, State.SUCCEEDED),
         changes=("closed",),

@@ -9,7 +9,7 @@ ON_JOB_TYPES = (
         does="stops new claims for some hours",
         done="On hold",
         effect="Stops workers from claiming items of a job type for 1 to 720 hours. Claimed items go on.",
-        condition="The person has the role for all tenants.",
+        condition="The user has the role for all tenants.",
         inputs=(
             Hours(
                 name="hours",
@@ -30,7 +30,7 @@ ON_JOB_TYPES = (
         does="lets workers claim it again",
         done="No longer on hold",
         effect="Ends a hold.",
-        condition="The person has the role for all tenants.",
+        condition="The user has the role for all tenants.",
         consequences=("Workers claim its items again at once.",),
         reasons=("The other system works again", "The cause is fixed"),
         roles=("operator",),
@@ -38,18 +38,17 @@ ON_JOB_TYPES = (
     Verb(
         code="confirm",
         button="Confirm",
-        does="states who answers for a job type, for some months",
+        does="attests who is responsible for a job type, for some months",
         done="Confirmed",
-        effect="States who answers for job types, where their runbook is, who is told of trouble, and who has reviewed"
-        " their data, for 1 to 12 months.",
-        condition="The person has the role for all tenants. Only auditors state who has reviewed the data.",
+        effect="Attests the owner, runbook, alert recipient and data reviewer of job types, for 1 to 12 months.",
+        condition="The user has the role for all tenants. Only auditors attest who has reviewed the data.",
         roles=("operator", "auditor"),
         takes_reason=False,
         refusals={
-            "no_such_term": "A statement counts for 1 to 12 months.",
+            "no_such_term": "An attestation is valid for 1 to 12 months.",
             "nothing_stated": "Enter at least one name or address.",
             "statement_too_long": "A name or an address has at most 500 characters.",
-            "not_your_review": "Only auditors state who has reviewed the data. Leave that field empty.",
+            "not_your_review": "Only auditors attest who has reviewed the data. Leave that field empty.",
         },
     ),
     Verb(
@@ -58,8 +57,8 @@ ON_JOB_TYPES = (
         does="lets the new job run instead of the Celery task",
         done="Cut over",
         effect="Lets a job run its own code from now on, and no longer the Celery task that it replaces.",
-        condition="The person has the role for all tenants. The shadow has been clean for 7 days, and the drill has"
-        " passed, or the person insists.",
+        condition="The user has the role for all tenants. The shadow has been clean for 7 days, and the drill has"
+        " passed, or the user overrides this.",
         inputs=(
             Choice(
                 name="anyway",
@@ -70,12 +69,12 @@ ON_JOB_TYPES = (
                 ),
             ),
         ),
-        consequences=("Operations that Celery has already stay there.",),
+        consequences=("Operations that were already handed to Celery stay there.",),
         reasons=("The shadow is clean, and the drill has passed",),
         roles=("operator",),
         refusals={
-            "shadow_not_clean": "The shadow has not been clean for 7 days. Wait, or insist.",
-            "not_drilled": "The drill has not passed. Run `fencewatch drill`, or insist.",
+            "shadow_not_clean": "The shadow has not been clean for 7 days. Wait, or cut over anyway.",
+            "not_drilled": "The drill has not passed. Run `fencewatch drill`, or cut over anyway.",
             "replaces_no_task": "This job type replaces no Celery task.",
         },
     ),
@@ -84,8 +83,8 @@ ON_JOB_TYPES = (
         button="Switch back",
         does="lets the Celery task run again",
         done="Switched back",
-        effect="Lets the Celery task run again that a job replaces.",
-        condition="The person has the role for all tenants.",
+        effect="Switches a job back to the Celery task that it replaces.",
+        condition="The user has the role for all tenants.",
         consequences=("Operations that the new job has begun stay there.",),
         reasons=("The new job fails", "The other system is not ready"),
         roles=("operator",),
@@ -98,7 +97,7 @@ PROVE = Verb(
     does="lets workers check a job type at once",
     done="Workers check now. The results appear here within seconds",
     effect="Lets workers repeat the checks of a job type, or of all, within seconds.",
-    condition="The person has the role for all tenants.",
+    condition="The user has the role for all tenants.",
     roles=("operator", "auditor"),
     takes_reason=False,
 )
@@ -109,20 +108,20 @@ ON_REQUESTS = (
         button="Agree",
         does="does what was requested",
         done="Agreed",
-        effect="Does what another person requested.",
-        condition="The person may use that verb, and did not send the request.",
+        effect="Does what another user requested.",
+        condition="The user may perform that action, and did not send the request.",
         reasons=("Checked it, and it is right",),
-        command="agree to another person's request, which carries it out",
+        command="agree to another user's request, which carries it out",
     ),
     Verb(
         code="decline",
         button="Decline",
         does="ends the request without any change",
         done="Declined",
-        effect="Ends another person's request without any change.",
-        condition="The person may use that verb, and did not send the request.",
+        effect="Ends another user's request without any change.",
+        condition="The user may perform that action, and did not send the request.",
         reasons=("Not enough evidence", "Ask the system's owner first"),
-        command="end another person's request",
+        command="end another user's request",
     ),
     Verb(
         code="withdraw",
@@ -130,7 +129,7 @@ ON_REQUESTS = (
         does="takes your request back",
         done="Withdrawn",
         effect="Takes one's own request back.",
-        condition="The person sent the request.",
+        condition="The user sent the request.",
         reasons=("No longer needed", "Sent by mistake"),
         command="take your own request back",
     ),
@@ -138,11 +137,11 @@ ON_REQUESTS = (
 
 REQUEST = Verb(
     code="request",
-    button="Request a second person",
-    does="sends a request to a second person",
+    button="Request a second approver",
+    does="sends a request to a second approver",
     done="Request sent",
-    effect="Requests that a second person agrees to a verb.",
-    condition="The job type demands a second person for the verb, and the person may use the verb.",
+    effect="Requests a second user's approval for an action.",
+    condition="The action needs two-person approval, and the user may perform it.",
 )
 SEE_TO = Verb(
     code="see_to",
@@ -150,7 +149,7 @@ SEE_TO = Verb(
     does="removes it from the list",
     done="Marked as seen",
     effect="Removes refused messages and conflicts from the inbox.",
-    condition="The person belongs to the producer team.",
+    condition="The user belongs to the producer team.",
     roles=("approver",),
     by_team=True,
     takes_reason=False,
@@ -162,7 +161,7 @@ CLOSE_DOUBLE = Verb(
     done="Double effect closed",
     next="It has left the overview.",
     effect="Records that somebody has dealt with an item that happened twice. It undoes nothing.",
-    condition="The item has as many effects as the person saw.",
+    condition="The item has as many effects as the user saw.",
     reasons=("The second effect is undone", "The customer is told", "The other system shows only one effect"),
     roles=("operator",),
     refusals={
@@ -175,11 +174,11 @@ ON_CAUSES = (
     Verb(
         code="take",
         button="Take it",
-        does="shows colleagues that you look after it",
+        does="shows colleagues that you are handling it",
         done="Taken",
-        effect="Shows colleagues who looks after a cause on the overview, with a note. For up to 72 hours, the cause can"
-        " stand at the end.",
-        condition="None. Another person can take it over.",
+        effect="Assigns a cause on the overview to the user, with a note. It can move the cause to the end for up to"
+        " 72 hours.",
+        condition="None. Another user can take it over.",
         inputs=(
             Text(
                 name="note",
@@ -204,10 +203,10 @@ ON_CAUSES = (
     Verb(
         code="leave",
         button="Give it back",
-        does="shows colleagues that you no longer look after it",
+        does="shows colleagues that you are no longer handling it",
         done="Given back",
-        effect="Ends what `take` did.",
-        condition="The person took the cause.",
+        effect="Removes the user's assignment to a cause.",
+        condition="The user took the cause.",
         roles=("operator", "approver"),
         takes_reason=False,
     ),

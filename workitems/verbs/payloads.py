@@ -32,7 +32,7 @@ ON_PAYLOADS = (
         done="Approved",
         effect="Puts the item back to `queued` with the same payload. The claim that ended in quarantine does not"
         " count as an attempt, if the worker did not begin.",
-        condition="A valid check found no fault. If Fencewatch cannot read the payload: a second person agrees.",
+        condition="A valid check found no fault. If Fencewatch cannot read the payload: a second approver agrees.",
         states=(State.QUARANTINED,),
         leads_to=(State.QUEUED,),
         changes=("max_attempts", "unspent_attempts", "available_at", "start_when_approved", "fault"),
@@ -130,7 +130,7 @@ ON_PAYLOADS = (
         done="Revealed",
         effect="Shows one real identifier, the provider's reference or a type C item's idempotency key for a minute."
         " Producer teams may also see the payload and the errors' text.",
-        condition="The person has the right. The audit entry is committed first.",
+        condition="The user has the permission. The audit entry is committed first.",
         states=tuple(State),
         before_first_run=True,
         inputs=(

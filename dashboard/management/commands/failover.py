@@ -59,7 +59,7 @@ class Command(PlainCommand):
         self.stdout.write(answer.sentence + number)
 
     def _list(self) -> None:
-        found = failovers.everything()
+        found = failovers.list_records()
         for record in found:
             at = f"{record.proposed_at:%Y-%m-%d %H:%M}"
             self.stdout.write(

@@ -20,7 +20,7 @@ from fencewatch.dashboard.pages.common.cross_shard import decided_in_main
 from fencewatch.dashboard.pages.common.rendering import SeeOther, page, status_of
 from fencewatch.dashboard.people.access import PersonRequest, operator_view
 from fencewatch.dashboard.routing.actions import post_only
-from fencewatch.workitems.operations.cut_over import Replacing, may_switch, replacing, switch
+from fencewatch.workitems.operations.cut_over import CutOverStatus, may_switch, replacing, switch
 from fencewatch.workitems.operations.messages import refusal_message
 from fencewatch.workitems.verbs import VERBS
 
@@ -29,7 +29,7 @@ from fencewatch.workitems.verbs import VERBS
 class Entry:
     """A job on the cutover page, with its form."""
 
-    job: Replacing
+    job: CutOverStatus
     form: ActionForm
 
 
@@ -85,7 +85,7 @@ def _page(request: PersonRequest, context: dict[str, Any], texts: Mapping[str, s
     return page(request, "cut_overs", context | shown, status=status_of(answer) if answer else 200)
 
 
-def _form(user_id: int, job: Replacing, *, may: bool) -> ActionForm:
+def _form(user_id: int, job: CutOverStatus, *, may: bool) -> ActionForm:
     verb = "switch_back" if job.is_cut_over else "cut_over"
     state = job.switched_at.isoformat() if job.switched_at else ""
     return ActionForm(

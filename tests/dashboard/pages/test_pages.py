@@ -11,7 +11,7 @@ from django.urls import reverse, set_script_prefix
 
 from fencewatch import __version__
 from fencewatch.workitems import identifiers, protocol
-from fencewatch.workitems.queries.find import Wanted, find
+from fencewatch.workitems.queries.find import DigestQuery, find
 from tests.factories.items import add_job_type, claim_one, enqueue, guard_off
 from tests.factories.many_items import fill
 from tests.factories.page_forms import TOKEN
@@ -453,8 +453,8 @@ def test_a_short_digest_is_looked_up_by_the_index_on_digests(tenants: tuple[str,
     for user_id in (EVERYBODY, BOTH):
         found: list[dict[str, Any]] = []
         with reading_as(user_id) as person, plans(found):
-            assert len(find(person.scope, Wanted(short="op_ABCD")).rows) == 0
-            assert find(person.scope, Wanted(short="op_A")).more
+            assert len(find(person.scope, DigestQuery(short="op_ABCD")).rows) == 0
+            assert find(person.scope, DigestQuery(short="op_A")).more
         read = {node.get("Index Name") for plan in found for node in nodes(plan)}
         assert "item_key_pkey" in read
 

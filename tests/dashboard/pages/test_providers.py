@@ -240,7 +240,7 @@ def test_no_page_promises_dropped_repeats_that_nobody_has_declared(shop: Shop, c
     shop.define()
     assert shop.run(act_and_hang_up)[0] == "unknown"
     for page in (words(client, address(shop)), words(client, "/job-types/")):
-        assert "Nobody has said that the provider drops repeats" in page
+        assert "not known to deduplicate" in page
         assert not re.search(r"drops repeats for|Key window|Key 1 h|idempotent API", page, re.IGNORECASE)
 
 

@@ -124,7 +124,7 @@ def test_what_an_earlier_release_remembered_or_found_is_asked_again(
         "INSERT INTO report_columns SELECT job_type, sha256(%s), %s, chosen_by FROM report_columns",
         ["\x1f".join(HEADINGS).encode(), each_line_happened],
     )
-    assert "say first what the columns" in text(ada.post(address + "verdicts/", follow=True))
+    assert "map the columns" in text(ada.post(address + "verdicts/", follow=True))
     for page in (ada.get(address), send(ada, provider_file(lines))):
         assert ("What do the columns mean?" in text(page), form_of(page)["status"]) == (True, "3")
     assert findings(compare(ada, ada.get(address), complete="on")) == {"happened": 1, "absent": 1}

@@ -85,7 +85,7 @@ def test_a_search_that_takes_too_long_does_not_keep_the_next_one_from_its_work(
         superuser.execute("LOCK TABLE job_type")  # the search waits until its time is over
         patch.setattr(tasks, "SECONDS", 0.05)
         find_twins()
-    assert "the search for twins ended early" in caplog.text
+    assert [record.levelname for record in caplog.records if record.name.endswith("duplicates.tasks")] == ["ERROR"]
     find_twins()
     assert found(superuser) == {("second", "first")}
 

@@ -5,7 +5,7 @@ import re
 
 import pytest
 
-from fencewatch.workitems.operations.reports import camt_file, text_parts
+from fencewatch.workitems.operations.reports import camt_file, charsets
 from fencewatch.workitems.operations.reports.table import BadFile, Table
 from tests.factories.report_formats import entry, statement, transaction
 
@@ -84,7 +84,7 @@ def test_each_transaction_of_a_batch_has_its_own_amount_and_never_the_sum() -> N
 
 @pytest.mark.parametrize("size", [1, 7, 100, 100_000])
 def test_the_rows_do_not_depend_on_where_the_parts_of_the_file_end(monkeypatch: pytest.MonkeyPatch, size: int) -> None:
-    monkeypatch.setattr(text_parts, "PART_BYTES", size)
+    monkeypatch.setattr(charsets, "PART_BYTES", size)
     batch = entry("<Btch><NbOfTxs>3</NbOfTxs></Btch>", *(f"\n\n{transaction(key)}" for key in ("ä", "b", "c")))
     summary = "<TxsSummry><TtlNtries><NbOfNtries>13</NbOfNtries></TtlNtries></TxsSummry>"
     table = opened(statement(PAID, batch, "", entry(), summary=summary))

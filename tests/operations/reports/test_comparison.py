@@ -10,7 +10,8 @@ from django.db import connections
 from fencewatch.dashboard.people.access import TooSlow, operator_context
 from fencewatch.workitems.models import Report
 from fencewatch.workitems.operations.reports import comparison
-from fencewatch.workitems.operations.reports.columns import Columns, Covered, guessed, hash_of_key, read
+from fencewatch.workitems.operations.reports.columns import Columns, guessed, hash_of_key, read
+from fencewatch.workitems.operations.reports.lines import Covered
 from fencewatch.workitems.operations.reports.provider_file import describe
 from fencewatch.workitems.retention import tasks
 from fencewatch.workitems.states import State

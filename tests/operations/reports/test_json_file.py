@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from fencewatch.workitems.operations.reports import json_file, json_values, text_parts
+from fencewatch.workitems.operations.reports import charsets, json_file, json_values
 from fencewatch.workitems.operations.reports.table import BadFile, Table
 
 ONE, TWO = {"id": "tr_1", "status": "paid"}, {"status": "failed", "id": "tr_2"}
@@ -190,7 +190,7 @@ def test_a_page_that_is_larger_than_the_memory_for_it_is_read_alike(
     monkeypatch: pytest.MonkeyPatch, indent: int | None
 ) -> None:
     monkeypatch.setattr(json_values, "MAX_VALUE_CHARS", 60)
-    monkeypatch.setattr(text_parts, "PART_BYTES", 7)
+    monkeypatch.setattr(charsets, "PART_BYTES", 7)
     text = json.dumps({"data": [{"id": f"é{n}"} for n in range(300)], "has_more": True}, indent=indent)
     table = opened(text)
     assert (fields(table), bool(table.notes.partial)) == ([[f"é{n}"] for n in range(300)], True)

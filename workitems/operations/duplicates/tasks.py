@@ -23,4 +23,4 @@ def find_twins() -> None:
             execute("SELECT set_config('statement_timeout', %s, true)", [f"{SECONDS * 1000:.0f}ms"], using="keeper")
             execute("SELECT fencewatch.find_twins(%s)", [since], using="keeper")
     except Exception as error:
-        log.error("the search for twins ended early", exc_info=error)
+        log.error("the search for duplicates ended early", exc_info=error)

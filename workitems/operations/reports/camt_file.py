@@ -9,8 +9,8 @@ from itertools import chain, islice
 from typing import IO, Any
 from xml.parsers import expat
 
+from fencewatch.workitems.operations.reports.charsets import text_parts
 from fencewatch.workitems.operations.reports.table import MAX_LINES, BadFile, Notes, Row, Table
-from fencewatch.workitems.operations.reports.text_parts import text_parts
 
 HEADINGS = (
     *("Booking date", "End-to-end id", "Instruction id", "Transaction id", "Bank's reference", "Creditor's reference"),
@@ -26,11 +26,7 @@ _MESSAGES = {
     "BkToCstmrStmt": ("camt.053", "Stmt"),
     "BkToCstmrDbtCdtNtfctn": ("camt.054", "Ntfctn"),
 }
-_OTHER_ROOTS = {
-    "html": "a web page (HTML)",
-    "ofx": "an OFX file",
-    "workbook": "an Excel 2003 workbook (XML)",
-}
+_OTHER_ROOTS = {"html": "a web page (HTML)", "ofx": "an OFX file", "workbook": "an Excel 2003 workbook (XML)"}
 _HTML = re.compile(r"<(!doctype html|html|head|meta|body|table)\b", re.IGNORECASE)  # it need not be XML
 _OF_BOTH = {"Amt": "amount", "CdtDbtInd": "direction", "BkTxCd/Domn/Fmly/SubFmlyCd": "code"}
 _OF_ENTRY = _OF_BOTH | {
@@ -78,7 +74,7 @@ def table_of(file: IO[bytes], encoding: str) -> Table:
     rows = reader.rows(text_parts(file, encoding))
     first = list(islice(rows, 1))
     if not first:
-        raise BadFile("The statement has no entries. Choose a longer time at the bank.")
+        raise BadFile("The statement has no entries. Choose a longer period at the bank.")
     return Table(
         format=reader.format, headings=HEADINGS, rows=chain(first, rows), notes=reader.notes, encoding=encoding
     )
@@ -163,7 +159,9 @@ class _Reader:
         return BadFile(f"This is {kind}. Export the report as CSV, xlsx, JSON or camt.053, then send that file.")
 
     def _beyond(self, limit: str) -> BadFile:
-        return BadFile(f"In line {self._line():,}, the XML has {limit}. No bank writes that: download the file again.")
+        return BadFile(
+            f"In line {self._line():,}, the XML has {limit}. No valid statement has that: download the file again."
+        )
 
     def _check_sizes(self, size: int) -> None:
         if max(size - self._parser.CurrentByteIndex, sum(map(len, self._texts))) > MAX_TEXT_CHARS:
@@ -171,7 +169,7 @@ class _Reader:
         if len(self._parser.intern) > MAX_NAMES:
             raise self._beyond(f"more than {MAX_NAMES:,} different names")
         if len(self._transactions) > MAX_LINES:
-            raise BadFile(f"The file has more than {MAX_LINES:,} transactions. Choose a shorter time at the bank.")
+            raise BadFile(f"The file has more than {MAX_LINES:,} transactions. Choose a shorter period at the bank.")
 
     def _start(self, name: str, attributes: dict[str, str]) -> None:
         opened = self._open

@@ -36,19 +36,20 @@ _LONGEST = 200  # longer cells are always text
 
 _BALANCE = (
     r"(?:opening|closing|beginning|starting|ending|previous|new|final|available|current) balance"
-    r"|balance (?:brought|carried) forward|(?:anfangs|end|eröffnungs|schluss|begin|eind)saldo|(?:alter |neuer )?kontostand"
-    r"|(?:alter|neuer) saldo|(?:ancien|nouveau) solde|solde (?:initial|final|d.ouverture|de clôture)"
+    r"|balance (?:brought|carried) forward|(?:anfangs|end|eröffnungs|schluss|begin|eind)saldo"
+    r"|(?:alter |neuer )?kontostand|(?:alter|neuer) saldo|(?:ancien|nouveau) solde"
+    r"|solde (?:initial|final|d.ouverture|de clôture)"
     r"|saldo (?:inicial|final|anterior|iniziale|finale|początkowe|końcowe)|(?:ingående|utgående) saldo"
 )
 _TOTAL = (
-    r"(?:grand |sub|sub-|sub |sous-|net |daily |page )?tot(?:als?|ale|ali|ales|aux|aal|alt)|sum|summary|balance|saldo|solde"
-    r"|(?:gesamt|zwischen|end)?summen?|(?:ins)?gesamt(?:betrag|ergebnis)?|eindtotaal|suma|summa|soma|razem|celkem|i alt"
-    r"|yhteensä|összesen|toplam|итого|всего|合計|合计|总计|小計|小计|합계"
+    r"(?:grand |sub|sub-|sub |sous-|net |daily |page )?tot(?:als?|ale|ali|ales|aux|aal|alt)|sum|summary|balance"
+    r"|saldo|solde|(?:gesamt|zwischen|end)?summen?|(?:ins)?gesamt(?:betrag|ergebnis)?|eindtotaal|suma|summa|soma|razem"
+    r"|celkem|i alt|yhteensä|összesen|toplam|итого|всего|合計|合计|总计|小計|小计|합계"
 )
 _OF_WHAT = (  # what may follow a word for "total", so that "Total Energies" does not match
-    r"(?:\W+(?:(?-i:[A-Z]{3})\b|(?:for|of|on|as|at|per|vom|am|per|au|du|al|für|général|general|generale|geral|amount|net"
-    r"|gross|paid|failed|fees|credits?|debits?|payments|payouts|refunds|transactions|records|rows|count|soll|haben)\b.*"
-    r"|\d.*))?\W*"
+    r"(?:\W+(?:(?-i:[A-Z]{3})\b|(?:for|of|on|as|at|per|vom|am|per|au|du|al|für|général|general|generale|geral"
+    r"|amount|net|gross|paid|failed|fees|credits?|debits?|payments|payouts|refunds|transactions|records|rows|count"
+    r"|soll|haben)\b.*|\d.*))?\W*"
 )
 BALANCE = re.compile(rf"\W*(?:{_BALANCE}){_OF_WHAT}", re.IGNORECASE)
 TOTAL = re.compile(rf"\W*(?:(?:(?-i:[A-Z]{{3}})|[\d./-]+) )?(?:{_BALANCE}|{_TOTAL}){_OF_WHAT}", re.IGNORECASE)
@@ -57,10 +58,10 @@ _OF_TOTALS = re.compile(  # every word for "total" contains one of these
 )
 COMMENT = re.compile(r"#(?!\w)|//|sep=|[-=_*`]{3}", re.IGNORECASE)
 NOTE = re.compile(
-    r"\W*(?:end of|generated|exported|printed|downloaded|created (?:on|at|by)|report|notes?|source|disclaimer|page|showing"
-    r"|(?:row|record) count|count|rows|records|number of|copyright|erstellt|exportiert|hinweis|seite|anzahl|ende"
-    r"|généré|exporté|nombre de|fin d[ue]l?|generado|p[aá]gina|aantal|\d+ (?:rows?|records?|items|transactions|payments))"
-    r"(?:$|[\s:])",
+    r"\W*(?:end of|generated|exported|printed|downloaded|created (?:on|at|by)|report|notes?|source|disclaimer"
+    r"|page|showing|(?:row|record) count|count|rows|records|number of|copyright|erstellt|exportiert|hinweis|seite"
+    r"|anzahl|ende|généré|exporté|nombre de|fin d[ue]l?|generado|p[aá]gina|aantal"
+    r"|\d+ (?:rows?|records?|items|transactions|payments))(?:$|[\s:])",
     re.IGNORECASE,
 )
 _HEADING = re.compile(

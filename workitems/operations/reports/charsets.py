@@ -1,12 +1,16 @@
-"""Character encoding detection for provider reports, including legacy code pages that the file does not declare."""
+"""Encoding detection and chunked decoding for provider reports, which may use an undeclared legacy code page."""
 
 import codecs
 import re
+from collections.abc import Iterator
 from functools import partial
+from io import IncrementalNewlineDecoder
 from typing import IO
 
+from fencewatch.workitems.operations.reports.table import BadFile
 from fencewatch.workitems.text.files import encoding_of
 
+PART_BYTES = 1 << 18
 STRAY_BYTES = "fencewatch.stray_bytes"
 """The name of a codec error handler that decodes stray bytes in UTF-8 as Windows-1252."""
 _MAX_STRAY_BYTES = 10_000
@@ -49,6 +53,24 @@ def encoding_in(file: IO[bytes]) -> str:
     if stray <= min(good, _MAX_STRAY_BYTES) and (not stray or not _RUN.search(sample) or good > 10 * stray):
         return encoding
     return _code_page(sample, bytes(used))
+
+
+def text_parts(file: IO[bytes], encoding: str) -> Iterator[str]:
+    """Yield a file's text in chunks, with line endings normalised to LF. Raise BadFile on a decoding error."""
+    file.seek(0)
+    decoder = IncrementalNewlineDecoder(codecs.getincrementaldecoder(encoding)(), translate=True)
+    line = 1
+    try:
+        while data := file.read(PART_BYTES):
+            text = decoder.decode(data)
+            line += text.count("\n")
+            yield text
+        yield decoder.decode(b"", final=True)
+    except UnicodeError as error:
+        if isinstance(error, UnicodeDecodeError):
+            line += error.object[: error.start].count(b"\n")
+        name = encoding.removesuffix("-sig").upper()
+        raise BadFile(f"Line {line:,} is not {name}. Download the file again, or save it as UTF-8.") from None
 
 
 def _code_page(sample: bytes, used: bytes) -> str:

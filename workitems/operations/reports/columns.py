@@ -10,24 +10,12 @@ from itertools import batched
 from typing import IO, Any
 
 from fencewatch.workitems.operations.reports.amounts import MINUS, NO_AMOUNT, PLUS, ZERO, side_of, sign_of
-from fencewatch.workitems.operations.reports.lines import Covered, Lines
+from fencewatch.workitems.operations.reports.lines import Lines
 from fencewatch.workitems.operations.reports.provider_file import Described, open_table
 from fencewatch.workitems.operations.reports.table import BATCH_ROWS, Row
 from fencewatch.workitems.operations.reports.timestamps import moments_in, moments_of
 from fencewatch.workitems.operations.reports.words import kind_of, meaning_of, plain
 from fencewatch.workitems.text.invisible import visible
-
-__all__ = [
-    "SIGNS",
-    "Columns",
-    "Covered",
-    "guessed",
-    "guessed_kinds",
-    "hash_of_key",
-    "hash_of_value",
-    "lines_of",
-    "read",
-]
 
 SIGNS = {"plus": PLUS, "minus": MINUS}
 _HEADINGS = {  # regular expressions over `plain` headings, best first
@@ -40,10 +28,7 @@ _HEADINGS = {  # regular expressions over `plain` headings, best first
         "^(transaction |record |event |entry |line )?(type|typ|tipo)$",
         "event code|umsatzart|buchungstext|reporting category|^(operation|vorgang|art)$",
     ),
-    "amount": (
-        "^(amount|gross)$",
-        "amount|gross|betrag|umsatz|montant|import[eo]|bedrag|value|total|sum|net",
-    ),
+    "amount": ("^(amount|gross)$", "amount|gross|betrag|umsatz|montant|import[eo]|bedrag|value|total|sum|net"),
     "side": ("debit.*credit|credit.*debit|soll.*haben|af bij|umsatztyp|^(dr cr|cr dr|d c|c d|s h|direction)$",),
     "credit": ("^(?!.*(debit|card|soll)).*(credit|haben|(paid|money) in|deposit)",),
     "debit": ("^(?!.*(credit|card|haben)).*(debit|soll|(paid|money) out|withdraw)",),

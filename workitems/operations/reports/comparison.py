@@ -22,7 +22,7 @@ from fencewatch.workitems.operations import batches
 from fencewatch.workitems.operations.reports.calls import call
 from fencewatch.workitems.operations.reports.columns import Columns, guessed
 from fencewatch.workitems.operations.reports.known_items import (
-    by_our_clock,
+    corrected_period,
     hits_among_payments,
     key_column,
     sign_of_payments,
@@ -125,7 +125,7 @@ def compare(
     hits = hits_among_payments(found, lines)
     if (sign := sign_of_payments(lines, hits, columns, is_camt=described.format.startswith("camt"))) != lines.sign:
         lines = replace(lines, sign=sign)
-    since, until = by_our_clock(covers or lines.covers, lines, hits) or (None, None)
+    since, until = corrected_period(covers or lines.covers, lines, hits) or (None, None)
     basis = {
         "confirmed": complete,
         "complete": complete and not described.partial,
@@ -160,7 +160,7 @@ def make_batch(report: Report) -> UUID:
     Raises NoBatch, after which the caller must roll back the transaction.
     """
     if report.basis is None:
-        raise NoBatch("say first what the columns of this file mean.")
+        raise NoBatch("map the columns of this file first.")
     chosen_by = {"by": "file", "report": str(report.report_id), "sha256": bytes(report.sha256).hex()}
     found = findings(report.report_id)
     if not found.keys() & VERDICTS.keys():

@@ -11,7 +11,7 @@ from typing import IO
 from fencewatch.workitems.operations.reports import layout
 from fencewatch.workitems.operations.reports.cells import is_usual_heading, kind_of
 from fencewatch.workitems.operations.reports.charsets import STRAY_BYTES
-from fencewatch.workitems.operations.reports.headings import FIRST_LINES, weight
+from fencewatch.workitems.operations.reports.headings import FIRST_LINES, header_score
 from fencewatch.workitems.operations.reports.other_files import refusal
 from fencewatch.workitems.operations.reports.table import (
     MAX_COLUMNS,
@@ -132,7 +132,7 @@ def _rank(lines: Sequence[str], separator: str) -> tuple[bool, bool, int, int]:
     rows = [[_unmarked(text).strip() for text in fields] for fields in rows]
     best = (False, False, 0, max(map(len, rows), default=0))
     for place, fields in enumerate(rows):
-        if len(fields) > 1 and (found := weight(fields)):
+        if len(fields) > 1 and (found := header_score(fields)):
             is_followed = any(len(other) > 1 and abs(len(other) - len(fields)) < 2 for other in rows[place + 1 :][:5])
             best = max(best, (is_followed, any(map(is_usual_heading, fields)), found, len(fields)))
     return best
@@ -198,4 +198,4 @@ def _undecodable(file: IO[bytes], encoding: str) -> BadFile:
     except UnicodeDecodeError as error:
         number = 1 + max(error.object.count(end, 0, error.start) for end in b"\r\n")
     name = encoding.replace("cp125", "Windows-125")
-    return BadFile(f"Line {number:,} is not {name}. Choose other characters, or export the file again in UTF-8.")
+    return BadFile(f"Line {number:,} is not {name}. Choose another encoding, or export the file again in UTF-8.")

@@ -13,7 +13,7 @@ _SUMMARY = re.compile(r"(?:opening|closing|beginning|starting|ending).balance|(?
 _TOTAL, _TIME = re.compile(r"total|summe"), re.compile(r"dat[eua]|day|time|created|tag|fecha")
 
 
-def weight(fields: Sequence[str]) -> int:
+def header_score(fields: Sequence[str]) -> int:
     """Score a line as a header row, by its number of names and of common headings. 0 means it cannot be one."""
     names = list(filter(None, fields))
     odd = 0
@@ -39,7 +39,7 @@ def is_summary(fields: Sequence[str]) -> bool:
 
 def place_in(first: Sequence[Row]) -> int:
     """Return the index of the header row among a file's first lines. Raise BadFile if there is none."""
-    weights = [weight(fields) for _, fields in first]
+    weights = [header_score(fields) for _, fields in first]
     for place, (_, fields) in enumerate(first):
         # A summary with headings of its own may be wider than the table below it.
         if weights[place] and is_summary(fields):

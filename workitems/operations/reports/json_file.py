@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from itertools import chain, compress, repeat
 from typing import IO
 
+from fencewatch.workitems.operations.reports.charsets import text_parts
 from fencewatch.workitems.operations.reports.json_values import (
     MAX_DEPTH,
     Flattener,
@@ -16,7 +17,6 @@ from fencewatch.workitems.operations.reports.json_values import (
     too_deep,
 )
 from fencewatch.workitems.operations.reports.table import MAX_COLUMNS, MAX_LINES, BadFile, Notes, Row, Table
-from fencewatch.workitems.operations.reports.text_parts import text_parts
 
 MAX_PAGE_FIELDS = 200_000  # fields outside the row lists, across all pages
 
@@ -52,7 +52,7 @@ def table_of(file: IO[bytes], encoding: str) -> Table:
             filled.update(compress(chain.from_iterable(rows), chain.from_iterable(map(dict.values, rows))))
         kept.append(marshal.dumps((number, rows)))
     if not names:
-        raise BadFile("The JSON holds no payments: its list is empty. Choose a longer time at the provider.")
+        raise BadFile("The JSON holds no payments: its list is empty. Choose a longer period at the provider.")
     notes = Notes(partial=reader.partial())
     headings = _headings(names, filled, notes)
     return Table(format=reader.format, headings=headings, rows=_rows(kept, headings), notes=notes, encoding=encoding)
@@ -166,7 +166,7 @@ class _Reader:
             )
         self._count += len(objects)
         if self._count > MAX_LINES:
-            raise BadFile(f"The file has more than {MAX_LINES:,} objects. Choose a shorter time at the provider.")
+            raise BadFile(f"The file has more than {MAX_LINES:,} objects. Choose a shorter period at the provider.")
         first = max(line, self._number + 1)  # keeps numbers distinct in a file without line breaks
         self._number = first + len(objects) - 1
         return first, self._of_rows.fields_of_all(objects, line)
@@ -180,7 +180,9 @@ class _Reader:
         self._has_error |= any(text not in ("", "false") for name, text in fields.items() if name.startswith("error"))
         is_row = any(name.partition(".")[0] in ("id", "amount") for name in fields)
         if self._count == before and is_row and self._pages:
-            raise BadFile(f"The object in line {line:,} has no list, unlike the first. Send the two kinds apart.")
+            raise BadFile(
+                f"The object in line {line:,} has no list, unlike the first. Send the two kinds as separate files."
+            )
         self._first, self._last = self._first if self._pages else fields, fields
         self._pages += 1
 

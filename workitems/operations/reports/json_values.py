@@ -217,4 +217,4 @@ class Flattener:
 
 def too_deep(line: int) -> BadFile:
     """Return the error for JSON that is nested too deeply."""
-    return BadFile(f"The JSON in line {line:,} has more than {MAX_DEPTH} levels. Export a list of plainer objects.")
+    return BadFile(f"The JSON in line {line:,} has more than {MAX_DEPTH} levels. Export a list of flatter objects.")

@@ -65,7 +65,7 @@ def sign_of_payments(lines: Lines, hits: Sequence[Hit], columns: Columns, *, is_
     return shown if chosen in (None, shown) else ZERO
 
 
-def by_our_clock(covers: Covered | None, lines: Lines, hits: Sequence[Hit]) -> Covered | None:
+def corrected_period(covers: Covered | None, lines: Lines, hits: Sequence[Hit]) -> Covered | None:
     """Shrink a report's period by the 90th percentile of how far its lines' dates lead or lag our attempts."""
     later, earlier = [], []
     for hit in hits:

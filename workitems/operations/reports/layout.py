@@ -14,13 +14,13 @@ from fencewatch.workitems.operations.reports import record_types
 from fencewatch.workitems.operations.reports.cells import COMMENT, NOTE, is_usual_heading, kind_of
 from fencewatch.workitems.operations.reports.headings import (
     FIRST_LINES,
+    header_score,
     is_summary,
     names_of,
     no_headings,
     place_in,
-    weight,
 )
-from fencewatch.workitems.operations.reports.other_lines import Usual
+from fencewatch.workitems.operations.reports.other_lines import TableProfile
 from fencewatch.workitems.operations.reports.parts import Parts
 from fencewatch.workitems.operations.reports.table import (
     MAX_COLUMNS,
@@ -82,7 +82,7 @@ class _Layout:
         self._notes, self._parts, self._is_text = notes, Parts(), is_text
         self._headings_at, names = first[place]
         below = [fields for _, fields in first[place + 1 :] if fields != names]
-        whole = Usual(below, max(map(len, [names, *below])))
+        whole = TableProfile(below, max(map(len, [names, *below])))
         # A column without a heading counts if most rows fill it. In a text file, the header row must have a field for
         # it.
         named = [column for column, name in enumerate(names) if visible(name)] or [0]
@@ -92,7 +92,7 @@ class _Layout:
         self._start, self._end = min(columns), max(columns) + 1
         self.headings = self._padded(names[self._start : self._end])
         self._names = names_of(names)
-        self._usual = Usual([fields[self._start :] or [""] for fields in below], len(self.headings))
+        self._usual = TableProfile([fields[self._start :] or [""] for fields in below], len(self.headings))
         lengths = Counter(len(fields) for fields in whole.rows if len(fields) >= self._end)
         self._length = lengths.most_common(1)[0][0] if lengths else len(names)  # with trailing separators
         self._fields_of_headings = len(names) if is_text else MAX_COLUMNS
@@ -156,9 +156,9 @@ class _Layout:
                 f"Line {number:,} looks like a payment, but it is above the headings in line {self._headings_at:,}."
                 " Send each table as a file of its own, or remove this line if it is no payment."
             )
-        if weight(fields) > 1:
+        if header_score(fields) > 1:
             self._is_in_summary = is_summary(fields)
-            self._is_in_table = self._is_in_table or weight(fields) > 3
+            self._is_in_table = self._is_in_table or header_score(fields) > 3
         self._titles.add(_label(fields))
         if kind_of(own[0]) == "text":
             self._beginnings.add(own[0].casefold()[:4])

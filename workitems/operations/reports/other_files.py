@@ -35,7 +35,8 @@ _TEXT = {
     r"^(?:MIME-Version|Message-I[Dd]|Subject|Content-Type): ": "an e-mail",
     r"^\|? ?:?-{3,}+:? ?\|[-:| ]*+$": "a Markdown table",
     r"^[+ ]?-{2,}+\+[-+]++$|^[┌╭┏╔][─━═]|\A-\[ RECORD 1 \]": "a table as psql or another program prints it",
-    r"\A(?:#.*\n|\n)*+(?:%YAML|(?:---\n)?(?:[\w\"-]++:\n *+)?- ++[\w\"]++:\s|---\n\w++:\s|\w++:\n ++\w++:\s)": "a YAML file",
+    r"\A(?:#.*\n|\n)*+(?:%YAML|(?:---\n)?(?:[\w\"-]++:\n *+)?- ++[\w\"]++:\s"
+    r"|---\n\w++:\s|\w++:\n ++\w++:\s)": "a YAML file",
     r'^\{ ?"[^"\n]++" ?:.*+\n(?:\{ ?"|\Z|```)': "JSON with other text before it",
     r"\A(?:--.*\n|\n)*+(?:INSERT INTO|CREATE TABLE|SET \w++ =) ": "an SQL dump",
 }

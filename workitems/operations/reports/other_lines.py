@@ -32,7 +32,7 @@ _INSTEAD = {  # the cell kinds accepted in a column of each typical kind
 }
 
 
-class Usual:
+class TableProfile:
     """The typical cell kind of each column in a table. The kind is empty for a mostly empty column."""
 
     def __init__(self, rows: Sequence[Sequence[str]], width: int) -> None:
@@ -58,7 +58,7 @@ class Usual:
         )
 
     def is_title(self, fields: Sequence[str], *, is_in_table: bool = False) -> bool:
-        """Return whether a line is a title and not a payment. `is_in_table` means that another header row precedes it."""
+        """Return whether a line is a title, not a payment. `is_in_table` means that another header row precedes it."""
         texts = list(filter(None, fields))
         kinds = list(map(kind_of, texts))
         if self._is_alike(fields) and not (texts[0].endswith(":") or self.total(fields)):

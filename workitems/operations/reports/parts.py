@@ -42,7 +42,8 @@ class Parts:
     def sentence(self, rows: int, last_row: int) -> str:
         """Return a message if the remarks show that the file is partial. `last_row` is its last row's line number."""
         if len(self._pages) < self._most_pages:
-            return f"The file says that the export has {self._most_pages:,} pages, but it has {len(self._pages):,} of them."
+            found = len(self._pages)
+            return f"The file says that the export has {self._most_pages:,} pages, but it has {found:,} of them."
         if rows < self._most_lines:
             return f"The file says that the export has {self._most_lines:,} lines, but it has {rows:,}."
         number = self._next_at if self._next_at > last_row else self._more_at

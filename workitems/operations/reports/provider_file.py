@@ -25,7 +25,7 @@ from fencewatch.workitems.operations.reports.table import (
 )
 
 ENCODINGS = {
-    "": "Recognise it",
+    "": "Detect automatically",
     "cp1252": "Windows-1252 (Western Europe)",
     "cp1250": "Windows-1250 (Central Europe)",
     "cp1251": "Windows-1251 (Cyrillic)",
@@ -94,7 +94,7 @@ def describe(file: IO[bytes], *, encoding: str = "", spool: IO[bytes] | None = N
         lines = [fields for _, fields in some]
         few = [None if old is None else _with(old, map(itemgetter(column), lines)) for column, old in enumerate(few)]
     if not count:
-        raise BadFile("The file has headings, but no line below them. Choose a longer time at the provider.")
+        raise BadFile("The file has headings, but no line below them. Choose a longer period at the provider.")
     return Described(
         encoding=table.encoding,
         separator=table.separator,
@@ -121,7 +121,7 @@ def spooled(spool: IO[bytes]) -> Iterator[Row]:
 def open_table(file: IO[bytes], *, encoding: str = "") -> Table:
     """Open a file as a table, detecting its format and, if not given, its encoding. May raise BadFile."""
     if file.seek(0, SEEK_END) > MAX_BYTES:
-        raise BadFile(f"The file is larger than {MAX_BYTES >> 20} MB. Choose a shorter time at the provider.")
+        raise BadFile(f"The file is larger than {MAX_BYTES >> 20} MB. Choose a shorter period at the provider.")
     table = _table_of(file, encoding)
     if len(table.headings) > MAX_COLUMNS:
         raise BadFile(f"The file has more than {MAX_COLUMNS} columns. Export fewer columns.")
@@ -147,7 +147,7 @@ def _table_of(file: IO[bytes], encoding: str) -> Table:
 def _limited(rows: Iterator[Row]) -> Iterator[Row]:
     def no_more() -> Iterator[Row]:
         if next(rows, None):
-            raise BadFile(f"The file has more than {MAX_LINES:,} lines. Choose a shorter time at the provider.")
+            raise BadFile(f"The file has more than {MAX_LINES:,} lines. Choose a shorter period at the provider.")
         yield from ()
 
     return chain(islice(rows, MAX_LINES), no_more())

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 from itertools import chain
 
 from fencewatch.workitems.operations.reports.headings import names_of
-from fencewatch.workitems.operations.reports.other_lines import Usual
+from fencewatch.workitems.operations.reports.other_lines import TableProfile
 from fencewatch.workitems.operations.reports.table import BadFile, Notes, Row, cut_off, misfit
 
 _HEADERS = {"RH": "the report's header", "FH": "the file's header", "SH": "a section's header"}
@@ -39,7 +39,9 @@ def headings_in(first: Sequence[Row]) -> list[str]:
 def rows_of(first: Sequence[Row], rest: Iterator[Row], notes: Notes, *, may_be_cut: bool) -> Iterator[Row]:
     """Yield the SB rows without their record type, and check the row counts. May raise BadFile."""
     headings = headings_in(first)
-    usual = Usual([fields for kind, fields in (_typed(line) for _, line in first) if kind == "SB"], len(headings))
+    usual = TableProfile(
+        [fields for kind, fields in (_typed(line) for _, line in first) if kind == "SB"], len(headings)
+    )
     width, count, short = len(headings), 0, 0
     opened: dict[str, int] = {}  # for each header that awaits its count line, the rows before it
     seen: set[str] = set()

@@ -58,8 +58,8 @@ def too_wide(number: int) -> BadFile:
 def misfit(number: int, fields: int, headings: int) -> BadFile:
     """Return the error for a line whose number of fields does not match the headings."""
     return BadFile(
-        f"Line {number:,} has {fields} field{'' if fields == 1 else 's'}, but the headings have {headings}. Correct this"
-        " line, or remove it if it is no payment. Then send the file again."
+        f"Line {number:,} has {fields} field{'' if fields == 1 else 's'}, but the headings have {headings}. Correct"
+        " this line, or remove it if it is no payment. Then send the file again."
     )
 
 
@@ -70,4 +70,4 @@ def cut_off(number: int) -> BadFile:
 
 def too_many_lines() -> BadFile:
     """Return the error for a file with too many lines, counting empty ones."""
-    return BadFile(f"The file has more than {MAX_LINES_IN_ALL:,} lines, with empty ones. Choose a shorter time.")
+    return BadFile(f"The file has more than {MAX_LINES_IN_ALL:,} lines, with empty ones. Choose a shorter period.")

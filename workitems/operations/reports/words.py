@@ -4,8 +4,8 @@ import re
 import unicodedata
 
 _REFUND = (
-    "refund|rever[st]|chargeback|charge back|return|dispute|erstatt|ruckbuch|rucklastschrift|ruckuberweis|ruckzahl|retour"
-    "|storn|rembours|reembols|devoluc|rimbors|terugbeta"
+    "refund|rever[st]|chargeback|charge back|return|dispute|erstatt|ruckbuch|rucklastschrift|ruckuberweis|ruckzahl"
+    "|retour|storn|rembours|reembols|devoluc|rimbors|terugbeta"
 )
 _FEE = r"fees?\b|gebuhr|entgelt|\bfrais\b|kosten\b"
 # The first matching line type wins. T0000 to T1299 are PayPal's event codes.
@@ -17,12 +17,13 @@ _KINDS = {
     "|gutschrift|virement|paiement|pago|betaling|message|sms|mail|^t00\\d\\d$",
 }
 _STATUS = {
-    "happened": "paid( out)?|settled|succeeded|success|successful|completed?|delivered|captured|executed|book(ed)?|done|ok"
-    "|posted|bezahlt|(umsatz )?gebucht|erfolgreich|abgeschlossen|ausgefuhrt|payee?|reussie?|pagad[oa]|pagat[oa]|betaald",
+    "happened": "paid( out)?|settled|succeeded|success|successful|completed?|delivered|captured|executed|book(ed)?"
+    "|done|ok|posted|bezahlt|(umsatz )?gebucht|erfolgreich|abgeschlossen|ausgefuhrt|payee?|reussie?"
+    "|pagad[oa]|pagat[oa]|betaald",
     "did_not_happen": "failed|failure|rejected|refused|declined|denied|cancell?ed|error|undelivered|bounced|expired"
     "|fehlgeschlagen|abgelehnt|echouee?|refusee?|fallid[oa]|rechazad[oa]|fallit[oa]|mislukt",
-    "neither": "pending|pdng|processing|created|queued|open|scheduled|in transit|submitted|accepted|authori[sz]ed|received"
-    "|sentforsettle|(umsatz )?vorgemerkt|ausstehend|en attente|pendiente",
+    "neither": "pending|pdng|processing|created|queued|open|scheduled|in transit|submitted|accepted|authori[sz]ed"
+    "|received|sentforsettle|(umsatz )?vorgemerkt|ausstehend|en attente|pendiente",
     "refund": f"(partially )?({_REFUND})[a-z]*",
     "fee": f"[a-z ]*({_FEE})",
 }

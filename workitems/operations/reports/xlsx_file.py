@@ -47,8 +47,8 @@ def table_of(file: IO[bytes], encoding: str) -> Table:
         for name, width, height in sheets:
             if height > MAX_LINES + _MAX_OTHER_LINES:
                 raise BadFile(
-                    f"The sheet {_quoted(name)} has more than {MAX_LINES:,} lines. Choose a shorter time at the provider,"
-                    " or remove cells far below the table."
+                    f"The sheet {_quoted(name)} has more than {MAX_LINES:,} lines. Choose a shorter period at the"
+                    " provider, or remove cells far below the table."
                 )
             if width > MAX_COLUMNS:
                 raise BadFile(
