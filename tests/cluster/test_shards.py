@@ -7,13 +7,13 @@ from django.core.exceptions import ImproperlyConfigured
 
 from fencewatch.workitems.conf import databases
 from fencewatch.workitems.db import availability, shards
-from fencewatch.workitems.queries.reading import run
+from fencewatch.workitems.db.statements import fetch_all
 from tests.fixtures.processes import wait_until
 from tests.fixtures.several import Three
 
 
 def its_name() -> str:
-    return str(run("SELECT name FROM fencewatch.this_database", {}, using="owner")[0][0])
+    return str(fetch_all("SELECT name FROM fencewatch.this_database", using="owner")[0][0])
 
 
 def test_the_ordinary_aliases_lead_to_the_database_that_the_thread_is_inside(three: Three) -> None:

@@ -9,6 +9,8 @@ from django.test.utils import CaptureQueriesContext
 
 from fencewatch.workitems import protocol
 from fencewatch.workitems.alerting.notifications.notifier import waiting_work
+from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.db.statements import fetch_value
 from fencewatch.workitems.models import WorkItem
 from fencewatch.workitems.queries import lists, reading
 from fencewatch.workitems.queries.cursors import BadCursor
@@ -148,7 +150,7 @@ def test_a_list_leaves_out_a_count_that_takes_too_long(monkeypatch: pytest.Monke
     monkeypatch.setattr(reading, "PART_MILLISECONDS", 50)
     with reading_as(BOTH) as person:
         page = items(person.scope, Filters())
-        limit = reading.run("SELECT current_setting('statement_timeout')", {})[0][0]
+        limit = fetch_value("SELECT current_setting('statement_timeout')", using=DASHBOARD)
     assert (len(page.rows), page.count, page.count_text) == (50, None, "not counted in time")
     assert limit == "5s"
 

@@ -17,11 +17,6 @@ from fencewatch.workitems.db.statements import execute, fetch_all, fetch_value
 PART_MILLISECONDS = 1_000  # statement timeout within a page section; a section that exceeds it is omitted
 
 
-def run(sql: str, params: dict[str, Any], *, using: str = DASHBOARD) -> list[tuple[Any, ...]]:
-    """Execute a query on the dashboard's connection."""
-    return fetch_all(sql, params, using=using)
-
-
 def select[Row: models.Model](model: type[Row], rest: str, params: dict[str, Any]) -> list[Row]:
     """Load model instances with raw SQL, for queries that the ORM takes longer to build than PostgreSQL to run.
 

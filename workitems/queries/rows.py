@@ -15,18 +15,9 @@ from fencewatch.workitems.queries.stored import stored_items
 from fencewatch.workitems.states import State, Target
 
 _UNCHANGED = (  # the columns that a Row copies from the stored item
-    *("job_type", "foreign_claimed", "failed_over", "effect_fence", "effect_at", "since", "fence", "lease_owner"),
-    *(
-        "lease_expires_at",
-        "progress",
-        "progress_at",
-        "outcome_code",
-        "fault",
-        "closed",
-        "is_pending",
-        "updated_at",
-        "enqueued_at",
-    ),
+    *("job_type", "foreign_claimed", "failed_over", "effect_fence", "effect_at", "since"),
+    *("fence", "lease_owner", "lease_expires_at", "progress", "progress_at", "outcome_code"),
+    *("fault", "closed", "is_pending", "updated_at", "enqueued_at"),
 )
 
 

@@ -6,8 +6,9 @@ import pytest
 from django.db import connections
 
 from fencewatch.workitems.alerting.metrics.tasks import count
+from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.db.statements import fetch_all
 from fencewatch.workitems.models import WorkItem
-from fencewatch.workitems.queries.reading import run
 from fencewatch.workitems.queries.scope import WAITING
 from fencewatch.workitems.queries.waiting import tallies
 from fencewatch.workitems.states import State
@@ -87,7 +88,7 @@ def test_pages_read_only_the_counts_of_their_tenants(people: tuple[str, str]) ->
     sql = "SELECT (SELECT sum(items) FROM waiting_count), (SELECT sum(claims) FROM minute_total)"
     for user_id, sums in {NORTH: (1, 1), EVERYBODY: (1, 2), SOUTH: (None, None), NOBODY: (None, None)}.items():
         with reading_as(user_id):
-            assert run(sql, {}) == [sums]
+            assert fetch_all(sql, using=DASHBOARD) == [sums]
 
 
 def test_sums_by_minute_go_after_a_day(people: tuple[str, str], superuser: Any) -> None:

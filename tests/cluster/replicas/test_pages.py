@@ -17,9 +17,10 @@ from fencewatch.dashboard.pages.common import cache
 from fencewatch.workitems import protocol
 from fencewatch.workitems.audit import seals
 from fencewatch.workitems.cluster.replicas.positions import Unfit
+from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db import tenancy
+from fencewatch.workitems.db.statements import fetch_all
 from fencewatch.workitems.queries import workers
-from fencewatch.workitems.queries.reading import run
 from fencewatch.workitems.readiness.doctor.replicas import fault_of_replica
 from fencewatch.workitems.states import State
 from tests.cluster.replicas.streaming import CURRENT, Standby, await_source, forms, replicas_at, send, source
@@ -211,7 +212,7 @@ def test_a_page_that_the_replica_does_not_finish_comes_from_the_primary(
     read = workers.workers
 
     def disturbed(scope: Any) -> Any:
-        if run("SELECT pg_is_in_recovery()", {})[0][0]:
+        if fetch_all("SELECT pg_is_in_recovery()", using=DASHBOARD)[0][0]:
             if fault == "conflict":  # the primary removes a row that this snapshot needs
                 report_work()
                 superuser.execute("VACUUM worker_presence")
@@ -242,7 +243,9 @@ def test_the_doctor_names_a_replica_that_is_behind(
 
 def test_a_slow_page_does_not_move_to_the_primary(replica: Standby, ada: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     await_source(ada, CURRENT)
-    monkeypatch.setattr(workers, "workers", lambda _: run("SET LOCAL statement_timeout = 1; SELECT pg_sleep(9)", {}))
+    monkeypatch.setattr(
+        workers, "workers", lambda _: fetch_all("SET LOCAL statement_timeout = 1; SELECT pg_sleep(9)", using=DASHBOARD)
+    )
     page = ada.get("/workers/")
     assert (page.status_code, "Read from the replica" in page["Fencewatch-Source"]) == (503, True)
 

@@ -12,10 +12,11 @@ from fencewatch.dashboard.sharding import fan_out
 from fencewatch.workitems import protocol
 from fencewatch.workitems.cluster.replicas.positions import Unfit
 from fencewatch.workitems.cluster.sharding import metadata_sync
+from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db import shards
+from fencewatch.workitems.db.statements import fetch_all
 from fencewatch.workitems.operations.messages import refusal_message
 from fencewatch.workitems.queries import overview
-from fencewatch.workitems.queries.reading import run
 from fencewatch.workitems.states import State
 from tests.cluster.replicas.streaming import Standby, following, replicas_at, send, source
 from tests.factories.items import add_job_type, make_item
@@ -83,7 +84,7 @@ def test_a_replica_that_fails_changes_nothing_for_the_others(
     read = overview.items
 
     def disturbed(*given: Any) -> Any:
-        ((is_replica, pid),) = run("SELECT pg_is_in_recovery(), pg_backend_pid()", {})
+        ((is_replica, pid),) = fetch_all("SELECT pg_is_in_recovery(), pg_backend_pid()", using=DASHBOARD)
         if is_replica and shards.current_shard() == "east":
             east.ask(f"SELECT pg_terminate_backend({pid}, 30000)")
         return read(*given)

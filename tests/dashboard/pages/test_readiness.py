@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 from django.test import Client
 
+from fencewatch.workitems.operations.messages import refusal_message
 from fencewatch.workitems.readiness.controls import ATTESTATIONS
 from tests.factories.actions import audit_entries
 from tests.factories.items import add_job_type
@@ -89,7 +90,7 @@ def test_only_auditors_state_who_has_reviewed_the_data(omar: Client, udo: Client
     fields["says"].append("I did")
     refused = send(omar, fields)
     assert refused.status_code == 422
-    assert "Only auditors state who has reviewed the data." in text(refused)
+    assert refusal_message("not_your_review") in text(refused)
     assert newest(superuser) == {}
     fields = form(udo, REFUND)
     fields["says"] = ["udo, on paper" if about.startswith("data_flow_review") else "" for about in fields["about"]]

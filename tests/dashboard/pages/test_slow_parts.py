@@ -41,9 +41,9 @@ def beside_lock(superuser: Any, table: str, client: Client, address: str, **head
         ("waiting_count", "/work/", "Items, not counted in time", "2 shown"),
         ("waiting_count", "/inbox/", "does not show invalid payloads .", "Decisions for"),
         ("work_item", "/workers/", "does not show the claims of each worker .", "Workers"),
-        ("batch", "/", "asks next; batches .", "Requests ? to decide"),
+        ("batch", "/", "scheduled reconciles; batches .", "Requests ? to decide"),
         ("twin", "/work/{}/", "does not show answers, requests and references; what you may do .", "History"),
-        ("twin", "/inbox/", "does not show twins .", "1 test.job"),
+        ("twin", "/inbox/", "does not show suspected duplicates .", "1 test.job"),
         ("work_event", "/work/{}/", "does not show the history; what you may do .", "Nobody knows whether"),
     ],
 )
