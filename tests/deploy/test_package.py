@@ -18,7 +18,7 @@ DECLARED = [Requirement(line) for lines in (PROJECT["dependencies"], *EXTRAS.val
 PROGRAM = """
 import dashboard, django, workitems
 django.setup()
-from fencewatch.dashboard.pages import views
+from fencewatch.dashboard.pages.work import views
 from fencewatch.workitems.models import WorkItem
 print(dashboard.OWNER, workitems.OWNER, WorkItem.__module__)
 """

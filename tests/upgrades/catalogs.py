@@ -13,7 +13,7 @@ type Catalog = Mapping[str, str]
 
 
 def catalog_of(code: Path) -> Catalog:
-    lines = (code / "workitems/db/guards/manifest.txt").read_text().splitlines()
+    lines = next(code.glob("workitems/**/guards/manifest.txt")).read_text().splitlines()
     return dict(line.split(SEPARATOR, 1) for line in lines if SEPARATOR in line)
 
 

@@ -53,7 +53,7 @@ class Company:
         assert any(str(ROOT) in word for word in arguments)
         pip = (ROOT / ".uv/bin/python", "-m", "pip", "--python", venv / "bin/python")
         self.run(*pip, *arguments, "--no-index", "--no-build-isolation", "--no-compile")
-        assert (site / "fencewatch/workitems/db/guards/manifest.txt").is_file()
+        assert any(site.glob("fencewatch/workitems/**/guards/manifest.txt"))
         return venv / "bin/fencewatch"
 
     def states(self) -> dict[str, str]:

@@ -80,9 +80,7 @@ def decide(name: str, verb: Any, operation: str, **more: Any) -> None:
     found = "SELECT op_digest, state, fence FROM work_item WHERE operation_id = %s"
     ((digest, state, fence),) = dba.execute(found, [operation])
     with signed_in(name):
-        answer = verb(
-            digest, actions.ExpectedState(state=state, fence=fence, reason="so decided", token=uuid4()), **more
-        )
+        answer = verb(digest, actions.Seen(state=state, fence=fence, reason="so decided", token=uuid4()), **more)
     assert answer.outcome == "applied", (operation, answer)
 
 

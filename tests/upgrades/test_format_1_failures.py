@@ -94,8 +94,8 @@ OBSTACLES = {
         [
             *("function fencewatch.mine()", "trigger mine on public.work_item", "policy mine on public.audit_entry"),
             *(
-                "reporter would lose its privileges on work_event",
-                "reporter would lose its privilege to call fencewatch.enqueue",
+                "reporter would lose its rights on work_event",
+                "reporter would lose its right to call fencewatch.enqueue",
             ),
             *("view public.synced depends on job_type.synced_at", "index public.by_verb depends on work_event"),
             *("column work_event.mine", "app billing"),

@@ -131,7 +131,7 @@ def test_the_database_url_of_a_host_project_is_never_read(monkeypatch: pytest.Mo
 
 
 def in_manifest(of_format: int, kind: str) -> set[str]:
-    manifest = (code_of(FORMATS[of_format]) / "workitems/db/guards/manifest.txt").read_text()
+    manifest = (code_of(FORMATS[of_format]) / "workitems/guards/manifest.txt").read_text()
     return set(re.findall(rf"^{kind} (?:fencewatch\.)?([\w.]+)", manifest, re.MULTILINE))
 
 

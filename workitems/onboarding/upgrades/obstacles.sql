@@ -47,7 +47,7 @@ SELECT format('The function %%s would be dropped. Move it to another schema.', p
  WHERE p.pronamespace = 'fencewatch'::regnamespace
    AND (p.proname <> ALL (%(functions)s::text[]) OR p.proowner IN (SELECT oid FROM others))
 UNION ALL
-SELECT DISTINCT format('The role %%I would lose its privilege to call fencewatch.%%I. Revoke it. Afterwards, let the role'
+SELECT DISTINCT format('The role %%I would lose its right to call fencewatch.%%I. Revoke it. Afterwards, let the role'
                        ' enqueue by: GRANT fencewatch_producer TO %%1$I', o.rolname, p.proname)
   FROM pg_proc p
  CROSS JOIN aclexplode(p.proacl) a
@@ -55,7 +55,7 @@ SELECT DISTINCT format('The role %%I would lose its privilege to call fencewatch
  WHERE p.pronamespace = 'fencewatch'::regnamespace AND NOT pg_has_role(o.oid, 'fencewatch_worker', 'USAGE')
 UNION ALL
 -- The history table is replaced. The view under a table's old name needs SELECT on all of its columns.
-SELECT DISTINCT format('The role %%I would lose its privileges on %%s. Revoke them, and grant them afterwards.',
+SELECT DISTINCT format('The role %%I would lose its rights on %%s. Revoke them, and grant them afterwards.',
                        o.rolname, t.name)
   FROM ours t
  CROSS JOIN LATERAL (SELECT relacl FROM pg_class WHERE oid = t.oid AND t.name = 'work_event'
