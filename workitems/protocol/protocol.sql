@@ -150,7 +150,8 @@ RETURNING mine.place, w.state, (pg_current_wal_insert_lsn() - '0/0')::bigint;
 
 -- name: lock
 -- Lock items for a write in the same database (target A), which prevents a takeover until the transaction ends. Also
--- set the transaction's statement and idle timeouts, overriding role and session. Rows are missing as for `begin`.
+-- set the transaction's statement and idle timeouts, overriding role and session.
+-- A row is missing from the result in the same cases as for `begin`.
 SELECT mine.place, w.state, set_config('statement_timeout', %(statement)s, true),
        set_config('idle_in_transaction_session_timeout', %(silence)s, true)
   FROM unnest(%(tenants)b::text[], %(operations)b::text[], %(fences)b::bigint[], %(owners)b::text[])
@@ -296,7 +297,8 @@ SELECT mine.place, noted.state
        AS noted (state);
 
 -- name: withdraw
--- Withdraw the effect stamps of claims that certainly did nothing (providers.sql). A missing row: the claim is lost.
+-- Withdraw the effect stamps of claims that certainly did nothing (providers.sql).
+-- A row is missing from the result if its claim is lost.
 SELECT mine.place, done.state
   FROM unnest(%(tenants)b::text[], %(operations)b::text[], %(fences)b::bigint[], %(owners)b::text[],
               %(systems)b::text[])
@@ -305,7 +307,8 @@ SELECT mine.place, done.state
                                               mine.system) AS done (state);
 
 -- name: defer
--- Requeue items that are pending or rate-limited at their provider (providers.sql). A missing row: the claim is lost.
+-- Requeue items that are pending or rate-limited at their provider (providers.sql).
+-- A row is missing from the result if its claim is lost.
 SELECT mine.place, done.state
   FROM unnest(%(tenants)b::text[], %(operations)b::text[], %(fences)b::bigint[], %(owners)b::text[],
               %(codes)b::text[], %(seconds)b::float8[])

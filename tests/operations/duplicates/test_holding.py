@@ -164,7 +164,7 @@ def await_lock(superuser: Any, waiting: psycopg.Connection[Any]) -> None:
     [
         ({"hold_twins": 3600}, "hold_twins must be a timedelta"),
         ({"hold_twins": timedelta(days=2)}, "hold_twins must be a timedelta"),
-        ({"hold_twins": timedelta(hours=1), "foreign_claims": True}, "hold_twins cannot be"),
+        ({"hold_twins": timedelta(hours=1), "foreign_claims": True}, "hold_twins cannot be enforced"),
         ({"hold_twins": timedelta(hours=1), "target": Target.E}, "hold_twins is of no use"),
     ],
 )
