@@ -15,7 +15,6 @@ from django.urls import set_script_prefix
 from fencewatch.dashboard.people import access
 from fencewatch.workitems import protocol
 from fencewatch.workitems.db.tenancy import ROLES
-from fencewatch.workitems.operations.messages import refusal_message
 from fencewatch.workitems.operations.rotation import redigest, rotate_tenant_key
 from fencewatch.workitems.protocol import Claim
 from fencewatch.workitems.states import State
@@ -146,7 +145,7 @@ def test_changed_says_what_is_different_and_who_did_it(ada: Any, claim: Claim, t
     assert re.search(r"revoke, now queued, by bob", said)
     protocol.complete(claim_one(), outcome_code="done")
     said = text(press(client, digest, "revoke", form, reason="my own words"))
-    assert refusal_message("token_reused") in said
+    assert "This form was sent before" in said
 
 
 def test_changed_by_a_worker_names_the_worker(ada: Any, claim: Claim) -> None:
