@@ -167,7 +167,7 @@ def test_the_command_is_stopped_after_each_step_while_the_programs_go_on(shop: S
             "onboarding.adoption.steps:add_indexes",
             "onboarding.adoption:switch_over",
             "onboarding.adoption.steps:validate",
-            "management.setting_up:add_membership",
+            "onboarding.setup_steps:add_membership",
         ):
             shop.run(*words, program=["-c", stop], status=9, STOP_AT=step)
             shop.adopt("--dry-run", admin=admin)

@@ -40,6 +40,7 @@ def test_the_page_says_that_the_history_before_the_adoption_is_not_on_record(ado
             "INSERT INTO work_item (tenant_id, operation_id, payload_hash, payload_ref)"
             " VALUES ('tenant-0', 'live-1', 'x', 'x')"
         )
+        assert "No worker has claimed this item" in page("live-1")
         assert worker.execute(CLAIM, {"worker": "old-1"}).fetchone() is not None
     fresh = page("live-1")
     assert "or earlier" not in fresh

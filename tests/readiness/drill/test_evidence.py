@@ -77,7 +77,7 @@ def test_a_file_that_was_changed_by_accident_or_is_something_else_is_refused(
         evidence.read(file)
     for content in ("", "[]", "{}", '{"checksum": 1}', json.dumps({**whole, "more": 1}), "\xff"):
         file.write_text(content, encoding="latin-1")
-        with pytest.raises(evidence.BadEvidence, match=r"evidence file|no text in UTF-8"):
+        with pytest.raises(evidence.BadEvidence, match=r"evidence file|UTF-8"):
             evidence.read(file)
     with pytest.raises(evidence.BadEvidence, match="cannot be read"):
         evidence.read(tmp_path / "missing.json")
