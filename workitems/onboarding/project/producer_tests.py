@@ -55,7 +55,7 @@ class ProducerTests:
         """Check that two different intents get different keys, so that neither is dropped."""
         first, second = self._sent(intent=1), self._sent(intent=2)
         assert not {sent.operation_id for sent in first} & {sent.operation_id for sent in second}, (
-            "Two intents have the same key, so the second one would never run. Include in the key what distinguishes them."
+            "Two intents have the same key, so the second would never run. Put what distinguishes them into the key."
         )
 
     def test_a_changed_payload_under_the_same_key_is_refused(self) -> None:
