@@ -190,6 +190,7 @@ def _of_messages(tenant: str, broker: Broker, folder: Path) -> Iterator[str]:
             (folder / name).write_text(text)
         with override_settings(**{name: str(folder / name) for name in files}):
             yield from (*_run("intake list")[1], *_run("notices list")[1], *_run("notices test", "on-call")[1])
+            yield from (*_run("notifications list")[1], *_run("notifications test", "on-call")[1])
 
 
 def _of_audit(client: Client, folder: Path) -> Iterator[str]:

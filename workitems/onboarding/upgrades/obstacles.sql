@@ -47,8 +47,8 @@ SELECT format('The function %%s would be dropped. Move it to another schema.', p
  WHERE p.pronamespace = 'fencewatch'::regnamespace
    AND (p.proname <> ALL (%(functions)s::text[]) OR p.proowner IN (SELECT oid FROM others))
 UNION ALL
-SELECT DISTINCT format('The role %%I would lose its right to call fencewatch.%%I. Revoke it. Afterwards, let the role'
-                       ' enqueue by: GRANT fencewatch_producer TO %%1$I', o.rolname, p.proname)
+SELECT DISTINCT format('The role %%I would lose its right to call fencewatch.%%I. Revoke it. Afterwards, let the'
+                       ' role enqueue by: GRANT fencewatch_producer TO %%1$I', o.rolname, p.proname)
   FROM pg_proc p
  CROSS JOIN aclexplode(p.proacl) a
   JOIN others o ON o.oid = a.grantee AND o.oid <> p.proowner
