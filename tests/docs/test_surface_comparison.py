@@ -78,7 +78,7 @@ def test_a_class_keeps_its_methods_fields_and_members(python: Any) -> None:
 
 
 def test_a_released_name_is_looked_for_wherever_it_is_defined_now() -> None:
-    moved = "python fencewatch.workitems.jobs.payloads:FencewatchError(message=...)"  # the module only imports it
+    moved = "python fencewatch.workitems.jobs.stores:StoreUnreachable(message=...)"  # the module only imports it
     released = [moved, "python fencewatch:withdrawn()", "path fencewatch.withdrawn"]
     assert {
         fact.partition(": is")[0] for fact in breaks(released, imports.of_subjects(imports.subjects_of(released)))
