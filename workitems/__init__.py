@@ -1,4 +1,4 @@
-"""The work: its table, its protocol, its job types, and what owners look at. Knows no HTTP and no templates."""
+"""The job queue itself: its tables, protocol, job types and operator queries, without the dashboard's views."""
 
 if __name__ == "workitems":  # format 1's name, in a checkout
     import sys

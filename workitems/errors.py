@@ -23,7 +23,7 @@ class UnknownTenant(FencewatchError):
 class LivesElsewhere(FencewatchError):
     """The tenant lives on the shard that `database` names, so nothing was written here.
 
-    While a tenant move is being handed over, two shards name each other. In that case, retry after a moment.
+    At the end of a tenant's move between shards, each briefly points to the other. In that case, retry after a moment.
     """
 
     SQLSTATE = "FW006"

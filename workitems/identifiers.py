@@ -43,7 +43,7 @@ def check_tenant_id(tenant_id: str) -> None:
 
 
 def check_reference(payload_ref: str) -> None:
-    """Raise BadIdentifier if the database cannot store this reference (at most 2,000 characters and 2,550 bytes)."""
+    """Raise BadIdentifier if a payload reference is not storable text of up to 2,000 characters and 2,550 bytes."""
     _check("payload_ref", payload_ref, chars=REFERENCE_CHARS, octets=REFERENCE_BYTES)
 
 
@@ -76,14 +76,14 @@ def is_storable(text: str) -> bool:
 
 
 def content_reference(*, operation_id: str, payload_hash: bytes) -> str:
-    """Return a payload reference that is unique to this operation and this content."""
+    """Return a payload reference (the name under which a payload is stored) from the operation id and payload hash."""
     return own_reference(f"intake/{payload_hash.hex()[:18]}", operation_id=operation_id)
 
 
 def own_reference(prefix: str, *, operation_id: str) -> str:
-    """Return a payload reference that belongs to exactly one operation.
+    """Return the payload reference `<prefix>/<operation id>`, which no other operation's payload can have.
 
-    The SQL function `payload_is_shared` recognises the form (26 characters, then the operation id) without an index.
+    `prefix` must have 25 characters, so that the SQL function `payload_is_shared` can recognise such a reference.
     """
     assert len(prefix) == 25, prefix
     return f"{prefix}/{operation_id}"
@@ -104,18 +104,18 @@ def _digest(key: bytes, label: bytes, *parts: str) -> bytes:
 
 
 def identity_key(*, tenant_id: str, operation_id: str) -> str:
-    """Return an operation's idempotency key in the old form: 64 hexadecimal digits, the same in every installation.
+    """Return an operation's idempotency key in the first release's form: 64 hex digits, the same in every installation.
 
-    The tenant's digest key is not an input, because rotating it would change the key and defeat the provider's
-    deduplication.
+    It is a plain hash of the two ids. A hash keyed with the tenant's secret would change when that secret is rotated,
+    and the provider would then no longer recognise a retry.
     """
     return hashlib.sha256(_message(KEY_LABEL, tenant_id, operation_id)).hexdigest()
 
 
 def uuid_key(namespace: UUID, *, tenant_id: str, operation_id: str) -> str:
-    """Return an operation's idempotency key in the installation with this namespace.
+    """Return an operation's idempotency key: a hash of its ids and of `namespace`, which identifies the installation.
 
-    It is formatted as a version 4 UUID, because some providers accept nothing else.
+    The hash is formatted as a version 4 UUID, because some providers accept nothing else.
     """
     digits = hashlib.sha256(_message(UUID_KEY_LABEL + namespace.bytes, tenant_id, operation_id)).hexdigest()
     return str(UUID(f"{digits[:12]}4{digits[13:16]}8{digits[17:32]}"))
@@ -127,7 +127,7 @@ def item_digest(key: bytes, *, tenant_id: str, operation_id: str) -> bytes:
 
 
 def tenant_digest(key: bytes, *, tenant_id: str) -> bytes:
-    """Return the 32-byte digest that identifies a tenant. `key` is the tenant's first digest key."""
+    """Return the 32-byte digest that identifies a tenant. `key` is the HMAC key that the tenant was created with."""
     return _digest(key, TENANT_LABEL, tenant_id)
 
 
@@ -142,7 +142,7 @@ def task_digest(key: bytes, *, task_id: str) -> bytes:
 
 
 def show(digest: bytes, *, prefix: str = "op") -> str:
-    """Format a digest for display: `op_` and 16 base32 characters (80 bits). No action accepts this short form."""
+    """Format a digest for display: `prefix`, `_` and 16 base32 characters (80 bits). Actions need the full digest."""
     short = base64.b32encode(digest[:10]).decode()
     return f"{prefix}_" + "-".join(short[i : i + 4] for i in range(0, 16, 4))
 

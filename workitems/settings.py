@@ -1,4 +1,4 @@
-"""Minimal Django settings for administrative commands, which work without the `web` extra.
+"""Minimal Django settings for administrative commands, which must work without the dashboard's dependencies.
 
 management/command_line.py chooses between these and `fencewatch.dashboard.settings`.
 """

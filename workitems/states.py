@@ -142,7 +142,7 @@ DUPLICATE_RISK: dict[Target, str] = {
 
 
 def next_owner(state: State, *, owner: str, producer_team: str, system_owner: str) -> str:
-    """Return who is responsible for the next step of an item in `state`, given its job type's teams."""
+    """Return, for display, who must act next on an item in `state`. The other arguments are its job type's teams."""
     match state:
         case State.QUEUED | State.CLAIMED:
             return "Workers, automatically"

@@ -59,7 +59,10 @@ def of_owner() -> dict[str, Any]:
 
 
 def of_all(*, pool: int = 0) -> dict[str, dict[str, Any]]:
-    """Return DATABASES for every role whose URL is set, on all shards and replicas. `pool` is as in `database`."""
+    """Return Django's DATABASES, with an entry for each database role whose URL is set, on all shards and replicas.
+
+    `pool` is the size of the dashboard's connection pools, per process; 0 means no pool.
+    """
     by_alias = {
         DASHBOARD: _of_role("FENCEWATCH_WEB_DATABASE_URL", "dashboard", "web", session=None, pool=pool),
         "accounts": _of_role("FENCEWATCH_ACCOUNTS_DATABASE_URL", "dashboard", "accounts", session=None, pool=pool),
@@ -73,7 +76,7 @@ def of_all(*, pool: int = 0) -> dict[str, dict[str, Any]]:
 
 
 def replicas_of(primaries: dict[str, dict[str, Any]]) -> dict[str, dict[str, Any]]:
-    """Return an alias for each read replica, with the dashboard's role. A process without that role gets none."""
+    """Return the DATABASES entries of the dashboard's read replicas, derived from its entries in `primaries`."""
     given = addresses("FENCEWATCH_REPLICAS", "dashboard: read replicas, as `main=host:5432/name`, separated by spaces")
     of_dashboard = {one[NAME_KEY]: one for alias, one in primaries.items() if alias.partition("@")[0] == DASHBOARD}
     if of_dashboard and given.keys() - of_dashboard.keys():
@@ -99,9 +102,9 @@ def replica_lag_seconds() -> int:
 
 
 def with_others(of_main: dict[str, dict[str, Any]]) -> dict[str, dict[str, Any]]:
-    """Return these aliases for the process's own shard, plus aliases such as `worker@east` for the other shards.
+    """Expand the DATABASES entries of the shard `main` to all shards, dropping empty entries.
 
-    Aliases with empty settings are dropped.
+    The process's own shard keeps the plain aliases, such as `worker`. The others get aliases such as `worker@east`.
     """
     others = addresses(
         "FENCEWATCH_OTHER_DATABASES", "all: the shards other than `main`, as `east=host:5432/name`, separated by spaces"
@@ -143,7 +146,7 @@ def addresses(variable: str, about: str) -> dict[str, dict[str, Any]]:
 
 
 def at(database: dict[str, Any], address: dict[str, Any]) -> dict[str, Any]:
-    """Return a copy of an alias's settings that connects to another host and database, as parsed by `addresses`."""
+    """Return a copy of a DATABASES entry that connects to the host, port and database name in `address` instead."""
     parts = dict(address)
     place = {"NAME": parts.pop("dbname"), "HOST": parts.pop("host", ""), "PORT": str(parts.pop("port", ""))}
     options = {name: value for name, value in database["OPTIONS"].items() if name != "hostaddr"}
@@ -153,11 +156,11 @@ def at(database: dict[str, Any], address: dict[str, Any]) -> dict[str, Any]:
 def database(
     variable: str, about: str, *, application: str, session: dict[str, str] | None, pool: int = 0, **options: Any
 ) -> dict[str, Any]:
-    """Return Django's settings for the PostgreSQL URL in a variable, or `{}` if the variable is unset.
+    """Return a DATABASES entry for the PostgreSQL URL in an environment variable, or `{}` if the variable is unset.
 
-    `session` holds PostgreSQL parameters to set per session; None keeps the connection usable through a pooler in
-    transaction mode. `pool` is the pool size per process; 0 means no pool. URL parameters such as sslmode are passed
-    on.
+    `about` describes the variable for the docs. `session` holds PostgreSQL parameters to set per session; None sets
+    none, as a pooler in transaction mode requires. `pool` is the pool size per process; 0 means no pool. URL parameters
+    such as sslmode are passed on.
     """
     value = environment.text(variable, about)
     if not value:

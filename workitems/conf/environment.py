@@ -1,6 +1,6 @@
 """Parsers of environment variables. An invalid value raises an error that names the variable but not the value.
 
-`about` has the form "processes that read it: meaning". docs/reference/configuration.md is generated from it.
+Each parser takes `about`, the variable's entry in docs/reference/configuration.md: "processes that read it: meaning".
 """
 
 import os
@@ -29,7 +29,7 @@ def exit_if_misconfigured() -> Iterator[None]:
 
 
 def text(name: str, about: str = "", default: str = "") -> str:
-    """Return a variable's value, stripped, or the default if it is missing or empty."""
+    """Return the environment variable `name`, stripped, or `default` if it is unset or empty. `about` documents it."""
     if about:
         DOCUMENTED[name] = (default, about)
     return os.environ.get(name, "").strip() or _of_project(name) or default
@@ -99,7 +99,7 @@ def table(name: str, about: str) -> str:
 
 
 def networks(name: str, about: str, default: str) -> list[IPv4Network | IPv6Network]:
-    """Parse a list of IP addresses and networks. `*` is rejected, because any client could then spoof its address."""
+    """Parse a list of trusted IP addresses and networks. `*` is rejected: trusting everyone would allow IP spoofing."""
     try:
         return [ip_network(word.strip()) for word in text(name, about, default).split(",")]
     except ValueError:
@@ -140,9 +140,9 @@ def folder_or_bucket(name: str, about: str = "") -> str:
 
 
 def payloads(name: str, about: str) -> str:
-    """Parse `postgresql` (the default) or `s3://bucket/prefix`, with a prefix short enough for S3's 1,024-byte keys."""
+    """Parse the payload store setting: `postgresql` (the default), or `s3://bucket/prefix` of limited length."""
     value = text(name, about, "postgresql").rstrip("/")
-    if value != "postgresql" and not re.fullmatch(
+    if value != "postgresql" and not re.fullmatch(  # the prefix must fit into S3's 1,024-byte keys
         r"s3://[a-z0-9][a-z0-9.-]{1,61}[a-z0-9](?=.{0,800}$)(/(?!\.{1,2}(/|$))[A-Za-z0-9!_.*'()-]+)*", value
     ):
         raise ImproperlyConfigured(f"{name} must be postgresql or s3://bucket/prefix.")

@@ -13,7 +13,7 @@ MAX_BYTES = 1 << 20
 
 
 class BadFile(FencewatchError):
-    """An invalid private file. The message continues a sentence that starts with the file's name, and has no URL."""
+    """A file of secrets is invalid. The message is meant to follow the file's name, and quotes no URL from the file."""
 
 
 def read_private(path: Path, *, most_bytes: int = MAX_BYTES) -> str:
@@ -44,10 +44,10 @@ def named_entries[T](
     name_is: re.Pattern[str],
     most: int,
 ) -> tuple[T, ...]:
-    """Convert a TOML array of uniquely named tables with `make`.
+    """Convert each table of a TOML array with `make`. Each needs a unique `name` that matches `name_is`.
 
     Raise BadFile for a missing or duplicate name, and for more than `most` entries. A BadFile from `make` is raised
-    again with the entry's number and name.
+    again with the entry's number and name. `kind` is the word for an entry in these messages.
     """
     if len(entries) > most:
         raise BadFile(f"has more than {most} {kind}s.")

@@ -1,4 +1,4 @@
-"""Context that a command adds to its audit log entries.
+"""Details that a command adds to its audit log entries: the OS user, the Fencewatch version and a reason.
 
 These values are self-reported. Each entry also records the database role, which PostgreSQL has authenticated.
 """

@@ -52,7 +52,10 @@ def start_probe(name: str, *, lost_connection: bool) -> None:
 
 @contextlib.contextmanager
 def interruptible(name: str, used: list[Any]) -> Iterator[None]:
-    """Shut down the Django connections in `used` if a probe of the shard times out. TCP alone would wait a minute."""
+    """Within the block, abort the Django connections in `used` if the shard `name` stops responding to probes.
+
+    Otherwise a query would hang for a minute, until TCP times out.
+    """
     key = object()
     _in_use[key] = (name, used)
     try:

@@ -50,7 +50,7 @@ def is_sharded() -> bool:
 
 
 def current_shard() -> str:
-    """Return the name of the shard that the plain aliases connect to in this thread."""
+    """Return the shard that Django aliases without an `@` suffix, such as `worker`, connect to in this thread."""
     return getattr(_thread, "shard", "") or _own()
 
 
@@ -68,7 +68,7 @@ def alias(role: str, name: str) -> str:
 
 @contextlib.contextmanager
 def on_shard(name: str) -> Iterator[None]:
-    """Point all plain aliases at this shard, in the current thread only. Calls can be nested."""
+    """Within the block, make this thread's Django aliases, such as `worker`, connect to the shard `name`. Nestable."""
     before = current_shard()
     if name == before:
         yield
@@ -86,7 +86,7 @@ def on_shard(name: str) -> Iterator[None]:
 
 @contextlib.contextmanager
 def watched(name: str) -> Iterator[None]:
-    """Like `on_shard`, but abort running statements as soon as a probe of the shard times out."""
+    """Switch to the shard `name` like `on_shard`, and abort running statements if a health probe of it times out."""
     with on_shard(name), availability.interruptible(name, [connections[role] for role in _roles()]):
         yield
 
@@ -109,7 +109,7 @@ def _own() -> str:
 
 @dataclass(frozen=True)
 class ShardResults[Found]:
-    """The result of each shard that responded, and why the other shards did not. Both keep the order of the request."""
+    """The results of a query on several shards, by shard name in request order, and why any shard gave no result."""
 
     found: dict[str, Found]
     missing: dict[str, Literal["slow", "away"]]
@@ -125,8 +125,8 @@ def query_each[Found](
 ) -> ShardResults[Found]:
     """Call `function` on each shard concurrently, and wait at most `seconds` for the results.
 
-    `grace` limits the wait for the other shards after the first result for which `suffices` is true. Shards known to be
-    unreachable are skipped. A call that misses the deadline still runs to completion.
+    `among` names the shards (default: all); those known to be unreachable are skipped. Once a result satisfies
+    `suffices`, the others get at most `grace` more seconds. A call that misses the deadline still runs to completion.
     Raises: whatever `function` raises, except errors from a lost connection or a timeout.
     """
     for own in connections.all(initialized_only=True):

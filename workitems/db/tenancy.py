@@ -1,4 +1,4 @@
-"""Administration of tenants, their keys, user roles and worker scopes, plus the Django database router."""
+"""Administration of tenants, user roles, permissions and workers' tenant access, plus the Django database router."""
 
 import secrets
 from typing import Any
@@ -32,7 +32,7 @@ class Router:
 
 
 def add_tenant(*, tenant_id: str, label: str = "", using: str = "owner") -> bytes:
-    """Add a tenant with a random key, and return its digest. The dashboard shows `label`, never the tenant id.
+    """Add a tenant with a random HMAC key, and return its digest. The dashboard shows `label`, never the tenant id.
 
     Raises: BadIdentifier; django.db.IntegrityError if the tenant exists.
     """
@@ -72,8 +72,8 @@ def remove_membership(
 def add_to_team(*, user_id: int, team: str, reason: str = "", using: str = "owner") -> bool:
     """Add a user to a producer team, with an audit entry. Return False if the user is already a member.
 
-    Once any team has a member, only a job type's own team may decide about its payloads, and each member only in the
-    tenants where they have a role.
+    Once any team has a member, only the members of a job type's producer team may decide about its quarantined
+    payloads, and only in the tenants where they have a role.
     """
     return bool(_administer("add_to_team", [user_id, team], reason=reason, using=using))
 
@@ -120,7 +120,7 @@ def _administer(function: str, arguments: list[Any], *, reason: str, using: str)
 
 
 def install_context_key(*, key: bytes, using: str = "owner") -> None:
-    """Install the HMAC key that verifies the dashboard's signed user contexts, and retire all earlier keys."""
+    """Install the HMAC key with which the dashboard proves to PostgreSQL which user is acting. Retire earlier keys."""
     inner, outer = pads(key)
     with transaction.atomic(using=using), connections[using].cursor() as cursor:
         cursor.execute("SELECT inner_pad FROM fencewatch.context_key WHERE retired_at IS NULL FOR UPDATE")

@@ -12,7 +12,7 @@ from fencewatch.workitems.protocol import Claim
 
 @dataclass(slots=True)
 class ApiCall:
-    """The state of the API call under one claim."""
+    """The progress and result of the one provider API call that a handler may make during a claim."""
 
     is_asked: bool = False  # the handler has called `post`
     is_made: bool = False  # and has awaited it, if it is `async def`
@@ -58,7 +58,7 @@ class BaseWork(ABC):
 
     @property
     def key(self) -> str:
-        """Return the key that was passed to `enqueue`. Keys are scoped by job, so follow-up jobs can reuse it."""
+        """Return the `key` that was passed to `enqueue`. Each job has its own keys, so a follow-up job may reuse it."""
         return self.claim.operation_id.removeprefix(f"{self.claim.job_type}/")
 
     def post(self, url: str, *, json: Any = None, method: str = "POST", **options: Any) -> Any:
@@ -92,4 +92,4 @@ class BaseWork(ABC):
 
     @abstractmethod
     def _call_api(self, way: str, /, *arguments: Any, **options: Any) -> Any:
-        """Call the method named `way` on the job's Api, or its async variant."""
+        """Call the method named `way` (`send` or `call_sdk`) on the job's Api, or its async variant."""

@@ -47,14 +47,14 @@ def gaps(job: JobType) -> Iterator[checks.Warning]:
 
 
 def sends_no_key(job: JobType) -> bool:
-    """Return whether the job's provider takes no idempotency key, so that there is no key window to declare."""
+    """Return whether the job sends its provider no idempotency key, neither in a header nor from its own code."""
     if job.api.usage["key_header"] is not None or job.api.drops_repeats:
         return False
     return not reach_of(getattr(job.handler, "function", job.handler)).names_key  # `only_through_work` hides it
 
 
 def unproven_look_ups(jobs: Iterable[JobType], *, using: str) -> list[checks.Warning]:
-    """Return a warning for each job whose lookup the workers have not seen working. May raise NotSetUp."""
+    """Return a warning for each job whose lookup at its provider is not yet known to work. May raise NotSetUp."""
     names = [job.name for job in jobs if job.reconcile is not None]
     if not names:
         return []

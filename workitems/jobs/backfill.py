@@ -82,7 +82,7 @@ def _steps(work: Iterable[NewWork]) -> Iterator[list[NewWork]]:
 
 
 def _answered(steps: Iterator[list[NewWork]], *, using: str) -> Iterator[tuple[list[NewWork], list[Answer]]]:
-    """Enqueue the steps concurrently, and yield each with its results, in order."""
+    """Enqueue the batches in `steps` concurrently, and yield each with its results, in order."""
     first = list(islice(steps, 2))
     if len(first) < 2 or connections[using].in_atomic_block or routes.of_transaction(using):
         yield from ((step, _enqueue(step, using=using)) for step in chain(first, steps))
@@ -111,7 +111,7 @@ def _answered(steps: Iterator[list[NewWork]], *, using: str) -> Iterator[tuple[l
 
 
 def _enqueue(step: Sequence[NewWork], *, using: str) -> list[Answer]:
-    """Enqueue one step. With sharding, send each tenant's items to its shard."""
+    """Enqueue one batch of operations. With sharding, send each tenant's items to its shard."""
     if not routes.routes(using):
         return _enqueue_in(step, using)
     parts: dict[str, list[NewWork]] = {}

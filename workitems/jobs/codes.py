@@ -1,4 +1,4 @@
-"""Outcome codes and refusal details that are safe to show, because they hold no identifier or payload value."""
+"""Helpers that keep identifiers and payload values out of outcome codes, quarantine reasons and logs."""
 
 import re
 from collections.abc import Iterator, Mapping

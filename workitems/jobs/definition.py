@@ -38,11 +38,10 @@ class JobType:
     `system`: where the effects happen.
     `lease`: how long a claim lasts without a heartbeat; the handler is then stopped.
     `progress`: the longest normal time without progress; after it, the dashboard shows "alive, no progress".
-    `max_attempts`: the limit for automatic attempts. `attempts_ceiling`: the limit including those that operators
-    grant.
+    `max_attempts`: the limit for automatic attempts. `attempts_ceiling`: the limit with operators' extra attempts.
     `backoff`: the delay before the first retry; it doubles each time.
     `answer_valid`: how long a reconcile verdict stays valid.
-    `settle`: how long after the last `begin` an operator must wait to record a verdict.
+    `settle`: how long after the last `begin` an operator must wait to record a verdict, as a call may be in flight.
     `reasons`: the reasons that the dashboard's forms suggest.
     `second_person`: the actions that need two-person approval.
     `approve_first_run`: no item runs until a user has approved it.
@@ -98,7 +97,7 @@ class JobType:
 
     @cached_property
     def reach(self) -> Reach:
-        """Return the static analysis of the handler. It is empty without an API, where handlers call `begin`."""
+        """Return which clients the handler's code uses besides `work`, by static analysis. Empty without an `api`."""
         if self.api is None:
             return Reach()
         found = reach_of(getattr(self.handler, "function", self.handler))
@@ -106,7 +105,7 @@ class JobType:
 
     @property
     def definitions(self) -> "tuple[JobType, ...]":
-        """Return this definition, and `former` if there is one. The job_type table says which is in force."""
+        """Return this definition and, if the job replaces a Celery task, the one that applies before the cut-over."""
         return (self,) if self.former is None else (self, self.former)
 
     @cached_property

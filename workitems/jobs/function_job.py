@@ -226,10 +226,10 @@ async def _whole(result: Any) -> Any:
 
 
 def _end(work: Any, returned: object) -> str:
-    """Return the outcome code: the function's return value if that is a valid code, otherwise `done`.
+    """Return the outcome code of a job function: its return value if that is a valid code, otherwise `done`.
 
-    Re-raise the API call's error, so that no `except` in the function can turn a doubt into a success. Raise BadHandler
-    if the call was not awaited.
+    If its API call failed, raise that error even if the function caught it, so that the item cannot succeed by mistake.
+    Raise BadHandler if the call was not awaited.
     """
     if work.call.error is not None:
         raise work.call.error
@@ -243,7 +243,7 @@ def _end(work: Any, returned: object) -> str:
 
 
 def _refuse_error_reply(work: Any, returned: object) -> None:
-    """Raise if the function returned an unsuccessful response to a request that it sent itself."""
+    """Raise InDoubt or Terminal if a job function sent its own HTTP request and returned a failed response."""
     api = work.job.api
     reply = http_reply(returned) if api is None else reply_of_result(returned)
     if reply is None:

@@ -70,7 +70,7 @@ def text_of(chain: Sequence[Raised]) -> str:
 
 
 def masked(texts: Sequence[str], secrets: Iterable[str]) -> list[str]:
-    """Return the first TEXT characters of each text with the secrets masked, in time linear in the size of both."""
+    """Return the first TEXT characters of each text, with every occurrence of `secrets` masked. Takes linear time."""
     lower = [_lower(text) for text in texts]
     shown = {
         text[at : at + size]
@@ -103,7 +103,7 @@ def _without(found: set[str], text: str, lower: str) -> str:
 
 
 def _pieces(form: str) -> Iterator[str]:
-    """Yield the fragments that identify a value in a message, even if only its start or end is quoted."""
+    """Yield the substrings of a secret to search for in error messages, so that a truncated quote is masked too."""
     for at in (*range(0, len(form) - PIECE, SHORTEST), max(0, len(form) - PIECE)):
         yield form[at : at + PIECE]
     for size in range(END, min(PIECE, len(form))):
@@ -112,7 +112,7 @@ def _pieces(form: str) -> Iterator[str]:
 
 
 def _forms(secret: str) -> set[str]:
-    """Return the encodings in which a message may quote a value, in lower case."""
+    """Return the spellings in which an error may quote a secret (plain, escaped, URL-encoded), in lower case."""
     if secret.isascii() and secret.isalnum():  # no encoding changes such a text
         return {secret.lower()}
     in_bytes = secret.encode(errors="replace")
@@ -125,13 +125,13 @@ def _forms(secret: str) -> set[str]:
 
 
 def _lower(text: str) -> str:
-    """Lower-case a text without changing its length, which `str.lower` does for a few letters."""
+    """Lower-case a text while keeping its length. `str.lower` alone makes a few letters longer."""
     lower = text.lower()
     return lower if len(lower) == len(text) else "".join(sign.lower()[:1] for sign in text)
 
 
 def _text(error: BaseException) -> str:
-    """Return the error's message in storable form, cut a few characters after the displayed length."""
+    """Return the error's message as text that PostgreSQL can store, truncated to slightly more than is displayed."""
     try:
         text = str(error)[: TEXT + PIECE]
     except Exception:  # noqa: BLE001 - `__str__` is foreign code

@@ -32,7 +32,7 @@ def request_of(client: httpx.Client | httpx.AsyncClient, method: str, url: str, 
 
 
 class Once:
-    """The httpx trace hook behind `sent_once.once`. With `again_after_401`, it allows one resend after a 401."""
+    """An httpx trace hook that raises InDoubt if a request is resent, except once after a 401 if `again_after_401`."""
 
     def __init__(self, *, again_after_401: bool = False) -> None:
         self._again_after_401 = again_after_401
@@ -111,7 +111,7 @@ class Exchange:
 
 
 def judge(reply: httpx.Response, classify: Classifier, work: Work) -> Outcome:
-    """Classify a response, and record any pause that the provider asks for. A classifier that fails yields doubt."""
+    """Classify a provider's response, and note any Retry-After on `work`. If `classify` fails, return "in doubt"."""
     try:
         outcome: object = classify(reply)
     except Exception as error:  # noqa: BLE001 - it is foreign code, and the response may be anything
@@ -137,7 +137,7 @@ def retry_after(headers: Mapping[str, str]) -> float | None:
 
 
 def error_of(outcome: Outcome) -> Exception | None:
-    """Return the exception that a call raises for this outcome, or None for a success."""
+    """Return the exception that an API call raises for a classified response: Terminal, InDoubt, or None on success."""
     if outcome.kind == "refused":
         return Terminal(refusal_code(outcome))
     return None if outcome.kind == "succeeded" else InDoubt(outcome.code or outcome.kind)
@@ -149,7 +149,7 @@ def refusal_code(outcome: Outcome) -> str:
 
 
 def is_plainly_no_success(reply: httpx.Response, outcome: Outcome) -> bool:
-    """Return whether a response clearly is no success. This lenient test is for responses that the job reads itself."""
+    """Return whether a response is clearly an error, a refusal or pending. An unrecognised 2xx response is not."""
     return (
         outcome.kind in ("refused", "pending")
         or outcome.code == "error_in_reply"

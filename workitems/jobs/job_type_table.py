@@ -40,7 +40,7 @@ class Difference:
 
 
 def difference(job_types: Mapping[str, JobType], *, using: str = "owner") -> Difference:
-    """Compare the registered job types with the table, by fingerprint."""
+    """Compare the job types in the code with the job_type table, by the hash of each definition."""
     known = dict(fetch_all(SQL["definitions"], using=using))
     ours = {name: [definition.fingerprint for definition in job.definitions] for name, job in job_types.items()}
     return Difference(
@@ -54,8 +54,8 @@ def difference(job_types: Mapping[str, JobType], *, using: str = "owner") -> Dif
 def sync(job_types: Mapping[str, JobType], *, reason: str = "", using: str = "owner") -> Difference:
     """Write every changed definition to the table, with audit entries, and return the differences found.
 
-    Holds and rows without code are kept. Workers notice the change within seconds. A job that replaces a Celery task
-    keeps running as it does now, because only an operator cuts it over.
+    Operators' pauses (holds) are kept, and so are rows whose code is gone. Workers notice the change within seconds.
+    Syncing never switches between a job and the Celery task that it replaces; only an operator's cut-over does.
     """
     refused = []
     with audit_context(reason=reason, using=using):
@@ -86,7 +86,7 @@ def hold(name: str, *, until: datetime, reason: str, using: str = "owner") -> bo
 
 
 def release_hold(name: str, *, reason: str = "", using: str = "owner") -> bool | None:
-    """Lift the hold on a job type. Return False if it was not on hold, None if it does not exist."""
+    """Let workers claim a paused job type again. Return False if it was not paused, None if it does not exist."""
     with audit_context(reason=reason, using=using):
         was_held: bool | None = fetch_value(SQL["release_hold"], {"name": name}, using=using)
         return was_held

@@ -37,7 +37,7 @@ def begin(claim: Claim, call: ApiCall, *, using: str) -> None:
 
 
 def check(claim: Claim, call: ApiCall) -> None:
-    """Raise Paused if the item was claimed before a pause that is still in effect."""
+    """Raise Paused if the job type is paused for a provider's rate limit that began after this item was claimed."""
     began, ends = _pauses.get(claim.job_type, (0.0, 0.0))
     if ends and claim.deadline - claim.lease_seconds < began and (left := ends - time.monotonic()) > 0:
         call.retry_after = left

@@ -74,7 +74,7 @@ def present_tenant(named: str | None) -> str | None:
 def database_of(tenant: str) -> str:
     """Return the alias in DATABASES of this tenant's database, for `transaction.atomic(using=...)`.
 
-    With sharding this runs a query, and waits while the tenant is handed over to another shard.
+    With sharding this runs a query, and waits if the tenant is just finishing a move to another shard.
 
     Raises: UnknownTenant; LivesElsewhere if no alias points to the shard; django.db.Error if it is unreachable.
     """
@@ -126,7 +126,7 @@ def tenant_is(tenant_id: str) -> AbstractContextManager[None]:
 
 
 def request_is(request: Any) -> AbstractContextManager[None]:
-    """Make this request available to the TENANT function within the block. See `fencewatch.middleware`."""
+    """Within the block, pass this HTTP request to the function that the option TENANT names to find the tenant."""
     return _temporarily(_request, request)
 
 

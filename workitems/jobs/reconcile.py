@@ -49,7 +49,7 @@ def happened(outcome_code: str, **evidence: str | int | float | bool | None) -> 
 
 
 def did_not_happen(**evidence: str | int | float | bool | None) -> Answer:
-    """Report from a reconciler that the effect did not happen, and that no late write can cause a duplicate."""
+    """Report from a reconciler that the effect did not happen, and that no call still in flight can duplicate it."""
     return Answer(verdict=Verdict.DID_NOT_HAPPEN, evidence=evidence)
 
 
@@ -61,8 +61,8 @@ def cannot_tell(**evidence: str | int | float | bool | None) -> Answer:
 def ask(reconciler: Reconciler, work: Work) -> Answer:
     """Run a job type's reconciler, and record its verdict in the item's history under this claim.
 
-    The verdict is "cannot tell" if the reconciler fails, or if it finds nothing after the provider's key window has
-    passed.
+    The verdict is "cannot tell" if the reconciler fails, or if it finds nothing but the provider may already have
+    forgotten the idempotency key.
 
     Raises: OwnershipLost.
 
@@ -76,23 +76,21 @@ def ask(reconciler: Reconciler, work: Work) -> Answer:
 
 
 def earlier_effect_possible(work: Work) -> bool:
-    """Return whether an earlier claim's effect may exist or still arrive, in which case the item must not fail.
-
-    At target B without a reconciler, an operator's verdict cleared this claim but raised no fence at the store. At
-    target C an earlier call may arrive after a lookup that found nothing. The idempotency key makes a redrive safe, but
-    not a final failure: a 422 may only mean that the key was already used with another payload.
-    """
+    """Return whether an earlier claim's effect may exist or still arrive. If so, the item must not be marked failed."""
+    # Without a reconciler, an operator's verdict allowed this claim to run, but nobody raised the fence at the store.
     if work.job.target == Target.B:
         return work.claim.cleared and work.job.reconcile is None
+    # An earlier call may arrive after a lookup that found nothing. The idempotency key makes a redrive safe, but not a
+    # final failure: a 422 may only mean that the key was already used with another payload.
     return work.job.target == Target.C and (work.claim.must_reconcile or work.claim.cleared)
 
 
 def answer_of(reconciler: Reconciler, work: Work) -> Answer:
     """Run a job type's reconciler, and return a verdict that is safe to act on, without recording it.
 
-    "Did not happen" becomes "cannot tell" if the job type has moved to a system that never saw the effect, if a foreign
-    worker or the job itself may have used another idempotency key, or if the operation was pending and has not been
-    refused.
+    "Did not happen" becomes "cannot tell" if the lookup could have missed the effect: the job type has changed
+    providers, a foreign worker or the handler may have used another idempotency key, or the provider earlier reported
+    the operation as pending and has not refused it.
 
     Raises: OwnershipLost if the target has seen a higher fence.
     """
@@ -109,12 +107,13 @@ def answer_of(reconciler: Reconciler, work: Work) -> Answer:
 
 
 def clearance_holds(work: Work) -> bool:
-    """Return whether a claim that an earlier verdict cleared may act without reconciling again.
+    """Return whether an earlier "did not happen" verdict, if there is one, still lets this claim act without a lookup.
 
-    At target C it may only within the idempotency key's window, whose end is stored in `work.act_before`. If no earlier
-    claim can have acted, the window has not started.
+    At target C it does only while the provider remembers the idempotency key. That deadline is stored in
+    `work.act_before`.
     """
     key, first = work.job.key, work.claim.window_from
+    # `first` is None if no earlier claim can have acted, so the key's window has not started.
     if not work.claim.cleared or work.job.target != Target.C or key is None or first is None:
         return True
     if work.job.api is not None and not work.job.api.drops_repeats:  # cleared by an operator's verdict, not by the key
@@ -128,7 +127,7 @@ def clearance_holds(work: Work) -> bool:
 def may_send_again(work: Work) -> bool:
     """Return whether the call may be resent without a lookup, because the provider would deduplicate it.
 
-    That holds within the key's window, if no earlier claim can have used another key or another system.
+    That is so while the provider remembers the idempotency key, if no earlier claim used another key or provider.
     """
     if work.job.api is None or work.claim.acted_elsewhere or work.claim.held_by_others:
         return False

@@ -29,13 +29,13 @@ class References:
         self.known: set[str] = set()
 
     def read(self, *, using: str) -> tuple[str, ...]:
-        """Return the references from all claims of the item, newest first."""
+        """Return the provider's ids for the item's effects, from all its claims, newest first."""
         found = protocol.references(self._claim, using=using)
         self.known.update(found)
         return found
 
     def write(self, reference: object) -> Write:
-        """Return the write that records a new reference. Raise NoReference if it is invalid."""
+        """Return the database write that records the provider's id for an effect. Raise NoReference if invalid."""
         if self._claim.target == Target.A:
             raise NoReference("a type A handler has no provider; keep what it refers to in tables of your own.")
         if not (isinstance(reference, str) and reference.isprintable() and 0 < len(reference) <= CHARS):
@@ -45,7 +45,7 @@ class References:
 
     @contextmanager
     def only_logged(self) -> Iterator[None]:
-        """Log and suppress a failure to record a reference, because an exception would put the outcome in doubt."""
+        """Log and suppress errors in recording a provider's id, as raising would put a successful call in doubt."""
         try:
             yield
         except (NoReference, OwnershipLost, DatabaseError, InterfaceError) as error:

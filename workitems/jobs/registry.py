@@ -84,7 +84,7 @@ def job_type(
     `runbook`: the URL of the job type's runbook, which the dashboard and notifications link to.
     `api`: the `Api` that `work.post` calls.
     `only_through_work`: assert that the handler calls its API only through `work`, where static analysis cannot show
-    it. An error before the call then leaves no doubt.
+    it. An error before the call is then retried, instead of making the item unknown.
     `instead_of`: the Celery task that this job replaces, and that gets each operation until the cut-over; see
     docs/migrate/cutover.md.
     `batch`: an old spelling; see docs/reference/old-spellings.md.

@@ -24,7 +24,7 @@ _failed: set[str] = set()  # shards that were unreachable; they are tried last
 
 
 def routes(using: str) -> dict[str, str]:
-    """Return the connection alias of each shard, by shard name, for the role of `using`. Empty without sharding."""
+    """Return, by shard name, the Django alias that corresponds to `using` on each shard. Empty without sharding."""
     others = [alias.partition("@") for alias in connections.settings if "@" in alias]
     if not others or "@" in using:
         return {}
@@ -60,7 +60,7 @@ def send[Found](tenant: str | None, enqueue: Callable[[str], Found], *, using: s
 
 
 def follow[Found](tenant: str | None, call: Callable[[str], Found], *, aliases: dict[str, str]) -> Found:
-    """Call a function with one shard name after another, following LivesElsewhere redirects.
+    """Call `call` with one shard name after another, following redirects, until it reaches the tenant's shard.
 
     Raises: the connection error if the tenant's shard is unreachable; LivesElsewhere if no alias points to it, or if a
     tenant move does not finish in time.
@@ -102,7 +102,7 @@ def follow[Found](tenant: str | None, call: Callable[[str], Found], *, aliases: 
 
 
 def _dead_end(errors: dict[str, Exception]) -> Exception | None:
-    """Return the error to raise if waiting cannot help, or None if shards redirect to each other, as during a move."""
+    """Return the error to raise after no shard accepted a tenant, or None if it is moving and a retry may work."""
     pointers = [error for error in errors.values() if isinstance(error, LivesElsewhere)]
     for pointer in pointers:
         if not isinstance(errors.get(pointer.database), LivesElsewhere):

@@ -56,7 +56,10 @@ class S3Payloads:
     client: Any = field(default=None, repr=False)
 
     def put(self, *, tenant_id: str, payload_ref: str, body: bytes) -> bytes:
-        """Upload the object unless it exists, and protect it from retention. See PayloadStore, plus UnknownTenant."""
+        """Upload a payload unless it exists, keep retention from deleting it, and return its SHA-256.
+
+        Raises: UnknownTenant, and the errors of `PayloadStore.put`.
+        """
         if payload_ref.startswith(REPLACEMENT):
             return PostgresPayloads(self.using).put(tenant_id=tenant_id, payload_ref=payload_ref, body=body)
         digest = checked(tenant_id, payload_ref, body)
@@ -81,7 +84,7 @@ class S3Payloads:
         return digest
 
     def get(self, *, tenant_id: str, payload_ref: str) -> bytes | None:
-        """Read the object's first LIMIT_BYTES + 1 bytes; see PayloadStore."""
+        """Return a payload's bytes, or None. At most LIMIT_BYTES + 1 are read, enough to detect an oversized one."""
         if payload_ref.startswith(REPLACEMENT):
             return PostgresPayloads(self.using).get(tenant_id=tenant_id, payload_ref=payload_ref)
         return self._read(tenant_id, payload_ref, LIMIT_BYTES + 1)
@@ -116,7 +119,7 @@ class S3Payloads:
         return deleted
 
     def _refused(self, keys: Sequence[str]) -> dict[str, str]:
-        """Delete these objects, and return the error code of each that remains, by key."""
+        """Delete the S3 objects with these keys, and return, by key, the error code of each that was not deleted."""
         answer = self._s3.delete_objects(
             Bucket=self.bucket, Delete={"Objects": [{"Key": key} for key in keys], "Quiet": True}
         )

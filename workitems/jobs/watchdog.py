@@ -22,7 +22,7 @@ class StoodStill(FencewatchError):
 
 
 class Watchdog:
-    """A per-process timer based on SIGALRM. It is inactive before `start`, and outside the main thread."""
+    """A SIGALRM timer that interrupts work whose lease has expired. It acts only after `start`, in the main thread."""
 
     def __init__(self) -> None:
         self._is_on = False

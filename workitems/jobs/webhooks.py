@@ -26,12 +26,12 @@ _ENDS = {
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Settled:
-    """The result of `Job.settle`. `state` is the item's state, if an item was found. `outcome` is one of:
+    """The result of `Job.settle`, which applies a provider's webhook. `state` is the item's state, if one was found.
 
-    `applied`: this call finished the item. `replay`: it had already finished that way.
-    `kept`: no item has this reference yet. The result is applied if a worker records the reference within a week.
-    `refused`: nothing changed; `because` is `ambiguous`, `no_such_item`, `not_sent`, or `contradicts` (the item's
-    outcome).
+    `outcome` is `applied` if this call finished the item, and `replay` if it had already finished that way. It is
+    `kept` if no item has this provider reference yet; the webhook then applies if a worker records it within a week. It
+    is `refused` if nothing changed, `because` of `ambiguous`, `no_such_item`, `not_sent` or `contradicts` (the item
+    already has another outcome).
     """
 
     outcome: Literal["applied", "replay", "kept", "refused"]

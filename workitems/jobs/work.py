@@ -114,10 +114,10 @@ class Work(BaseWork):
         return refusal_of(refused, self._payload if isinstance(self._payload, dict) else {}, self.job.schema)
 
     def start(self) -> None:
-        """Mark the handler as started. The worker calls this.
+        """Mark the handler as started. The worker calls this just before the handler.
 
-        At target D the start is recorded in the database, because the handler may act from now on. So is that of a job
-        that may bypass `work` to call its API, as an effect at an unknown system. Raises: OwnershipLost; Paused.
+        If the handler could act without calling `begin`, the start is also recorded in the database: at target D, and
+        for an API job whose code may call the provider without `work`. Raises: OwnershipLost; Paused.
         """
         self._still_mine()
         if self.job.target == Target.D:
@@ -131,10 +131,10 @@ class Work(BaseWork):
         self.has_started = True
 
     def begin(self) -> None:
-        """Record in the database that an external effect may start now (the effect stamp). Call it just before sending.
+        """Record in the database that an external effect may start now. Call this just before sending the request.
 
         Raises: OwnershipLost, after which you must not act. BadHandler at targets A and E, which have no effect to
-        record; on a second call at target D; and at target C once the idempotency key's window has passed.
+        record; on a second call at target D; and at target C once the provider may have forgotten the idempotency key.
         """
         self._own(self.next_stamp())
 
@@ -187,7 +187,7 @@ class Work(BaseWork):
         return Write(Verb.HEARTBEAT, self.claim, progress=mark) if mark > self._mark else None
 
     def extended(self, heartbeat: Write, *, since: float) -> None:
-        """Restart the local lease timer from `since`, a time on this host's monotonic clock."""
+        """Update the local lease deadline after a successful heartbeat that was sent at the monotonic time `since`."""
         self._deadline, self._mark = since + self.claim.lease_seconds, heartbeat.progress
 
     def _beat(self, heartbeat: Write) -> None:
@@ -205,7 +205,7 @@ class Work(BaseWork):
             raise OwnershipLost
 
     def lose(self, tried: str) -> None:
-        """Mark the claim as lost, because the write with the verb `tried` matched no row."""
+        """Mark the claim as lost, because the database rejected the write named by `tried`, such as `heartbeat`."""
         self.is_lost = True
         self.lost_at = tried
 
@@ -245,11 +245,11 @@ class Work(BaseWork):
         return self.noted.read(using=self.using)
 
     def moves_on(self) -> None:
-        """Restart the local lease timer while a transaction holds the item's row lock (target A)."""
+        """Restart the local lease timer without a heartbeat. Only for target A, whose row lock prevents a takeover."""
         self._deadline = time.monotonic() + self.claim.lease_seconds
 
     def seconds_left(self) -> float:
-        """Return the seconds until the lease expires, by this host's monotonic clock. The database allows no less."""
+        """Return the seconds until the lease expires, by this host's monotonic clock. It never overestimates."""
         return self._deadline - time.monotonic()
 
     def _still_mine(self) -> None:
@@ -263,7 +263,7 @@ class Work(BaseWork):
 
 
 def meaning_of(error: Exception, work: Work) -> Exception:
-    """Return the exception to raise for an error inside `Work.effect`, and record a lost claim."""
+    """Return the exception that `Work.effect` raises for `error`: InDoubt, unless it already states an outcome."""
     if isinstance(error, OwnershipLost):
         work.refused_by_target = not work.is_lost
         work.is_lost = True

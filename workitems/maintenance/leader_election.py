@@ -1,6 +1,6 @@
 """Leader election by an advisory lock, so that only one of several equal processes runs the periodic tasks.
 
-It only saves work: two concurrent runs of a periodic task are safe. The SQL is in leader_election.sql.
+The election only avoids redundant work: two concurrent runs of a task are safe. The SQL is in leader_election.sql.
 """
 
 import logging
@@ -31,7 +31,7 @@ class LeaderElection(Thread):
         self._logged = ""
 
     def is_leader(self) -> bool:
-        """Return whether this process is the leader. After a freeze it is not, until the database confirms it again."""
+        """Return whether this process is the leader, as confirmed by the database within the last TRUSTED_SECONDS."""
         return not self._steps_down and time.monotonic() < self._leader_until
 
     def step_down(self) -> None:

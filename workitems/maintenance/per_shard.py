@@ -24,7 +24,7 @@ def selected() -> tuple[str, ...]:
 
 
 def run_in_each(command: str, *words: str, tell: Callable[[str], None]) -> None:
-    """Run and supervise one process of this command per shard, until SIGTERM or SIGINT."""
+    """Run `fencewatch COMMAND WORDS…` once per shard, restarting any process that exits, until SIGTERM or SIGINT."""
     start = (sys.executable, "-P", "-m", "fencewatch", "--in")
     programs = {f"The {command} of {name}": Program((*start, name, command, *words), os.environ) for name in served()}
     run(programs, tell=tell, is_patient=True)

@@ -130,5 +130,5 @@ def tasks_of(process: Process) -> list[PeriodicTask]:
 
 
 def capabilities() -> str:
-    """Return the task settings that this process has, as the suffix of its election's name: `/NOTICES/MESSAGES`."""
+    """Return the optional features configured here, such as `/NOTICES`. Each combination elects its own leader."""
     return "".join(f"/{task.setting}" for task in TASKS if task.setting and task.is_configured())

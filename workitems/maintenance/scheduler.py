@@ -1,4 +1,4 @@
-"""The in-process scheduler of periodic tasks, for keepers and workers. Under Celery, beat has this job."""
+"""The in-process scheduler of periodic tasks, for keepers and workers. Under Celery, Celery beat replaces it."""
 
 import logging
 import time

@@ -25,7 +25,7 @@ class Program:
 def catch_stop_signals() -> list[int]:
     """Return a list to which each SIGTERM and SIGINT is appended from now on.
 
-    Poll it. An Event could deadlock if the signal arrived while its lock is held.
+    Callers poll the list. A threading.Event could deadlock, if the signal handler ran while the event's lock is held.
     """
     received: list[int] = []
     for number in (signal.SIGTERM, signal.SIGINT):
@@ -34,11 +34,11 @@ def catch_stop_signals() -> list[int]:
 
 
 def run(programs: Mapping[str, Program], *, tell: Callable[[str], None], is_patient: bool = False) -> None:
-    """Run the programs until SIGTERM or SIGINT, and restart those that exit.
+    """Run the programs until SIGTERM or SIGINT. Restart any that exits, and report that through `tell`.
 
     Raise CalledProcessError if one exits within RESTART_SECONDS of its start, since it would fail again. With
-    `is_patient`, restart it after a pause instead (its database may come back); at shutdown, wait without a timeout and
-    forward each further signal.
+    `is_patient`, restart it after a pause instead, as its database may come back. `is_patient` also makes shutdown wait
+    for the programs without a timeout, and forward further signals to them.
     """
     stopped = catch_stop_signals()
     started = {name: (time.monotonic(), _start(program)) for name, program in programs.items()}

@@ -104,7 +104,7 @@ def enqueue_many(items: Sequence[NewItem], *, using: str = "worker") -> list[Enq
 
 
 def enqueue_with_bodies(items: Sequence[NewItem], bodies: Sequence[bytes], *, using: str) -> list[Answer]:
-    """Enqueue many operations, and store the payloads of the new ones in PostgreSQL, in one statement."""
+    """Enqueue `items` and store the payloads (`bodies`, in the same order) of the new ones, in one SQL statement."""
     return [Answer(outcome) for (outcome,) in _enqueue(_WITH_BODIES, items, bodies, using=using)]
 
 

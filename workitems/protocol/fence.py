@@ -21,8 +21,8 @@ from fencewatch.workitems.states import QuarantineReason, State, Verdict
 def write(write: Write, *, using: str = "worker") -> State:
     """Send one fenced write, and return the item's new state.
 
-    Raises: OwnershipLost if the claim is lost. RuntimeError for `begin` inside a transaction, because an uncommitted
-    effect stamp is lost if the worker dies.
+    Raises: OwnershipLost if the claim is lost. RuntimeError for a `begin` write inside a transaction, because a crash
+    would roll it back and hide that the effect may have happened.
     """
     if write.verb == Verb.BEGIN and connections[using].in_atomic_block:
         raise RuntimeError("begin() was called inside a transaction; the stamp must commit before the effect starts.")
@@ -37,10 +37,10 @@ def write(write: Write, *, using: str = "worker") -> State:
 
 
 def begin(claim: Claim, *, using: str = "worker") -> None:
-    """Commit the effect stamp, which records that an external effect may start now.
+    """Commit the `begin` stamp, which records that an external effect may start now.
 
-    Raises: OwnershipLost if the claim is lost or the stamp may not have been replicated; do not act then. RuntimeError
-    inside a transaction.
+    Raises: OwnershipLost if the claim is lost, or if the stamp may not have reached the synchronous standby; the caller
+    must then not act. RuntimeError inside a transaction.
     """
     write(Write(Verb.BEGIN, claim), using=using)
 
@@ -136,16 +136,17 @@ def note_reconcile(claim: Claim, *, verdict: Verdict, evidence: Mapping[str, Any
 def note_error(claim: Claim, *, kind: str, text: str, using: str = "worker") -> bool:
     """Record a handler's or reconciler's error, and return False if the claim is lost and nothing was stored.
 
-    All users see `kind`. `text` is shown only when a user reveals it.
+    `kind` is the error's class, which all users see. `text` is its message, shown only when a user reveals it.
     """
     return _report("note_error", claim, kind, text, using=using)
 
 
 def note_rejected(claim: Claim, *, tried: str, outcome_code: str | None = None, using: str = "worker") -> bool:
-    """Record the report of a worker that has lost its claim, and return whether it was stored.
+    """Record what a stale worker tried to write after losing its claim, and return whether that was stored.
 
-    `tried` is the verb of the write that matched no row, and `outcome_code` the outcome that it carried. The report is
-    evidence, not proof, and finishes no item. It is stored once per fence and verb, at most 20 times an hour per item.
+    `tried` names the rejected write, such as `complete`, and `outcome_code` is the outcome that it carried. The record
+    is only evidence, and never finishes the item. It is stored once per fence and `tried`, at most 20 times an hour per
+    item.
     """
     return _report("note_rejected", claim, tried, outcome_code, using=using)
 
@@ -156,7 +157,7 @@ def _note(claim: Claim, *, verb: str, code: str, detail: Mapping[str, Any], usin
 
 
 def _report(function: str, claim: Claim, *details: str | None, using: str) -> bool:
-    """Call a function of notes.sql for a claim, and return whether it recorded the details."""
+    """Call the SQL function `function` (notes.sql) to attach `details` to a claim. Return whether it stored them."""
     sql = f"SELECT fencewatch.{function}(%s, %s, %s::bigint, %s{', %s' * len(details)})"
     return bool(
         fetch_value(sql, [claim.tenant_id, claim.operation_id, claim.fence, claim.worker, *details], using=using)

@@ -20,18 +20,16 @@ FOREIGN = "?"  # work_item.effect_system after a worker or job that may have use
 
 
 class Claim(NamedTuple):
-    """One claim on one item, as the statement `claim` returns it. Every later write of the worker carries it.
+    """A worker's claim on one item, with its fence and lease. Every later write of the worker carries it.
 
     `must_reconcile`: an earlier claim may have acted, so reconcile before acting.
-    `window_from`: the earliest time at which an earlier claim may have acted, or None. The idempotency key's window
-    starts here.
-    `system`: where the job type acts now. `effect_system`: where an earlier claim acted.
-    `traceparent`: the producer's trace context, if any.
-    `available_at`: when the item became due.
+    `window_from`: the earliest time at which an earlier claim may have acted, or None. The time for which the provider
+    remembers the idempotency key counts from here.
+    `system`: the external system that the job type uses now. `effect_system`: the one that an earlier claim used.
+    `traceparent`: the producer's trace context, if any. `available_at`: when the item became due.
     `payload`: the payload's bytes, if they are small and were requested.
-    `deadline`: the lease's end on this host's monotonic clock. It is measured before the claim is sent, so it errs
-    early.
-    `idempotency_key`: None if the item has a key of the old form.
+    `deadline`: the lease's end on this host's monotonic clock, never later than its real end.
+    `idempotency_key`: None if the item uses the first release's key, which `identifiers.identity_key` computes.
     `pending_seconds`: the time since the provider first reported the operation as pending, or None.
     """
 
@@ -65,18 +63,18 @@ class Claim(NamedTuple):
 
     @property
     def held_by_others(self) -> bool:
-        """Return whether a foreign worker, or a job that bypassed `work`, may have acted under an unknown key."""
+        """Return whether a foreign worker, or a handler's own client, may have acted without our idempotency key."""
         return self.effect_system == FOREIGN
 
     @property
     def acted_elsewhere(self) -> bool:
-        """Return whether an earlier claim acted at another system, so that the current one cannot be asked about it."""
+        """Return whether the job type has changed providers since an earlier claim acted, making a lookup useless."""
         return self.effect_system not in ("", FOREIGN, self.system)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Swept:
-    """The number of items that a sweep moved, by their new state."""
+    """The number of items with expired leases that `sweep` moved to each state."""
 
     queued: int
     failed_terminal: int
@@ -107,11 +105,11 @@ def claim(
 ) -> list[Claim]:
     """Claim up to `limit` due items of a job type. Items of target D are claimed one at a time.
 
-    `alone` promises that this process runs nothing else until the claim ends; it defaults to `limit == 1`. Only such a
-    worker takes over expired leases, and it takes them first, unless `takes_over` is false. `since` skips items that
-    were due before that time, which keeps the query fast. With `fingerprint`, nothing is claimed unless the database
-    has that definition of the job type. A claim that may not have been replicated is not returned, and its lease
-    expires.
+    `alone` promises that this process runs nothing else until the claim ends; it defaults to `limit == 1`. Only then
+    are expired leases taken over (first, unless `takes_over` is false), because such an item may crash its worker.
+    `since` skips items that were due earlier, which keeps the query fast. `fingerprint` is the hash of the job type's
+    definition; if the database has another, nothing is claimed. A claim that may not have reached the synchronous
+    standby is not returned, and its lease expires.
 
     Raises: RuntimeError inside a transaction, because a claim must commit before a worker acts on it. BadJobType for
     `legacy`, whose rows belong to foreign workers.
@@ -139,7 +137,7 @@ def claim(
 
 
 def take(parameters: Mapping[str, Any], *, using: str) -> list[Claim]:
-    """Run the SQL statement `claim`. Call the function `claim` instead, unless the transaction will roll back."""
+    """Run the claiming SQL without the checks of the function `claim`. Call it directly only if you will roll back."""
     before = time.monotonic()
     with watch_replication(using) as watch, _one_trip(using):
         if parameters["limit"] > 1:
@@ -166,7 +164,7 @@ def _one_trip(using: str) -> Iterator[None]:
 
 
 def due(job_types: Mapping[str, datetime | None], *, seconds_ago: float = 0, using: str = "worker") -> dict[str, Due]:
-    """Return the available work by job type, omitting job types that are on hold.
+    """Return, by job type, when its next item is due and whether a lease has expired. Paused job types are omitted.
 
     `job_types` maps each name to the earliest due time to search from; None searches all queued items, and expired
     leases too. A lease counts as overdue if it expired at least `seconds_ago` seconds ago.
@@ -180,7 +178,7 @@ def due(job_types: Mapping[str, datetime | None], *, seconds_ago: float = 0, usi
 
 
 def sweep(*, limit: int = 1_000, using: str = "keeper") -> Swept:
-    """Requeue, fail or park up to `limit` items with an expired lease and no attempts left.
+    """Requeue, fail or mark as unknown up to `limit` items with an expired lease and no attempts left.
 
     Sweeps may run concurrently. See docs/reference/states-and-actions.md, "States".
     """

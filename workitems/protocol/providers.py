@@ -1,4 +1,4 @@
-"""Statements about providers: rate limits, known effects and early webhooks. See providers.sql."""
+"""Wrappers for providers.sql: pausing a rate-limited job type, finding past successes, and applying stored webhooks."""
 
 from fencewatch.workitems.db.statements import execute, fetch_all, fetch_value
 from fencewatch.workitems.protocol.lease import Claim
@@ -10,7 +10,7 @@ def pause(job_type: str, *, seconds: float, using: str = "worker") -> None:
 
 
 def known_effects(job_type: str, *, using: str = "worker") -> list[str]:
-    """Return the idempotency keys of the latest items that succeeded at the job type's current system."""
+    """Return the idempotency keys of the latest successes at the job type's provider, to test its lookup with."""
     return [key for (key,) in fetch_all("SELECT fencewatch.known_effects(%s)", [job_type], using=using)]
 
 

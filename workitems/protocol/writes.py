@@ -40,7 +40,7 @@ ENDS_IN = {
 
 @dataclass(slots=True)
 class Write:
-    """One fenced write under a claim. The verb determines which of the optional fields apply."""
+    """One write to a claimed item, conditional on its fence. `verb` is its kind, and decides which fields apply."""
 
     verb: Verb
     claim: Claim
@@ -82,7 +82,10 @@ def send(writes: Sequence[Write], *, using: str, waits: bool = True) -> list[Sta
 def _run(
     name: str, places: Sequence[int], writes: Sequence[Write], states: list[State | None], *, using: str, waits: bool
 ) -> int:
-    """Run one statement and fill in `states`. Return its WAL position if an effect may follow, otherwise 0."""
+    """Run the SQL statement `name` for the `writes` at the indexes `places`, and store their results in `states`.
+
+    For `begin` and heartbeats, return the WAL position, which restore detection records. Otherwise return 0.
+    """
     group = [writes[place] for place in places]
     parameters = {**keys_of([write.claim for write in group]), **_MORE[name](group)}
     rows = fetch_all(_text(name, waits=waits), parameters, using=using)
@@ -111,9 +114,9 @@ def keys_of(claims: Sequence[Claim]) -> dict[str, list[Any]]:
 
 
 def fault_of(detail: Mapping[str, Any]) -> str:
-    """Format a payload violation as path, rule and the schema's value, such as `/amount type integer`.
+    """Format a schema violation as its path, the broken rule and the expected value, such as `/amount type integer`.
 
-    The inbox groups items by this text. For an unsupported version, the value is that version: `/version known 7`.
+    The dashboard groups quarantined items by this text. An unsupported version 7 is written as `/version known 7`.
     """
     parts = (detail.get(part) for part in ("path", "rule", "wanted", "found"))
     return " ".join(str(part) for part in parts if part not in (None, ""))[:200]

@@ -1,7 +1,7 @@
 """The OpenTelemetry spans of an item, as listed in docs/operate/traces.md.
 
 Spans exist only if the process has imported OpenTelemetry and has a TracerProvider, the project's or that of export.py.
-Otherwise each function costs one module lookup. No span holds an identifier, a payload or an exception's message.
+Otherwise these functions do almost nothing. No span contains a raw id, a payload or an exception's message.
 """
 
 import re
@@ -51,7 +51,7 @@ def _tracer_of(provider: Any) -> "Tracer":
 
 
 class _Ids:
-    """An id generator that gives attempt spans the id from `_id_of`, and delegates all others to the project's."""
+    """An OpenTelemetry id generator that gives attempt spans a deterministic id, and other spans the usual one."""
 
     def __init__(self, others: Any) -> None:
         self._others = others
@@ -67,7 +67,7 @@ class _Ids:
 def _id_of(trace_id: int, op_digest: bytes, attempt: int) -> int:
     """Derive the span id of an attempt, so that later attempts can link to it without storing it.
 
-    An attempt number repeats only if a failover lost its first use.
+    The id is unique, unless a database failover lost a claim and so made its attempt number repeat.
     """
     made = sha256(trace_id.to_bytes(16) + op_digest + attempt.to_bytes(4)).digest()
     return int.from_bytes(made[:8]) or 1
@@ -96,7 +96,7 @@ def traceparent(span: "Span | None") -> str | None:
 
 
 def answered(span: "Span | None", rows: list[tuple[Any, ...]]) -> list[tuple[Any, ...]]:
-    """Add the result of a single-item enqueue to the span, and return `rows` (result first, optional digest last)."""
+    """Record on the span the result of an enqueue, if it had just one item. Return the result `rows` unchanged."""
     if span is not None and len(rows) == 1:
         answer, *more = rows[0]
         span.set_attribute("fencewatch.answer", answer)
@@ -165,7 +165,7 @@ def note(span: "Span | None", **facts: str | None) -> None:
 
 
 def _step(name: str, work: Attempt) -> AbstractContextManager["Span | None"]:
-    """Return a child span of the attempt or, for a reconcile run without an attempt, of the producer's span."""
+    """Return a span called `name` under the attempt's span or, outside an attempt, under the span of the enqueue."""
     ours = tracer()
     if ours is None:
         return _NOTHING

@@ -32,10 +32,10 @@ log = logging.getLogger(__name__)
 
 
 def carry_out(work: Work) -> ClaimOutcome:
-    """Process one claim until it has an outcome.
+    """Process one claimed item: reconcile if needed, run its handler, and write the outcome.
 
-    On SystemExit or KeyboardInterrupt nothing is written: the effect stamp stays, the lease expires, and the next claim
-    reconciles first. A watchdog timeout is handled like any other exception.
+    On SystemExit or KeyboardInterrupt no outcome is written. The lease then expires and, if the handler had called
+    `begin`, the next worker reconciles first. A watchdog timeout is handled like any other exception.
     """
     with traces.attempt(work):
         try:
@@ -106,7 +106,7 @@ def _is_readable(work: Work) -> bool:
 
 
 def _in_transaction(works: Sequence[Work]) -> list[Work]:
-    """Run a target A handler and complete its items in one commit. Return the works whose claims held."""
+    """Run a same-database handler and complete its items in one commit. Skip lost claims, and return the others."""
     with fenced_transaction(works) as held:
         for work in held:
             work.start()
@@ -127,7 +127,10 @@ def _call(work: Work) -> object:
 
 
 def outcome(work: Work, returned: object) -> Write:
-    """Return the final write for a handler's return value. Raise BadHandler, or the error of the handler's API call."""
+    """Return the database write that finishes an item, given the outcome code that its handler `returned`.
+
+    Raises: the error of the handler's API call, even if the handler caught it. BadHandler for an invalid code.
+    """
     if work.call.error is not None:
         raise work.call.error
     # The handler was rerun to learn the result of an earlier call, but made no call.
@@ -148,10 +151,10 @@ def _code(code: object) -> str:
 
 
 def settle(error: Exception, work: Work) -> ClaimOutcome:
-    """Write the outcome that follows from an exception.
+    """Write the item's outcome after `error` was raised while processing it.
 
-    Only an explicit Terminal fails the item. If the handler cannot have acted, the item is released. Otherwise the
-    outcome is in doubt, and the item is reconciled or parked.
+    Only Terminal marks the item as failed. After another error, the item is requeued if the handler cannot have had an
+    effect. Otherwise the worker reconciles, or marks the item as unknown.
     """
     try:
         if isinstance(error, OwnershipLost):
@@ -227,9 +230,9 @@ def _in_doubt(error: Exception, work: Work) -> ClaimOutcome:
 
 
 def _run_to_the_end(work: Work) -> ClaimOutcome:
-    """Rerun a handler whose API call turned out to have succeeded. It receives the response without a second call.
+    """Rerun a handler after a lookup showed that its API call succeeded, so that the code after the call runs too.
 
-    If the handler fails, the lease expires and the next claim does the same.
+    The call is not resent: it returns the lookup's response. If the handler fails, the next claim reruns it likewise.
     """
     work.call = ApiCall(found=work.call.found, stamps=work.call.stamps)
     try:
@@ -256,7 +259,7 @@ def _reset_connection(using: str) -> None:
 
 
 def _outage(error: Exception, work: Work) -> str | None:
-    """Return the name of the unavailable dependency that kept the item from its target, or None for other errors."""
+    """Return which worker dependency `error` shows to be unavailable: code, broker, payloads or database. Else None."""
     if isinstance(error, ImportError):  # a module is missing in this release
         return "code"
     if isinstance(error, BrokerAway):

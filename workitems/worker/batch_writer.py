@@ -1,7 +1,7 @@
 """The batch writer, which groups concurrent handlers' writes into one statement and commit.
 
-Writes that arrive while a statement runs go into the next one. Each gets its own result, and `begin` returns only after
-the commit. Writes that handlers block on, such as effect stamps and heartbeats, have their own connection.
+Writes that arrive while a statement runs go into the next one, and each caller gets its own result after the commit.
+Writes that a running handler waits for, such as `begin` and heartbeats, use a separate connection from final outcomes.
 """
 
 from collections.abc import Callable
@@ -26,7 +26,7 @@ _HANDLERS_WAIT = frozenset({Verb.BEGIN, Verb.HEARTBEAT, Verb.REFER})
 
 
 class BatchWriter:
-    """Background threads that write for all handlers of a process. With `connects`, they connect eagerly."""
+    """Threads that batch the database writes of a process's handlers. With `connects`, they connect at start-up."""
 
     def __init__(self, *, using: str, connects: bool = False) -> None:
         self._connects = connects

@@ -1,9 +1,9 @@
-"""The claim cursor, which limits how far back a worker searches for due items.
+"""The claim cursor, which remembers a worker's position in the queue so that polling stays fast.
 
-While any session holds an old snapshot, PostgreSQL keeps the index entries of all items that ran since, and a search
-from the start reads them all. So a worker resumes where its last claim ended. Late commits, released items and expired
-leases lie before that point, so it also searches further back: the slower that search, the less often. Without an old
-snapshot it is cheap.
+While any session holds an old snapshot, PostgreSQL cannot remove the index entries of finished items, and a search from
+the start of the queue must skip them all. So a worker searches on from the due time of its last claim. That misses late
+commits, released items and expired leases, so it also searches further back now and then: the slower that is, the less
+often.
 """
 
 import time
@@ -21,7 +21,7 @@ RECENT = timedelta(seconds=2)  # most producers commit within this time
 
 @dataclass(slots=True)
 class Throttle:
-    """A rate limit that keeps one kind of query to SHARE of the elapsed time."""
+    """A rate limit that spaces out a repeated query, so that it takes at most the fraction SHARE of the time."""
 
     seconds: float = 0.0  # the shorter of the last two durations, since one slow query may be chance
     _last: float = 0.0
@@ -45,7 +45,10 @@ class ClaimCursor:
     recent: Throttle = field(default_factory=Throttle)
 
     def poll(self, names: Iterable[str], *, is_idle: bool, seconds_ago: float, using: str) -> dict[str, protocol.Due]:
-        """Call `protocol.due` from the cursor's position. With `is_idle`, search further back first."""
+        """Return the due work of the job types in `names`, searching from the cursor or, periodically, further back.
+
+        With `is_idle`, the search always starts further back. `seconds_ago` is passed to `protocol.due`.
+        """
         since = {name: self.since.get(name) for name in names}
         pace = None
         if not self.whole.is_throttled() or (is_idle and self.whole.seconds < QUICK_SECONDS):

@@ -51,7 +51,7 @@ class Claims:
         self._write_at = 0.0
 
     def add(self, lane: Lane, works: Collection[Work]) -> None:
-        """Start tracking these claims of one job type."""
+        """Start tracking newly claimed items. `lane` holds the worker's counters for their job type."""
         with self._counting:
             self._lane_of[lane.job.name] = lane
             self.held.update(works)
@@ -77,7 +77,7 @@ class Claims:
 
     @property
     def stuck_slots(self) -> int:
-        """Return the number of slots that abandoned handlers still occupy."""
+        """Return how many of the worker's concurrency slots are blocked by handlers that hang beyond their lease."""
         return len({work.slot for work in tuple(self._stuck)})
 
     def watch(self, loop: Loop | None) -> None:
@@ -100,7 +100,7 @@ class Claims:
                 self.end(work, ClaimOutcome.LEFT)  # the final write is hanging
 
     def write_late(self) -> None:
-        """Retry the outcomes that did not reach the database within their lease. Call this every half second."""
+        """Retry writing outcomes that a database outage delayed beyond their lease. Call this every half second."""
         while self._unwritten and time.monotonic() >= self._write_at:
             work = self._unwritten[0]
             try:
@@ -125,7 +125,7 @@ class Claims:
             self.end(work, ClaimOutcome.RELEASED)
 
     def _give_up(self, work: Work) -> None:
-        """Abandon a hanging handler and settle its claim. The handler keeps its slot, but can no longer write."""
+        """Stop waiting for a hung handler and treat it as timed out. Its thread runs on, but its writes are refused."""
         duplicate = copy.copy(work)
         work.is_lost = True
         with self._counting:
@@ -151,7 +151,7 @@ class Claims:
 
 
 def _only_worker_knows(work: Work) -> bool:
-    """Return whether the claim has an outcome that may be missing from the database, and that no lookup can recover."""
+    """Return whether the item's outcome may not have reached the database, and cannot be recovered from the target."""
     if work.unwritten is None or work.unwritten.verb not in (Verb.COMPLETE, Verb.FAIL, Verb.PARK):
         return False
     api = work.job.api

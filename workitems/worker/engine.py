@@ -49,7 +49,8 @@ _claim_numbers = count(1)
 class Engine:
     """A single-use loop that runs items of the given job types, up to `concurrency` handlers at once.
 
-    It calls `overdue` when it finds expired leases, because only a worker that runs nothing else may take them over.
+    It calls `overdue` when it finds expired leases, so that a separate process can take those items over. Such an item
+    may have crashed its last worker, and so must not run alongside others.
     """
 
     def __init__(
@@ -123,7 +124,7 @@ class Engine:
             self._finish()
 
     def wake(self) -> None:
-        """Make `run` check `stop` at once. It is safe to call from another thread or a signal handler."""
+        """Interrupt the main loop's sleep, so that it notices a stop request. Safe in any thread or signal handler."""
         self._wakeup.notify()
 
     def _claim(self) -> bool:
@@ -154,7 +155,7 @@ class Engine:
         return False
 
     def _free(self, lane: Lane) -> int:
-        """Return the number of slots that this job type may use. One is reserved for the other job types."""
+        """Return how many more handlers this job type may start. One slot is always left for the other job types."""
         others = len(self._claims.held) - lane.held
         if self.slots > 1:
             others = min(others, self.slots - 1)  # some of them are only waiting for a slot
@@ -193,7 +194,7 @@ class Engine:
                 self._claims.end(work, how)
 
     def _waiting(self) -> list[Lane]:
-        """Return the lanes that have due items and are not paused."""
+        """Return the lanes (one per job type) that have due items and are not paused."""
         now = time.monotonic()
         return [lane for lane in self.lanes.values() if lane.is_due and lane.paused_until <= now]
 
@@ -223,7 +224,7 @@ class Engine:
         return bool(self._waiting())
 
     def _start_listening(self) -> bool:
-        """Subscribe to wakeups from enqueues, and return whether the worker was not subscribed before."""
+        """Ask PostgreSQL to notify this worker of new items. Return True if it was not listening before."""
         if self._presence is None:
             return False
         slept = self._presence.sleeps
@@ -250,7 +251,7 @@ class Engine:
         self._claims.notify_at = -1
 
     def _watch(self) -> None:
-        """Check for hanging handlers, retry unwritten outcomes and report presence, at most every WATCH_SECONDS."""
+        """Check for hung handlers, retry unwritten outcomes and report liveness, at most every WATCH_SECONDS."""
         now = time.monotonic()
         if now - self._watched_at < WATCH_SECONDS:
             return
@@ -260,6 +261,15 @@ class Engine:
         self._report(sleeps=self._idle >= IDLE_SECONDS and self._presence is not None and self._presence.sleeps)
 
     def _finish(self) -> None:
+        """Shut down gracefully: requeue the claimed items that have not started, and wait for running handlers.
+
+        Requeueing costs no attempt, and a handler is abandoned only if its lease expires. Then the worker reports its
+        exit and flushes its writes.
+
+        The engine does not handle SIGTERM itself; it leaves its loop when `stop` returns true. For `fencewatch worker`,
+        `run_worker` in maintenance/worker_process.py handles SIGTERM and SIGINT, and exits at once on a second signal.
+        Under Celery, dashboard/celery.py makes `stop` true when Celery starts to shut down.
+        """
         for work in [
             *chain(*self._threads.drain(), *self._transactions.drain()),
             *(self._loop.drain() if self._loop else []),

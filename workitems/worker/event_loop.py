@@ -24,7 +24,7 @@ log = logging.getLogger(__name__)
 
 
 class Loop:
-    """A scheduler for up to `slots` async handlers. It reports each outcome to `ended`, from any thread."""
+    """A scheduler that runs up to `slots` async handlers at once, and passes each outcome to `ended`, in any thread."""
 
     def __init__(self, *, slots: int, writer: BatchWriter, ended: Callable[[Work, ClaimOutcome], None]) -> None:
         self._loop = event_loop()
@@ -39,7 +39,7 @@ class Loop:
         self._is_called = False
 
     def add(self, works: Iterable[Work]) -> None:
-        """Queue works to run as soon as slots are free. It is called from another thread."""
+        """Queue claimed items, whose handlers start as slots become free. Call this from outside the event loop."""
         self._loop.call_soon_threadsafe(self._add, works)
 
     def _add(self, works: Iterable[Work]) -> None:
@@ -47,7 +47,7 @@ class Loop:
         self._fill()
 
     def drain(self) -> list[Work]:
-        """Remove and return the queued works that have not started."""
+        """Remove and return the queued items whose handlers have not started."""
         works = asyncio.run_coroutine_threadsafe(self._drain(), self._loop)
         try:
             return works.result(timeout=5)
@@ -98,7 +98,7 @@ class Loop:
                 self._ended(work, ended)
 
     async def _carry_out(self, work: Work) -> ClaimOutcome | None:
-        """Process a claim like `attempt.carry_out`, but without blocking. Return None if the batch writer ends it."""
+        """Run the async form of `attempt.carry_out`. Return None if the outcome was queued for the batch writer."""
         claim = work.claim
         try:
             if claim.must_reconcile or claim.cleared:

@@ -1,4 +1,4 @@
-"""The final write of a claim, with retries after a broken connection."""
+"""The write that records an item's outcome at the end of a claim, with retries after a broken connection."""
 
 import logging
 from contextlib import suppress
@@ -35,11 +35,11 @@ class ClaimOutcome(StrEnum):
 
 
 def write(work: Work, last: Write) -> ClaimOutcome:
-    """Write a claim's outcome, provided that the claim still holds.
+    """Send `last`, the write that records the item's outcome, and return how the claim ended.
 
-    After a broken connection the write is retried while the lease lasts, for some minutes at most, which spares an
-    operator an unknown item. Its condition makes a duplicate harmless. A write that matches no row is never retried.
-    Nor is one that the database rejects; the lease then expires.
+    After a broken connection it is retried while the lease lasts, for some minutes at most, because a lost outcome
+    could leave the item unknown. The fence check makes a duplicate harmless. There is no retry if the claim is lost, or
+    if the database rejects the write; the lease then expires.
     """
     traces.outcome(work, last.outcome_code)
     if work.is_lost:  # the handler caught OwnershipLost and went on
@@ -69,7 +69,7 @@ def write(work: Work, last: Write) -> ClaimOutcome:
 
 
 def write_late(work: Work) -> None:
-    """Write an outcome that an outage delayed beyond the lease, or record it as a late outcome if the claim is lost.
+    """Write an outcome that an outage delayed beyond the lease. If the claim is lost, store it only as evidence.
 
     Raises: django.db.Error while the database is unreachable.
     """

@@ -16,7 +16,7 @@ REST_SECONDS = 10.0  # the length of that pause
 
 @dataclass(eq=False, slots=True)
 class Lane:
-    """One job type's claims, throughput and backoff in one worker process. Times are on the monotonic clock."""
+    """One worker process's state for one job type: claims held, throughput and backoff. Times are monotonic."""
 
     job: JobType
     claims_ahead: bool  # prefetch items; off if only one handler runs at once
@@ -31,13 +31,13 @@ class Lane:
     _rated: tuple[float, int] = (0.0, 0)  # the time of the last measurement, and the total of ended claims then
 
     def limit(self, free: int) -> int:
-        """Return how many items to claim now, given the free slots (negative after prefetching)."""
+        """Return how many items to claim now. `free` counts free handler slots, and is negative after prefetching."""
         if self.missing(free) > 0:
             return 0
         return 1 if self._misses or self.job.target == Target.D else min(free + self._ahead(), MAX_BATCH)
 
     def missing(self, free: int) -> int:
-        """Return how many items must end before the next claim. One large claim is cheaper than many small ones."""
+        """Return how many held items must finish before the worker claims more, so that it claims in large batches."""
         if self._misses:
             return max(self.held, 1 - free)
         if self.job.target == Target.D:
@@ -55,7 +55,7 @@ class Lane:
         return self._rate
 
     def count(self, ended: ClaimOutcome) -> None:
-        """Count an ended claim, and pause the lane after MISSES consecutive outages."""
+        """Count a finished claim. Pause the job type after MISSES items in a row found a dependency unavailable."""
         self.held -= 1
         self.ended[ended] += 1
         self._misses = self._misses + 1 if ended == ClaimOutcome.AWAY else 0

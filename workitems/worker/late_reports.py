@@ -12,7 +12,7 @@ log = logging.getLogger(__name__)
 
 
 def keep_loss(work: Work) -> None:
-    """Report how a claim was lost: a write matched no row, or the target has seen a higher fence."""
+    """Record in the database how this worker lost its claim: a write of its own, or the target, hit a newer fence."""
     if work.lost_at:
         keep(work, work.lost_at)
     elif work.refused_by_target:
@@ -24,12 +24,12 @@ def keep_loss(work: Work) -> None:
 
 
 def keep_write(work: Work, last: protocol.Write) -> None:
-    """Report a final write that matched no row."""
+    """Record, as evidence for operators, the outcome that a worker could not write because its claim was lost."""
     keep(work, protocol.Verb.RELEASE if last.verb == protocol.Verb.DEFER else last.verb, last.outcome_code)
 
 
 def keep(work: Work, tried: str, code: object = None) -> None:
-    """Report the verb of a write that matched no row, with its outcome code. A failure is only logged."""
+    """Record that a stale worker's write (`tried`, with outcome `code`) was rejected. Only log a database error."""
     if not tried:
         return
     try:

@@ -1,7 +1,7 @@
 """The payload checker, which validates payloads for producer teams exactly as a worker would.
 
-Its results hold no payload value. Approving a quarantined item requires such a check, which is valid only under the
-item's current fence and for a time that the job type sets.
+A quarantined item can be approved only after such a check. A result contains no payload values, and stays valid only
+until the item's fence changes or a time set by the job type has passed.
 
 See docs/reference/states-and-actions.md, "Producer teams".
 """
@@ -61,18 +61,18 @@ class Checked:
 
     @classmethod
     def unanswered(cls, cause: str) -> Self:
-        """Return the result for an unreachable store. The dashboard shows the cause, and the check is rescheduled."""
+        """Return the result of a check that could not reach the payload store. `cause` is shown, and it is retried."""
         return cls(reason=QuarantineReason.PAYLOAD_MISSING, findings={"not_read": cause, "try_again": True})
 
 
 def schedule(job_types: Mapping[str, JobType] | None = None, *, limit: int = 20, using: str = "reconciler") -> int:
-    """Create up to `limit` automatic checks that are due, for these job types or for all. Return their number."""
+    """Create up to `limit` automatic payload checks that are due, for these job types or all. Return their number."""
     names = None if job_types is None else list(job_type_table.matching(job_types, using=using))
     return int(fetch_value("SELECT fencewatch.schedule_checks(%s, %s)", [limit, names], using=using))
 
 
 def take(job_types: Collection[str], *, owner: str, using: str = "reconciler") -> TakenCheck | None:
-    """Claim the next waiting check for these job types, or return None."""
+    """Claim the next waiting payload check of these job types for the process named `owner`, or return None."""
     row = fetch_row(_TAKE, [list(job_types), owner], using=using)
     return None if row is None else TakenCheck(owner=owner, **dict(zip(_COLUMNS, row, strict=True)))
 
@@ -103,7 +103,7 @@ def _carry_out(taken: TakenCheck, job: JobType, *, store: PayloadStore, using: s
 
 
 def land(taken: TakenCheck, checked: Checked, *, using: str = "reconciler") -> bool:
-    """Record the result of a check. Return False if the item has changed meanwhile."""
+    """Store the result of a payload check. Return False if the item has changed since the check was claimed."""
     reason = checked.reason and str(checked.reason)
     parameters = [taken.check_id, taken.owner, reason, checked.hash_found, checked.size, json.dumps(checked.findings)]
     landed = bool(fetch_value("SELECT fencewatch.land_check(%s, %s, %s, %s, %s, %s::jsonb)", parameters, using=using))
@@ -112,7 +112,7 @@ def land(taken: TakenCheck, checked: Checked, *, using: str = "reconciler") -> b
 
 
 def findings_of(body: bytes | None, found: Mapping[str, Any] | NotUnderstood, job: JobType) -> Mapping[str, Any]:
-    """Return a check's findings as JSON: paths, rules, types and lengths, but no values or undeclared keys."""
+    """Describe a checked payload as JSON: its structure and broken rules, but none of its values or undeclared keys."""
     shown = preview(body, job.schema)
     facts: dict[str, Any] = {
         "encoding": shown.encoding,

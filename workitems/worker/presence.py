@@ -36,7 +36,7 @@ class Presence:
         self._listens: Any = None
 
     def report(self, *, held: int, rate: float, sleeps: bool) -> None:
-        """Report the worker's state if `sleeps` has changed, or if REPORT_SECONDS have passed."""
+        """Report the claims held and items per second, every REPORT_SECONDS and whenever `sleeps` (is idle) changes."""
         now = time.monotonic()
         if sleeps == self.sleeps and now - self._reported_at < REPORT_SECONDS:
             return

@@ -1,4 +1,4 @@
-"""The final writes for target C claims whose provider has refused, is pending, or has imposed a rate limit."""
+"""Rules for how an API job's claim (target C) ends if the provider refuses, is still processing, or rate-limits."""
 
 import logging
 
@@ -22,7 +22,10 @@ REPEAT_PENDING_SECONDS = 1_800
 
 
 def after_answer(answer: Answer, work: Work) -> Write | None:
-    """Return the final write for a lookup that found a refusal, a pending operation or a rate limit; otherwise None."""
+    """Return the write that ends an API job's claim after the lookup `answer`, or None to use the general rules.
+
+    The item fails if the provider refused the operation, and is retried later if it is pending or rate-limited.
+    """
     if work.job.target != Target.C:
         return None
     pauses.begin(work.claim, work.call, using=work.using)
@@ -34,9 +37,9 @@ def after_answer(answer: Answer, work: Work) -> Write | None:
 
 
 def after_error(error: Exception, work: Work) -> Write | None:
-    """Return the final write for a handler's exception, or None if no provider-specific rule applies.
+    """Return the write that ends an API job's claim after its handler raised `error`, or None to use the general rules.
 
-    If the claim has certainly done nothing, withdraw its effect stamp. Raises: OwnershipLost.
+    If the provider has certainly done nothing, also undo the claim's `begin` stamp. Raises: OwnershipLost.
     """
     call = work.call
     kind = call.outcome.kind if call.outcome else None
@@ -55,7 +58,7 @@ def after_error(error: Exception, work: Work) -> Write | None:
 
 
 def before_quarantine(work: Work) -> None:
-    """Withdraw the effect stamp of `Work.start` if the job refuses its input before its API call."""
+    """Undo the precautionary `begin` stamp of `Work.start` if the handler rejected its input before calling the API."""
     if work.call.is_unseen and not work.call.stamps and not work.job.reach.has_client_before_call:
         _withdraw_stamp(work)
 
@@ -91,7 +94,7 @@ def _after_terminal(error: Terminal, work: Work) -> Write | None:
 
 
 def contested(error: Terminal, work: Work) -> Write:
-    """Return the write that parks an item for an operator: its job reported a failure, but its call may have acted."""
+    """Return the write that makes an item unknown: its handler raised Terminal, but its API call may have acted."""
     return Write(Verb.PARK, work.claim, f"contested:{error.outcome_code if is_code(error.outcome_code) else ''}"[:100])
 
 
@@ -102,13 +105,13 @@ def asks_by_repeat(work: Work) -> bool:
 
 
 def may_repeat(work: Work) -> bool:
-    """Return whether the next claim may resend this claim's call. That claim checks the key's window itself."""
+    """Return whether the next attempt may resend this API call, if the idempotency key has not expired by then."""
     api, call = work.job.api, work.call
     return api is not None and api.drops_repeats and not call.is_unseen and (not call.outcome or call.outcome.repeat)
 
 
 def is_asked_to_wait(work: Work) -> bool:
-    """Return whether the response reports a pending operation or a rate limit. Neither is an error."""
+    """Return whether the provider responded that the operation is pending or rate-limited. Neither is an error."""
     outcome = work.call.outcome
     return outcome is not None and (outcome.kind == "pending" or outcome.pauses)
 
@@ -119,7 +122,7 @@ def was_pending(work: Work) -> bool:
 
 
 def pending(work: Work) -> Write:
-    """Return the write that defers a pending item with exponential backoff, or parks it after `pending_for`."""
+    """Return the write that schedules a pending item's next poll, with backoff, or makes it unknown at its deadline."""
     age = work.claim.pending_seconds or 0.0
     left = (PENDING_FOR if work.job.api is None else work.job.api.pending_for).total_seconds() - age
     if left <= 0:
@@ -133,7 +136,7 @@ def rate_limited(work: Work) -> Write:
 
 
 def apply_early_webhook(last: Write, work: Work) -> None:
-    """Apply a stored webhook to an item left pending or unknown, if it arrived before the reference was recorded."""
+    """If `last` left the item pending or unknown, apply any webhook that arrived before its provider id was known."""
     if work.job.api is None and not work.noted.known:
         return
     if last.verb == Verb.PARK or last.outcome_code == PENDING:

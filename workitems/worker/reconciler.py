@@ -1,7 +1,7 @@
-"""The reconciler, which executes requested and scheduled reconcile runs for unknown items, and records the verdicts.
+"""The reconciler, which queries the target about unknown items, on request or on a schedule, and records the verdicts.
 
-No transaction is open while a target is queried. If the process dies, its run expires. The next run raises the fence,
-in the row and at the target, so that a late verdict changes nothing.
+Each such query is a reconcile run. No transaction is open during it. If the process dies or stalls, the run expires,
+and the next run raises the fence, on the item and at the target, so that the old run's verdict changes nothing.
 
 See docs/start/concepts.md, "Fence the target before the lookup".
 """
@@ -55,7 +55,7 @@ _LANDED = {
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Run:
-    """A reconcile run that this process has claimed, with the item under the run's fence."""
+    """A reconcile run (one lookup of an unknown item) that this process has claimed. `claim` has the item and fence."""
 
     run_id: int
     owner: str
@@ -133,7 +133,7 @@ def _ask(work: Work) -> Answer:
 
 
 def land(run: Run, answer: Answer, *, using: str = "reconciler") -> Landed:
-    """Record a verdict under its run's fence, and return its effect on the item."""
+    """Record the verdict of a reconcile run, unless the item has a newer fence, and return what became of the item."""
     code = answer.outcome_code if answer.verdict == Verdict.HAPPENED or answer.is_refusal else None
     parameters = [run.run_id, run.owner, str(answer.verdict), code, json.dumps(dict(answer.evidence))]
     state = fetch_value("SELECT fencewatch.land_verdict(%s, %s, %s, %s, %s::jsonb)", parameters, using=using)
@@ -145,7 +145,7 @@ def land(run: Run, answer: Answer, *, using: str = "reconciler") -> Landed:
 def reconcile_waiting(
     job_types: Mapping[str, JobType], *, seconds: float, stop: Callable[[], bool] = never, using: str = "reconciler"
 ) -> int:
-    """Execute waiting runs until none is left, `seconds` have passed or `stop` returns true. Return their number.
+    """Run waiting reconciles until none is left, `seconds` have passed or `stop` returns true. Return their number.
 
     Job types are served round-robin, so that one slow target does not delay the others.
     """

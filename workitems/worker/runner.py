@@ -35,7 +35,7 @@ _rescued_at = -_RESCUE_SECONDS
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Ran:
-    """A claim and its outcome."""
+    """The result of `run_one`: the claim that it processed, and how that claim ended."""
 
     claim: Claim
     ended: ClaimOutcome
@@ -56,7 +56,7 @@ def run_one(
 ) -> Ran | None:
     """Claim one item of a job type and process it in this thread. Return None if nothing is due.
 
-    Items with an expired lease come first. Run nothing else in this process meanwhile.
+    Items with an expired lease come first. One may have crashed its last worker, so run nothing else in this process.
 
     Raises: JobTypesDiffer if the definition differs from the job_type table; django.db.Error if the database is
     unreachable.
@@ -91,10 +91,10 @@ def work_until_idle(
 ) -> Counter[ClaimOutcome]:
     """Run due items until none is left, `seconds` have passed or `stop` returns true. Return the count of each outcome.
 
-    Up to `concurrency` handlers run at once, and job types are served round-robin. A job type that differs from the
-    job_type table is skipped and logged. One is paused for ten seconds after ten consecutive items found the code,
-    payload store or database unavailable. A process that calls this repeatedly should pass the same claim cursor as
-    `lookout`.
+    Up to `concurrency` handlers run at once, and job types are served round-robin. A job type whose definition differs
+    from the job_type table is skipped and logged. A job type is paused for ten seconds after ten of its items in a row
+    found the code, payload store or database unavailable. `lookout` remembers the position in the queue: pass the same
+    one to repeated calls, to keep polling fast.
     """
     engine = Engine(
         job_types,
@@ -111,7 +111,10 @@ def work_until_idle(
 def rescue(
     job_types: Iterable[JobType], *, stop: Callable[[], bool] = never, using: str = "worker"
 ) -> Counter[ClaimOutcome]:
-    """Run the items with an expired lease one by one, in this thread. Run nothing else in this process meanwhile."""
+    """Take over the items with an expired lease, and run them one by one in this thread.
+
+    Run nothing else in this process meanwhile, because such an item may have crashed its previous worker.
+    """
     ended: Counter[ClaimOutcome] = Counter()
     jobs = job_type_table.matching({job.name: job for job in job_types}, using=using)
     while not stop():
@@ -124,7 +127,7 @@ def rescue(
 
 
 def start_rescuer() -> None:
-    """Start one of at most two subprocesses for expired leases. Such an item runs alone, as it may crash its worker."""
+    """Start a subprocess (two at most) that runs items with expired leases singly, in case one crashes its process."""
     global _rescued_at
     _rescuers[:] = [process for process in _rescuers if process.poll() is None]
     if len(_rescuers) < 2 and time.monotonic() - _rescued_at >= _RESCUE_SECONDS:
@@ -136,7 +139,7 @@ def start_rescuer() -> None:
 
 
 def end_rescuers() -> None:
-    """Ask the rescue subprocesses to exit after their current item, and wait for them."""
+    """Ask the subprocesses of `start_rescuer` to exit after their current item, and wait for them."""
     for process in _rescuers:
         process.terminate()
     for process in _rescuers:

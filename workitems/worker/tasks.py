@@ -1,7 +1,7 @@
 """The Celery tasks that wake workers. They carry no data, because the work table says what is due.
 
-The next beat replaces a lost wakeup, and a duplicate finds nothing to do. So the tasks are acknowledged early, never
-retried and have no result, and a process continues if the broker is unreachable.
+Celery beat sends them periodically, so a lost message only delays work, and a duplicate finds nothing to do. They are
+therefore acknowledged early, never retried and have no result, and an unreachable broker stops no process.
 """
 
 import logging
@@ -37,7 +37,7 @@ count_ended: Callable[[int], None] | None = None
 
 
 class Publisher:
-    """A callable that sends one task's wakeups, and counts in `unsent` those that it could not send."""
+    """A callable that sends the Celery task named `task` to wake a worker. `unsent` counts those not sent."""
 
     def __init__(self, task: str) -> None:
         self.unsent = 0
@@ -68,18 +68,18 @@ publish_check = Publisher("check")
 def wake_on_commit(*, using: str = "worker") -> None:
     """Wake a worker when the transaction on `using` commits, or at once if none is open.
 
-    This never raises or blocks for long. Without a broker, the next beat finds the work.
+    This never raises or blocks for long. If the broker is down, Celery beat's next periodic wakeup finds the work.
     """
     transaction.on_commit(publish, using=using, robust=True)
 
 
 def ask_on_commit(*, using: str = "default") -> None:
-    """Wake a reconciler when the transaction on `using` commits, instead of waiting for the next beat."""
+    """Wake a reconciler when the transaction on `using` commits, instead of waiting for Celery beat to do so."""
     transaction.on_commit(publish_reconcile, using=using, robust=True)
 
 
 def check_on_commit(*, using: str = "default") -> None:
-    """Wake a payload checker when the transaction on `using` commits, instead of waiting for the next beat."""
+    """Wake a payload checker when the transaction on `using` commits, instead of waiting for Celery beat to do so."""
     transaction.on_commit(publish_check, using=using, robust=True)
 
 
@@ -116,7 +116,7 @@ def wake() -> None:
 
 
 def sweep() -> None:
-    """Requeue, fail or park items with an expired lease and no attempts left. Sweeps may run concurrently."""
+    """Requeue, fail or mark unknown the items with an expired lease and no attempts left. Safe to run concurrently."""
     if _sweeps.seconds > SLOW_SWEEP_SECONDS and _sweeps.is_throttled():
         return
     connections["keeper"].close_if_unusable_or_obsolete()
@@ -136,7 +136,7 @@ def sweep() -> None:
 
 
 def reconcile() -> None:
-    """Schedule the reconcile runs that are due, and execute the waiting ones. If the task dies, its run expires."""
+    """Schedule the due reconciles of unknown items, and run the waiting ones. One that a crash interrupts expires."""
     connections["reconciler"].close_if_unusable_or_obsolete()
     try:
         reconciler.schedule(registry.job_types())
@@ -151,7 +151,7 @@ def reconcile() -> None:
 
 
 def check() -> None:
-    """Schedule the payload checks that are due, and execute the waiting ones. If the task dies, its check expires."""
+    """Schedule the due payload checks, and run the waiting ones. One that a crash interrupts expires."""
     connections["reconciler"].close_if_unusable_or_obsolete()
     try:
         payload_checker.schedule(registry.job_types())
@@ -166,10 +166,10 @@ def check() -> None:
 
 
 class SideWork:
-    """Reconciles and payload checks that run after a work wakeup, at most once every few seconds.
+    """Reconciles and payload checks that a Celery worker runs after a round of jobs, at most every few seconds.
 
-    While a target is slow, every process that has its job type's code is busy, so reconcile wakeups go to processes
-    that cannot serve them. That is exactly when most items become unknown.
+    Their own Celery tasks are not enough. While a target is slow, all workers with its job type's code are busy, so
+    those tasks reach only workers without that code. That is exactly when most items become unknown.
     """
 
     def __init__(self) -> None:

@@ -35,7 +35,7 @@ def missing_grants(cursor: Any) -> list[str]:
 
 
 def is_expected(name: str, detail: str) -> bool:
-    """Return whether this catalog entry was created by `fencewatch backup allow`, and so is not drift."""
+    """Return whether `fencewatch backup allow` created this role, grant or policy, so that it is not schema drift."""
     if name.startswith(f"rights of {ROLE} on "):
         return detail == ("USAGE" if " on schema " in name else "SELECT")
     if name.startswith(f"policy {POLICY} on "):

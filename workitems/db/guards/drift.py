@@ -1,4 +1,4 @@
-"""Drift detection, which compares the live database catalog with this version's manifest.txt."""
+"""Schema drift detection, which compares the live catalog with manifest.txt, the list of expected database objects."""
 
 import re
 from dataclasses import dataclass
@@ -87,9 +87,10 @@ def differences(*, using: str = "owner") -> tuple[Difference, ...]:
 
 
 def compare(*, using: str = "owner") -> tuple[tuple[Difference, ...], list[str]]:
-    """Return the differences from the manifest, and a warning for each missing protection that needs a superuser.
+    """Return the database's differences from the expected schema (manifest.txt), and a list of warnings.
 
-    Those protections do not count as differences. Nor do objects that belong to an adopted table or to the backup role.
+    A missing protection that only a superuser can install is a warning, not a difference. Objects that belong to an
+    adopted table or to the backup role are ignored.
     """
     wanted = manifest().objects
     with transaction.atomic(using=using), connections[using].cursor() as cursor:
@@ -108,7 +109,11 @@ def compare(*, using: str = "owner") -> tuple[tuple[Difference, ...], list[str]]
 
 
 def _excuse_superuser_objects(cursor: Any, found: dict[str, str], wanted: dict[str, str]) -> list[str]:
-    """If no superuser has run roles.sql here, add the superuser-only objects to `found` and return warnings instead."""
+    """Return warnings about missing protections that need a superuser, if the roles were set up without one.
+
+    Those protections are copied from `wanted` (expected objects) to `found` (live objects), so as not to count as
+    drift.
+    """
     if any("()" in found.get(name, "") for name in _OF_SERVER):
         return []
     of_log = {name: match[1] for name in wanted if (match := _OF_LOG.fullmatch(name))}

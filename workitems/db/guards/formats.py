@@ -1,7 +1,7 @@
-"""Detection of a database's storage format. It only reads, so an unknown format is refused before anything changes.
+"""Detection of a database's storage format, so that one that cannot be upgraded is refused before anything changes.
 
-Format 1 keeps its tables in the schema `public`. From format 2 on they are in the schema `fencewatch`, and migrations
-upgrade each format to the next.
+Format 1 (the first release) keeps its tables in the schema `public`. From format 2 on they are in the schema
+`fencewatch`, and migrations upgrade each format to the next.
 """
 
 import re
@@ -51,10 +51,10 @@ class _Table:
 
 
 def is_format_1(cursor: Any) -> bool:
-    """Return whether the database has format 1, rather than a later format, none, or an interrupted first setup.
+    """Return whether the database has format 1, the first release's table layout.
 
-    Any role can call this. If the role cannot read the migrations table, only the catalog is checked.
-    Raises: UnknownFormat.
+    It is False for a later format, an empty database or an interrupted first setup. Any role can call this; if it
+    cannot read the migrations table, only the catalog is checked. Raises: UnknownFormat.
     """
     version = versions.read(cursor)
     if version and version.schema > versions.SCHEMA:
@@ -76,7 +76,7 @@ def is_format_1(cursor: Any) -> bool:
 
 
 def why_not_migrate(cursor: Any) -> str | None:
-    """Return why the database's format forbids `migrate` and `adopt`, or None if they may run."""
+    """Return an error message if `migrate` and `adopt` cannot handle the database's table layout, otherwise None."""
     try:
         return IS_FORMAT_1 if is_format_1(cursor) else None
     except UnknownFormat as error:
@@ -113,9 +113,9 @@ def _require_format_1(cursor: Any, tables: dict[str, _Table]) -> None:
 
 
 def _require_format_2(tables: dict[str, _Table]) -> None:
-    """Raise UnknownFormat if a column of format 2 is missing.
+    """Raise UnknownFormat if the database lacks a column that the first migration creates (storage format 2).
 
-    Extra columns are allowed. The work table is exempt during an unfinished adoption, which has not added all ours yet.
+    Extra columns are allowed. The work table is skipped while `fencewatch adopt` is still adding columns to it.
     """
     found = {
         f"{name.removeprefix('fencewatch.')}.{column}" for name, table in tables.items() for column in table.columns

@@ -106,7 +106,7 @@ def make_schema(*, using: str) -> None:
 
 
 def fingerprint() -> str:
-    """Return a hash of the SQL files, the manifest and the migration names, which identifies the installed version."""
+    """Return a hash of the SQL files, manifest.txt and the migration names, to tell if a database is up to date."""
     # The manifest stands for the dashboard's privileges, which derive from models that workers in a host project do not
     # load.
     manifest = drift.MANIFEST.read_text(encoding="utf-8")
@@ -164,7 +164,10 @@ def install(*, using: str = "owner", again: bool = False) -> bool:
 
 
 def _raised_fence_base(cursor: Any) -> str:
-    """Return the definition of fence_base() if a DBA has raised its value, else "". The files would reset it to 0."""
+    """Return the definition of the SQL function fence_base() if a DBA has raised its value, otherwise "".
+
+    Installing the SQL files resets the function to 0, so the caller runs this definition again afterwards.
+    """
     cursor.execute("SELECT pg_get_functiondef(to_regprocedure('fencewatch.fence_base()'))")
     (definition,) = cursor.fetchone()
     if definition is None:
@@ -225,7 +228,7 @@ def install_files(cursor: Any, *, keeps_functions: bool) -> None:
 
 
 def install_while_written(cursor: Any) -> None:
-    """Install everything that can be installed while workers write to the work table."""
+    """Install the functions, triggers and privileges that need no exclusive lock on the tables that workers use."""
     cursor.execute("SET LOCAL lock_timeout = '3s'")
     cursor.execute("SET LOCAL check_function_bodies = off")  # functions of one file call those of another
     if _installed_version(cursor) is None:

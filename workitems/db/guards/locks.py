@@ -31,7 +31,7 @@ def is_lock_failure(error: Exception) -> bool:
 
 
 def retrying[T](step: Callable[[], T], *, using: str) -> T:
-    """Run a step that sets a lock timeout. After a timeout, wait for the blocking transactions to finish, and retry.
+    """Call `step`, which must set a lock timeout. If it times out, wait for the blocking transactions, and retry.
 
     Raises: CommandError, with the blocking pids, if they outlast PATIENCE_SECONDS.
     """

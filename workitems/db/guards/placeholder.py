@@ -12,6 +12,6 @@ UNDONE = (
 
 
 def exists(cursor: Any) -> bool:
-    """Return whether the placeholder exists, which means that an adoption was undone and no new one has begun."""
+    """Return whether `adopt --undo` has left an empty placeholder for the work table, and no new adoption has begun."""
     cursor.execute(f"SELECT {EXISTS}")
     return bool(cursor.fetchone()[0])

@@ -1,4 +1,4 @@
-"""Default permissions for actions (`Verb.roles`). A database receives them once, when an action is first installed.
+"""The default permissions of user roles for operator actions (`Verb.roles`), granted when an action is first installed.
 
 After that, only `fencewatch right` changes them.
 """
@@ -17,7 +17,7 @@ def known_verbs(cursor: Any) -> set[str]:
 
 
 def give_first(cursor: Any) -> None:
-    """Insert a new database's default permissions. Runs before the triggers exist, as there is nothing to audit."""
+    """Insert a new database's default permissions. Call this before the audit triggers exist, so none is logged."""
     cursor.executemany("INSERT INTO fencewatch.verb_right (role, verb) VALUES (%s, %s) ON CONFLICT DO NOTHING", RIGHTS)
 
 

@@ -1,14 +1,14 @@
-"""The step of `fencewatch restored` that pauses operators' batches."""
+"""The step of `fencewatch restored` that pauses batches, the bulk actions that operators have started."""
 
 from fencewatch.workitems.db.restore.epochs import Epoch
 from fencewatch.workitems.db.statements import execute
 
 
 def pause(*, using: str, epoch: Epoch) -> list[str]:
-    """After a restore that lost data, pause the batches that were running when the backup was taken.
+    """After a restore that lost data, pause the bulk actions (batches) that were running at the time of the backup.
 
-    Their operators decided without knowing what happened after the backup. A batch of verdicts would otherwise record
-    "did not happen" again for items that have run since.
+    They were decided on facts that may be outdated. For example, a batch would record "did not happen" for items that
+    ran after the backup. Return the lines to print.
     """
     if epoch.kind != "lossy":
         return []

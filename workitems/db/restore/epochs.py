@@ -1,4 +1,4 @@
-"""Epochs, which let work resume after the database was restored, copied or moved. The SQL side is in epochs.sql."""
+"""Epochs, the periods between restores or moves of the database. Starting one resumes work. See epochs.sql."""
 
 import json
 from collections.abc import Sequence
@@ -35,7 +35,7 @@ _UNPROVED = {
 
 @dataclass(frozen=True, kw_only=True)
 class Epoch:
-    """One row of the table `epoch`."""
+    """An epoch: the period from one restore or move of the database to the next, and the time span that was lost."""
 
     number: int
     kind: Kind
@@ -48,20 +48,23 @@ class Epoch:
 
 
 def current(*, using: str = "owner") -> Epoch:
-    """Return the current epoch."""
+    """Return the current epoch, the period since the database was created or last restored or moved."""
     names = [one.name for one in fields(Epoch)]
     row = fetch_row(f"SELECT {', '.join(names)} FROM fencewatch.epoch ORDER BY number DESC LIMIT 1", using=using)  # noqa: S608
     return Epoch(**dict(zip(names, row, strict=True)))
 
 
 def began_on_this_server(*, using: str = "owner") -> bool:
-    """Return whether a new epoch was started since the PostgreSQL server last started."""
+    """Return whether `fencewatch restored` has started a new epoch since the PostgreSQL server last started."""
     query = "SELECT EXISTS (SELECT FROM fencewatch.epoch WHERE number > 1 AND started_at > pg_postmaster_start_time())"
     return bool(fetch_value(query, using=using))
 
 
 def why_unproved(*, using: str = "owner") -> str:
-    """Return why the high-water mark file does not prove that the database lost no work, or "" if it does prove that."""
+    """Return why it cannot be proved that a restored or moved database lost no work, or "" if it can.
+
+    The proof compares the database with the last position recorded in this host's high-water mark file.
+    """
     file = MarkFile(fetch_value("SELECT installation FROM fencewatch.this_run()", using=using) or "", creates=False)
     if not file.marks or not file.is_original:
         return _UNPROVED["copied" if file.marks else "no_mark"]
@@ -80,9 +83,11 @@ def start(
     without: Sequence[str] = (),
     using: str = "owner",
 ) -> tuple[Epoch, list[str]]:
-    """Start the epoch after number `after` (default: the current one). Return it with the output lines of STEPS.
+    """Resume work after a restore by starting a new epoch. Return it, and the output of the repair steps (STEPS).
 
-    `without` names other shards that the steps must not query. Raises: IntegrityError if that epoch already exists.
+    `after` is the previous epoch's number (default: the current one). `kind` says whether data was lost, and
+    `lost_since` from when. For `resend_hours`, new operations are treated as possible repeats of lost ones. `without`
+    names shards that the steps must not query. Raises: IntegrityError if the epoch already exists.
     """
     with audit_context(reason=reason, using=using):
         execute(
@@ -98,12 +103,12 @@ def start(
 
 
 def suspend(*, reason: str = "", using: str = "owner") -> None:
-    """Suspend the database, so that no work runs until a new epoch starts."""
+    """Suspend the database, so that no work runs until `fencewatch restored` resumes it."""
     with audit_context(reason=reason, using=using):
         execute("SELECT fencewatch.suspend('by_hand')", using=using)
 
 
 def end_resend_period(*, reason: str = "", using: str = "owner") -> bool:
-    """End the period after a restore in which new operations count as possible resends. Return False if none is active."""
+    """Stop treating new operations as possible repeats of work lost in a restore. Return False if already stopped."""
     with audit_context(reason=reason, using=using):
         return bool(fetch_value("SELECT fencewatch.end_resend_period()", using=using))

@@ -1,7 +1,7 @@
-"""The high-water mark file, which holds one fixed-length line per database.
+"""The file that records each database's latest known position (its high-water mark), so that a restore is noticed.
 
-All processes on a host share the file without locking, because a frozen process would hold a lock forever. A line is
-replaced with a single write, which adds a few microseconds to a claim.
+It has one fixed-length line per database. All processes on a host share it without locking, because a frozen process
+would hold a lock forever. A line is replaced with a single write, which adds a few microseconds to a claim.
 """
 
 import hashlib
@@ -26,7 +26,10 @@ _PROCESS = secrets.token_hex(16)
 
 
 class Mark(NamedTuple):
-    """The latest database position that a process has seen (marks.sql). `item` and `fence` identify the last claim."""
+    """A high-water mark: the latest database position that a process has seen. A database behind it was restored.
+
+    `item` and `fence` identify the last claim. See marks.sql for the other fields.
+    """
 
     installation: str
     timeline: int
@@ -45,7 +48,7 @@ def _mark_of(line: re.Match[bytes]) -> Mark:
 
 
 def path() -> Path | None:
-    """Return the path in FENCEWATCH_MARK_FILE, else a path next to fencewatch.env, else None."""
+    """Return the high-water mark file's path: FENCEWATCH_MARK_FILE, else a file next to fencewatch.env, else None."""
     if named := environment.text("FENCEWATCH_MARK_FILE"):
         return None if named == "none" else Path(named)
     beside = Path(os.environ.get("FENCEWATCH_ENV_FILE") or "fencewatch.env")
@@ -53,10 +56,11 @@ def path() -> Path | None:
 
 
 class MarkFile:
-    """One installation's line in the mark file. Writes are ignored if there is no usable file; `error` then says why.
+    """One database's line in the file of high-water marks, the last known database positions that reveal a restore.
 
     `marks` holds the marks found on opening. `host` identifies this particular file on this machine. `is_original` is
-    true if the file has not been copied or restored since its last mark was written.
+    true if the file has not been copied or restored since its last mark was written. If the file is unusable, writes
+    are ignored and `error` says why.
     """
 
     def __init__(self, installation: str, *, creates: bool) -> None:
@@ -79,14 +83,14 @@ class MarkFile:
             os.close(self._descriptor)
 
     def read(self) -> Mark | None:
-        """Reread the mark, which another process may have replaced. Return None if there is none."""
+        """Reread the high-water mark from the file, as another process may have replaced it. Return None if absent."""
         with suppress(OSError):
             if self._offset >= 0 and (line := _LINE.match(os.pread(self._descriptor, LINE_BYTES, self._offset))):
                 return _mark_of(line)
         return None
 
     def write(self, mark: Mark, *, syncs: bool = False) -> None:
-        """Overwrite the line with `mark`. With `syncs`, also fsync the file."""
+        """Store `mark` as this database's high-water mark in the file. With `syncs`, also fsync the file."""
         if self.error or self._descriptor < 0:
             return
         words = (*mark._replace(item=mark.item or "-"), int(time.time()))  # noqa: TID251 (the clock of files)

@@ -1,4 +1,4 @@
-"""Restore detection by high-water marks. Each process keeps the latest database position in memory and in a file.
+"""Restore detection. Each process keeps the latest database position it has seen (high-water mark), also in a file.
 
 The process sends its marks to the database on each new connection and every few seconds. A database that is behind a
 mark must have been restored, and suspends itself (marks.sql).
@@ -23,7 +23,7 @@ CHECK_IN_SECONDS = 5.0
 
 @dataclass(slots=True)
 class _Known:
-    """The mark and suspension state of one database, shared by all threads of this process."""
+    """One database's high-water mark (latest known position) and suspension state, shared by this process's threads."""
 
     mark: Mark | None = None
     file: MarkFile | None = None
@@ -41,10 +41,11 @@ _by_connection: WeakKeyDictionary[Any, tuple[_Known, int]] = WeakKeyDictionary()
 
 
 def check_in(*, using: str, advance: bool = True, force: bool = False, when_due: bool = True) -> str | None:
-    """Compare the marks with the database and advance them. Return why the database is suspended, or None.
+    """Detect a restore by sending the database its last known position. Return why it is suspended, or None.
 
-    Without `force`, the result may be five seconds old. Without `advance`, or inside a transaction, no mark advances.
-    Without `when_due`, the database is queried only on a new connection.
+    The result is cached for five seconds per database: `force` bypasses the cache, and `when_due=False` uses it until
+    the connection changes. The stored position (high-water mark) is updated too, unless `advance` is false or a
+    transaction is open.
     """
     wrapper = connections[using]
     wrapper.ensure_connection()
@@ -88,7 +89,7 @@ def _keep(known: _Known, mark: Mark, file: MarkFile) -> None:
 
 
 def note(lsn: int, *, using: str, item: bytes = b"", fence: int = 0) -> None:
-    """Advance the high-water mark to a committed claim or `begin`. Call this before the job's side effect."""
+    """Record the WAL position of a committed claim or `begin` before the job acts, so that a restore is noticed."""
     known, run = _by_connection.get(connections[using].connection, (None, 0))
     if known is None or known.mark is None or known.file is None or known.mark.run != run:
         return
@@ -98,14 +99,15 @@ def note(lsn: int, *, using: str, item: bytes = b"", fence: int = 0) -> None:
 
 
 def _merged(own: Mark, filed: Mark | None, *, is_claim: bool) -> Mark:
-    """Merge with the file's mark, keeping the newer check-in and last claim. Otherwise an old dump could look complete."""
+    """Merge this process's high-water mark with the file's, so that writing it loses no other process's progress."""
     if filed is None or (filed.installation, filed.timeline, filed.run) != (own.installation, own.timeline, own.run):
         return own
     newest, claim = max(own, filed, key=lambda mark: mark.serial), own if is_claim else filed
+    # Keep the newer check-in and the last claim. Otherwise an old dump could look complete.
     return newest._replace(lsn=max(own.lsn, filed.lsn), at=own.at, item=claim.item, fence=claim.fence)
 
 
 def forget() -> None:
-    """Discard the marks in this process's memory."""
+    """Discard the high-water marks (last known database positions) in this process's memory. The file is kept."""
     _by_installation.clear()
     _by_connection.clear()

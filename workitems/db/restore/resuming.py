@@ -1,4 +1,4 @@
-"""The logic of `fencewatch restored`: deciding which kind of epoch follows a restore, and starting it."""
+"""The logic of `fencewatch restored`: deciding whether a restore may have lost data, and resuming work accordingly."""
 
 from collections.abc import Callable
 from datetime import UTC, datetime
@@ -21,7 +21,7 @@ def resume(
     without: list[str],
     say: Callable[[str], None],
 ) -> None:
-    """Start a new epoch if one is needed, and report the result. The arguments are the flags of the command."""
+    """Resume work after a restore, if needed, and report through `say`. The options are `fencewatch restored`'s."""
     before = epochs.current()
     suspension = marks.check_in(using="owner", advance=False, force=True)
     is_lost = lost or since is not None

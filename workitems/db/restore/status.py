@@ -1,4 +1,4 @@
-"""A database's current epoch and suspension status, with explanations for operators."""
+"""The restore status of a database: whether work is suspended, why, and what an operator should do."""
 
 from dataclasses import dataclass
 from datetime import datetime
@@ -20,7 +20,7 @@ _EXPLANATIONS = {
 
 @dataclass(frozen=True, kw_only=True)
 class Status:
-    """A database's epoch, the reason for its suspension (or None), and the times of the last restore that lost data."""
+    """A database's restore status: its epoch number, why it is suspended (or None), and the last span of lost data."""
 
     epoch: int
     suspension: str | None
@@ -32,7 +32,7 @@ class Status:
 
 
 def read(*, using: str) -> Status:
-    """Return the status of a database. The dashboard, keeper and owner roles may call this."""
+    """Return whether the database is suspended or lost data in a restore. Needs the dashboard, keeper or owner role."""
     with connections[using].cursor() as cursor:
         cursor.execute(
             "SELECT e.number AS epoch, fencewatch.suspension() AS suspension, e.suspended_at, l.lost_since,"

@@ -9,7 +9,7 @@ _CALLS = frozenset({"post", "put", "patch", "delete", "call_sdk"})
 
 
 def names_in(argument: object) -> tuple[object, ...]:
-    """Return the variable names in an instruction's argument. Fused instructions have two."""
+    """Return the variable names in a bytecode instruction's argument: two for LOAD_FAST_LOAD_FAST and the like."""
     return argument if isinstance(argument, tuple) else (argument,)
 
 

@@ -61,7 +61,7 @@ _MAX_VALUES = 10_000
 
 @dataclass(kw_only=True, slots=True)
 class Reach:
-    """The result of the analysis: everything that a function uses besides `work`."""
+    """The result of a handler's static analysis: the HTTP clients and unanalysable code that it uses besides `work`."""
 
     clients: set[str] = field(default_factory=set)  # HTTP clients and SDKs, outside the function of `call_sdk`
     unknown: set[str] = field(default_factory=set)  # code that cannot be analysed
@@ -78,7 +78,7 @@ class Reach:
 
 
 def reach_of(function: Callable[..., Any]) -> Reach:
-    """Analyse a function and everything that it references. Its module must be fully imported."""
+    """Find the HTTP clients and unanalysable code that a function can reach. Its module must be fully imported."""
     attributes: set[str] = set()
     while True:  # repeat to a fixed point: only attributes that the code names are followed, and they may name more
         walk = _Walk(package=str(getattr(function, "__module__", "")).partition(".")[0], attributes=attributes)
@@ -92,7 +92,10 @@ def reach_of(function: Callable[..., Any]) -> Reach:
 
 
 def ignores_key(function: Callable[..., Any]) -> bool:
-    """Return True if the function certainly uses neither its first argument nor `work.identity_key`."""
+    """Return True if a `work.call_sdk` callback certainly never uses the idempotency key, its first argument.
+
+    Reading `work.identity_key` counts as a use too.
+    """
     place = int(isinstance(function, MethodType))  # after `self`
     code = getattr(function, "__code__", None)
     if not isinstance(function, FunctionType | MethodType) or code is None or code.co_argcount <= place:
@@ -107,7 +110,7 @@ def _within(path: str, modules: Any) -> str | None:
 
 
 class _Walk:
-    """One pass over the code, in execution order."""
+    """One pass over a handler's bytecode and all that it references, which collects the clients used in `found`."""
 
     def __init__(self, *, package: str, attributes: set[str]) -> None:
         self.found = Reach()
@@ -231,8 +234,8 @@ class _Walk:
                 self.found.unknown.add(module)
 
     def _chain(self, name: str, value: Any, following: list[dis.Instruction]) -> None:
-        """Analyse the value behind a name. For a module or the settings, analyse only the attribute that is read."""
-        while following[0].opname == "LOAD_ATTR":
+        """Analyse the object that the bytecode loads as `name`, or only the attribute read if it is a module."""
+        while following[0].opname == "LOAD_ATTR":  # Django's settings are treated like a module
             attribute, is_ours = following[0].argval, type(value).__module__.startswith("fencewatch.")
             if is_ours and attribute in ("enqueue", "aenqueue"):
                 return
@@ -251,7 +254,7 @@ class _Walk:
         self.value(value, name)
 
     def _models(self) -> None:
-        """Analyse every model or manager method whose name the code uses."""
+        """Analyse each method of any Django model or manager whose name occurs in the handler's code."""
         self.found.unknown |= {f"{name}()" for name in self._attributes if name.removeprefix("a") in _SENDS_SIGNALS}
         for model in apps.get_models():
             for owner in (model, *(type(manager) for manager in model._meta.managers)):

@@ -151,7 +151,7 @@ def _resource_in(body: _Object) -> _Object:
 
 
 def _statuses_in(layer: _Object) -> list[str]:
-    """Return the values of an object's status fields. An unrecognised value counts only in the first field."""
+    """Return the values of a JSON object's status fields: the first field's always, the others' only if recognised."""
     found = [layer[name] for name in _STATUS_FIELDS if isinstance(layer.get(name), str)]
     words = [_word(value) for value in found or [layer[name] for name in layer if _is_status(name, layer[name])]]
     if _word(layer.get("response")).endswith("-received]"):  # Adyen's classic API: "[refund-received]"
@@ -169,7 +169,7 @@ def _is_status(name: str, value: Any) -> bool:
 
 
 def _statuses_of_parts(body: _Object) -> list[str]:
-    """Return the statuses of the payments in a PayPal order or payout batch, which can complete despite a decline."""
+    """Return the status of each payment in a PayPal order or payout batch, whose own status can hide a decline."""
     if at(body, "batch_header", "batch_status") == "SUCCESS":
         return [_word(at(item, "transaction_status")) for item in _list(body.get("items"))]
     if body.get("status") != "COMPLETED":
@@ -204,7 +204,7 @@ def _kind_of(status: str, response: httpx.Response, body: _Object) -> str:
 
 
 def _asks_for(request: httpx.Request, status: str) -> bool:
-    """Return whether the request aimed at this status, as a POST to /payments/7/cancel aims at `canceled`."""
+    """Return whether `status` is the one that the request intended, such as `canceled` for POST /payments/7/cancel."""
     if request.method == "GET":
         return False
     verb = "cancel" if request.method == "DELETE" else request.url.path.rstrip("/").rpartition("/")[2]
@@ -217,7 +217,7 @@ def _asks_for(request: httpx.Request, status: str) -> bool:
 
 
 def names_an_error(layer: _Object) -> bool:
-    """Return whether an object has a field with an error, or a flag that denies success."""
+    """Return whether a JSON object has a non-empty error field, or a flag such as `"success": false`."""
     has_field = any(value and value != "0" for name, value in layer.items() if name.lower() in _ERROR_FIELDS)
     return has_field or any(layer.get(name) is False for name in ("ok", "success", "approved"))
 

@@ -1,4 +1,4 @@
-"""The result type of classifiers."""
+"""The `Outcome` class, by which a classifier says what a provider's HTTP response means for the operation."""
 
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -41,7 +41,7 @@ class Outcome:
 
     @classmethod
     def refused(cls, code: str, *, reference: str | None = None, conclusive: bool = False) -> Self:
-        """Report a permanent refusal without an effect. The item fails with the outcome code `refused_<code>`.
+        """Report that the provider refused permanently and did nothing. The item fails with the code `refused_<code>`.
 
         Set `conclusive` if the response covers the whole operation under this idempotency key, not just this request.
         Only then does it also rule out an earlier call whose response was lost.

@@ -64,7 +64,7 @@ def _reply(status: Any, body: Any, headers: Any = None, request: Any = None) -> 
 
 
 def _request(sent: Any) -> httpx.Request:
-    """Copy only the method and path of a request, because the rest may hold a secret."""
+    """Return an httpx.Request with only the method and path of an SDK's request, because the rest may hold a secret."""
     method = getattr(sent, "method", None) or getattr(sent, "http_method", None)
     url = getattr(sent, "url", None) or getattr(sent, "query_url", None)
     if not (isinstance(method, str) and url):
@@ -73,10 +73,10 @@ def _request(sent: Any) -> httpx.Request:
 
 
 def _of_client(reply: Any) -> httpx.Response | None:
-    """Convert a client's response. The body is `content` in httpx and requests, `text` at PayPal, `data` in urllib3."""
+    """Convert a response object of httpx, requests, urllib3 or PayPal's SDK to an httpx.Response."""
     status = getattr(reply, "status_code", None) or reply.status
     headers = reply.headers
-    try:
+    try:  # the body is `content` in httpx and requests, `text` at PayPal, `data` in urllib3
         bodies = (getattr(reply, name, None) for name in ("content", "text", "body", "data"))
         body = next(body for body in bodies if isinstance(body, str | bytes))
     except (StopIteration, RuntimeError):
@@ -85,8 +85,8 @@ def _of_client(reply: Any) -> httpx.Response | None:
 
 
 def _of_data(result: Any) -> httpx.Response | None:
-    """Convert a dict or pydantic model. Square's and Mollie's SDKs return these, and raise on any error."""
-    if hasattr(result, "model_dump"):
+    """Convert an SDK's dict or pydantic result to an httpx.Response, assuming success: such SDKs raise on errors."""
+    if hasattr(result, "model_dump"):  # Square and Mollie
         result = result.model_dump(mode="json", by_alias=True, exclude_none=True, warnings=False)
     if not isinstance(result, Mapping):
         return None

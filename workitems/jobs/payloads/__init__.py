@@ -115,7 +115,7 @@ def version_of(value: Mapping[str, Any], schemas: Mapping[int, JsonSchema]) -> i
 
 
 def _found_version(value: Mapping[str, Any]) -> Mapping[str, Any]:
-    """Return the payload's version for the record, if it is a small integer. Anything else may be sensitive data."""
+    """Return `{"found": version}` if the payload's version is a small integer, else `{}`, as it may be sensitive."""
     version = value.get("version")
     return {"found": version} if type(version) is int and 0 <= version <= _LARGEST_SHOWN_VERSION else {}
 

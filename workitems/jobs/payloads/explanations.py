@@ -129,7 +129,7 @@ def broken_rule(path: str, rule: str, value: str = "") -> str:
 
 
 def _values(text: str) -> list[Any]:
-    """Parse `"a"`, `["a", "b"]` or `1, 2` into a list. Truncated text becomes a single value."""
+    """Parse a schema's expected values, such as `"a"`, `["a", "b"]` or `1, 2`. Invalid JSON is kept as one string."""
     try:
         found = json.loads(f"[{text}]")
     except ValueError:
@@ -148,7 +148,7 @@ def _with_article(name: str) -> str:
 
 
 def _parts(fault: str) -> tuple[str, str, str]:
-    """Split a stored violation into path, rule and the schema's value (or the unsupported version)."""
+    """Split a stored schema violation, such as `/amount type integer`, into its path, rule and value."""
     found = _FAULT.fullmatch(fault)
     if found:
         return found["path"], found["rule"], found["value"] or ""

@@ -53,9 +53,9 @@ def is_too_deep(body: bytes) -> bool:
 
 
 def _offset_of(body: bytes, rule: str) -> int | None:
-    """Find a violation by scanning the tokens, because Python's parser gives no offset for the strict rules."""
+    """Return the byte offset at which `body` first breaks the strict JSON rule named `rule`, or None."""
     keys: list[set[str]] = []  # of each open object or array
-    for token in _TOKEN.finditer(body):
+    for token in _TOKEN.finditer(body):  # Python's parser gives no offset for the strict rules
         broken = ""
         if token[0] in b"[{":
             keys.append(set())

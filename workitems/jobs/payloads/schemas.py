@@ -11,7 +11,7 @@ _LARGEST_VERSION = 1_000_000
 
 
 def schema_faults(schemas: object) -> Iterator[str]:
-    """Yield one message for each error in a job type's schemas. Each continues a sentence that starts with "schema"."""
+    """Yield a message for each error in a job type's JSON schemas, worded to follow the field name `schema`."""
     if not isinstance(schemas, Mapping) or not schemas:
         yield "must map each payload version to its JSON schema; without one no payload can be understood."
         return

@@ -58,7 +58,7 @@ class PostgresPayloads:
         raise UnknownTenant
 
     def get(self, *, tenant_id: str, payload_ref: str) -> bytes | None:
-        """Read from the table; see PayloadStore. Raises: django.db.Error if the database cannot be reached."""
+        """Return a payload's bytes from the table, or None. Raise django.db.Error if the database is unreachable."""
         parameters = {"tenant_id": tenant_id, "payload_ref": payload_ref, "limit": LIMIT_BYTES + 1}
         body = fetch_value(SQL["get_payload"], parameters, using=self.using)
         return None if body is None else bytes(body)

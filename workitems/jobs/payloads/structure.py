@@ -88,8 +88,8 @@ def preview(body: bytes | None, schemas: Mapping[int, JsonSchema]) -> Preview:
 def structure(value: Any, schema: JsonSchema) -> Node:
     """Describe a JSON value by its types, lengths and declared keys. Undeclared keys show only their length.
 
-    The result has at most DEPTH levels, MEMBERS per object, ELEMENTS per array and NODES in total. `cut` says what is
-    omitted.
+    The result has at most DEPTH levels, MEMBERS per object, ELEMENTS per array and NODES in total. A truncated object
+    or array has a `cut` entry that says what was omitted.
     """
     return _Walk(declared(schema)).node(value, depth=1)
 
@@ -127,7 +127,7 @@ def _why_not(value: Any, version: int | None, found: tuple[Fault, ...]) -> tuple
 
 
 def region_of(offset: int | None, size: int) -> tuple[int, int] | None:
-    """Return the first and last offset of the REGION-sized block that contains an error."""
+    """Return the first and last offset of the REGION-byte block around a parse error, to locate it only roughly."""
     if offset is None or not size:
         return None
     first = min(offset, size - 1) // REGION * REGION
@@ -135,7 +135,7 @@ def region_of(offset: int | None, size: int) -> tuple[int, int] | None:
 
 
 class _Walk:
-    """One traversal of a value, limited to NODES nodes."""
+    """One traversal of a JSON value that describes its structure, visiting at most NODES nodes."""
 
     def __init__(self, keys: frozenset[str]) -> None:
         self._keys = keys

@@ -193,7 +193,10 @@ class Api:
         return reply
 
     def _judge(self, work: Work, reply: httpx.Response) -> str | None:
-        """Record a response's outcome. If it is an error that points to an earlier call's resource, return that URL."""
+        """Classify a provider's response, and record the result on `work`. Usually return None.
+
+        If the response is an error that names an object created by an earlier call, return that object's URL.
+        """
         outcome = work.call.outcome = judge(reply, self.classify, work)
         if reply.is_success or outcome.kind != "pending" or not re.fullmatch(r"[\w-]+", outcome.reference or ""):
             return None
@@ -208,7 +211,7 @@ class Api:
 
 
 def _once(work: Work, call: Callable[[], _Got]) -> httpx.Response:
-    """Make the job's one call, unless a lookup has found its effect, and return the successful response."""
+    """Send the job's API request through `call`, unless a lookup found it done. Return the successful response."""
     with _only_call(work) as reply:
         if reply is None:
             reply, cause = call()
@@ -235,10 +238,10 @@ async def _once_async(work: Any, call: Callable[[], Awaitable[_Got]]) -> httpx.R
 
 
 def _raise_unless_success(work: Work, reply: httpx.Response, cause: Exception | None) -> None:
-    """Raise the call's error, unless the response is a success.
+    """Raise Terminal or InDoubt unless the provider's response is a success.
 
-    A job that may raise Terminal after its call inspects the response itself. It therefore also receives a negative 2xx
-    response, and the error is raised when the job returns.
+    There is one exception: a handler whose code inspects the response and may raise Terminal itself also receives a 2xx
+    response that reports a failure. The error is then raised after the handler returns.
     """
     call = work.call
     assert call.outcome is not None
@@ -253,7 +256,10 @@ def _raise_unless_success(work: Work, reply: httpx.Response, cause: Exception | 
 
 
 def _knows_status(work: Work, reply: httpx.Response, outcome: Outcome) -> bool:
-    """Return whether the job interprets this status itself: its code names the status, and can raise Terminal."""
+    """Return whether the handler checks the `status` in the response body itself, overriding the default classifier.
+
+    This is assumed if its code contains that status as a string, and may raise Terminal after the call.
+    """
     reach = work.job.reach
     if not reach.judges_reply or "classify" in work.job.api.usage or outcome.kind in ("succeeded", "refused"):
         return False
@@ -281,7 +287,7 @@ def _check(base_url: str, *, look_up: object, classify: object, pending_for: obj
 
 
 def _name(given: Any) -> str | None:
-    """Return a path unchanged, or the name of a function."""
+    """Return a stable name for an `Api` option: a string or None unchanged, and a function's name for a function."""
     if given is None or isinstance(given, str):
         return given
     function = getattr(given, "func", given)
@@ -290,9 +296,9 @@ def _name(given: Any) -> str | None:
 
 @contextmanager
 def _only_call(work: Work) -> Iterator[httpx.Response | None]:
-    """Guard the job's one call, and record its error so that the handler cannot swallow it.
+    """Wrap the job's single API call, and record any error so that the handler cannot swallow it.
 
-    Yield the lookup's response if the effect is already known. Raise BadHandler on a second call.
+    Yield the response of a lookup that found the call already done, or None. Raise BadHandler on a second call.
     """
     call = work.call
     try:

@@ -61,11 +61,11 @@ class LookUp:
 
     @property
     def is_by_key(self) -> bool:
-        """Return whether the path needs only the idempotency key, so that a 404 can mean the call never arrived."""
+        """Return whether the lookup URL needs only the idempotency key, and not an id from the provider's response."""
         return isinstance(self.path, str) and "{reference}" not in self.path
 
     def works(self, work: Work) -> bool | None:
-        """Return whether the lookup finds one of the job type's latest known effects, or None if there are none."""
+        """Test the lookup on recent operations that succeeded. Return whether it finds one; None if untestable."""
         keys = known_effects(work.job.name, using=work.using) if self.is_by_key else ()
         for key in keys:
             reply = self.api.get(str(self.path).replace("{key}", key))
@@ -127,7 +127,10 @@ def reference_of(reply: httpx.Response) -> str | None:
 
 
 def _own(reply: httpx.Response, names: set[str]) -> httpx.Response | None:
-    """Return the response or, for a list, the entry that contains one of `names`; None unless exactly one does."""
+    """Extract this operation's entry from a lookup response that is a JSON list. Return other responses unchanged.
+
+    The entry is the one that contains an id in `names`. Return None unless exactly one does.
+    """
     entries: Any = json_of(reply)
     if isinstance(entries, dict) and reference_in(entries) is None:
         inner = entries.get("_embedded", entries)

@@ -43,7 +43,7 @@ class PayPal(Preset):
         super().__init__(base_url, classify_paypal, **{**own, **options})
 
     def prepare(self, options: dict[str, Any], key: str) -> dict[str, Any]:
-        """Request the full representation, because an order's short one hides a declined payment."""
+        """Add `Prefer: return=representation` to the request, as PayPal's short response hides declined payments."""
         headers = httpx.Headers(options.get("headers"))
         headers.setdefault("Prefer", "return=representation")
         prepared = {**options, "headers": headers}
@@ -66,8 +66,8 @@ class _Token(httpx.Auth):
     """OAuth authentication that renews its token when it expires or is rejected.
 
     There are separate sync and async flows, because with `auth_flow` httpx would read every response in full, whatever
-    its size. If PayPal issues no token and no reason to wait, the request is sent without one: its 401 proves that
-    nothing was done.
+    its size. If the token request returns no token, and is not a 401, 403 or 429, the API request is sent without one:
+    the resulting 401 proves that PayPal did nothing.
     """
 
     def __init__(self, url: str, login: str) -> None:
@@ -103,7 +103,7 @@ class _Token(httpx.Auth):
         return token if time.monotonic() < ends else ""
 
     def _asking(self, request: httpx.Request, trace: Callable[..., Any]) -> httpx.Request:
-        """Build the token request. `trace` reports a failed connection, which proves that the main call is unsent."""
+        """Build the OAuth token request. `trace` reports a failed connection, which proves `request` was not sent."""
         return httpx.Request(
             "POST",
             self._url,

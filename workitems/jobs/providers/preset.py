@@ -17,7 +17,8 @@ from fencewatch.workitems.jobs.providers.api import Api
 class Preset(Api):
     """An `Api` preconfigured for one provider. Options that the project passes override the preset's.
 
-    Its key record has no verifier and no expiry date, so that an ageing release never stops a project's jobs.
+    Its `KeyRecord` (the provider's idempotency guarantee) has no verifier and no expiry date, because workers stop
+    claiming a job type once that date passes.
     """
 
     promise: ClassVar[KeyRecord]
@@ -31,7 +32,7 @@ class Preset(Api):
         self.system = next(kind.__name__ for kind in type(self).__mro__ if Preset in kind.__bases__)
 
     def _secret(self, name: str, given: object) -> str:
-        """Strip a secret, and raise BadJobType unless it is a valid header value. httpx's own error would quote it."""
+        """Return a credential, stripped. Raise BadJobType if it is no valid header, before httpx's error quotes it."""
         secret = given.strip() if isinstance(given, str) else None
         if secret is None or not (secret.isascii() and secret.isprintable()):
             raise BadJobType(f"{type(self).__name__}: {name} must be one line of ASCII text.")
@@ -50,6 +51,9 @@ class SecretHeader(httpx.Auth):
 
 
 def with_code(outcome: Outcome, code: object) -> Outcome:
-    """Replace a refusal's HTTP status with the provider's error code. Ignore free text, since all users see it."""
+    """Return a refusal with the provider's error `code` in place of the HTTP status. Leave other outcomes unchanged.
+
+    A `code` that looks like free text is ignored, because it may contain personal data and all users can see it.
+    """
     is_code = isinstance(code, str) and len(code) <= 60 and code.isascii() and code.replace("_", "").isalnum()
     return replace(outcome, code=str(code).lower()) if outcome.kind == "refused" and is_code else outcome

@@ -86,8 +86,8 @@ def classify_stripe(response: httpx.Response, *, final: Collection[int] = REFUSA
 
 
 def by_stripe_id(work: Work) -> str | None:
-    """Return the API path of the object that the call created, or None without an id: Stripe has no search by key."""
-    for reference in work.references:
+    """Return the lookup path of the Stripe object that the job created, or None if its id was never recorded."""
+    for reference in work.references:  # Stripe has no search by idempotency key
         if (found := re.fullmatch(r"([a-z]+)_\w+", reference, re.ASCII)) and found[1] in _PATHS:
             return f"/v1/{_PATHS[found[1]]}/{reference}"
     return None

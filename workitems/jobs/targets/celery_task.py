@@ -1,4 +1,4 @@
-"""Target F, which runs a job as the Celery task that it replaces until the cut-over.
+"""Target F, which sends a job's operations to the Celery task that it will replace, until an operator cuts it over.
 
 The worker probes the broker, calls `begin`, and sends one message per operation. If delivery is uncertain, an operator
 decides. What Celery does with the message is not tracked.
@@ -41,8 +41,7 @@ class BrokerAway(FencewatchError):
 def in_place_of(job: JobType, task: object) -> dict[str, Any]:
     """Return the `JobType` fields that make a job hand its operations to a Celery task.
 
-    `task` is the task, or a signature with options such as a queue. Raise BadJobType if it is neither, or takes other
-    arguments.
+    `task` is a Celery task or signature. Raise BadJobType if it is neither, or does not accept the job's arguments.
     """
     name = _name_of(task)
     if name is None:
@@ -69,8 +68,8 @@ def in_place_of(job: JobType, task: object) -> dict[str, Any]:
 
 
 def _name_of(task: Any) -> str | None:
-    """Return the name of a registered Celery task, or None. Bare names are refused: Celery drops misspelt ones."""
-    if not hasattr(task, "apply_async"):
+    """Return the name of a registered Celery task or signature, or None for anything else, including a string."""
+    if not hasattr(task, "apply_async"):  # such as a bare name, which Celery would drop if it is misspelt
         return None
     if task.name not in task.app.tasks or (isinstance(task, dict) and task.get("immutable")):
         return None
@@ -127,7 +126,7 @@ def _signature(task: Any) -> Any:
 
 
 class _ProducerPool:
-    """A pool of producers for one Celery application's broker. Failed connections are closed, not reused."""
+    """A pool of kombu producers for one Celery application's broker. Failed connections are closed, not reused."""
 
     def __init__(self, app: Any) -> None:
         self._app = app

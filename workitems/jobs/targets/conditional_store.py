@@ -72,7 +72,7 @@ def conditional_put(
     item: Mapping[str, Any],
     final: Collection[str] = FINAL,
 ) -> None:
-    """Call `begin`, then write the item unless its key has a higher fence or an effect already.
+    """Call `begin`, then write `item` to DynamoDB, unless the record at `key` has a higher fence or is already written.
 
     Of two concurrent writes for one operation, the store accepts one. `final` lists the error codes that mean a
     permanent refusal with nothing written.
@@ -95,7 +95,7 @@ def conditional_put(
 
 
 def raise_fence(work: Work, *, client: "DynamoDBClient", table: str, key: Key) -> Mapping[str, Any] | None:
-    """Raise the record's fence to block stale writes. Return the record if it holds an effect, otherwise None.
+    """Raise the fence on a DynamoDB record, to block stale writes. Return the record if the job wrote it, else None.
 
     A single update raises the fence and returns the record, so the result cannot be a stale read.
 

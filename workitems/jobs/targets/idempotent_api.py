@@ -106,7 +106,7 @@ def _judged(work: Work, reply: httpx.Response, final: Collection[int], classify:
 
 
 def refuse_final(final: Collection[int]) -> None:
-    """Raise BadHandler if one of these HTTP statuses cannot mean a permanent refusal."""
+    """Raise BadHandler if `final`, the HTTP statuses to treat as permanent refusals, has a retryable or non-4xx one."""
     if any(status not in range(400, 500) or status in _NEVER_FINAL for status in final):
         raise BadHandler("final takes answers of the 400s that nobody is asked to repeat: not 408, 409, 425 or 429.")
 
@@ -114,7 +114,7 @@ def refuse_final(final: Collection[int]) -> None:
 def look_up(*, client: httpx.Client, url: str) -> httpx.Response | None:
     """Query the provider for an operation by its idempotency key. Return the response, or None for a 404.
 
-    Within the key's window, a late first call and a redrive have only one effect, so a 404 makes a redrive safe.
+    A 404 makes a retry safe while the provider remembers the key: it deduplicates the first call if that arrives late.
 
     Raises: InDoubt for any other status; httpx.HTTPError if there is no response. BadHandler if the client follows
     redirects, because another page, such as a sign-in form, says nothing about the operation.
@@ -134,8 +134,8 @@ def look_up_by_key(
     """Return a reconciler that queries the provider by the operation's idempotency key.
 
     `url` builds the URL, usually from `work.identity_key`. `verdict` interprets a 2xx response. A 404 means "did not
-    happen", which the worker trusts only within the key's window. Any other status, or an error in `verdict`, means
-    "cannot tell".
+    happen", which the worker trusts only while the provider remembers the key. Any other status, or an error in
+    `verdict`, means "cannot tell".
 
     See docs/start/concepts.md, "Fence the target before the lookup".
     """

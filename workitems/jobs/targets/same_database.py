@@ -73,7 +73,7 @@ def _session_ends_if_changed(connection: BaseDatabaseWrapper) -> Iterator[None]:
 
 @contextmanager
 def _moves_on_with_statements(works: Sequence[Work]) -> Iterator[None]:
-    """Restart the local lease timers at each statement. The row locks already prevent a takeover."""
+    """Treat each SQL statement in the block as progress, restarting the items' local lease timers for the watchdog."""
 
     def send(execute: Callable[..., Any], *statement: Any) -> Any:
         try:
@@ -90,7 +90,7 @@ def _moves_on_with_statements(works: Sequence[Work]) -> Iterator[None]:
 
 @contextmanager
 def _all_aliases_mean(fenced: BaseDatabaseWrapper) -> Iterator[None]:
-    """Point this thread's aliases for this database at the fenced connection, and make other connections read-only."""
+    """Route all of this thread's Django aliases for this database through `fenced`, and make the others read-only."""
     with ExitStack() as until_the_end:
         for alias in connections:
             other = connections[alias]
@@ -105,7 +105,7 @@ def _all_aliases_mean(fenced: BaseDatabaseWrapper) -> Iterator[None]:
 
 @contextmanager
 def cursors_of_project(using: str) -> Iterator[None]:
-    """Use the host project's kind of cursor within the block.
+    """Within the block, make the worker's connection bind query parameters as the host project's connection does.
 
     The worker's cursors bind parameters on the server, which does not work for every query that Django generates.
     """
@@ -121,7 +121,7 @@ def cursors_of_project(using: str) -> Iterator[None]:
 
 
 def _leads_to(other: BaseDatabaseWrapper, fenced: BaseDatabaseWrapper) -> bool:
-    """Return whether an alias points to the same database as the fenced connection."""
+    """Return whether the Django connection `other` points to the same database as `fenced`, the worker's connection."""
     # A host project declares this through the option DATABASE, and the DSNs may differ.
     if other.alias in (options.DATABASE, f"{options.DATABASE}@{fenced.settings_dict.get(NAME_KEY, MAIN)}"):
         return True

@@ -78,7 +78,7 @@ def async_once() -> AsyncTrace:
 
 
 def refuse_repeats(client: httpx.Client | httpx.AsyncClient) -> None:
-    """Raise BadHandler if a client may resend requests. Call this before `begin`, while nothing is in doubt."""
+    """Raise BadHandler if an HTTP client may resend requests by itself. Call this before `begin` and any sending."""
     if client.follow_redirects:
         raise BadHandler("a client that follows redirects sends again by itself; set follow_redirects=False.")
     if isinstance(client.auth, httpx.DigestAuth):
