@@ -119,7 +119,7 @@ class JobType:
 
     @cached_property
     def row(self) -> Mapping[str, Any]:
-        """Return the definition as columns of the job_type table, without the fingerprint."""
+        """Return the definition as columns of the job_type table, except `fingerprint`, which is computed from them."""
         return {
             "name": self.name,
             "target": str(self.target),

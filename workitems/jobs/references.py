@@ -22,7 +22,7 @@ class NoReference(FencewatchError):
 
 
 class References:
-    """The provider references that one claim records and reads. `known` collects them, so that logs can mask them."""
+    """The provider's own ids for an item's effects, as one claim records and reads them. Logs mask those in `known`."""
 
     def __init__(self, claim: Claim) -> None:
         self._claim = claim

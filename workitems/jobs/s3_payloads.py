@@ -96,7 +96,7 @@ class S3Payloads:
         return self._read(tenant_id, payload_ref, 0) is not None
 
     def delete(self, payloads: Sequence[tuple[str, str]]) -> list[tuple[str, str]]:
-        """Delete up to 1,000 objects, given as (tenant id, reference), and return those that are gone.
+        """Delete up to 1,000 payloads, given as (tenant id, payload reference), and return those that are gone.
 
         The bucket may refuse some, for example because of an object lock. Raises: StoreUnreachable.
         """

@@ -22,5 +22,5 @@ def was_redriven(claim: Claim, *, using: str = "worker") -> bool:
 
 
 def apply_early_webhook(claim: Claim, *, using: str = "worker") -> None:
-    """Finish the item from a stored webhook that arrived before the item's provider reference was recorded."""
+    """Finish the item from a stored webhook that could not be matched until the provider's id was recorded."""
     execute("SELECT fencewatch.apply_early_webhook(%s, %s)", [claim.tenant_id, claim.operation_id], using=using)

@@ -16,7 +16,7 @@ from fencewatch.workitems.states import State
 
 
 class Verb(StrEnum):
-    """The kind of a fenced write. fence.py and providers.sql describe each one."""
+    """The kind of a worker's write to a claimed item. fence.py and providers.sql describe each one."""
 
     BEGIN = "begin"
     HEARTBEAT = "heartbeat"

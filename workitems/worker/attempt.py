@@ -83,7 +83,7 @@ def reconcile_first(work: Work) -> ClaimOutcome | None:
 
 
 def carry_out_together(works: Sequence[Work]) -> list[ClaimOutcome]:
-    """Process several claims in one transaction (target A with `together`). If it fails, run each item separately."""
+    """Run several items of a same-database job in one transaction. If that fails, run each item separately."""
     eligible = [work for work in works if not work.claim.must_reconcile and _is_readable(work)]
     ended: dict[Work, ClaimOutcome] = {}
     if len(eligible) > 1:

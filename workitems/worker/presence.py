@@ -14,7 +14,7 @@ REPORT_SECONDS = 5.0
 
 
 def fingerprints_as_json(job_types: Iterable[JobType]) -> str:
-    """Return the JSON that a worker reports: the fingerprints of each job type's definitions, by name."""
+    """Return JSON that maps each job type's name to the hashes of its definitions, for a worker's liveness report."""
     return json.dumps({job.name: [one.fingerprint for one in job.definitions] for job in job_types})
 
 

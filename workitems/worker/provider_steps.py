@@ -58,7 +58,7 @@ def after_error(error: Exception, work: Work) -> Write | None:
 
 
 def before_quarantine(work: Work) -> None:
-    """Undo the precautionary `begin` stamp of `Work.start` if the handler rejected its input before calling the API."""
+    """Undo the `begin` stamp if the handler rejected its input before any API call, so that it can be quarantined."""
     if work.call.is_unseen and not work.call.stamps and not work.job.reach.has_client_before_call:
         _withdraw_stamp(work)
 

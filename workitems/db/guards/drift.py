@@ -32,7 +32,7 @@ OPEN_TO_ALL = (
 
 @dataclass(frozen=True, kw_only=True)
 class Difference:
-    """A database object that differs from the manifest. `live` or `wanted` is None if that side lacks the object."""
+    """A database object that differs from the expected schema. `live` or `wanted` is None if that side lacks it."""
 
     object: str
     live: str | None
@@ -57,14 +57,14 @@ class Manifest:
 
     @property
     def text(self) -> str:
-        """The content in the format of manifest.txt."""
+        """The description of the database's objects as text, one line each, as stored in manifest.txt."""
         return HEAD.format(server=self.server) + "".join(
             f"{name}{SEPARATOR}{detail}\n" for name, detail in sorted(self.objects.items())
         )
 
 
 def manifest() -> Manifest:
-    """Load this version's manifest.txt."""
+    """Load the database objects that this version of Fencewatch expects, from manifest.txt."""
     head, *lines = MANIFEST.read_text(encoding="utf-8").splitlines()
     parts = (line.partition(SEPARATOR) for line in lines if not line.startswith("#"))
     return Manifest(server=int(head.rpartition(" ")[2]), objects={name: detail for name, _, detail in parts})
@@ -82,7 +82,7 @@ def live(*, using: str = "owner") -> Manifest:
 
 
 def differences(*, using: str = "owner") -> tuple[Difference, ...]:
-    """Return every object of this database that differs from the manifest, sorted by name."""
+    """Return every object of this database that differs from the expected schema (manifest.txt), sorted by name."""
     return compare(using=using)[0]
 
 

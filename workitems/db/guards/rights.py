@@ -11,7 +11,7 @@ RIGHTS = tuple((role, verb.code) for verb in VERBS.values() for role in verb.rol
 
 
 def known_verbs(cursor: Any) -> set[str]:
-    """Return the actions whose SQL function is installed in this database."""
+    """Return the names of the operator actions, such as `redrive`, whose SQL function is installed in this database."""
     cursor.execute("SELECT p.proname FROM pg_proc p WHERE p.pronamespace = 'fencewatch'::regnamespace")
     return {name for (name,) in cursor.fetchall()} & VERBS.keys()
 

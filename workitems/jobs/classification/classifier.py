@@ -81,7 +81,7 @@ def json_of(response: httpx.Response) -> Any:
 
 
 def reference_in(resource: Mapping[str, Any]) -> str | None:
-    """Return the provider's id from a JSON object, or None."""
+    """Return the id that a provider gave an object, from a field such as `id` or `pspReference`, or None."""
     for name in _REFERENCE_FIELDS:
         found = resource.get(name)
         if isinstance(found, str | int) and not isinstance(found, bool) and found != "":

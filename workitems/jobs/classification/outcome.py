@@ -31,12 +31,12 @@ class Outcome:
 
     @classmethod
     def succeeded(cls, *, reference: str | None = None) -> Self:
-        """Report that the effect has happened."""
+        """Report that the effect has happened. `reference` is the provider's id for it."""
         return cls(kind="succeeded", reference=reference)
 
     @classmethod
     def pending(cls, *, reference: str | None = None) -> Self:
-        """Report that the provider has accepted the operation but not finished it."""
+        """Report that the provider has accepted the operation but not finished it. `reference` is its id there."""
         return cls(kind="pending", reference=reference)
 
     @classmethod

@@ -33,7 +33,7 @@ _SESSION = re.compile(r"\s*(SET|RESET|DISCARD)\s+(?!LOCAL\b|TRANSACTION\b|CONSTR
 
 @contextmanager
 def fenced_transaction(works: Sequence[Work]) -> Iterator[list[Work]]:
-    """Open a transaction that locks the items against takeover, and yield the works whose claims still hold.
+    """Open a transaction that locks the items against takeover, and yield those whose claims still hold.
 
     All of this thread's Django access to this database joins the transaction, under every alias: models, cursors,
     `transaction.atomic()` and `on_commit`. Threads that the handler starts do not. Each statement, and each gap between
