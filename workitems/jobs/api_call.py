@@ -56,11 +56,6 @@ class BaseWork(ABC):
         """Return the idempotency key, which all attempts share: a UUID, or 64 hex digits in upgraded installations."""
         return self.claim.idempotency_key or identity_key(tenant_id=self.tenant_id, operation_id=self.operation_id)
 
-    @property
-    def key(self) -> str:
-        """Return the `key` that was passed to `enqueue`. Each job has its own keys, so a follow-up job may reuse it."""
-        return self.claim.operation_id.removeprefix(f"{self.claim.job_type}/")
-
     def post(self, url: str, *, json: Any = None, method: str = "POST", **options: Any) -> Any:
         """Send the job's one request with its idempotency key, and return the successful httpx.Response.
 

@@ -50,6 +50,11 @@ class AsyncWork(BaseWork):
         return getattr(self._work.api, f"{way}_async")(self, *arguments, **options)
 
     @property
+    def key(self) -> str:
+        """Return the `key` that was passed to `enqueue`. Each job has its own keys, so a follow-up job may reuse it."""
+        return self._work.key
+
+    @property
     def payload(self) -> Mapping[str, Any]:
         """Return the parsed payload, which was validated before the handler started."""
         return self._work.payload

@@ -79,6 +79,11 @@ class Work(BaseWork):
         return getattr(self.api, way)(self, *arguments, **options)
 
     @property
+    def key(self) -> str:
+        """Return the `key` that was passed to `enqueue`. Each job has its own keys, so a follow-up job may reuse it."""
+        return self.claim.operation_id.removeprefix(f"{self.job.name}/")  # in a drill, `claim.job_type` is a copy
+
+    @property
     def api(self) -> Any:
         """Return the job's `Api`. Raise BadHandler if it has none."""
         if self.job.api is None:

@@ -5,11 +5,14 @@ import re
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 from django.core.management import CommandError, call_command
 from django.db import connections
 
+from fencewatch.workitems.jobs import AsyncWork, Work
+from fencewatch.workitems.jobs.stores import PostgresPayloads
 from fencewatch.workitems.models import JobType, WorkItem
 from fencewatch.workitems.protocol.providers import pause
 from fencewatch.workitems.readiness.drill.samples import Operation
@@ -205,6 +208,15 @@ def test_an_operation_has_the_key_of_its_item(own_job_types: None, superuser: An
         pause(made.copy.name, seconds=60)
     assert len(operation.identity_key) == (64 if for_types == "{}" else 36)
     assert superuser.execute("SELECT FROM rate_limit").rowcount == 0
+
+
+def test_a_drilled_handler_gets_the_key_of_its_operation(own_job_types: None, database: Any) -> None:
+    """The item belongs to the sandbox's copy of the job type, but its operation id begins with the job's own name."""
+    with sandbox(define(Target.C)) as made:
+        operation = made.operation("1")
+        made.enqueue(operation, b"{}")
+        work = Work(items.claim_one(job_type=made.copy.name), made.job, store=PostgresPayloads())
+    assert work.key == AsyncWork(work, AsyncMock()).key == operation.key
 
 
 def test_the_role_that_removes_drills_sees_no_other_presence(superuser: Any) -> None:
