@@ -160,7 +160,7 @@ def filled_in(data: QueryDict) -> object:
     form = EntryFilterForm(data, tenants=())
     return (
         texts_of(data),
-        expected_state(data, user_id=1, verb="revoke", of="a"),
+        expected_state(data, user_id=1, verb="revoke", subject="a"),
         form.is_valid(),
         [str(field) for field in form.shown],
     )

@@ -46,8 +46,8 @@ def test_each_database_has_its_own_metrics(three: Three, monkeypatch: pytest.Mon
     three.add_tenant("tenant-orient", label="Orient", to="east")
     with shards.on_shard("east"):
         make_item(State.UNKNOWN, "tenant-orient")
-    monkeypatch.setattr(metrics, "KEPT_SECONDS", 600)
-    monkeypatch.setattr(metrics, "kept", metrics._Kept())
+    monkeypatch.setattr(metrics, "CACHE_SECONDS", 600)
+    monkeypatch.setattr(metrics, "kept", metrics._Cache())
     prometheus = Client(headers={"Authorization": "Bearer token"})
     with override_settings(METRICS_TOKEN="token"):
         answers = [prometheus.get(address) for address in ("/metrics", "/in/east/metrics")]

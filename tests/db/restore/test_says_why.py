@@ -140,7 +140,7 @@ def test_a_started_base_backup_is_noticed_although_no_worker_and_no_keeper_runs(
     asked: str, backup: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("FENCEWATCH_MARK_FILE", str(tmp_path / "fencewatch.mark"))
-    monkeypatch.setattr(metrics, "kept", metrics._Kept())
+    monkeypatch.setattr(metrics, "kept", metrics._Cache())
     with site(backup) as at, override_settings(METRICS_TOKEN="secret"):
         client = signed_in(add_person("ada", None))
         add_job_type()
