@@ -1,4 +1,4 @@
-"""The Django project: the dashboard, the HTTP intake's settings and the Celery app. Start with settings.py.
+"""The Django project: the dashboard, the Celery app and the settings of the HTTP intake. Start with settings.py.
 
 It imports `fencewatch.workitems`, never the other way round.
 """

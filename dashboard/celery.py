@@ -47,7 +47,7 @@ if settings.CELERY_BROKER_URL and not (_command and _command.find_root().params.
 
 
 def send_wake_up(task: str) -> None:
-    """Send a task's wake-up to the workers of the current shard. Errors of the broker's driver propagate."""
+    """Send the Celery task `fencewatch.<task>` to wake the current shard's workers. Broker errors propagate."""
     from fencewatch.dashboard.celery_settings import queue_of  # after the settings were checked above
 
     app.send_task(
@@ -65,14 +65,14 @@ if settings.CELERY_BROKER_URL:
 
 @signals.setup_logging.connect
 def keep_django_logging(**_: Any) -> None:
-    """Keep Celery from setting up its own loggers, which print exceptions with their messages."""
+    """Stop Celery from installing its own log handlers, which print exception messages that may contain payloads."""
     for noisy in ("celery.worker.strategy", "celery.app.trace", "celery.beat"):
         logging.getLogger(noisy).setLevel(logging.WARNING)
     logging.getLogger("celery.beat").addFilter(name_unsent_task)
 
 
 def name_unsent_task(record: logging.LogRecord) -> bool:
-    """Log in one line that beat could not send a task, instead of a traceback every few seconds."""
+    """Shorten Celery beat's log record about a task that it could not send from a traceback to one line."""
     error = record.exc_info[1] if record.exc_info else None
     if error is not None and str(record.msg).startswith("Message Error"):
         record.msg = "task not sent, beat will try again (%s)"
@@ -97,7 +97,7 @@ def require_worker_settings(**_: Any) -> None:
 
 @signals.beat_init.connect
 def require_beat_settings(**_: Any) -> None:
-    """Exit unless beat has a broker URL."""
+    """Exit unless Celery beat has a broker URL."""
     with environment.exit_if_misconfigured():
         environment.required("FENCEWATCH_BROKER_URL", because="beat wakes workers through it")
 
@@ -118,7 +118,7 @@ def load_job_types(**_: Any) -> None:
 
 
 def count_ended(items: int) -> None:
-    """Add to this process's count of finished items."""
+    """Add `items` to the number of work items that this process has finished."""
     _ended[os.getpid() % len(_ended)] += items
 
 
@@ -138,7 +138,8 @@ def start_presence(instance: Any, **_: Any) -> None:
 
 @signals.worker_process_init.connect
 def start_process(**_: Any) -> None:
-    """Start the watchdog and the trace export in a child process. Only in a process pool can the watchdog interrupt."""
+    """Start the trace export and the watchdog, which interrupts overdue handlers, in a process of Celery's pool."""
+    # The watchdog can interrupt a handler only if Celery's pool consists of processes.
     from fencewatch.workitems.jobs.watchdog import watchdog
     from fencewatch.workitems.telemetry import export as trace_export
 
@@ -156,7 +157,7 @@ def send_last_traces(**_: Any) -> None:
 
 @signals.task_postrun.connect
 def reconcile_after_work(task: Any = None, **_: Any) -> None:
-    """Reconcile unknown items after a wake-up if that is due, so that a busy process does not starve reconciles."""
+    """After a wake-up task, reconcile unknown items if that is due. A busy worker might otherwise never do so."""
     from fencewatch.workitems.worker import tasks
 
     if task is not None and task.name == "fencewatch.wake":

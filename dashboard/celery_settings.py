@@ -1,6 +1,7 @@
 """Celery's settings, which settings.py imports.
 
-A message is a wake-up without data. A lost one delays work by a few seconds, and a duplicate has no effect.
+A Celery message only wakes a worker, and carries no data. A lost one delays work by a few seconds, and a duplicate has
+no effect.
 """
 
 from kombu import Exchange, Queue

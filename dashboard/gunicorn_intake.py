@@ -19,7 +19,7 @@ graceful_timeout = 30  # longer than the role's statement_timeout, so that reque
 
 
 def on_starting(server: Any) -> None:
-    """Exit if the intake's database role could bypass the database's guards."""
+    """Exit if the HTTP intake's database role has enough privileges to bypass the rules that PostgreSQL enforces."""
     django.setup()
     from fencewatch.workitems.db.guards.safe_roles import require_safe_roles
 

@@ -19,7 +19,7 @@ graceful_timeout = 10
 
 
 def on_starting(server: Any) -> None:
-    """Exit if a database role could bypass the database's guards.
+    """Exit if one of the dashboard's database roles has enough privileges to bypass the rules that PostgreSQL enforces.
 
     This loads the application before the workers fork, so a new version needs a restart: SIGHUP keeps the old code.
     """

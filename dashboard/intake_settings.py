@@ -1,6 +1,7 @@
-"""Django settings of the HTTP intake, which has no dashboard and only its own database role.
+"""Django settings of the HTTP intake, the separate web process to which producers post work.
 
-Producers can reach this process, so it refuses to start if the environment contains the URL of another role.
+It serves no dashboard and has its own database role. Because producers can reach it, it must hold no other credentials:
+it refuses to start if the environment contains the database URL of another role.
 """
 
 from django.core.exceptions import ImproperlyConfigured

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Format 1's path for workitems/audit/check_audit.py, kept as an alias. Both run with any Python 3."""
+"""An alias of workitems/audit/check_audit.py at its path in the first release. Both run with any Python 3."""
 
 import runpy
 import sys

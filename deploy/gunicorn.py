@@ -1,4 +1,4 @@
-"""Format 1's path for the dashboard's gunicorn configuration, kept as an alias."""
+"""An alias of the dashboard's gunicorn configuration, at the path that it had in the first release."""
 
 import sys
 from pathlib import Path

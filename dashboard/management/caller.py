@@ -1,4 +1,4 @@
-"""Token authentication for commands that act as a user, and the search for that user's data across shards."""
+"""Token authentication for commands that act as a user, and helpers that find the shard on which to act."""
 
 import os
 from collections.abc import Callable, Iterator
@@ -28,7 +28,10 @@ AUTH_HELP = (
 
 
 class Caller:
-    """The user who owns the token. Creating one syncs permissions to all shards; any failure is a CommandError."""
+    """The user whose access token a command was given, with methods that query the shards as that user.
+
+    The constructor first syncs permissions to all shards. It raises CommandError if that or the authentication fails.
+    """
 
     def __init__(self, token_file: Path | None) -> None:
         faults = metadata_sync.sync(role="accounts")
@@ -41,7 +44,7 @@ class Caller:
 
     @contextmanager
     def context(self, *, writes: bool = False) -> Iterator[Person]:
-        """Open the user's operator context on the current shard. Raise CommandError if its permissions have expired."""
+        """Open a transaction limited to the user's tenants. Raise CommandError if the shard's permissions are stale."""
         try:
             with operator_context(self._user.pk, username=self._user.get_username(), writes=writes) as person:
                 yield person
@@ -70,14 +73,15 @@ class Caller:
         return {name: one[0] for name, one in results.found.items() if one}
 
     def require_all(self, otherwise: str) -> None:
-        """Raise CommandError, starting with the sentence `otherwise`, if any shard could not be queried."""
+        """Raise CommandError if any shard could not be queried. The error message starts with `otherwise`."""
         if self._faults:
             raise CommandError(f"{otherwise} {metadata_sync.about(self._faults)}")
 
     def where(self, has: Callable[[Person], object]) -> AbstractContextManager[None]:
-        """Return a context that selects the shard on which `has` is true.
+        """Return a context manager that switches to the shard on which `has(user)` is true.
 
-        If there is none, it selects any shard, which then reports "not found"; CommandError if a shard is unreachable.
+        If no shard matches, it switches to the first one, where the command then reports "not found". If no shard
+        matches and one is unreachable, raise CommandError instead, because the object may be there.
         """
         found = self._having(has)
         if not found:
@@ -85,7 +89,10 @@ class Caller:
         return shards.on_shard((found or self._databases)[0])
 
     def where_items(self, filters: Filters) -> AbstractContextManager[None]:
-        """Return a context that selects the one shard with matching items. Raise CommandError if that is ambiguous."""
+        """Return a context manager that switches to the shard whose items match `filters`.
+
+        Raise CommandError if several shards have matching items, or if a shard is unreachable.
+        """
         found = self._having(lambda person: next(lists.digests(person.scope, filters, most=1, step=1), None))
         self.require_all("Not all items can be seen. To go on in one database, name it with `fencewatch --in NAME …`.")
         if len(found) > 1:
@@ -116,7 +123,7 @@ def has_tenant(digest: bytes) -> bool:
 
 
 def has_item(person: Person, digest: bytes) -> bool:
-    """Return whether the item lives on the current shard. A copy from a tenant move does not count."""
+    """Return whether the item's tenant lives on the current shard, ignoring rows left there by a tenant move."""
     keys = ItemKey.objects.for_all().filter(op_digest=find.current(person.scope, digest) or digest)
     return any(has_tenant(bytes(key.tenant_digest)) for key in keys)
 

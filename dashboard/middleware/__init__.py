@@ -1,6 +1,7 @@
-"""The dashboard's middleware: session timeouts, cache headers and error pages here; replicas and shards in submodules.
+"""The dashboard's middleware for session timeouts, cache headers and error pages. Submodules route to databases.
 
-Order matters: NoStore follows the static files, SessionLimits follows authentication, and the others are innermost.
+Order in MIDDLEWARE matters: NoStore follows the static files, SessionLimits follows authentication, and the others are
+innermost.
 """
 
 from collections.abc import Callable
@@ -28,7 +29,7 @@ TOUCH_SECONDS = 30  # limits session writes, so the idle timeout can come this m
 
 
 def is_poll(request: HttpRequest) -> bool:
-    """Return whether a page sent the request to refresh itself, rather than the user."""
+    """Return whether this request is a page's automatic refresh (a poll) rather than something that the user did."""
     return POLL_HEADER in request.headers
 
 
@@ -100,7 +101,7 @@ class MethodNotAllowed(Middleware):
 
 
 class SlowQueries(Middleware):
-    """Middleware that turns `TooSlow` into a 503 response with an explanation."""
+    """Middleware that responds with an explanatory 503 page when a query times out (`TooSlow`)."""
 
     def process_exception(self, request: HttpRequest, exception: Exception) -> HttpResponse | None:
         if not isinstance(exception, TooSlow):

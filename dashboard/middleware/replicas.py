@@ -1,4 +1,4 @@
-"""Read-replica support: pages name the server that they were read from, and forms record how fresh that data was."""
+"""Middleware for read replicas, which records in each form how fresh the data on its page was."""
 
 from dataclasses import asdict
 from typing import Any
@@ -24,9 +24,10 @@ _CSRF = b'<input type="hidden" name="csrfmiddlewaretoken"'
 
 
 class ReplicaPositions(Middleware):
-    """Middleware that sets the request's `ReadPolicy` and adds the page's signed WAL positions to every POST form.
+    """Middleware that decides whether a request may read from a replica, and records in forms what was read.
 
-    It also creates `request.sources`, in which each `operator_context` records the server that it read.
+    It sets the request's `ReadPolicy`, and creates `request.sources`, in which each transaction notes the server and
+    WAL position that it read. These positions are signed and added to every POST form of the page.
     """
 
     def __call__(self, request: HttpRequest) -> HttpResponseBase:
@@ -68,9 +69,9 @@ def _field(request: HttpRequest, sources: dict[str, Source]) -> bytes:
 
 
 def _submitted_positions(request: HttpRequest) -> dict[str, dict[str, Any]] | None:
-    """Return the WAL positions that a form carries, by shard.
+    """Return the WAL position, by shard, at which the page of the submitted form was read.
 
-    The result is empty if they are missing or forged, and None if the form's page read no database that has a replica.
+    The result is empty if the positions are missing or forged, and None if the page read no database with a replica.
     """
     try:
         return _signer(request).unsign_object(request.POST.get("position", "")) or None

@@ -64,7 +64,7 @@ class _Match(enum.IntEnum):
 
 
 class AccountsShard(Middleware):
-    """Middleware that reads users from the reachable shard with the newest copy of them, normally main."""
+    """Middleware that selects the shard from which user accounts are read: the most up-to-date reachable one."""
 
     def __call__(self, request: HttpRequest) -> HttpResponseBase:
         if not shards.is_sharded() or request.path_info == "/alive/":

@@ -1,8 +1,8 @@
 """Tenant isolation for signed-in users.
 
-The dashboard queries the database only inside `operator_context`: a transaction with a signed context that lists the
-user's tenants. The web process signs it, and PostgreSQL's row-level security verifies it. A context is valid for one
-connection and 30 seconds, so a stolen copy is useless.
+The dashboard queries the database only inside `operator_context`, a transaction that carries a signed list of the
+user's tenants (the "context"). The web process signs the list, and PostgreSQL's row-level security verifies it. The
+signature is valid for one connection and 30 seconds, so a stolen copy is useless.
 """
 
 import contextlib
@@ -113,7 +113,7 @@ class Person:
 
     @functools.cached_property
     def menu(self) -> Menu:
-        """The data for the page header. It is loaded when the context opens, or on first use during a poll."""
+        """The user's roles and audit permission for the page header, queried once and then cached."""
         labels, reads_audit = fetch_row(
             _MENU, {"tenants": [one.tenant_digest for one in self.memberships]}, using=DASHBOARD
         )
@@ -160,7 +160,7 @@ class Person:
 
     @functools.cached_property
     def requests_to_decide(self) -> int | None:
-        """The number of approval requests that the user may decide: None on timeout, 0 outside a context."""
+        """The number of approval requests that the user may decide: None on timeout, 0 outside a transaction."""
         if not connections[DASHBOARD].in_atomic_block:
             return 0
         with in_parts() as parts:
@@ -178,7 +178,10 @@ class PersonRequest(HttpRequest):
 def mint(
     *, key: bytes, user_id: int, sees_all: bool, tenants: Iterable[bytes], expires_at: int, backend_pid: int
 ) -> str:
-    """Return a signed context: `1|user|all or some|tenant digests|expiry in epoch seconds|backend pid|hmac`."""
+    """Return the signed string that tells PostgreSQL's row-level security which tenants a user may see.
+
+    Its format is `1|user|all or some|tenant digests|expiry in epoch seconds|backend pid|hmac`.
+    """
     digests = ",".join(sorted(tenant.hex() for tenant in tenants))
     body = f"1|{user_id}|{'all' if sees_all else 'some'}|{digests}|{expires_at}|{backend_pid}"
     return f"{body}|{hmac.new(key, body.encode(), hashlib.sha256).hexdigest()}"

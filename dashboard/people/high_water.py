@@ -12,12 +12,12 @@ _compared: WeakSet[Any] = WeakSet()
 
 
 def compare() -> None:
-    """Suspend the database if it is behind a high-water mark. Call this outside a transaction."""
+    """Suspend the database if it is behind a position seen earlier, as after a restore. Call outside a transaction."""
     marks.check_in(using=DASHBOARD, advance=False, force=True)
 
 
 def compare_once() -> None:
-    """Call `compare` once per connection. That is enough, because a restore closes all connections."""
+    """Check for a database restore once per connection. That is enough, because a restore closes all connections."""
     connections[DASHBOARD].ensure_connection()
     if (session := connections[DASHBOARD].connection) not in _compared:
         compare()

@@ -1,8 +1,8 @@
 """A database session backend that reads with plain SQL and keeps a copy of each session on every shard.
 
-Every request loads its session and user; through the ORM, that takes a third of the time of an unchanged poll.
-The copies keep users signed in while a shard is unreachable. An ended session stays as an empty row, which overrides
-the copy on a shard that missed the sign-out.
+It avoids the ORM for speed: loading the session and user through it takes a third of the time of a 304 response. The
+copies keep users signed in while a shard is unreachable. An ended session stays as an empty row, which overrides the
+copy on a shard that missed the sign-out.
 """
 
 from collections.abc import Callable
@@ -83,6 +83,7 @@ def _in_each[Found](asks: Callable[[], Found]) -> list[Found]:
 
 
 def has_just_acted(request: HttpRequest) -> bool:
-    """Return whether this request is a POST or closely follows one. The margin covers clock skew between web hosts."""
+    """Return whether this request is a POST, or follows the user's last one so closely that caches may predate it."""
+    # The period is longer than the cache's lifetime, to allow for clock skew between web hosts.
     since: float = timezone.now().timestamp() - request.session.get(ACTED_AT, 0)
     return request.method == "POST" or since < 3 * settings.SHARED_SECONDS

@@ -90,7 +90,7 @@ class LimitedTries(ModelBackend):
             return get_user_model().objects.filter(username=username, is_active=True).first()
 
     def get_user(self, user_id: int) -> Any:
-        """Return the user for a session or token, or None if inactive or deleted. Plain SQL, as in sessions.py."""
+        """Return the user with this id, or None if inactive or deleted. It avoids the ORM for speed."""
         return next(iter(select(get_user_model(), "WHERE i.id = %(id)s AND i.is_active", {"id": user_id})), None)
 
 
@@ -152,7 +152,7 @@ def client_ip(request: HttpRequest | None) -> str:
 
 
 def _allowances(username: str, *, browser: str, address: str) -> list[list[Limit]]:
-    """Return the allowances in order of use. An attempt needs a token from every limit of one allowance."""
+    """Return the sets of rate limits that a sign-in attempt may use, in order. It must pass all limits of one set."""
     everywhere = Limit(subject=("address", address), tries=20, refill_every=timedelta(seconds=30))
     allowances = [
         [Limit(subject=("first", address, username), tries=3, refill_every=timedelta(hours=1)), everywhere],
@@ -170,7 +170,7 @@ def _too_many(wait: int) -> RetryLater:
 
 @contextmanager
 def _slot(*, known: bool) -> Iterator[None]:
-    """Reserve a slot for password hashing. Raise RetryLater if all slots are taken."""
+    """Limit concurrent password hashing, separately for `known` browsers. Raise RetryLater if at the limit."""
     if not _slots[known].acquire(blocking=False):
         raise RetryLater(
             "Too many users are signing in now. Try again in a few seconds.", status=503, seconds=BUSY_SECONDS

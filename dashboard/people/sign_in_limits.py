@@ -46,13 +46,13 @@ class Limit:
 
     @property
     def key(self) -> bytes:
-        """A keyed hash of `subject`, because users sometimes type their password into the name field."""
+        """The bucket's stored key. It is a keyed hash, because a mistyped username may really be a password."""
         subject = "\0".join(self.subject).encode(errors="replace")
         return salted_hmac("sign-in limit", subject, algorithm="sha256").digest()
 
 
 def wait(limits: Iterable[Limit]) -> int:
-    """Return the seconds until every limit has a token. This takes no locks, so guesses cannot block other users."""
+    """Return the seconds until these rate limits allow an attempt. It takes no locks that could block other users."""
     return max(0, int(fetch_value(WAIT, [[limit.key for limit in limits]], using="accounts") or 0))
 
 
@@ -68,7 +68,7 @@ def take(limits: Iterable[Limit]) -> bool:
 
 
 def refund(limits: Iterable[Limit]) -> None:
-    """Return one token to every limit."""
+    """Put one token back into each of these token buckets."""
     sql = "UPDATE fencewatch.sign_in_limit SET full_at = full_at - back_every WHERE key = %s"
     for limit in limits:  # one statement each, so that no transaction locks two rows
         execute(sql, [limit.key], using="accounts")
@@ -97,7 +97,7 @@ def record_failure(*, user_id: int) -> None:
 
 
 def failures_until_now(*, user_id: int) -> Failures | None:
-    """Return the user's failures since the last sign-in, and close that count."""
+    """Return the user's failed sign-in attempts since the last successful one, and start a new count."""
     sql = (
         "UPDATE fencewatch.sign_in_failure SET signed_in_at = clock_timestamp() WHERE user_id = %s AND"
         " signed_in_at IS NULL RETURNING user_id, tries, first_at, last_at, signed_in_at"

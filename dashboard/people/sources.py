@@ -1,6 +1,6 @@
-"""The choice between primary and read replica for each `operator_context`. See docs/scale/replicas.md.
+"""The choice between the primary and a read replica for each dashboard transaction. See docs/scale/replicas.md.
 
-Only contexts inside `reading` use a replica, because only they can be retried on the primary.
+Only code that runs through `reading()` uses a replica, because only that code can be retried on the primary.
 """
 
 import contextlib
@@ -40,7 +40,7 @@ class Source:
 
 @dataclass(frozen=True, kw_only=True)
 class ReadPolicy:
-    """The replica rules of one request, shared by all its contexts and threads."""
+    """The rules for when one request may read from a replica, shared by all its transactions and threads."""
 
     sources: dict[str, Source] = field(default_factory=dict)  # by database
     allows_lag: bool = True
@@ -52,7 +52,7 @@ class ReadPolicy:
 
 
 class StaleForm(Exception):
-    """A form was refused because of the WAL position of its page. The argument is the refusal code."""
+    """A form was refused: its page may show data lost in a failover or restore. The argument is the refusal code."""
 
 
 class _ReplicaFailed(Exception):
@@ -79,7 +79,10 @@ def allows_lag() -> bool:
 
 
 def reading[Found](request: HttpRequest, reads: Callable[[], Found]) -> Found:
-    """Call `reads`, allowing it to use the replica. Retry on the primary if the replica fails, or lags and gives a 404."""
+    """Call `reads`, letting it use the read replica, and return its result.
+
+    Call it again on the primary if the replica fails, or if a lagging replica gives a 404 for what may be a new object.
+    """
     policy = _policy.get()
     if policy is None or policy.unfit or request.method == "POST":
         return reads()
@@ -109,7 +112,10 @@ def note(sources: dict[str, Source], source: Source) -> None:
 
 @contextlib.contextmanager
 def chosen(user_id: int, *, writes: bool) -> Iterator[Source | None]:
-    """Point the dashboard's alias at the primary or the replica, and yield that source; None if there is no choice."""
+    """Route the dashboard's queries in this block to the primary or the read replica, and yield the chosen `Source`.
+
+    Yield None and stay on the primary if the shard has no replica, or the calling code cannot use one.
+    """
     policy = _policy.get()
     if (
         policy is None
@@ -165,16 +171,21 @@ def _replica(primary: Primary, policy: ReadPolicy, user_id: int) -> Source | Unf
 
 
 def follow(shown_by: str, *, to: str) -> None:
-    """Redirect a form's position to the shard that its tenant has moved to, keeping only the time of the position."""
+    """Let a form that was rendered from the shard `shown_by` be checked on `to`, where its tenant has moved.
+
+    WAL positions of different shards are not comparable, so only the time at which the page was read is carried over.
+    """
     policy = _policy.get()
     if policy and policy.seen and shown_by != to and shown_by in policy.seen:
         policy.seen[to] = {"at": policy.seen[shown_by]["at"]}
 
 
 def set_position(source: Source | None, *, writes: bool) -> None:
-    """Set transaction variables: the primary's time and timeline on a replica, the form's position on the primary.
+    """Tell the database, through transaction variables, how fresh the data is that the user sees or acts on.
 
-    Raises: StaleForm.
+    On a replica, set the primary's time and timeline that the replica has reached. For a write, set the WAL position of
+    the submitted form's page. Raise StaleForm if the database rejects that position; for operator actions, the database
+    refuses and audits the action itself.
     """
     policy = _policy.get()
     if source and source.is_replica:

@@ -14,9 +14,9 @@ from fencewatch.workitems.maintenance.per_shard import served
 
 
 class LeaderScheduler(Scheduler):
-    """An in-memory scheduler that sends tasks only to the shards on which this beat is the leader.
+    """A Celery beat scheduler that sends a shard's periodic tasks only while it is that shard's elected leader.
 
-    Without the keeper's database URL there is no election, and it always sends.
+    The election needs the keeper's database URL. Without that URL, the scheduler always sends.
     """
 
     producer: Any = None  # Celery's own producer would wait for the broker forever, while this process stays the leader
@@ -34,7 +34,7 @@ class LeaderScheduler(Scheduler):
             election.start()
 
     def apply_async(self, entry: Any, *arguments: Any, **options: Any) -> Any:
-        """Send a due task. On failure step down, because a beat on another host may be able to reach the broker."""
+        """Send a due task. On failure give up leadership, so that a host that can reach the broker takes over."""
         try:
             for name in served():
                 if not self._elections or self._elections[name].is_leader():

@@ -27,9 +27,9 @@ class WakeUpConsumer(Consumer):
 
 
 class _QoS(redis.QoS):
-    """Prefetch accounting that releases a message even if Redis is unreachable when it is acknowledged.
+    """Kombu's prefetch accounting for Redis, fixed to free a message's slot even if its acknowledgement fails.
 
-    Otherwise the message keeps its prefetch slot. Once all slots are taken, the worker stops polling Redis for good.
+    Otherwise each Redis outage leaks slots, and once all are taken, the worker stops polling Redis for good.
     """
 
     def ack(self, delivery_tag: str) -> None:

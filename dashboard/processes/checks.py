@@ -11,7 +11,10 @@ from fencewatch.workitems.maintenance.config_files import bad_files
 
 @register(Tags.database)
 def check_roles(*, databases: Sequence[str] | None = None, **ignored: Any) -> list[CheckMessage]:
-    """Report each role that could bypass the database's guards. Runs with `fencewatch check --database ALIAS`."""
+    """Report each database role that is privileged enough to bypass the rules that PostgreSQL enforces.
+
+    This check runs with `fencewatch check --database ALIAS`.
+    """
     return [
         Error(why, id="fencewatch.E001")
         for alias in databases or ()

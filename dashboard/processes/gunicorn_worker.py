@@ -161,7 +161,7 @@ class BufferingWorker(ThreadWorker):
             self._drop(max(self._waiting, key=lambda waiting: len(waiting.incoming.data)))
 
     def _hand_over(self, conn: Connection) -> None:
-        """Dispatch the request once the client has received the previous response."""
+        """Pass the buffered request to a thread as soon as the connection's previous response has been sent."""
         conn.timeout = time.monotonic() + SEND_SECONDS
         _count_as_full(conn.sock, above=1)
         self.poller.modify(conn.sock, EVENT_WRITE, partial(self._dispatch, conn))
@@ -178,7 +178,7 @@ class BufferingWorker(ThreadWorker):
         self.enqueue_req(conn)
 
     def _finish(self, conn: Connection) -> None:
-        """Half-close after the last response, and let the client close first, so that it loses nothing."""
+        """Shut down the sending side and wait for the client to close, so that no TCP reset cuts off the response."""
         conn.is_finished, conn.incoming, conn.parser = True, Incoming(most=0), None
         try:
             conn.sock.shutdown(socket.SHUT_WR)
@@ -217,7 +217,7 @@ def _body_seconds(conn: Connection) -> int:
 
 
 def _count_as_full(connection: socket.socket, *, above: int) -> None:
-    """Set TCP_NOTSENT_LOWAT: the socket is writable only below this many unsent bytes. 0 restores the default."""
+    """Make the socket poll as writable only below `above` unsent bytes (TCP_NOTSENT_LOWAT). 0 is the default."""
     if _NOTSENT_LOWAT is None:
         return
     with suppress(OSError):  # Unix sockets have no such limit, and their client is a proxy

@@ -1,6 +1,6 @@
-"""Liveness reports of a Celery worker: that it runs, which job types it has, and whether beat's wake-ups arrive.
+"""A Celery worker's liveness reports to the database: its job types, and whether Celery beat's tasks reach it.
 
-If no wake-ups arrive, the reporting thread also sends the notifications, which would otherwise wait for one.
+Notifications are normally sent by one of those tasks. If none arrive, the reporting thread sends them instead.
 """
 
 import logging
@@ -63,19 +63,19 @@ class CeleryWorkerReporter(threading.Thread):
         self._busy = threading.Lock()
 
     def start(self) -> None:
-        """Start the thread, and delay forks until a report has finished, so that no child inherits a held lock."""
+        """Start the thread. Forks will wait for a report in progress, so that no child inherits a held lock."""
         signals.task_received.connect(self._on_task_received)
         signals.worker_shutdown.connect(self.leave)
         os.register_at_fork(before=self._pause, after_in_parent=self._resume, after_in_child=self._reset_in_child)
         super().start()
 
     def _on_task_received(self, request: Any, **ignored: Any) -> None:
-        """Record the time of a task that only beat sends."""
+        """Note when a periodic task arrives, as evidence that Celery beat and the broker are working."""
         if request.name in OF_BEAT:
             self._woken = time.monotonic()
 
     def leave(self, **ignored: Any) -> None:
-        """Report that this worker exits. The lock stays held, so that no other report follows."""
+        """Report to the database that this worker exits, and block any later liveness report."""
         if self._busy.acquire(timeout=REPORT_SECONDS):
             with suppress(DatabaseError, InterfaceError):
                 report_end(self._worker, using="keeper")
@@ -109,7 +109,8 @@ class CeleryWorkerReporter(threading.Thread):
             connections["keeper"].close()  # otherwise a forked child would share it
 
     def _rate(self) -> float:
-        """Return finished items per second, averaged over several reports: children count only after a wake-up."""
+        """Return the items finished per second, averaged over several reports because the count rises in bursts."""
+        # The child processes update the count only at the end of a wake-up task.
         self._counted.append((time.monotonic(), self._ended()))
         (since, before), (now, total) = self._counted[0], self._counted[-1]
         return (total - before) / max(now - since, 1.0)
@@ -123,7 +124,7 @@ class CeleryWorkerReporter(threading.Thread):
         return True
 
     def _send_notifications(self) -> None:
-        """Send notifications from a subprocess: sending starts threads, and this process may fork at any time."""
+        """Send due notifications from a subprocess. Sending starts threads, which is unsafe in a forking process."""
         due = time.monotonic() - self._sent_at >= settings.NOTIFY_EVERY_SECONDS
         if not settings.NOTICES or not due or (self._sender is not None and self._sender.poll() is None):
             return

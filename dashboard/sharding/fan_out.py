@@ -28,9 +28,10 @@ type Parts[Found] = dict[str, Found]  # by shard name, which is "" in an unshard
 def fans_out[Found](
     reads: Callable[[PersonRequest], Found], *, seconds: float | None = None
 ) -> Callable[[Callable[[PersonRequest, Parts[Found]], HttpResponseBase]], Callable[[HttpRequest], HttpResponseBase]]:
-    """Decorate a view like `operator_view`, and pass it the result of `reads` from each shard that responded.
+    """Decorate a view that shows all shards: call `reads` on each, and pass the view the results by shard.
 
-    With `seconds`, wait that long for every shard, even after others have responded.
+    Like `operator_view`, it requires a signed-in user. Shards that do not respond are left out. With `seconds`, wait
+    that long for every shard, even after others have responded.
     """
 
     def decorate(
@@ -121,9 +122,9 @@ def query_shards[Found](
 
 
 def _renewing_permissions[Found](sharding: ShardState, reads: Callable[[], Found]) -> Found:
-    """Call `reads`. If this shard's permissions have expired and main is reachable, sync them and retry.
+    """Call `reads`. If this shard's copy of the permissions has expired, renew it from the shard `main` and retry.
 
-    That happens only when no keeper is running.
+    The keeper normally renews the copy, so it expires only when no keeper is running.
     """
     try:
         return reads()
@@ -142,7 +143,7 @@ def _catch_up(sharding: ShardState) -> None:
 
 
 def verified_state(sharding: ShardState) -> metadata_sync.State:
-    """Return the current shard's sync state. Raise OperationalError if its DSN points at the wrong database."""
+    """Return the current shard's name and metadata version. Raise OperationalError if it is the wrong database."""
     here, newest = shards.current_shard(), sharding.states[sharding.newest]
     own = sharding.states.get(here) or metadata_sync.state("accounts", with_news=False)
     if (own.name, own.installation) != (here, newest.installation):

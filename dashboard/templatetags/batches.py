@@ -82,7 +82,7 @@ def kind_word(kind: str) -> str:
 
 @register.filter
 def kind_colour(kind: str) -> str:
-    """Return the state whose colour represents a result category or batch stage."""
+    """Return the item state, such as `queued`, whose colour is used for a batch's stage or result category."""
     return _COLOURS.get(kind, "queued")
 
 
@@ -129,7 +129,7 @@ def became(part: Part | Any, batch: Batch) -> str:
 
 @register.simple_tag
 def will_be(forecast: str, batch: Batch, length: str = "") -> str:
-    """Describe what a batch will do to items with this forecast. Pass `length="short"` for table rows."""
+    """Describe what a batch will do to items with the predicted result `forecast`. `length="short"` is for tables."""
     verb = VERBS[batch.verb]
     if length == "short" and forecast in ELIGIBLE:
         return "will be done" if forecast == "acts" else "will be asked about first"

@@ -31,7 +31,7 @@ _WEBHOOK_REFUSALS = {
 
 @register.simple_tag
 def outcome_badge(outcome: str, size: str = "") -> SafeString:
-    """Render an outcome's badge, with colour, shape and label."""
+    """Render the outcome of an audit entry, such as `applied`, as a badge with colour, shape and label."""
     attributes = (
         outcome_colour(outcome),
         f" {size}" if size else "",
@@ -44,19 +44,19 @@ def outcome_badge(outcome: str, size: str = "") -> SafeString:
 
 @register.simple_tag
 def outcome_mark(outcome: str) -> SafeString:
-    """Render an outcome's icon without its label."""
+    """Render the icon for the outcome of an audit entry, without its label."""
     return shape_svg(OUTCOMES.get(outcome, ("", "queued"))[1])
 
 
 @register.filter
 def outcome_colour(outcome: str) -> str:
-    """Return an outcome's CSS class. `applied` is green regardless of the item's new state."""
+    """Return the CSS class for the outcome of an audit entry. `applied` is green whatever the item's new state."""
     return "s-" + OUTCOMES.get(outcome, ("queued",))[0]
 
 
 @register.filter
 def meaning(outcome: str) -> str:
-    """Return the explanation of an outcome."""
+    """Return the sentence that explains the outcome of an audit entry, such as `applied`."""
     return OUTCOMES.get(outcome, ("", "", ""))[2]
 
 
@@ -74,7 +74,7 @@ def person_name(person: int | None, names: Mapping[int, str]) -> str:
 
 @register.filter
 def value(content: Any) -> str:
-    """Format a before or after value as text, which the template escapes."""
+    """Format a value from before or after an audited change as plain text, which the template escapes."""
     if content is None:
         return ""
     return content if isinstance(content, str) else json.dumps(content, ensure_ascii=False, sort_keys=True)

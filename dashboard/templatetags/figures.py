@@ -36,14 +36,14 @@ def type_query(name: str) -> str:
 
 @register.filter
 def inbox_query(cause: Cause) -> str:
-    """Return the query string of the inbox group that holds a cause's items."""
+    """Return the query string of the inbox page for a group of quarantined items with the same payload error."""
     parts = {"type": cause.facts.name, "because": cause.because.removeprefix(NO_CODE), "fault": cause.fault}
     return urlencode({name: part for name, part in parts.items() if part})
 
 
 @register.filter
 def is_taken_by(cause: Waiting, person: int | None) -> bool:
-    """Return whether the cause is currently assigned to this user."""
+    """Return whether a cause (a group of items with the same failure) is assigned to this user."""
     return any(mark.person == person and not mark.is_replaced for mark in cause.marks)
 
 
@@ -67,7 +67,7 @@ def gauge(value: float | None, limit: float | None) -> SafeString:
 
 @register.filter
 def shown_state(row: Row) -> str:
-    """Return the name of an item's badge: its state, unless it is stalled, pending or closed."""
+    """Return the state that an item's badge shows: `closed`, a condition such as `stalled`, or its stored state."""
     if row.ended_by_person:
         return "closed"
     if row.is_pending or (row.state is State.CLAIMED and row.stalled):

@@ -46,19 +46,19 @@ def cost_of_duplicate(side_effect: str) -> str:
 
 @register.filter
 def short(control: Control) -> str:
-    """Return a control's short label."""
+    """Return the short label of a readiness control, a requirement that a job type must meet for production."""
     return SHORT[control.number]
 
 
 @register.filter
 def standing_colour(standing: Standing) -> str:
-    """Return the CSS class of a control's result."""
+    """Return the CSS class for the result of a job type's readiness check."""
     return f"s-{STANDINGS[standing][0]}"
 
 
 @register.filter
 def standing_word(standing: Standing) -> str:
-    """Return the label of a control's result."""
+    """Return the label for the result of a job type's readiness check."""
     return STANDINGS[standing][2]
 
 
@@ -73,7 +73,7 @@ def with_code(text: str) -> SafeString:
 
 @register.simple_tag
 def standing_mark(standing: Standing) -> SafeString:
-    """Render the icon of a control's result, without its label."""
+    """Render the icon for the result of a job type's readiness check, without its label."""
     return shape_svg(STANDINGS[standing][1])
 
 

@@ -29,7 +29,7 @@ WRONG_FIELD = mark_safe(' autofocus aria-describedby="fault" aria-invalid="true"
 
 @register.simple_tag(takes_context=True)
 def wrong(context: dict[str, Any], field: str = "") -> str:
-    """Return the HTML attributes that focus a refused form's invalid field, or its button if no field is at fault."""
+    """Return the HTML attributes that focus `field` if it caused the form's refusal. "" means the submit button."""
     form = context.get("form") or context.get("refusal")
     if not form or not form.fault or form.wrong != field:
         return ""
@@ -65,7 +65,7 @@ def caution(item: Row, verb: str) -> str:
 
 @register.filter
 def contradicts(answer: RequestDecision, request: Request) -> bool:
-    """Return whether the requested verdict contradicts the target system's own reconcile result."""
+    """Return whether an automatic lookup at the target contradicts the verdict that awaits a second approver."""
     return answer.person is None and {answer.verdict, request.shown.get("verdict")} == {"happened", "did_not_happen"}
 
 
@@ -77,7 +77,7 @@ def verb_done(verb: str) -> str:
 
 @register.filter
 def verb_next(verb: str) -> str:
-    """Return the note about what follows an action, if the item does not show that yet."""
+    """Return the note that tells the user what will happen next after an operator action."""
     return VERBS[verb].next
 
 
@@ -89,7 +89,7 @@ def request_status(status: str) -> str:
 
 @register.filter
 def field_name(field: str) -> str:
-    """Return the label of a revealed field."""
+    """Return the label of a field whose real value a user can reveal, such as the operation id."""
     choices = (choice for choice in VERBS["reveal"].inputs if isinstance(choice, Choice))
     return next((option.text for choice in choices for option in choice.options if option.value == field), field)
 

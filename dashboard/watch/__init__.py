@@ -1,1 +1,1 @@
-"""The read-only dashboard of `fencewatch watch`, which shows a mirror of a foreign table. Start with views.py."""
+"""The read-only dashboard of `fencewatch watch`, which shows a local copy (mirror) of an existing work table."""

@@ -26,7 +26,7 @@ READ_ONLY_ROUTES = {"overview", "work", "item", "find", "inbox", "group", "sign-
 @require_safe
 @operator_view
 def overview_page(request: PersonRequest) -> HttpResponse:
-    """Show the overview of the mirror, without warnings about workers and keepers."""
+    """Show the overview of the watched table, without the usual warnings about missing workers and keepers."""
     watch, scope = watch_status(request), request.person.scope
     assert watch is not None
     seen = watch.corrected(overview.overview(scope))
@@ -46,7 +46,7 @@ def overview_page(request: PersonRequest) -> HttpResponse:
 
 @require_safe
 def group(request: HttpRequest) -> HttpResponse:
-    """Redirect an inbox group to the filtered work list, because the normal group page is an action form."""
+    """Redirect the page of an inbox group, which is a form for actions, to a read-only list of its items."""
     query = urlencode({"state": "quarantined", "because": request.GET.get("because") or NO_CODE, "order": "oldest"})
     return redirect(f"{reverse('work')}?{query}")
 
@@ -60,14 +60,17 @@ def how_to_act(request: PersonRequest) -> HttpResponse:
 
 @require_safe
 def health(request: HttpRequest) -> HttpResponse:
-    """Respond with 503 while the mirror is stale or incomplete. No authentication is required."""
+    """Respond with 503 while the local copy of the watched table is stale or incomplete. It needs no sign-in."""
     found = status()
     text = "The data is old" if found.is_stale else "OK" if found.is_complete else "The first scan is under way"
     return HttpResponse(f"{text}\n", status=200 if text == "OK" else 503, content_type="text/plain; charset=utf-8")
 
 
 class ReadOnlyRoutes(Middleware):
-    """Middleware that sends all other routes to `how_to_act`, and appends the mirror's status to poll responses."""
+    """Middleware for `fencewatch watch` that replaces unsupported pages and all actions with `how_to_act`.
+
+    It also appends the status of the watched table's local copy to each automatic page refresh.
+    """
 
     def __call__(self, request: HttpRequest) -> HttpResponseBase:
         response = self.get_response(request)

@@ -1,4 +1,4 @@
-"""Drill definitions for the demo's jobs: the arguments to use, and how to count each job's effects."""
+"""Fault-injection tests (drills) for the demo's jobs: the arguments to use, and how to count each job's effects."""
 
 import json
 import os

@@ -35,7 +35,7 @@ class Effects:
 
     @property
     def duplicates(self) -> int:
-        """The number of duplicates at A, B and C, which must be 0."""
+        """The number of duplicate refunds, ledger postings and payouts. These are protected, so it must be 0."""
         return self.refunds.duplicates + self.postings.duplicates + self.payouts.duplicates
 
 

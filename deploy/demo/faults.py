@@ -117,15 +117,15 @@ class FaultDriver:
 
     # -- pauses -------------------------------------------------------------------------------------------------------
     def pause_posting(self, connection: psycopg.Connection[Any]) -> None:
-        """Pause a type B worker beyond its lease. Another claim finishes the item, and the first worker is fenced out."""
+        """Pause a ledger worker beyond its lease, so that another takes the item over and the first is fenced out."""
         self._pause(connection, job_type="ledger.post", seconds=25)
 
     def pause_refund(self, connection: psycopg.Connection[Any]) -> None:
-        """Pause a type A worker inside its transaction. Its row lock blocks other claims, so the item stalls."""
+        """Pause a refund worker inside its transaction. Its row lock blocks other claims, so the item stalls."""
         self._pause(connection, job_type="billing.refund", seconds=22)
 
     def pause_text(self, connection: psycopg.Connection[Any]) -> None:
-        """Pause a type D worker before its only call. The sweep requeues the item, because no call was made."""
+        """Pause an SMS worker beyond its lease before it calls the gateway. The item is then safely requeued."""
         self._pause(connection, job_type="sms.notify", seconds=16)
 
     def _pause(self, connection: psycopg.Connection[Any], *, job_type: str, seconds: float) -> None:
@@ -148,7 +148,7 @@ class FaultDriver:
         return RunningClaim(tenant=row[0], operation=row[1], fence=row[2], pid=pid)
 
     def freeze_payouts(self, connection: psycopg.Connection[Any]) -> None:
-        """Pause the payout workers, all at once. Their claims outlive their leases, and no other worker takes over."""
+        """Pause all payout workers at once, so that their leases expire with no worker left to take over."""
         main = json.loads(self._pids.read_text())["payout workers"]
         until = time.monotonic() + SEARCH_SECONDS
         while time.monotonic() < until and not self._stopping.wait(0.03):
@@ -164,11 +164,11 @@ class FaultDriver:
 
     # -- kills --------------------------------------------------------------------------------------------------------
     def kill_after_payment(self, connection: psycopg.Connection[Any]) -> None:
-        """Kill a type C worker after its payment but before the response. The next claim must look the payment up."""
+        """Kill a payout worker after it has paid but before the response. The next one must look the payment up."""
         self._kill_after_effect(connection, server="payments")
 
     def kill_after_text(self, connection: psycopg.Connection[Any]) -> None:
-        """Kill a type D worker after its text was sent. The gateway has no lookup, so the outcome stays unknown."""
+        """Kill an SMS worker after its text was sent. The gateway has no lookup, so the outcome stays unknown."""
         if not self._has_enough_unknown(connection):
             self._kill_after_effect(connection, server="gateway")
 
@@ -218,7 +218,7 @@ class FaultDriver:
             self._plan(server="gateway", kind="drop", seconds=0)
 
     def slow_posting(self, connection: psycopg.Connection[Any]) -> None:
-        """Delay a ledger posting beyond its lease. The next claim raises the fence, so the ledger refuses the posting."""
+        """Delay a ledger write until another worker has taken over, so that the ledger refuses its stale fence."""
         self._plan(server="ledger", kind="slow", seconds=16)
 
     def _plan(self, *, server: str, kind: str, seconds: float) -> None:

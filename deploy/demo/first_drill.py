@@ -1,4 +1,4 @@
-"""A program that drills the job type `ledger.post` shortly after the demo starts."""
+"""A program that runs a fault-injection test (drill) of the job type `ledger.post` soon after the demo starts."""
 
 import signal
 import subprocess

@@ -52,7 +52,7 @@ def refund(work: Work) -> str:
 
 
 def ledger_client() -> Any:
-    """Return a ledger client. Its timeout exceeds the lease, so that a late posting reaches the store and is refused."""
+    """Return a ledger client whose timeout exceeds the lease, so the demo can show a late write being refused."""
     return dynamodb(region=REGION, endpoint=url_of("ledger"), access_key=ANY_KEY, secret_key=ANY_KEY, read_timeout=25.0)
 
 
@@ -83,7 +83,7 @@ def find_posting(work: Work) -> Answer:
     schema=schema(account=TEXT, amount=MONEY, lines={"type": "integer", "minimum": 1, "maximum": 20}),
 )
 def post(work: Work) -> str:
-    """Check each line, then write the posting with a condition on the fence."""
+    """Write a ledger posting, conditional on the fence. First simulate work on each line, reporting progress."""
     for line in range(1, work.payload["lines"] + 1):
         time.sleep(work.payload["pace"] / 1000)
         work.heartbeat(line)

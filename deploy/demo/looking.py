@@ -1,6 +1,6 @@
 """An embedded PostgreSQL and a dashboard that run for the duration of `fencewatch shadow` or `fencewatch watch`.
 
-`shadow` keeps its findings in its directory, and resumes from them at the next start. `watch` is in watching.py.
+`shadow` observes a Celery application, and keeps its results for the next start. `watch` is in watching.py.
 """
 
 import contextlib
@@ -99,7 +99,8 @@ def serve(programs: Mapping[str, Program], *, url: str, passwords: Mapping[str, 
 
 
 def _environment(folder: Path, *, port: int) -> dict[str, str]:
-    """Return the caller's environment with our own Fencewatch settings. Unlike arguments, it is hidden from other users."""
+    """Return the child programs' environment: the caller's, with its Fencewatch, Django and libpq settings replaced."""
+    # Settings go here and not in arguments, which other users of the machine can see.
     inherited = {
         name: value for name, value in os.environ.items() if not name.startswith(("FENCEWATCH_", "DJANGO_", "PG"))
     }

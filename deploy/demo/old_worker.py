@@ -1,4 +1,4 @@
-"""A legacy worker that predates Fencewatch. It uses plain SQL, and records neither effect stamps nor progress.
+"""A legacy worker that predates Fencewatch. It uses plain SQL, and records neither `begin` nor progress.
 
 Occasionally a job hangs, as if on a dead connection, while the loop keeps renewing its lease. The lease is only 10
 seconds, so that stalled items appear within the demo's first minute.
@@ -58,7 +58,7 @@ class Job:
 
 
 def worker_id() -> str:
-    """Return the value for lease_owner. The fault driver reads the pid from its second part."""
+    """Return this worker's name for the column `lease_owner`. It includes the pid, which faults.py reads."""
     return f"{socket.gethostname()}/{os.getpid()}/old"
 
 

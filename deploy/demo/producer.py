@@ -117,7 +117,7 @@ class Producer:
                 send()
 
     def _count_items(self) -> None:
-        """Record which states have reached their item limit. If the query fails, every state counts as full."""
+        """Record which states have so many items that the producer should add no more. On an error, all do."""
         self._is_full = {"queued": True, "quarantined": True, "failed_terminal": True}
         with connections[USING].cursor() as cursor:
             cursor.execute(
@@ -182,7 +182,11 @@ class Producer:
         stored: bool = True,
         standing: str = "paid",
     ) -> None:
-        """Enqueue an order with its payload and business row in one transaction. The keyword arguments inject errors."""
+        """Enqueue an order with its payload, and a refund's invoice, in one transaction.
+
+        The other arguments inject errors: `body` replaces the payload, `digest_of` is hashed instead of the payload,
+        `stored=False` omits the payload, and `standing` sets the invoice's status.
+        """
         from fencewatch.workitems import protocol
         from fencewatch.workitems.jobs import stores
         from fencewatch.workitems.worker import tasks
@@ -260,7 +264,7 @@ class Producer:
             self.send(self.order(series="text"), stored=False)
 
     def send_gibberish(self) -> None:
-        """Send a message of random bytes, from which the intake cannot even read the tenant."""
+        """Send a broker message of random bytes, in which Fencewatch cannot even find a tenant."""
         self._push(bytes(self._random.randrange(256) for _ in range(40)))
 
     def send_unregistered(self) -> None:

@@ -191,7 +191,8 @@ def _pages(addresses: Addresses, keys: Keys) -> dict[str, str]:
 
 
 def _audit(addresses: Addresses) -> dict[str, str]:
-    """Return the variables for signing and publishing audit checkpoints. Production would publish to another disk."""
+    """Return the environment variables for signing the audit log's checkpoints and publishing them locally."""
+    # Production would publish to another disk.
     published, key = addresses.folder / "published", addresses.folder / "audit.key"
     published.mkdir(exist_ok=True)
     if not key.exists():

@@ -11,7 +11,7 @@ AT_ONCE_BYTES = 8 * 1_048_576
 
 
 def batches(deliveries: Sequence[Delivery]) -> Iterator[list[Delivery]]:
-    """Split deliveries into batches of at most AT_ONCE_BYTES. A redelivered message gets a batch of its own."""
+    """Split broker messages into batches of at most AT_ONCE_BYTES. A redelivered message gets its own batch."""
     batch: list[Delivery] = []
     for delivery in deliveries:
         size = len(delivery.body) + sum(len(earlier.body) for earlier in batch)
@@ -24,7 +24,7 @@ def batches(deliveries: Sequence[Delivery]) -> Iterator[list[Delivery]]:
 
 
 def received_from(source: Source, delivery: Delivery) -> Received:
-    """Combine a delivery with the tenants and job types that its source allows."""
+    """Wrap a broker message with the tenants and job types that its source queue is allowed to enqueue for."""
     return Received(
         body=delivery.body,
         redelivered=delivery.redelivered,

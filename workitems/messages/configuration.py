@@ -1,4 +1,4 @@
-"""The FENCEWATCH_MESSAGES file, which configures the intake's source queues and the queue for outcomes.
+"""The FENCEWATCH_MESSAGES file, which names the broker queues to take work from and to publish outcomes to.
 
 Broker URLs contain secrets, so they never appear in an error message, a log line or the database.
 """
@@ -27,7 +27,7 @@ class BadConfiguration(BadFile):
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Source:
-    """A broker queue that the intake consumes. Its messages are limited to `tenants` and `job_types` (empty: any).
+    """A broker queue from which work is enqueued. Its messages are limited to `tenants` and `job_types` (empty: any).
 
     `redeliver_seconds` is the visibility timeout for Redis. The other brokers have their own settings for that.
     """
@@ -46,7 +46,7 @@ class Source:
 
     @property
     def label(self) -> str:
-        """The name that rejected messages record as their source."""
+        """The name of this queue as it is stored with each message that was rejected from it."""
         return f"queue:{self.name}"
 
 
@@ -61,7 +61,7 @@ class Destination:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Configuration:
-    """The parsed queue file: the intake's sources, and the destination for outcomes."""
+    """The parsed FENCEWATCH_MESSAGES file: the broker queues to take work from, and the one for outcomes."""
 
     sources: tuple[Source, ...] = ()
     outcomes: Destination | None = None

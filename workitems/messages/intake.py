@@ -1,4 +1,4 @@
-"""The core of the intake, which stores a batch of messages in one commit.
+"""The core of the intake, which turns messages from brokers and HTTP producers into work items, a batch per commit.
 
 The sender or broker is acknowledged only after the commit. An invalid message is stored as a quarantined item or a
 rejected message, and is not redelivered. Any other failure changes nothing, and the message is retried. See
@@ -46,7 +46,7 @@ class Moved(Unavailable):
 
 
 class Outcome(StrEnum):
-    """The kind of result of storing one message."""
+    """The possible results of turning one incoming message into a work item."""
 
     ENQUEUED = "enqueued"
     REPLAY = "replay"
@@ -76,9 +76,10 @@ class Received:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Result:
-    """The result of storing one message: the item's state, outcome code and validation error, or a rejection `reason`.
+    """The result of storing one incoming message: its item's state and outcome, or the `reason` for rejecting it.
 
-    A conflict without a state means that the operation id belongs to an item of another job type.
+    `fault` is the payload's validation error. A conflict without a `state` means that the operation id already belongs
+    to an item of another job type.
     """
 
     outcome: Outcome
@@ -92,8 +93,8 @@ class Result:
 def store_messages(received: Sequence[Received], *, source: str, using: str = "intake") -> list[Result]:
     """Store each message as an item or a rejected message, commit, wake the workers, and return the results in order.
 
-    Redeliveries are counted first: a message that was in a crashing process MAX_DELIVERIES times is rejected as
-    `delivered_too_often`. If this raises Unavailable, none of the messages may be acknowledged.
+    A message that keeps crashing this process must not block the queue, so after MAX_DELIVERIES redeliveries it is
+    rejected as `delivered_too_often`. If this raises Unavailable, none of the messages may be acknowledged.
     """
     if connections[using].in_atomic_block:
         raise RuntimeError(
@@ -121,7 +122,10 @@ def store_messages(received: Sequence[Received], *, source: str, using: str = "i
 
 
 def read_ahead(message: Received, *, source: str, using: str = "intake") -> Message | Unidentified:
-    """Parse a message before storing it, to learn its tenant. Redeliveries are counted here too. Raises Unavailable."""
+    """Parse an incoming message early, to learn its tenant and thus its shard. Raises Unavailable.
+
+    Parsing could crash the process, so redeliveries are counted against their limit, as in `store_messages`.
+    """
     counted, source = [message.digest] if message.redelivered else [], f"{source}/read"
     try:
         content = _read(message, too_often=_count_deliveries(counted, source=source, using=using))
@@ -133,14 +137,15 @@ def read_ahead(message: Received, *, source: str, using: str = "intake") -> Mess
 
 
 def _forget_deliveries(digests: Sequence[bytes], *, source: str, using: str) -> None:
-    """Reset the delivery counts of messages that did not crash this process, so that an outage never rejects them."""
+    """Reset these messages' redelivery counts, so that retries during an outage do not get them rejected."""
     if digests:
         with suppress(DatabaseError, InterfaceError):
             execute("SELECT fencewatch.forget_deliveries(%s, %s)", [source, list(digests)], using=using)
 
 
 def _count_deliveries(digests: Sequence[bytes], *, source: str, using: str) -> set[bytes]:
-    """Count redeliveries, and return the digests over the limit. Each count commits at once, to survive a crash."""
+    """Count a redelivery of each message, committing at once, and return the digests of those over the limit."""
+    # Each count commits by itself, so that it survives a crash that the message causes.
     too_often = set()
     for digest in digests:
         if fetch_value("SELECT fencewatch.count_delivery(%s, %s)", [source, digest], using=using) > MAX_DELIVERIES:

@@ -1,4 +1,4 @@
-"""The intake's consumer loop: receive messages, store them, commit, and only then acknowledge them.
+"""The consumer loop for a broker queue: receive messages, store them as items, commit, and only then acknowledge.
 
 While the broker or database is unreachable, the loop backs off for up to 30 seconds and acknowledges nothing.
 Redelivered messages are stored one at a time, so that a crash is counted only against the message that caused it.

@@ -1,4 +1,4 @@
-"""The intake's message format and its parser. A message that is not fully valid is quarantined or rejected.
+"""The format and parser of the messages with which producers enqueue work. Invalid ones are quarantined or rejected.
 
 A message is a JSON object with `tenant_id`, `operation_id`, `job_type` and `payload`. Instead of `payload` it may give
 `payload_ref` and `payload_sha256` of bytes that are already in the payload store. `available_at` delays the work, and
@@ -147,7 +147,7 @@ def _with_repeated_keys(pairs: Sequence[tuple[str, Any]]) -> _Members:
 
 
 def _member_or_default(members: Mapping[str, Any], key: str, allowed: Sequence[str]) -> object:
-    """Return the message's value for `key`, defaulting to the allowed value if there is exactly one."""
+    """Return the message's value for `key`. If it has none and `allowed` holds exactly one value, return that."""
     return members.get(key, allowed[0] if len(allowed) == 1 else None)
 
 

@@ -1,4 +1,4 @@
-"""Connecting to broker clusters. A RabbitMQ URL lists its nodes, separated by `;`, while Redis redirects."""
+"""Connections to broker clusters. A RabbitMQ URL lists its nodes, separated by `;`. Redis names them in redirects."""
 
 import re
 from collections.abc import Callable

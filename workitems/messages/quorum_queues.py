@@ -1,4 +1,4 @@
-"""Declaration of RabbitMQ quorum queues without a delivery limit; by default version 4 drops a message after 20.
+"""RabbitMQ quorum queues without a delivery limit. By default, RabbitMQ 4 drops a message after 20 deliveries.
 
 See docs/guides/messages.md, "The delivery limit of RabbitMQ".
 """

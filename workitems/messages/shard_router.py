@@ -1,7 +1,7 @@
 """The shard router, which stores each message from a broker queue on its tenant's shard.
 
-A message waits in memory, unacknowledged, while its shard is unreachable or suspended or its tenant is being handed
-over. Other messages overtake it. If this process crashes, the broker redelivers it.
+A message waits in memory, unacknowledged, while its shard is unreachable or suspended or its tenant is moving between
+shards. Other messages overtake it. If this process crashes, the broker redelivers it.
 """
 
 import time
@@ -36,7 +36,10 @@ class _Waiting:
 
 
 class ShardRouter:
-    """A router from one open queue to the shards in `among` (default: all). It checks `suspension` per commit."""
+    """A router that stores the messages of one broker queue on their tenants' shards, limited to `among` if given.
+
+    Before each commit it calls `suspension`, which returns why the current shard is suspended, or None.
+    """
 
     def __init__(
         self,
@@ -106,7 +109,7 @@ class ShardRouter:
         self._count, self._bytes = self._count - 1, self._bytes - len(gone.delivery.body)
 
     def _leave_to_broker(self) -> None:
-        """Drop waiting messages whose visibility timeout has passed, because Redis and SQS redeliver them."""
+        """Forget held messages whose visibility timeout has passed, because Redis and SQS will redeliver them."""
         if not self._source.scheme.startswith("amqp"):
             before = time.monotonic() - self._source.redeliver_seconds
             for tenant, messages in self._waiting.items():
@@ -151,7 +154,7 @@ class ShardRouter:
 
     @contextmanager
     def _in(self, name: str) -> Iterator[None]:
-        """Run a block on a shard. If that fails, skip the shard for a period that grows with the time lost."""
+        """Run the block on the shard `name`. If it is unavailable, skip it for a while, longer after a slow failure."""
         started = time.monotonic()
         alarm = Timer(SLOW_SECONDS, availability.start_probe, [name], {"lost_connection": False})
         alarm.start()

@@ -15,7 +15,7 @@ RELAY_SECONDS = 10
 
 
 def relay() -> None:
-    """Send the waiting outcomes, if the queue file configures a destination. After a failure, a later run retries."""
+    """Publish the outcomes in the outbox, if a broker queue is configured for them. A later run retries failures."""
     if not settings.MESSAGES:
         return
     try:

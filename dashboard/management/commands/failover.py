@@ -1,4 +1,4 @@
-"""`fencewatch failover`: record that a failover lost nothing."""
+"""`fencewatch failover`: record that a database failover lost no claims, so older items need no reconcile."""
 
 from argparse import ArgumentParser
 from getpass import getpass

@@ -1,4 +1,4 @@
-"""`fencewatch report`: compare a provider's report file with the unknown items, as the token's user."""
+"""`fencewatch report`: find out which unknown items happened, from a provider's report such as a settlement file."""
 
 from argparse import ArgumentParser
 from dataclasses import replace

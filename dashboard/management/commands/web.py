@@ -56,7 +56,7 @@ class Command(PlainCommand):
                 raise CommandError(f"{error.cmd} could not start; the lines above say why.") from None
 
     def _require_free(self, bind: str) -> None:
-        """Raise CommandError if the port is in use, because gunicorn would keep retrying."""
+        """Raise CommandError if the port of `bind` is in use. Gunicorn would keep retrying instead of failing."""
         host, _, port = bind.rpartition(":")
         if not port.isdecimal():  # a Unix socket
             return

@@ -239,7 +239,7 @@ def _add_options(parser: ArgumentParser, verb: Verb) -> None:
 
 
 def _given(verb: Verb, options: dict[str, Any]) -> Given:
-    """Read an action's inputs. Payloads and ids come from files, because arguments are visible in the process list."""
+    """Return the inputs of an operator action. Payloads and ids are read from files, since `ps` shows arguments."""
     return {field.name: _read(field, options[field.name]) for field in verb.inputs}
 
 
@@ -258,7 +258,10 @@ def _read(field: Input, given: Path | str | None) -> str | int | bytes:
 
 
 def _payload(file: IO[bytes]) -> bytes:
-    """Read a payload as UTF-8 without a BOM. Cut an oversized one just above the limit, for the database to refuse."""
+    """Read a payload file, and return its content as UTF-8 without a byte order mark.
+
+    An oversized payload is cut to one byte above the size limit, so that the database still refuses it as too large.
+    """
     body = file.read(4 * LIMIT_BYTES + 8)  # UTF-32 takes up to four times the bytes
     with suppress(UnicodeDecodeError):  # `parse` names the place
         body = body.decode(encoding_of(body)).encode()

@@ -1,7 +1,7 @@
-"""The audit log export: a streamed ZIP file with entries, seals, a manifest and a verification script.
+"""The audit log export: a streamed ZIP file with entries, seals (Merkle checkpoints), a manifest and a verifier.
 
-Only one chunk is in memory at a time. Each chunk is read in its own `operator_context`, which lasts only 30 seconds.
-The manifest follows the data files because it contains their hashes.
+Only one chunk is in memory at a time. Each chunk is read in its own transaction, because an `operator_context` expires
+after 30 seconds. The manifest follows the data files because it contains their hashes.
 """
 
 import hashlib
@@ -32,7 +32,7 @@ _slots = threading.BoundedSemaphore(EXPORTS_AT_ONCE)
 
 
 class Slot:
-    """A semaphore permit for one export. It is released when the object is deleted, however the export ends."""
+    """A permit that limits concurrent audit exports. It is released when this object is deleted."""
 
     def __del__(self) -> None:
         _slots.release()
@@ -71,7 +71,7 @@ class ExportFile:
         self._end(whole=False)
 
     def _bytes(self) -> Generator[bytes]:
-        """Yield the ZIP file and audit the end of the export, as complete only if the last byte was consumed."""
+        """Yield the ZIP file in chunks, then record in the audit log whether the client consumed all of it."""
         whole = False
         try:
             with closing(self._zip):

@@ -130,7 +130,10 @@ def kept(data: QueryDict) -> list[tuple[str, str]]:
 
 
 def _user_id(text: str) -> int | None:
-    """Resolve a user id or username. Commands are user 0, and an unknown name gives an id that matches nothing."""
+    """Return the user id for the audit log's user filter, which accepts an id or a username.
+
+    A command that ran without a user counts as user 0. An unknown name gives an id that matches no entry.
+    """
     if not text:
         return None
     if text == COMMAND:

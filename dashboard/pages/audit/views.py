@@ -124,7 +124,7 @@ def entry_page(request: PersonRequest, entry_id: int) -> HttpResponse:
 @require_safe
 @operator_view
 def proof(request: PersonRequest, entry_id: int) -> HttpResponse:
-    """Send an entry's inclusion proof as a JSON file for offline verification."""
+    """Send a JSON file with the Merkle proof that an audit entry is in the log, for offline verification."""
     scope = audit_scope()
     if scope.is_empty:
         return _forbidden(request, "read_audit")

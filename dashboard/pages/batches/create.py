@@ -58,7 +58,7 @@ def _freeze(request: PersonRequest) -> _Frozen:
 @post_only
 @fans_out(_freeze, seconds=CONTEXT_SECONDS)
 def new(request: PersonRequest, parts: Parts[_Frozen]) -> HttpResponse:
-    """Freeze the selected items into one batch per shard, and lead to the preview. No item changes yet."""
+    """Create a batch per shard from the selected items, and show its preview. No item changes until it is started."""
     made, sharding = {name: part.batch for name, part in parts.items() if part.batch}, shard_state_of(request)
     first, reasons = next(iter(parts.values())), {part.because for part in parts.values()}
     if first.error:
@@ -76,10 +76,10 @@ def new(request: PersonRequest, parts: Parts[_Frozen]) -> HttpResponse:
 
 
 def _chosen(person: Person, data: QueryDict) -> tuple[dict[str, Any], Iterator[list[bytes]]]:
-    """Return a description of the selection, and the selected digests in chunks.
+    """Return a description of how the user selected a batch's items, and the items' digests in chunks.
 
-    Ticked items take precedence over the whole list or group. Raises: BadFilter if the filter is invalid, or is empty and
-    would select all unfinished work.
+    Ticked checkboxes take precedence over "all items of this list or inbox group". Raise BadFilter if the list's filter
+    is invalid, or is empty and would therefore select all unfinished work.
     """
     ticked = [text.partition(":")[0] for text in data.getlist("item")[:CAP]]
     if ticked:

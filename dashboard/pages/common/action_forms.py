@@ -51,7 +51,7 @@ def applicable_actions(item: Item) -> tuple[str, ...]:
 
 
 def wrong_field(because: str | None) -> str:
-    """Return the name of the form field that a refusal code refers to, or ""."""
+    """Return the name of the form field that caused an action to be refused with the code `because`, or ""."""
     return _FIELD_OF.get(because or "", "")
 
 
@@ -85,7 +85,7 @@ class ActionForm:
         return tuple((input_, self.given.get(input_.name, "")) for input_ in self.verb.inputs)
 
     def refused(self, because: str | None, texts: Mapping[str, str] | None) -> "ActionForm":
-        """Return this form reopened, with the message for a refusal code and the submitted text."""
+        """Return a copy of this form that shows the error for the refusal code `because`, and keeps `texts`."""
         return replace(
             self, is_open=True, fault=refusal_message(because), wrong=wrong_field(because), given=texts or {}
         )
@@ -101,7 +101,11 @@ def forms_of(
     wrong: str = "",
     given: Mapping[str, str] | None = None,
 ) -> tuple[ActionForm, ...]:
-    """Build a form for each action that applies to the item. The form of `tried` is open and keeps its text."""
+    """Build a form for each operator action in `offers` that applies to the item.
+
+    After a refused submission, `tried` names the action. Its form is shown open, with the error message `fault`, the
+    invalid field `wrong` and the submitted texts `given`.
+    """
 
     def form(offer: Offer) -> ActionForm:
         is_request = offer.because == SECOND_PERSON_NEEDED
@@ -131,7 +135,7 @@ def forms_of(
 def closing_form(
     item: Item, *, user_id: int, tried: str, fault: str, wrong: str, given: Mapping[str, str] | None
 ) -> ActionForm | None:
-    """Build the form that closes the item's double effect, or return None if there is no open one."""
+    """Build the form that marks an item's duplicate effect as dealt with, or return None if it has no open one."""
     if item.double is None or not item.double.is_open:
         return None
     verb, is_tried = CLOSE_DOUBLE, tried == CLOSE_DOUBLE.code
@@ -169,7 +173,7 @@ def inapplicable_actions(item: Item, offers: Sequence[Offer]) -> tuple[tuple[str
 
 
 def request_subject(digest: str, verb: str) -> str:
-    """Return the token subject for a form that requests a second approver."""
+    """Return the string that the form token signs when a user requests a second approver for an item's action."""
     return f"{digest}/{verb}"
 
 
@@ -180,7 +184,10 @@ def token_for(user_id: int, verb: str, subject: str, state: str = "", fence: obj
 
 
 def read_token(text: str, *, user_id: int, verb: str, subject: str, state: str, fence: object) -> UUID | None:
-    """Return the token's UUID if its signature matches. Otherwise return None, which the database refuses and audits."""
+    """Return a form token's UUID if it was signed for these values, or else None.
+
+    Callers pass None on to the database, which refuses the action and records that in the audit log.
+    """
     plain, _, signature = text.partition(".")
     try:
         token = UUID(plain)
@@ -191,7 +198,7 @@ def read_token(text: str, *, user_id: int, verb: str, subject: str, state: str, 
 
 
 def posted_token(request: PersonRequest, verb: str, subject: str, state: str = "") -> UUID | None:
-    """Verify and return the token of a submitted form that has no fence. See `read_token`."""
+    """Return the UUID of the POSTed form token, or None if it is invalid. For forms that carry no fence."""
     text, user_id = request.POST.get("token", ""), request.person.user_id
     return read_token(text, user_id=user_id, verb=verb, subject=subject, state=state, fence=None)
 
@@ -216,7 +223,7 @@ def given_to(verb: Verb, texts: Mapping[str, str]) -> Given:
 
 
 def form_done(request: HttpRequest, **about: Any) -> ActionToken | None:
-    """Return the stored result for the `did` token in the URL, if this user submitted it and it was applied."""
+    """Return the record of the user's just-applied action, which the URL parameter `did` names, or else None."""
     try:
         token = UUID(request.GET.get("did", ""))
     except ValueError:
@@ -233,7 +240,8 @@ def orphaned_texts(texts: Mapping[str, str], forms: Iterable[ActionForm]) -> tup
 
 
 def expected_state(data: QueryDict, *, user_id: int, verb: str, subject: str) -> ExpectedState:
-    """Parse the state, fence, reason and token of an item's form. An invalid fence becomes -1 and fails the token."""
+    """Parse an item's action form into the state and fence that its page showed, the reason and the form token."""
+    # An invalid fence becomes -1, which fails the token's signature check.
     state, text = posted_text(data, "state"), data.get("fence", "")
     fence = int(text) if text.isascii() and text.isdecimal() and len(text) < 19 else -1
     token = read_token(data.get("token", ""), user_id=user_id, verb=verb, subject=subject, state=state, fence=fence)
@@ -251,7 +259,7 @@ class JobTypeSubmission:
 
 
 def job_type_submission(request: PersonRequest, verb: str) -> JobTypeSubmission:
-    """Parse a form for an action on a job type. Its `state` field is a timestamp or empty."""
+    """Parse a submitted form that acts on a job type, such as pausing it, and verify the form's token."""
     name, state = posted_text(request.POST, "job_type")[:200], request.POST.get("state", "")
     token = posted_token(request, verb, name, state)
     # A valid token proves that the server rendered this state, so it parses as a timestamp.

@@ -22,10 +22,11 @@ _read: dict[Hashable, tuple[float, Future[Any]]] = {}  # each with a time no lat
 
 
 def cached[Found](request: PersonRequest, name: Hashable, reads: Callable[[], Found]) -> Found:
-    """Return the result of `reads`, reusing one from the last second with the same name and tenants.
+    """Return `reads()`, or its cached result if a user with the same tenants read `name` within the last second.
 
-    Concurrent callers wait for a single query, however slow. A user who has just acted bypasses the cache, to see the
-    result. `request.read_at` and `request.sources` are updated to the age and WAL position of the value.
+    Concurrent callers wait for a single query, however slow. A user who has just performed an action bypasses the
+    cache, to see its effect. `request.read_at` and `request.sources` are set to the time and WAL position at which the
+    result was read.
     """
     if has_just_acted(request) or not settings.SHARED_SECONDS:
         return reads()

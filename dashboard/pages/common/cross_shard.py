@@ -30,7 +30,7 @@ def synced(view: View) -> View:
 
 
 def decided_in_main(view: View) -> View:
-    """Run the view on the main shard, then sync its change like `synced`."""
+    """Run the view on the shard `main`, then copy its change to the other shards, as `synced` does."""
 
     @functools.wraps(view)
     def inner(request: HttpRequest) -> HttpResponseBase:

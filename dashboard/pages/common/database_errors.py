@@ -84,7 +84,7 @@ def _is_refusal(error: Error) -> bool:
 
 
 def _only_accounts() -> bool:
-    """Return whether the accounts database is on a separate server and that server is the one that failed."""
+    """Return whether the failed database server is a separate one that holds only the user accounts."""
     accounts, work = (connections[alias].settings_dict for alias in ("accounts", DASHBOARD))
     if all(accounts[part] == work[part] for part in ("HOST", "PORT")):
         return False

@@ -29,7 +29,7 @@ def page(request: HttpRequest, name: str, context: dict[str, Any], status: int =
 
 
 def is_unchanged(request: PersonRequest, stamp: str) -> bool:
-    """Return whether the request is a poll whose ETag matches `stamp`."""
+    """Return whether the request is an automatic refresh whose ETag matches `stamp`, the version of the page's data."""
     return is_htmx(request) and request.headers.get("If-None-Match") == _tag(request, stamp)
 
 
@@ -40,7 +40,10 @@ def not_modified(request: PersonRequest, stamp: str, *, at: datetime.datetime | 
 
 
 def live(request: PersonRequest, name: str, context: dict[str, Any], *, stamp: str) -> HttpResponse:
-    """Render a self-refreshing page: in full, as its live region for a poll, or as 304 if `stamp` is unchanged."""
+    """Render a page that refreshes itself by polling. `stamp` is the version of its data, for the ETag.
+
+    A normal request gets the whole page. A poll gets only the refreshing part, or 304 if nothing has changed.
+    """
     if is_unchanged(request, stamp):
         return not_modified(request, stamp, at=context.get("at"))
     context = frame(request, name) | context | {"tag": _tag(request, stamp), "polls": True, "age": _age(request)}
@@ -52,7 +55,7 @@ def live(request: PersonRequest, name: str, context: dict[str, Any], *, stamp: s
 
 
 def _suspensions(request: Any) -> dict[str, str]:
-    """Return the reason for each suspended shard, by name. The result is empty before sign-in."""
+    """Return why each suspended shard is suspended, by shard name. Anonymous users get an empty result."""
     sharding, person = shard_state_of(request), getattr(request, "person", None)
     own = {shards.shown_name(): person.suspension} if person and person.suspension else {}
     return (sharding.suspensions if sharding else {}) | own
@@ -68,14 +71,15 @@ def _banner(request: HttpRequest) -> str:
 
 
 def _tag(request: PersonRequest, stamp: str) -> str:
-    """Build the ETag from `stamp`, the user's roles (which select the buttons) and the status of shards and mirror."""
+    """Build a page's ETag from its data version `stamp`, the user's roles, and the status shown in its banners."""
+    # The roles matter because they decide which buttons the page shows.
     sharding, watch = shard_state_of(request), watch_status(request)
     more = (request.person.memberships, sharding and sharding.missing, watch and watch.stamp, _suspensions(request))
     return f'"{__version__}-{stamp}-{zlib.crc32(repr(more).encode()):x}"'
 
 
 def _age(request: PersonRequest) -> str:
-    """Return the age of the response's data in seconds, including replica lag and mirror age."""
+    """Return the age of the page's data in seconds, including the lag of a replica or of `fencewatch watch`."""
     lag = max((source.lag for source in list(request.sources.values())), default=0)
     if watch := watch_status(request):
         lag += watch.age_seconds
@@ -83,7 +87,7 @@ def _age(request: PersonRequest) -> str:
 
 
 def watch_status(request: Any) -> mirror.Status | None:
-    """Return the mirror's status, cached on the request; None outside `fencewatch watch` or before sign-in."""
+    """Return the status of the table copy that `fencewatch watch` shows; None in other modes or before sign-in."""
     if not getattr(settings, "WATCHES", False) or not hasattr(request, "person"):
         return None
     if not hasattr(request, "watch"):
@@ -137,7 +141,7 @@ class SeeOther(HttpResponseRedirect):
 
 
 def status_of(answer: ActionResult) -> int:
-    """Return the HTTP status for an action that was not applied."""
+    """Return the HTTP status code for the result of an operator action that was not applied."""
     if answer.outcome == "refused":
         return {"not_permitted": 403, "token_reused": 409}.get(answer.because or "", 422)
     return {"changed": 409, "busy": 503}[answer.outcome]

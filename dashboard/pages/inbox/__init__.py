@@ -1,1 +1,1 @@
-"""The producer teams' inbox: invalid payloads, suspected duplicates and refused messages. Start with views.py."""
+"""The inbox page, where teams that enqueue work see their invalid payloads, duplicates and rejected messages."""

@@ -1,4 +1,4 @@
-"""The inbox's forms for marking refused messages and enqueue conflicts as seen."""
+"""The inbox page's forms for acknowledging rejected broker or HTTP messages and enqueue conflicts."""
 
 import re
 from collections.abc import Sequence
@@ -26,7 +26,7 @@ FIELDS = ("tenant", "type", "source", "because", "shown", "until")
 @post_only
 @operator_view
 def mark_seen(request: PersonRequest) -> HttpResponse:
-    """Mark the refusals that one inbox line showed as seen."""
+    """Acknowledge the rejected messages or enqueue conflicts that one row of the inbox page showed."""
     named = {name: posted_text(request.POST, name)[:200] for name in FIELDS}
     # The token signs these fields, so they are safe to parse if it is valid.
     token = posted_token(request, "see_to", urlencode(named))
@@ -49,7 +49,7 @@ def mark_seen(request: PersonRequest) -> HttpResponse:
 
 
 def inbox_context(request: PersonRequest, found: Inbox) -> dict[str, Any]:
-    """Build the context for inbox.html, with a form for each line of refusals."""
+    """Build the template context for inbox.html, with a "seen" form for each row of rejected messages or conflicts."""
     names = {tenant.full: tenant.label for tenant in request.person.tenants}
 
     def lines(refusals: Sequence[Refused[Any]]) -> list[tuple[Refused[Any], dict[str, str], str]]:
@@ -66,7 +66,7 @@ def inbox_context(request: PersonRequest, found: Inbox) -> dict[str, Any]:
 
 
 def _form(request: PersonRequest, line: Refused[Any]) -> dict[str, str]:
-    """Return the hidden fields of a line's form, which record what the page showed."""
+    """Return the hidden fields of an inbox row's "seen" form: the values that the row showed, and a signed token."""
     shown = (line.tenant, line.job_type, line.source, line.reason, str(line.count), line.newest_at.isoformat())
     named = dict(zip(FIELDS, shown, strict=True))
     token = token_for(request.person.user_id, "see_to", urlencode(named))

@@ -31,7 +31,7 @@ def _read(request: PersonRequest) -> inbox.Inbox:
 @fans_out(_read)
 @accepts_filters()
 def inbox_page(request: PersonRequest, parts: Parts[inbox.Inbox]) -> HttpResponse:
-    """Show everything that waits for a producer team, oldest first."""
+    """Show the quarantined items and other problems that the teams who enqueue work must fix, oldest first."""
     found = merging.inboxes(list(parts.values()))
     if is_unchanged(request, found.stamp):
         return not_modified(request, found.stamp, at=found.at)
@@ -42,7 +42,7 @@ def inbox_page(request: PersonRequest, parts: Parts[inbox.Inbox]) -> HttpRespons
 @operator_view
 @accepts_filters("type", "because", "fault", "first")
 def group(request: PersonRequest) -> HttpResponse:
-    """Show the items of one inbox group, each with its latest payload check."""
+    """Show the quarantined items that share one payload error, each with its latest validation result."""
     named = group_in(request.GET)
     found = inbox.members(request.person.scope, named)
     not_theirs = dict(inbox.refusals(GROUP_VERBS, job_type=named.job_type))
@@ -60,7 +60,7 @@ def group(request: PersonRequest) -> HttpResponse:
 
 
 def group_in(data: QueryDict) -> GroupName:
-    """Parse the name of an inbox group from a query string or form."""
+    """Parse the fields that identify an inbox group (items with the same payload error) from a query or form."""
     job_type, reason, fault = (posted_text(data, name)[:200] for name in ("type", "because", "fault"))
     return GroupName(job_type=job_type, reason=reason, fault=fault, first_run=data.get("first", "") == "yes")
 

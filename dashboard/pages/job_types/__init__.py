@@ -1,1 +1,1 @@
-"""Pages about job types: the inventory with holds (views.py), the readiness board and the cutover from Celery."""
+"""Pages about job types: their list (views.py), their readiness for production, and the cutover from Celery."""

@@ -1,4 +1,4 @@
-"""The readiness board: a go/no-go result per job type, its evidence, and the form for attestations."""
+"""The readiness board, which shows whether each job type is ready for production, and on what evidence."""
 
 import datetime
 from dataclasses import dataclass
@@ -29,7 +29,7 @@ MAX_FIELDS = 2_000  # bounds the work for a forged form
 
 @dataclass(frozen=True, kw_only=True)
 class ConfirmForm:
-    """The attestation form, for one job type or for all that have attestations missing."""
+    """The form in which a user attests facts, such as the owner, for one job type or all that lack them."""
 
     job_type: str
     fields: tuple[tuple[FormField, str], ...]  # each question with its prefilled answer
@@ -47,7 +47,7 @@ class ConfirmForm:
 @require_safe
 @operator_view
 def board_page(request: PersonRequest) -> HttpResponse:
-    """Show the controls of all job types, or the evidence for each control of one."""
+    """Show which production requirements (controls) each job type meets, or the evidence for one job type."""
     return _page(request, _plain(request.GET.get("type", "")))
 
 
@@ -87,7 +87,8 @@ def _url(name: str) -> str:
 
 
 def _submitted_attestations(data: QueryDict) -> list[Attestation]:
-    """Parse the form. Each `says` field pairs with an `about` field that names its kind and job types."""
+    """Return the attestations in a submitted readiness form, one for each job type that an answer covers."""
+    # Each `says` field pairs with an `about` field, which names the kind of attestation and its job types.
     return [
         Attestation(job_type=name, kind=kind, says=says.strip())
         for about, says in _typed(data).items()
@@ -137,7 +138,7 @@ def _page(request: PersonRequest, name: str, *, because: str = "", status: int =
 
 
 def _permissions() -> frozenset[str]:
-    """Return the user's readiness permissions. Job types are global, so these need a role in all tenants."""
+    """Return the readiness actions that the user may perform. Each needs a role that covers all tenants."""
     wanted = ["confirm", "review_data_flow", "prove"]
     sql = "SELECT v FROM unnest(%s::text[]) v WHERE fencewatch.person_may(v, NULL)"
     return frozenset(verb for (verb,) in fetch_all(sql, [wanted], using=DASHBOARD))

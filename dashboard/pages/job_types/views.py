@@ -1,4 +1,4 @@
-"""The Job types page, with the forms that set and release a hold."""
+"""The Job types page, with the forms that pause a job type (put it on hold) and resume it."""
 
 import datetime
 from collections.abc import Mapping
@@ -35,7 +35,7 @@ from fencewatch.workitems.verbs import VERBS
 
 @dataclass(frozen=True, kw_only=True)
 class Entry:
-    """A job type on the page, with the form that sets or releases its hold."""
+    """A job type on the Job types page, with the form that pauses or resumes it."""
 
     facts: JobFacts
     readiness: Readiness | None
@@ -66,7 +66,7 @@ def export(request: PersonRequest) -> HttpResponse:
 @synced
 @operator_view
 def hold(request: PersonRequest) -> HttpResponse:
-    """Put a job type on hold for some hours."""
+    """Put a job type on hold, so that workers claim none of its items for the submitted number of hours."""
     return _act(request, "hold")
 
 
@@ -74,7 +74,7 @@ def hold(request: PersonRequest) -> HttpResponse:
 @synced
 @operator_view
 def release_hold(request: PersonRequest) -> HttpResponse:
-    """Release the hold on a job type."""
+    """End a job type's hold, so that workers claim its items again."""
     return _act(request, "release_hold")
 
 

@@ -48,7 +48,7 @@ _CSRF, _TOKEN = "<!--csrf-->", re.compile(r"<!--token (take|leave) ([^ >]+)-->")
 
 @dataclass(frozen=True, kw_only=True)
 class _Read:
-    """The overview data shared by users with the same tenants. `drawn` caches its HTML per kind of reader."""
+    """The overview page's data, cached for users with the same tenants. `drawn` caches the HTML rendered from it."""
 
     overview: Overview
     warnings: list[dict[str, Any]]  # one entry per shard
@@ -70,14 +70,14 @@ def overview_page(request: PersonRequest, parts: Parts[_Read]) -> HttpResponse:
 @post_only
 @operator_view
 def take_cause(request: PersonRequest) -> HttpResponse:
-    """Assign a cause to the user, so that colleagues see who is handling it."""
+    """Assign a cause (a group of items with the same failure) to the user, so colleagues see who handles it."""
     return _mark(request, "take")
 
 
 @post_only
 @operator_view
 def leave_cause(request: PersonRequest) -> HttpResponse:
-    """Remove the user's assignment to a cause."""
+    """Unassign the user from a cause (a group of items with the same failure)."""
     return _mark(request, "leave")
 
 
@@ -100,7 +100,7 @@ def _mark(request: PersonRequest, verb: str) -> HttpResponse:
 
 
 def _named(request: PersonRequest) -> Cause | None:
-    """Parse the cause from a form, which has the same fields as the work list's filters."""
+    """Parse the form fields that identify a group of items with the same failure. They match the list's filters."""
     try:
         return cause_of(FilterForm(request.POST).filters())
     except overview.BadFilter:
@@ -148,7 +148,7 @@ def _merged(parts: Sequence[_Read]) -> _Read:
 
 
 def _shard_specific(warnings: dict[str, Any]) -> dict[str, Any]:
-    """Drop the warnings about job types, which every shard would repeat."""
+    """Return a shard's warnings without those about job types, which are the same on every shard."""
     return warnings | {"statements": None, "ending_keys": [key for key in warnings["ending_keys"] if key.is_over]}
 
 
@@ -157,7 +157,7 @@ def _failing_channels() -> list[Any]:
 
 
 def _context(request: PersonRequest, found: _Read) -> dict[str, Any]:
-    """Build the page's context. Users with the same permissions share cached HTML, unless it addresses them as "you"."""
+    """Build the overview's template context. The HTML is cached across users unless it mentions the current user."""
     user_id = request.person.user_id
     causes = for_person(found.overview.causes)[:SHOWN]
     reader = user_id if any(user_id in cause.people for cause in causes) else None

@@ -1,1 +1,1 @@
-"""Verdicts for unknown items from a provider's report file: upload, column mapping and findings. Start with views.py."""
+"""Pages that resolve unknown items from a provider's report, such as a settlement file. Start with views.py."""

@@ -14,7 +14,7 @@ ITEMS_AT_A_TIME = 5_000
 
 @dataclass(frozen=True, kw_only=True)
 class Finding:
-    """A group of items for which the report gives the same result."""
+    """One category of result from comparing unknown items with a provider's report, and its number of items."""
 
     code: str
     title: str
@@ -24,7 +24,7 @@ class Finding:
 
     @property
     def proven(self) -> int:
-        """The number of these items that get a verdict."""
+        """The number of items in this category whose outcome the provider's report proves."""
         return self.count if self.code in comparison.VERDICTS else 0
 
 
@@ -77,13 +77,13 @@ FINDINGS = (
 
 
 def findings_of(report: UUID) -> tuple[Finding, ...]:
-    """Return the report's non-empty findings with their counts, possible double effects first."""
+    """Return the non-empty result categories of a provider's report with their counts, possible duplicates first."""
     counts = comparison.findings(report)
     return tuple(replace(one, count=counts[one.code]) for one in FINDINGS if one.code in counts)
 
 
 def list_of(report: UUID, finding: str, *, user_id: int) -> Iterator[str]:
-    """Yield a finding's items as CSV, with digests only. Each chunk is read in its own transaction."""
+    """Yield the items in one result category of a report as CSV, without real ids, one transaction per chunk."""
     yield csv_lines([("item", "tenant", "lines", "finding")])
     after = b""
     while True:

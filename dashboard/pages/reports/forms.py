@@ -91,7 +91,10 @@ class ColumnsForm(forms.Form):
         typed: Mapping[str, Any] | None = None,
         is_guess: bool = False,
     ) -> None:
-        """Prefill the form from `columns` and `typed`, the other inputs. `is_guess` marks unconfirmed columns."""
+        """Build the form for the file `described`, prefilled with the column mapping `columns`.
+
+        `typed` holds earlier input for the other fields. `is_guess` means that no user has confirmed `columns` yet.
+        """
         self.described, self.columns = described, columns
         first = {name: getattr(columns, name) for name in (*NUMBERED, "sign", "date_order")}
         first |= {name: (typed or {}).get(name) for name in ("since", "until", "complete")}
@@ -192,7 +195,10 @@ class ColumnsForm(forms.Form):
 
 
 def sent_form(described: Described, data: QueryDict) -> ColumnsForm:
-    """Bind the submitted form. If the status or type column changed, return it unbound to ask about the new values."""
+    """Return the column-mapping form, bound to the submitted `data`.
+
+    If the user picked another status or type column, return it unbound, to ask what that column's values mean.
+    """
     first = ColumnsForm(described, Columns(key=0), data)
     first.is_valid()
     asked = {name: first.cleaned_data.get(name) for name in (*NUMBERED, "sign", "date_order")}

@@ -35,7 +35,7 @@ _NOT_COVERED = (
 
 @dataclass(frozen=True, kw_only=True)
 class FirstLine:
-    """A parsed sample line. `texts` holds its shortened key, time, amount, and status with type."""
+    """A sample line of a provider's report as it was parsed. `texts` holds its key, time, amount and status."""
 
     number: int
     says: str
@@ -61,7 +61,7 @@ def reading_of(report: Report, described: Described) -> str:
 
 
 def first_lines(report: Report, described: Described) -> list[FirstLine]:
-    """Parse the first lines of a compared report, with the same rules as the comparison used."""
+    """Return the first lines of a provider's report, parsed exactly as for the comparison with the items."""
     columns, basis = Columns(**(report.chosen or {})), report.basis or {}
     lines = lines_of(described.first_rows, described, columns)
     lines = replace(lines, sign=basis["sign"], chosen_order=basis["date_order"])
@@ -105,7 +105,10 @@ def skipped_of(described: Described) -> str:
 
 
 def why_not_absent(report: Report, described: Described, *, flag: str = "") -> list[str]:
-    """Explain why items missing from the report get no verdict. `flag` is the option that confirms completeness."""
+    """Return the reasons why an item's absence from a provider's report does not prove that it did not happen.
+
+    `flag` is the command-line option with which the user can confirm that the report is complete.
+    """
     basis = report.basis or {}
     if described.partial:
         return [f"{described.partial} Export everything in one file."]

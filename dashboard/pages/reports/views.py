@@ -1,6 +1,6 @@
-"""Views for verdicts from a file: the user uploads a provider's report, maps its columns and reviews the findings.
+"""Views in which a user uploads a provider's report, maps its columns, and sees which unknown items happened.
 
-Files are parsed outside transactions. The findings are written in a single one, so a comparison is never partial.
+Files are parsed outside transactions. The results are written in one transaction, so they are never partial.
 """
 
 import threading
@@ -45,7 +45,10 @@ _parse_lock = threading.Lock()  # one file at a time per process, because a larg
 
 
 def file_for(filters: Filters, job_types: Sequence[JobFacts]) -> str:
-    """Return the job type if the list shows unknown items of one type that can have provider reports, otherwise ""."""
+    """Return the job type for which the work list should offer to upload a provider's report, or "".
+
+    That is the case if the list shows only the unknown items of one job type whose target type can have reports.
+    """
     named = filters.job_types if filters.wanted == (State.UNKNOWN,) else ()
     return next((facts.name for facts in job_types if (facts.name,) == named and facts.target in TARGETS), "")
 
@@ -69,13 +72,13 @@ def files(request: HttpRequest) -> HttpResponseBase:
 
 @require_http_methods(["GET", "HEAD", "POST"])
 def file(request: HttpRequest, report: UUID) -> HttpResponseBase:
-    """Show a report's findings, or the column form if it has no mapping yet. A POST submits the mapping."""
+    """Show the results of a provider's report, or the form that maps its columns. A POST submits that form."""
     return _choose(request, report) if request.method == "POST" else _file(request, report)
 
 
 @require_safe
 def listing(request: HttpRequest, report: UUID, finding: str) -> HttpResponseBase:
-    """Stream the items of one finding as CSV."""
+    """Stream as CSV the items for which a provider's report gave the result `finding`."""
     if not request.user.is_authenticated:
         return signed_out(request)
     with _context(request):
@@ -91,7 +94,7 @@ def listing(request: HttpRequest, report: UUID, finding: str) -> HttpResponseBas
 
 @post_only
 def verdicts(request: HttpRequest, report: UUID) -> HttpResponseBase:
-    """Create a batch of the verdicts that the report proves, and redirect to its preview."""
+    """Create a batch that records the outcomes which a provider's report proves, and redirect to its preview."""
     if not request.user.is_authenticated:
         return signed_out(request)
     try:

@@ -85,7 +85,7 @@ def lift_hold(request: PersonRequest, hold: int) -> HttpResponse:
 def erasure(request: PersonRequest, erasure_id: uuid.UUID) -> HttpResponse:
     """Show an erasure's scope, its progress and the form for its next step.
 
-    A POST changes nothing. It resubmits the preview's id list, so that the page can name the ids that were not found.
+    A POST changes nothing. It only sends the operation ids to erase again, so that the page can list those not found.
     """
     return _erasure(request, erasure_id, {})
 

@@ -1,1 +1,1 @@
-"""Operational endpoints and pages: health checks, metrics, error handlers, workers, shadowed Celery tasks and runbooks."""
+"""Operational pages: health checks, metrics, error pages, workers, runbooks and the results of `fencewatch shadow`."""

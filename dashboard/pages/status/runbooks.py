@@ -55,7 +55,7 @@ def _page(request: PersonRequest, name: str) -> HttpResponse:
 
 @cache
 def _as_html(name: str, prefix: str) -> SafeString:
-    """Render a runbook, escaping any HTML in it. `prefix`, the script prefix of its links, is only a cache key."""
+    """Render a runbook's Markdown as HTML, escaping raw HTML. The URL prefix `prefix` serves only as a cache key."""
     text = _PAGE_NAME.sub(lambda found: f"[{found[1]}]({reverse(_PAGES[found[1]])})", runbooks()[name])
     text = _OTHER_RUNBOOK.sub(lambda found: f"]({_url(found[1])}{found[2] or ''})", text)
     parser = MarkdownIt("js-default")

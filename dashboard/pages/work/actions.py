@@ -70,7 +70,7 @@ def send_request(request: PersonRequest, digest: bytes, verb: str) -> HttpRespon
 @post_only
 @operator_view
 def close_double(request: PersonRequest, digest: bytes) -> HttpResponse:
-    """Close an item's double effect, provided that the number of effects still matches the form."""
+    """Mark an item's duplicate effect as dealt with, unless the number of effects changed since the page loaded."""
     verb = CLOSE_DOUBLE.code
     seen = expected_state(request.POST, user_id=request.person.user_id, verb=verb, subject=digest.hex())
     now = find.current(request.person.scope, digest) or digest
@@ -82,7 +82,7 @@ def close_double(request: PersonRequest, digest: bytes) -> HttpResponse:
 
 
 def reveal(request: Any, digest: bytes) -> HttpResponseBase:
-    """Show one real identifier or the payload. The audit entry is committed before the value is read."""
+    """Show one of an item's real identifiers, or its payload, after committing an audit entry about the access."""
     if not request.user.is_authenticated:
         return signed_out(request)
     texts = texts_of(request.POST)

@@ -98,7 +98,7 @@ class FilterBar:
 
     @property
     def kept(self) -> list[tuple[str, str]]:
-        """The selected states, conditions and cause, as hidden form fields."""
+        """The active filters that have no drop-down, as hidden fields, so that submitting the bar keeps them."""
         return [(name, value) for name in ("state", *CONDITIONS, *CAUSE) for value in self.query.getlist(name)]
 
     @property
@@ -129,9 +129,10 @@ class Chip:
 
 
 def chips(data: QueryDict) -> list[Chip]:
-    """Build a chip for each state and condition. States combine, whereas a condition replaces the selected states.
+    """Build the links that toggle the work list's filters: one per state, and per condition such as `stalled`.
 
-    Every chip clears the cause filter, because a cause belongs to one state.
+    Several states can be selected together, whereas a condition replaces them. Every link clears the filter by failure
+    cause, because a cause applies to one state only.
     """
     states = data.getlist("state")
     others = {name: values for name, values in _first_page(data).items() if name not in (*CAUSE, *CONDITIONS)}

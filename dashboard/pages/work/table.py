@@ -26,9 +26,9 @@ def _column(header: str) -> tables.Column:
 
 
 class WorkTable(tables.Table):
-    """The work list's table. It renders without templates for speed, since a page has 550 cells.
+    """The work list's table, which renders its 550 cells per page without templates, for speed.
 
-    Each `render_<name>` method therefore returns HTML and must escape its text: job types and outcomes are untrusted.
+    Nothing is escaped automatically, so each `render_<name>` method must do it: job types and outcomes are untrusted.
     """
 
     pick = _column("")

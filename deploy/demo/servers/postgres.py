@@ -209,9 +209,9 @@ def _initialise(binaries: Path, *, data: Path, secret: Path, os_user: str | None
 
 
 def _free_stale_lock(data: Path) -> None:
-    """Let PostgreSQL start although the pid in postmaster.pid now belongs to another program.
+    """Let PostgreSQL start after a crash, when the pid in its lock file postmaster.pid belongs to another program.
 
-    Only the pid is replaced, by an unused one. The shared memory key must stay, because it stops PostgreSQL from
+    Only the pid is replaced, by an unused one. The file's shared memory key must stay, because it stops PostgreSQL from
     starting while sessions of a killed server still run. Raises: ServerFailed if a server is running on this directory.
     """
     lock = data / "postmaster.pid"

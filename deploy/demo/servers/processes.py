@@ -144,7 +144,7 @@ def as_user(name: str | None) -> dict[str, Any]:
 
 
 def wheel(name: str) -> Path:
-    """Return a package's directory without importing it. The server wheels create directories and exit hooks on import."""
+    """Return an installed package's directory. Importing a server package would create directories and exit hooks."""
     found = importlib.util.find_spec(name)
     if found is None or found.origin is None:
         raise ServerFailed(f"The package {name.replace('_', '-')} is missing; install requirements/demo.txt.")

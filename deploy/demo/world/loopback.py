@@ -56,7 +56,7 @@ class JsonHandler(BaseHTTPRequestHandler):
             self.answer(404, {"error": "no such path"})
 
     def log_message(self, format: str, *args: object) -> None:  # noqa: A002  # the base class's name
-        """Log no requests: the effects are in the server's record."""
+        """Suppress the access log. The server's record file already lists every effect."""
 
 
 def parse_arguments() -> tuple[int, Path]:

@@ -32,7 +32,7 @@ REVIEWED_FROM = 1_000  # cents; the payments of a drill are smaller
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Payment:
-    """A payment in the record."""
+    """A payment, as stored in the fake payment API's record file."""
 
     number: int
     key: str
@@ -49,7 +49,7 @@ class Payment:
 
 
 class Payments:
-    """The payments of the last 24 hours by key, and the record of all payments."""
+    """The fake API's payments: the last 24 hours by idempotency key, and a file that records all of them."""
 
     def __init__(self, *, record: Path) -> None:
         self._record = record

@@ -24,7 +24,7 @@ type Numbers = dict[Labels, float]
 
 @dataclass(frozen=True, kw_only=True)
 class Metric:
-    """The definition of a metric. `label` is its label besides `job_type`; its `values` are exported even when 0."""
+    """The definition of a Prometheus metric. `label` is an extra label, whose `values` are exported even at 0."""
 
     name: str
     about: str

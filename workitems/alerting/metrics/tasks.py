@@ -10,7 +10,7 @@ log = logging.getLogger(__name__)
 
 
 def count() -> None:
-    """Add new history events to the counters, and compact the counts of items that wait for an operator."""
+    """Add new item history events to the Prometheus counters, and compact the stored counts of waiting items."""
     connections["keeper"].close_if_unusable_or_obsolete()
     try:
         execute("SELECT fencewatch.count_events()", using="keeper")

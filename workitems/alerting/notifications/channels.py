@@ -46,7 +46,8 @@ class BadNotices(BadFile):
 class Channel:
     """A recipient of notifications, with its filters by state, job type and tenant (empty: all tenants).
 
-    With `trouble` set it also gets health problems, ended batches, and expiring key records and attestations.
+    With `trouble` set, it is also notified of health problems, of batches that have ended, and of declarations that are
+    due for renewal: a provider's idempotency guarantees (key records) and readiness attestations.
     """
 
     name: str
@@ -60,7 +61,7 @@ class Channel:
 
     @property
     def subscriptions(self) -> tuple[str, ...]:
-        """The channel's topics: its states, and with `trouble` also key records, attestations and batches."""
+        """The topics that the channel is notified of: its item states, plus the extra ones that `trouble` enables."""
         return (*self.states, KEY_RECORD, ATTESTATION, BATCH) if self.trouble else self.states
 
     def covers(self, *, state: str, job_type: str) -> bool:

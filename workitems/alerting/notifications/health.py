@@ -46,7 +46,10 @@ NAMED = 5  # the most job types listed in one title
 
 @dataclass(frozen=True, kw_only=True)
 class HealthProblem:
-    """A health problem of one job type, or of all work if `job_type` is empty. `since` is None if it never worked."""
+    """A health problem, such as no running worker, that affects one job type or (if `job_type` is empty) all work.
+
+    `since` is the time at which the problem began, or None if the affected part has never worked.
+    """
 
     kind: str
     since: datetime.datetime | None
@@ -60,7 +63,7 @@ class HealthProblem:
 
     @property
     def is_intended(self) -> bool:
-        """True if an operator caused this on purpose, by putting the job type on hold."""
+        """True if this is no failure: an operator has paused the job type by putting it on hold."""
         return self.kind == "held"
 
     @property
@@ -90,7 +93,7 @@ class HealthProblem:
 
     @property
     def cause(self) -> str:
-        """The explanation of a suspension, or "" for other problems."""
+        """The reason why the database is suspended, or "" if this problem is not a suspension."""
         return explain(self.because) if self.because else ""
 
     @property
@@ -146,7 +149,8 @@ def health_problems(scope: Scope, *, using: str = DASHBOARD) -> tuple[HealthProb
 
 
 def problems_outside_work_table() -> tuple[HealthProblem, ...]:
-    """Return the health problems that need no query on the work table, which an old snapshot may have made too slow."""
+    """Return the health problems that can be found without the work table, for when querying that is too slow."""
+    # An old snapshot is what can make the work table slow, so it is reported here.
     return _merged(common_problems(), _read("SELECT 'old_snapshot' AS kind, * FROM fencewatch.old_snapshot()", []))
 
 
@@ -163,7 +167,10 @@ def problems_to_notify(tenants: Sequence[bytes], *, using: str) -> tuple[HealthP
 
 
 def common_problems(*, using: str = DASHBOARD) -> tuple[HealthProblem, ...]:
-    """Return a suspension, or else the problems of workers, broker, beat and sealing. Needs no user context."""
+    """Return the health problems that concern all tenants. This needs no signed-in user.
+
+    That is either the database's suspension, or any problems of workers, broker, Celery beat and audit log sealing.
+    """
     return _read(_COMMON, [], using=using)
 
 
@@ -180,7 +187,7 @@ def _read(sql: str, params: list[Any], *, using: str = DASHBOARD) -> tuple[Healt
 
 
 def _merged(common: tuple[HealthProblem, ...], work: tuple[HealthProblem, ...]) -> tuple[HealthProblem, ...]:
-    """Merge and sort the problems. Omit late work if a missing worker, broker or beat already explains it."""
+    """Merge and sort health problems. Omit late work if a missing worker, broker or Celery beat explains it."""
     if is_suspended(common):
         return common
     is_explained = any(problem.kind in _NOTHING_WAKES for problem in common)
@@ -192,7 +199,7 @@ def _merged(common: tuple[HealthProblem, ...], work: tuple[HealthProblem, ...]) 
 
 
 def _together(unserved: list[HealthProblem]) -> list[HealthProblem]:
-    """Combine the job types without a worker into one problem, since they often lack the same worker."""
+    """Merge the "no worker" problems of several job types into one, since one missing worker often causes all."""
     if not unserved:
         return []
     names = sorted(problem.job_type for problem in unserved)

@@ -1,7 +1,7 @@
-"""The kinds of line in a notification: waiting work, health problems, double effects and ended batches.
+"""The kinds of line in a notification: waiting work, health problems, duplicate effects and ended batches.
 
 A line has a `text` for the body, a `title` for the subject (except waiting work), and `link` and `runbook` URLs. The
-database deduplicates lines by `key`, and compares `facts` with the last notification to tell news from a reminder.
+database identifies a line by its `key`, and compares its `facts` with those last sent to see whether it has changed.
 """
 
 from dataclasses import dataclass, replace
@@ -66,11 +66,11 @@ class Line:
 
     @property
     def facts(self) -> dict[str, Any]:
-        """The values that the database compares with the last notification. An inexact count becomes a constant."""
+        """The values that the database compares with the last notification to decide whether this line is news."""
         return {
             "job_type": self.job_type,
             "state": self.state,
-            "waiting": CAP + 1 if self.is_cut else self.waiting,
+            "waiting": CAP + 1 if self.is_cut else self.waiting,  # an inexact count becomes a constant
             "newest": self.newest_at.isoformat(),
         }
 
@@ -111,7 +111,7 @@ class Line:
 
 @dataclass(frozen=True, kw_only=True)
 class AttestationsLine:
-    """A single notification line that combines the expiring attestations of all job types."""
+    """One notification line for all job types whose readiness attestations are about to expire."""
 
     lines: tuple[Line, ...]
     runbook: str = ""
@@ -154,7 +154,7 @@ class ProblemLine:
 
     @property
     def facts(self) -> dict[str, Any]:
-        """Constant values for deduplication, so that a problem is reported once however much work waits."""
+        """The values that decide whether this line is news. They are constant, so a problem is reported once."""
         waiting = int(self.problem is not None)
         return {"job_type": self.name, "state": PROBLEM, "waiting": waiting, "newest": "2000-01-01T00:00:00Z"}
 
@@ -202,7 +202,7 @@ class BatchLine:
 
     @property
     def facts(self) -> dict[str, Any]:
-        """The values that the database compares with the last notification. A resumed batch may end or stop again."""
+        """The values that decide whether this line is news. They include the time: a resumed batch can stop again."""
         return {"job_type": self.key[0], "state": BATCH, "waiting": 1, "newest": self.at.isoformat()}
 
     @property
@@ -223,7 +223,7 @@ class BatchLine:
 
 @dataclass(frozen=True, kw_only=True)
 class DoubleLine:
-    """A notification line for a job type's open double effects. It is sent again whenever another one is found."""
+    """A notification line for a job type's unresolved duplicate effects. Each new duplicate sends it again."""
 
     doubles: OpenDoubles
     is_reminder: bool = False

@@ -85,9 +85,9 @@ def notify(channels: Sequence[Channel], *, using: str = "keeper", sending: Calla
 
 
 def _unreachable_shards() -> tuple[list[HealthProblem], list[str]]:
-    """Return a health problem for each unreachable shard, and the problem kinds that are solved for reachable ones.
+    """Return a health problem for each unreachable shard, and the problem kinds to clear for the reachable ones.
 
-    An unreachable shard cannot report itself, so the first reachable shard does.
+    An unreachable shard cannot send its own notification, so the notifier of the first reachable shard sends it.
     """
     if not shards.is_sharded():
         return [], []
@@ -136,7 +136,7 @@ def ended_batches(tenants: Sequence[bytes] = (), *, using: str = "keeper") -> li
 
 
 def _causes(state: str, stored: str | None, *, target: str | None) -> tuple[tuple[str, int], ...]:
-    """Convert the database's JSON list of causes into (description, count) pairs."""
+    """Convert the JSON list of reasons why items wait in `state` into (description, item count) pairs."""
     return tuple(
         (plain_cause(went_wrong(state, code, fault, target=target or "")), count)
         for code, fault, count in json.loads(stored or "[]")
@@ -164,7 +164,7 @@ def message_of(channel: Channel, lines: Sequence[AnyLine]) -> Message:
 
 
 def _together(lines: Sequence[AnyLine]) -> list[AnyLine | AttestationsLine]:
-    """Return the lines, with all attestation lines merged into one at the end."""
+    """Return the notification lines, with those about expiring attestations merged into one line at the end."""
     attestations = tuple(line for line in lines if isinstance(line, Line) and line.state == ATTESTATION)
     return [
         *(line for line in lines if line not in attestations),
@@ -183,7 +183,7 @@ def _texts(line: AnyLine | AttestationsLine) -> Iterator[str]:
 def _open(
     channel: Channel, waiting: Sequence[AnyLine], *, at: datetime, solved: list[str], using: str
 ) -> tuple[int, list[AnyLine]]:
-    """Lease the channel if it has news, and return its fencing token and the due lines. No lines means no lease."""
+    """Return a fencing token and the lines that are due on this channel. If any are, lease the channel for sending."""
     covered = {line.key: line for line in waiting if channel.covers(state=line.key[1], job_type=line.job_type)}
     # While one problem affects all work, it is not known whether the others are solved.
     is_well = channel.trouble and not any(name in EVERYWHERE for name, _ in covered)

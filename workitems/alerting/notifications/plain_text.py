@@ -28,7 +28,7 @@ def printable(job_type: str) -> str:
 
 
 def plain_cause(words: str) -> str:
-    """Return a failure cause with only harmless characters, because outcome codes may come from foreign programs."""
+    """Strip markup characters from a failure description, which may quote an outcome code of an untrusted program."""
     return plain_words(re.sub(r"(?:[^\w .,:/'()-]|//)+", "?", words, flags=re.ASCII)[:100])
 
 

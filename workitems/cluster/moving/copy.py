@@ -32,7 +32,7 @@ class Copy:
             target.run(f"CREATE UNLOGGED TABLE {_SCHEMA}.{number} (was bigint PRIMARY KEY, becomes bigint)")
 
     def catch_up(self, *, is_last: bool = False) -> int:
-        """Copy the changes since the last round, and return the number of rows sent. Raises NotMoved."""
+        """Copy the rows changed since the last call to the target shard, and return their number. Raises NotMoved."""
         self._reader.run("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY")
         snapshot = self._reader.value("SELECT pg_current_snapshot()::text")
         if self._reader.value(_TIMELINES) != self._safe:
@@ -45,7 +45,7 @@ class Copy:
         return sent
 
     def _sync_table(self, table: Table) -> int:
-        """Copy one table's changes. A changed row is deleted and reinserted, because the guard rejects an UPDATE."""
+        """Copy one table's changed rows. Each is deleted and reinserted, since the target's triggers reject UPDATE."""
         name, key = table.name, ", ".join(table.key)
         arrived = f"{_SCHEMA}.{name}"
         query = self._query(table)
@@ -92,7 +92,7 @@ class Copy:
         return f"SELECT {', '.join(columns.values())} FROM {tables} WHERE {table.rows} AND {self._is_new(table)}"
 
     def _renumber(self, table: Table) -> None:
-        """Allocate new ids from the target's sequences, in the order of the old ids."""
+        """Give the copied rows new ids from the target shard's sequences, keeping the order of their old ids."""
         for number in _NUMBERS.keys() & self._columns[table.name]:
             self._target.run(
                 f"INSERT INTO {_SCHEMA}.{number} SELECT s.{number},"

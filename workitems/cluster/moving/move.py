@@ -36,8 +36,8 @@ _CLAIMS = (
 class Move:
     """A request to move a tenant to the shard `to`.
 
-    `tables` lists the application tables that move along, as `schema.table:column`; None means that the user did not
-    specify any. `patience` is the timeout in seconds for claims, open transactions and standbys.
+    `tables` lists the application's own tables whose rows move too, as `schema.table:column`, or is None if the user
+    named none. `patience` is how many seconds to wait for running claims, open transactions and lagging standbys.
     """
 
     tenant_id: str
@@ -158,7 +158,7 @@ class Move:
             self.say(f"claims that did not end in time: {claims:,}. They are treated as if their worker had died")
 
     def _close_gate(self, source: Session, copy: Copy, business: Sequence[Table]) -> float:
-        """Open the source transaction that blocks all writes for the tenant. Return the time at which that began."""
+        """Block all writes for the tenant by opening a locking transaction on the source. Return when that began."""
         until, waits = time.monotonic() + self.patience, LOCK_SECONDS
         silence = max(SILENT_SECONDS, self.patience)
         while True:
@@ -199,7 +199,7 @@ class Move:
         target.run("COMMIT")
 
     def _settle(self, name: str) -> bool:
-        """Finish or undo the move that this shard began. Return True if the tenant arrived at the target."""
+        """Finish or undo an interrupted move away from the shard `name`. Return True if the tenant has moved."""
         with self._session(name) as source:
             source.lock_out_other_movers()
             preconditions.require_not_suspended(source)
@@ -263,7 +263,10 @@ def _lock_both(*sides: Session) -> None:
 
 
 def point(other: Session, *, at: str, moves: int) -> bool:
-    """Record a tenant's home on another shard. Return False if that shard has newer data, or an unfinished move."""
+    """Record on the shard `other` that a tenant now lives on the shard `at`, after `moves` moves in total.
+
+    Return False, and change nothing, if `other` knows of a later move or has an unfinished move of this tenant.
+    """
     told = other.run(
         "UPDATE tenant SET lives_in = %s, moves = %s"
         f" WHERE {BY_ID} AND lives_in IS NOT NULL AND leaves_for IS NULL AND moves <= %s",
@@ -273,7 +276,7 @@ def point(other: Session, *, at: str, moves: int) -> bool:
 
 
 def _pause_claims(source: Session) -> int:
-    """Extend the pause of new claims for the tenant, and return the number of claims still running."""
+    """Keep workers from claiming the tenant's items a while longer, and return how many claims still run."""
     source.run(
         f"UPDATE tenant_move SET rests_until = clock_timestamp() + interval '{SILENT_SECONDS}s' WHERE {BY_DIGEST}"
     )

@@ -75,7 +75,7 @@ def require_not_suspended(side: Session) -> None:
 
 
 def require_same_tables(source: Session, target: Session, business: Sequence[Table]) -> None:
-    """Raise NotMoved unless both shards have this version, matching columns and clocks, and compatible fences."""
+    """Raise NotMoved if the shards differ in version, columns or clock, or the target would issue lower fences."""
     for side in (source, target):
         if side.value("SELECT fingerprint FROM installed") != fingerprint():
             raise NotMoved(f"{side.name} has another version than this command. Run `fencewatch migrate`.")
@@ -92,7 +92,7 @@ def require_same_tables(source: Session, target: Session, business: Sequence[Tab
 
 
 def require_no_obstacle(source: Session, target: Session) -> None:
-    """Raise NotMoved if something in progress cannot move, or the shards differ in how they would treat the work."""
+    """Raise NotMoved if the tenant has activity that cannot be moved, or the shards' configurations differ."""
     for side in (source, target):
         require_not_suspended(side)
     for sentence, found in _OBSTACLES.items():
@@ -114,7 +114,7 @@ def require_no_obstacle(source: Session, target: Session) -> None:
 
 
 def require_no_type_a(source: Session) -> None:
-    """Raise NotMoved if the tenant has type A items, whose effects are rows in its own database."""
+    """Raise NotMoved if the tenant has items of target type A, whose effects are rows in the source database."""
     job_type = source.value(
         "SELECT min(job_type) FROM items()"
         f" WHERE {BY_ID} AND job_type IN (SELECT name FROM job_type WHERE target = 'A')"
@@ -147,7 +147,7 @@ def business_tables(source: Session, target: Session, named: Sequence[str]) -> l
 
 
 def require_no_row_behind(source: Session, business: Sequence[Table]) -> None:
-    """Raise NotMoved if deleting the moving rows would cascade to rows that stay. Lock the moving rows first."""
+    """Raise NotMoved if deleting the tenant's application rows would cascade to other rows. Call with them locked."""
     rows = {table.name: table.rows for table in business}
     for child, parent, refers in source.run(_CASCADES, list(rows)):
         if source.value(

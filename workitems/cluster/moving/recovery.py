@@ -1,7 +1,8 @@
-"""Recovery of a tenant that a restore left without a shard (see restore.py and docs/scale/moving-a-tenant.md).
+"""Recovery of a tenant that no shard owns, because its shard was restored from a backup made before it moved there.
 
-Any of its operations may have run in the lost period. So it is recovered only on a shard with a running resend period,
-where all earlier and all new items are in doubt.
+Any of its operations may have run after that backup. So the tenant is recovered only on a shard that is in its resend
+period, the time after a restore in which items count as possibly run already. That then applies to all of the tenant's
+earlier and new items. See restore.py and docs/scale/moving-a-tenant.md.
 """
 
 import secrets
@@ -25,9 +26,9 @@ SELECT EXISTS (SELECT FROM tenant_move WHERE {BY_DIGEST})
 
 
 def recover(*, tenant_id: str, to: str, reason: str, is_empty: bool) -> str:
-    """Make shard `to` the tenant's home, with the rows that remain there, and return a summary. Raises NotMoved.
+    """Assign a tenant that a restore left without a shard to the shard `to`, and return a summary. Raises NotMoved.
 
-    `is_empty` says that the user accepts a shard without any of the tenant's rows.
+    The tenant keeps the rows that remain on `to`. With `is_empty`, the user accepts that there are none.
     """
     check_tenant_id(tenant_id)
     if to not in shards.names():

@@ -1,7 +1,8 @@
-"""The step of `fencewatch restored` that updates a restored shard from the other shards.
+"""The step of `fencewatch restored` that tells a restored shard about the tenant moves since its backup.
 
-A tenant that left after the backup has its rows set aside, as in a hand-over. A tenant that arrived after the backup is
-marked as lost: its `lives_in` names this shard itself, so all shards reject its work until `fencewatch tenant recover`.
+If a tenant has moved away since, its restored rows are taken out of the live tables, so that its work cannot run on two
+shards. If a tenant has moved in since, its rows are gone and it is marked as lost (`lives_in` names this shard itself).
+All shards then reject its work until `fencewatch tenant recover` is run.
 """
 
 from contextlib import ExitStack
@@ -44,7 +45,10 @@ class Place:
 
 
 def learn(*, using: str, epoch: Epoch) -> list[str]:
-    """Copy tenant locations, users and permissions from other shards. Return lines to print. Raises CommandError."""
+    """Update a restored shard's tenant locations, users and permissions from the other shards.
+
+    Return the lines to print. Raises CommandError.
+    """
     try:
         with session_of(using) as here, ExitStack() as stack:
             if not shards.is_sharded() and not here.value("SELECT EXISTS (TABLE parcel_key)"):
@@ -75,7 +79,8 @@ def learn(*, using: str, epoch: Epoch) -> list[str]:
 
 
 def _names(here: Session, without: set[str]) -> list[str]:
-    """Return the shards to query. Raise NotMoved if the settings omit one, since tenants may have moved there."""
+    """Return the names of the other shards, except `without`. Raise NotMoved if the settings lack a known shard."""
+    # No shard may be overlooked, because tenants may have moved to it.
     named = here.run("SELECT DISTINCT unnest(has_left || lives_in || leaves_for) FROM tenant")
     if unknown := {name for (name,) in named if name} - {*shards.names(), *without, here.name}:
         raise NotMoved(f"FENCEWATCH_OTHER_DATABASES lacks {min(unknown)}. Add it. {_WAY_OUT.format(min(unknown))}")
@@ -155,7 +160,10 @@ def _place_tenants(here: Session, others: list[Session]) -> list[str]:
 
 
 def _give_up(here: Session, *, to: str, moves: int) -> None:
-    """Mark the tenant as moved and set its rows aside. Assume a legal hold until its new shard reports otherwise."""
+    """Mark the tenant as moved to the shard `to`, and take its rows out of this shard's live tables.
+
+    The tenant counts as under a legal hold, which prevents erasure, until its new shard reports otherwise.
+    """
     here.run(
         "INSERT INTO tenant_move (tenant_digest, to_database, moves)"
         f" SELECT tenant_digest, %s, moves FROM tenant WHERE {BY_ID}"
@@ -172,7 +180,7 @@ def _give_up(here: Session, *, to: str, moves: int) -> None:
 
 
 def _erase(here: Session, *, with_pointer: str) -> None:
-    """Erase the tenant again, after marking it as moved, because only such a tenant's rows can be deleted directly."""
+    """Repeat a tenant's erasure that the restore undid. It is first marked as moved, which permits the deletes."""
     _give_up(here, to=with_pointer, moves=0)
     staged_rows.remove_leftovers(here)
     while not here.value(f"SELECT erase_traces(NULL, {DIGEST}, '{{}}', true)"):

@@ -1,6 +1,7 @@
 """A dedicated owner-role connection to one shard, for moving one tenant.
 
-It never reconnects, so holding the move lock proves that no earlier mover can still commit.
+A move holds a session-level lock and never reconnects. So once a new move gets that lock, the previous move's
+connection is gone and can commit nothing more.
 """
 
 import time
@@ -59,7 +60,7 @@ class NotMoved(FencewatchError):
 
 @dataclass(frozen=True)
 class Session:
-    """A mover's connection to the shard called `name`."""
+    """A connection to the shard `name`, used for moving a tenant."""
 
     name: str
     connection: psycopg.Connection[Any]
@@ -138,7 +139,7 @@ class Session:
             )
 
     def await_standbys(self, *, seconds: float) -> None:
-        """Wait until each connected standby with a slot has received all commits so far. Raise NotMoved on timeout."""
+        """Wait until the connected standbys that have a replication slot catch up. Raise NotMoved on timeout."""
         position = self.value("SELECT pg_current_wal_flush_lsn()::text")
         if not wait_until(lambda: not self.value(_BEHIND, position), seconds=seconds):
             raise NotMoved(f"a standby of {self.name} is behind, so a failover could lose the move. Let it catch up.")

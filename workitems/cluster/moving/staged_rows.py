@@ -1,7 +1,7 @@
-"""Staging of a tenant's rows on the source shard of a move: setting them aside, restoring them and deleting them.
+"""Staging of a moving tenant's rows on the source shard: moving them to the table `set_aside`, and back or away.
 
-Every action on an item writes or locks its row. So the DELETE that sets a row aside waits for each such transaction,
-and later ones find no row. This fences all workers, reconcilers, keepers and users, at no cost outside a move.
+Staging stops all writers, at no cost outside a move. Every action on an item writes or locks the item's row, so the
+DELETE that stages the row waits for actions in progress, and later actions find no row.
 """
 
 import json
@@ -17,7 +17,7 @@ type Columns = Mapping[str, Sequence[str]]  # column names by table
 
 
 def set_aside(source: Session, business: Sequence[Table]) -> None:
-    """Move all rows that could still be acted on into the table set_aside, within the caller's transaction."""
+    """Move the tenant's rows that could still change into the staging table `set_aside`, in the open transaction."""
     for table in MOVED:
         if table.acts:
             _take_out(source, [table])
@@ -29,7 +29,7 @@ def set_aside(source: Session, business: Sequence[Table]) -> None:
 
 
 def _take_out(source: Session, tables: Sequence[Table]) -> None:
-    """Set these tables' rows aside in one statement, so that foreign keys among them impose no order."""
+    """Move the tenant's rows of these tables to the staging table. One statement avoids foreign key ordering."""
     columns = {table.name: list(source.columns(table.name)) for table in tables}
     removals = ", ".join(
         f"t{place} AS (DELETE FROM {table.name} WHERE {table.rows} AND {table.acts}"
@@ -42,7 +42,7 @@ def _take_out(source: Session, tables: Sequence[Table]) -> None:
 
 
 def columns_aside(source: Session) -> Columns:
-    """Return the column names of the set-aside rows, by table. The tables may have gained columns since."""
+    """Return the columns that each table had when the tenant's rows were staged. It may have more by now."""
     found: Columns = json.loads(source.value(f"SELECT columns::text FROM tenant_move WHERE {BY_DIGEST}") or "{}")
     return found
 
@@ -61,7 +61,7 @@ def put_back(here: Session, columns: Columns, *, kept_in: str = "set_aside") -> 
 
 
 def send_business_rows(source: Session, target: Session) -> int:
-    """Insert the set-aside rows of application tables into the target's tables, and return their number."""
+    """Copy the staged rows of the application's own tables to the target shard, and return their number."""
     columns = {
         table: names for table, names in columns_aside(source).items() if "." in table
     }  # only these are schema-qualified
@@ -75,7 +75,7 @@ def send_business_rows(source: Session, target: Session) -> int:
 
 
 def remove_leftovers(source: Session) -> None:
-    """Delete the tenant's rows from the source after the hand-over, the listed items first. This is idempotent."""
+    """Delete a tenant's remaining rows from the source shard after the target has taken over. This is idempotent."""
     names = columns_aside(source)[WORK.name]
     aside = f"FROM set_aside WHERE {BY_DIGEST} AND of_table = '{WORK.name}'"
     with source.connection.transaction():
@@ -102,6 +102,6 @@ def remove_leftovers(source: Session) -> None:
 
 
 def end(source: Session) -> None:
-    """Delete the move's record and its set-aside rows."""
+    """Delete the record of a tenant's move, and its staged rows, from the source shard."""
     source.run(f"DELETE FROM set_aside WHERE {BY_DIGEST}; DELETE FROM tenant_move WHERE {BY_DIGEST}")
     source.run(f"UPDATE tenant SET leaves_for = NULL WHERE {BY_ID}")

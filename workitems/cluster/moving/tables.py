@@ -20,8 +20,8 @@ class Table:
     """A table whose rows move with their tenant.
 
     `key` lists the columns that identify a row (none for an append-only table). `rows` is the SQL condition for the
-    tenant's rows, and `acts` for those that could still be acted on, which the hand-over sets aside. `number` is a
-    serial column that the target renumbers. `anew` has SQL replacements for server-specific columns.
+    tenant's rows, and `acts` for those that could still change, which the move takes out of the live table. `number` is
+    a serial column that the target renumbers. `anew` has SQL replacements for server-specific columns.
     """
 
     name: str

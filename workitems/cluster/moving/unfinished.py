@@ -11,7 +11,10 @@ from fencewatch.workitems.identifiers import show
 
 
 def problems() -> Iterator[tuple[str, str]]:
-    """Yield (description, fixing command) for each unfinished move or stale legal hold report on a reachable shard."""
+    """Yield (description, command that fixes it) for each problem that tenant moves left on a reachable shard.
+
+    These are unfinished moves, and former shards that no longer get updates about a moved tenant's legal holds.
+    """
     with _reachable_shards() as sessions:
         for one in sessions:
             if one.value("SELECT EXISTS (SELECT FROM tenant WHERE NOT is_fresh(hold_told_at))"):

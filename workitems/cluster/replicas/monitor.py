@@ -47,13 +47,16 @@ class Monitor(threading.Thread):
         self._positions: tuple[Position, ...] = ()  # the primary's, newest first
 
     def reached(self, lsn: int, *, now: Position) -> Position | None:
-        """Return the newest known position of the primary that a replica at `lsn` has reached, or None."""
+        """Return the newest sampled WAL position of the primary that a replica at `lsn` has replayed, or None."""
         known = (self._earliest(now), *self._positions)
         passed = (one for one in known if one.timeline == now.timeline and one.lsn <= lsn)
         return next((replace(one, lsn=lsn) for one in passed), None)
 
     def _earliest(self, now: Position) -> Position:
-        """Return `now` with the last known LSN if no transaction has ended since: the WAL in between is invisible."""
+        """Return the primary's position `now`, lowered to the last sampled LSN if no transaction has ended since.
+
+        The WAL in between changes nothing that a query can see, so a replica that lacks only that part is not lagging.
+        """
         for last in self._positions[:1]:
             if (last.timeline, last.snapshot) == (now.timeline, now.snapshot):
                 return replace(now, lsn=last.lsn)

@@ -64,7 +64,7 @@ class Position:
 
 @dataclass(frozen=True, kw_only=True)
 class Primary:
-    """A primary's identity and WAL position, with the hash of one user's permissions."""
+    """A primary server's identity and WAL position, with a hash of one user's permissions to compare with a replica."""
 
     origin: str
     rights: bytes
@@ -74,7 +74,7 @@ class Primary:
 
 @dataclass(frozen=True)
 class Replica:
-    """A replica's identity and replication state, with the hash of one user's permissions."""
+    """A replica's identity and replication state, with a hash of one user's permissions to compare with the primary."""
 
     origin: str
     rights: bytes
@@ -107,7 +107,7 @@ def query_primary(connection: Connection, database: str, *, user_id: int = 0) ->
 
 
 def query_replica(connection: Connection, *, user_id: int = 0) -> Replica:
-    """Return the replica's current state. Every later snapshot on it contains at least as much."""
+    """Return the replica's identity and replay position. Later queries on it see data at least that recent."""
     with limited(connection, SILENT_SECONDS):
         return Replica(*_row(connection, _OF_REPLICA, user_id))
 
@@ -120,7 +120,10 @@ def _row(connection: Connection, sql: str, user_id: int) -> Any:
 
 @contextlib.contextmanager
 def limited(connection: Connection, seconds: float, *, or_until: Callable[[], bool] = bool) -> Iterator[None]:
-    """Enforce a client-side timeout by shutting the socket down, since a hung server ignores statement_timeout."""
+    """Abort the block's query after `seconds`, or once `or_until()` is true, by shutting down the socket.
+
+    The timeout is enforced by the client because a hung server ignores statement_timeout.
+    """
     done, until = threading.Event(), time.monotonic() + seconds
 
     def guard() -> None:

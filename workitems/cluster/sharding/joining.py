@@ -46,7 +46,7 @@ def _has_tenants(name: str) -> bool:
 
 
 def join(name: str) -> None:
-    """Add a migrated database as a shard: set its name and sync key, and copy main's metadata to it.
+    """Add a migrated database as the shard `name`, and copy the sync key and metadata of the shard `main` to it.
 
     This is idempotent. Raises FencewatchError.
     """
@@ -63,7 +63,7 @@ def join(name: str) -> None:
 
 
 def renew() -> dict[str, str]:
-    """Force a full metadata sync, in which each shard compares all its rows with main's regardless of its version."""
+    """Force a full metadata sync from the shard `main`, even to shards that appear to be up to date."""
     shards.query_each(
         lambda: execute("SELECT fencewatch.raise_version()", using="owner"), seconds=metadata_sync.SECONDS, among=[MAIN]
     )

@@ -1,7 +1,7 @@
 """Metadata sync, which keeps users, permissions, job types and the list of tenants the same on all shards.
 
-The caller relays encrypted, signed sync bundles that it can neither read nor alter (metadata_sync.sql). The roles
-owner, accounts and keeper may do so.
+One shard exports its metadata as an encrypted, signed bundle, and another imports it (metadata_sync.sql). This module
+only carries the bundles, and can neither read nor alter them. It runs as the role owner, accounts or keeper.
 """
 
 import logging
@@ -40,7 +40,7 @@ FAULTS = {
 
 @dataclass(frozen=True, slots=True)
 class State:
-    """A shard's sync state, from fencewatch.common_state. It is empty for a database without Fencewatch's tables."""
+    """A shard's name and the version of its synced metadata. It is empty if the database has no Fencewatch tables."""
 
     name: str = ""
     installation: str | None = None
@@ -49,7 +49,7 @@ class State:
 
     @property
     def is_suspended(self) -> bool:
-        """True if the shard is suspended as a restored or copied database, and sends no sync bundles."""
+        """True if the shard is suspended as a restored or copied database. It then sends no metadata to others."""
         return self.news == "suspended"
 
     def agrees_with(self, other: "State") -> bool:
@@ -76,7 +76,7 @@ def survey(
     grace: float | None = None,
     with_news: bool = True,
 ) -> tuple[dict[str, State], dict[str, str]]:
-    """Query the shards. Return the states of the usable ones, and a FAULTS key for each of the others."""
+    """Query the shards' sync states. Return those of the usable shards, and an error code for each other shard."""
     results = shards.query_each(lambda: state(role, with_news=with_news), seconds=seconds, among=among, grace=grace)
     first = next(iter(results.found.values()), State())
     ours = results.found.get(MAIN) or results.found.get(shards.current_shard()) or first
@@ -90,7 +90,7 @@ def survey(
 
 
 def differing(states: Mapping[str, State]) -> dict[str, str]:
-    """Return a FAULTS key for each shard that is suspended, or out of sync with the first unsuspended one."""
+    """Return an error code (see FAULTS) for each shard that is suspended or differs from the first active one."""
     first = next((found for found in states.values() if not found.is_suspended), State())
     faults = {name: "behind" for name, found in states.items() if not found.agrees_with(first)}
     return faults | {name: "suspended" for name, found in states.items() if found.is_suspended}
@@ -106,7 +106,7 @@ def sync_pair(source: str, target: str, *, role: str = "accounts") -> None:
 
 
 def sync(*, role: str = "owner", seconds: float = SECONDS) -> dict[str, str]:
-    """Sync the committed metadata between all shards. Return a FAULTS key for each shard that was left out."""
+    """Sync users, permissions, job types and tenants across shards. Return an error code per shard left out."""
     if not shards.is_sharded():
         return {}
     states, faults = survey(role=role, seconds=seconds)
@@ -124,7 +124,7 @@ def sync(*, role: str = "owner", seconds: float = SECONDS) -> dict[str, str]:
 
 
 def sync_erasures() -> None:
-    """Send this shard's legal holds and erasures to its tenants' former shards (moving/unfinished.sql)."""
+    """Send legal holds and erasures to the shards where this shard's tenants used to live (moving/unfinished.sql)."""
     packed = fetch_value(
         "SELECT array_agg(fencewatch.pack_traces(name) ORDER BY n) FROM unnest(%s::text[]) WITH ORDINALITY d (name, n)",
         [list(shards.names())],

@@ -1,6 +1,6 @@
-"""The lease under which a shard honours users' permissions without contact to main (permission_expiry.sql).
+"""The expiry of a shard's copy of user permissions while it cannot reach the shard `main`, which holds the original.
 
-These functions run as the owner role.
+Each copy has a lease, so a revoked permission cannot last for ever (permission_expiry.sql). Runs as the owner role.
 """
 
 import datetime
@@ -19,7 +19,7 @@ LATE = datetime.timedelta(minutes=3)  # a running keeper renews the lease once a
 
 @dataclass(frozen=True)
 class Lease:
-    """A shard's permission lease. `age` is the time since main last renewed it, or None on main itself."""
+    """The lease on a shard's copy of user permissions. `age` is the time since its renewal; None on shard `main`."""
 
     limit: datetime.timedelta
     age: datetime.timedelta | None
@@ -58,9 +58,10 @@ def _lease() -> Lease | None:
 
 
 def set_limit(minutes: int, *, reason: str, among: list[str]) -> None:
-    """Set the lease's length on main, from which it syncs, or on each shard in `among` if main is not one of them.
+    """Set how many minutes a shard trusts its copy of user permissions without contact to the shard `main`.
 
-    Raises FencewatchError.
+    If `among` includes `main`, set it there and let it sync; otherwise on each shard in `among`. Raises
+    FencewatchError.
     """
     if not LEAST_MINUTES <= minutes <= MAX_MINUTES:
         raise FencewatchError(f"--minutes must be from {LEAST_MINUTES} to {MAX_MINUTES:,}, which is 30 days.")

@@ -15,7 +15,7 @@ def carry() -> None:
 
 
 def _catch_up() -> None:
-    """Run a metadata sync. A keeper on a shard other than main does so only if its own shard may be out of date."""
+    """Sync metadata between all shards, unless this keeper's shard is not `main` and already agrees with `main`."""
     if (here := shards.current_shard()) != shards.MAIN:
         states, faults = metadata_sync.survey(role="keeper", among=(shards.MAIN, here))
         if not faults and states[here].agrees_with(states[shards.MAIN]):

@@ -29,7 +29,7 @@ def read_body(environ: Mapping[str, Any], *, most: int) -> bytes:
 
 
 def _length(environ: Mapping[str, Any]) -> int | None:
-    """Return the Content-Length. Without one, return None if the server terminates the input stream, and else 0."""
+    """Return the Content-Length. If it is absent, return None (read to the end) if the server allows that, else 0."""
     length = environ.get("CONTENT_LENGTH", "")
     if length:
         if not (length.isascii() and length.isdigit()) or len(length) > 18:

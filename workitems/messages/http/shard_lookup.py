@@ -26,7 +26,7 @@ _may_wait = BoundedSemaphore(max(1, settings.WEB_THREADS // 2))  # leaves half o
 def find(token: str) -> tuple[Producer | None, str]:
     """Return the producer that owns this token (None if it is invalid), and the shard of its tenant.
 
-    Raises Moved during the tenant's hand-over, or Unavailable if the token may be on an unreachable shard.
+    Raises Moved while the tenant is moving between shards, or Unavailable if the token may be on an unreachable shard.
     """
     key = token_hash(token)
     known = [[_last_seen[key]]] if _last_seen.get(key) in shards.names() else []
@@ -56,7 +56,7 @@ def at[Found](name: str, call: Callable[[], Found]) -> Found:
 
 
 def after_hand_over[Found](call: Callable[[], Found]) -> Found:
-    """Call a function, and retry for up to HAND_OVER_SECONDS while it raises Moved."""
+    """Call `call`, retrying for up to HAND_OVER_SECONDS while its tenant is moving between shards (Moved)."""
     try:
         return call()
     except Moved:

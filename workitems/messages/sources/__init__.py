@@ -1,4 +1,4 @@
-"""Broker clients for the intake. A broker keeps each message until it is acknowledged. base.py has the interface."""
+"""Clients for the broker queues from which work is enqueued: RabbitMQ, Redis and SQS. base.py has the interface."""
 
 from dataclasses import replace
 

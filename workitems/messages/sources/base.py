@@ -31,7 +31,7 @@ class Queue(Protocol):
         """Acknowledge committed messages, given in their order of arrival, so that the broker deletes them."""
 
     def make_room(self, *, held: int) -> None:
-        """Let the broker deliver more messages although `held` are still unacknowledged."""
+        """Raise the prefetch limit if needed, so that new messages arrive while `held` ones stay unacknowledged."""
 
     def keep_alive(self) -> None:
         """Keep the broker connection alive. Call it every few seconds while the database is unreachable."""

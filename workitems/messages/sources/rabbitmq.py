@@ -75,7 +75,8 @@ class RabbitMQQueue:
             del self._unacknowledged[tag]
 
     def make_room(self, *, held: int) -> None:
-        """Add or cancel a consumer, because the prefetch limit of an existing consumer cannot be changed."""
+        """Adjust the prefetch capacity to `held` unacknowledged messages, by adding or cancelling a consumer."""
+        # The prefetch limit of an existing consumer cannot be changed.
         with self._translate_errors():
             if len(self._consumers) * PREFETCH - held < PREFETCH // 2:
                 self._consumers.append(self._consume())
@@ -121,7 +122,7 @@ class RabbitMQQueue:
         (self._near_limit if isinstance(count, int) and count >= REPUBLISH_AFTER else self._waiting).append(delivery)
 
     def _republish(self) -> None:
-        """Republish the messages that are near the delivery limit. If that fails, deliver them as they are."""
+        """Republish messages near RabbitMQ's delivery limit, to reset their count. On failure, use the originals."""
         due, self._near_limit = self._near_limit, []
         if not due:
             return

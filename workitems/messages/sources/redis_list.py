@@ -100,7 +100,7 @@ class RedisList:
         """Do nothing: Redis has no prefetch limit."""
 
     def keep_alive(self) -> None:
-        """Do nothing: after `redeliver_seconds` another intake gets the message, and its enqueue is deduplicated."""
+        """Do nothing: Redis needs no heartbeat. If a held message is redelivered, its enqueue is deduplicated."""
 
     def close(self) -> None:
         with suppress(Exception):

@@ -18,7 +18,7 @@ _warned: set[str] = set()
 
 
 class OldSpellingWarning(FutureWarning):
-    """Warning that a program used a name from format 1. Python prints this category on stderr by default."""
+    """A warning that a program used a deprecated name from the first release. Python prints it by default."""
 
 
 def warn(old: str, new: str, *, in_code: bool = False) -> None:

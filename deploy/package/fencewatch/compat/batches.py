@@ -1,4 +1,4 @@
-"""Format 1's batch API, in which a worker claims several items at once and runs them sequentially."""
+"""The first release's API for batches, in which a worker claims several items at once and runs them in turn."""
 
 import logging
 import time
@@ -54,7 +54,7 @@ def run_batch(
 
 
 def take_turn(work: Work, *, in_batch: bool) -> None:
-    """Raise OwnershipLost if the claim is no longer held. In a batch, also record that the item has started."""
+    """Prepare to run a claimed item: raise OwnershipLost if the claim is lost, and in a batch record the start."""
     work._still_mine()
     if in_batch and work.job.target != Target.D:  # for target type D, `start` and `begin` record this
         work._beat(Write(Verb.HEARTBEAT, work.claim, progress=1))
@@ -62,7 +62,7 @@ def take_turn(work: Work, *, in_batch: bool) -> None:
 
 
 def join_batch(work: Work, *, deadline: float | None, moved_on: Callable[[], None] | None) -> None:
-    """Set the deadline of `work` to that of its extended lease, and call `moved_on` after each of its heartbeats."""
+    """Attach `work` to a batch of claims: set its lease's `deadline`, and call `moved_on` after each heartbeat."""
     extended = work.extended
 
     def extend_all(heartbeat: Write, *, since: float) -> None:
@@ -90,7 +90,7 @@ class Waiting:
         return claim, self._deadlines.pop(claim)
 
     def extend(self) -> None:
-        """Extend all leases once any of them is a third used up. Drop the claims that are no longer held."""
+        """Extend all waiting claims' leases once a third of any has elapsed, and drop the claims that were lost."""
         now = time.monotonic()
         if all(deadline - now > claim.lease_seconds * 2 / 3 for claim, deadline in self._deadlines.items()):
             return

@@ -1,6 +1,7 @@
-"""Adapters for functions whose signature changed after format 1. After an old import, they accept both signatures.
+"""Adapters that let functions accept their signature from the first release as well as the current one.
 
-Each adapter patches one module, which may be loaded before the rest of its package, so imports here are local.
+They are installed only once a program uses an old import path. Each patches one module, which may be loaded before the
+rest of its package, so this file imports inside its functions.
 """
 
 from collections.abc import Callable, Iterator

@@ -1,4 +1,4 @@
-"""Subcommands, flags and JSON keys of format 1's commands."""
+"""The deprecated subcommands, flags and JSON keys that the commands had in the first release."""
 
 from argparse import SUPPRESS, Action, ArgumentParser, Namespace
 from typing import Any
@@ -35,7 +35,7 @@ def add_flags(command: str, parser: ArgumentParser) -> None:
 
 
 def add_scope_verbs(parser: Any) -> None:
-    """Let `worker` take the subcommands of `worker_scope`, without showing them in its help."""
+    """Add the subcommands of `fencewatch worker_scope` to `fencewatch worker`, their old place, hidden from help."""
     load_command_class("fencewatch.workitems", "worker_scope").add_arguments(parser)
     verbs = parser._actions[-1]
     verbs.required, verbs.help = False, SUPPRESS
@@ -49,7 +49,7 @@ def run_scope_verb(options: dict[str, Any]) -> None:
 
 
 def with_old_keys(kind: str, facts: dict[str, Any]) -> dict[str, Any]:
-    """Add format 1's keys, with their format 1 values, to a JSON object and its nested objects."""
+    """Return a command's JSON output with the keys and values of the first release added, in nested objects too."""
     old = {name: facts[new] for name, new in KEYS.get(kind, {}).items() if new in facts}
     if "stands" in old:
         old["stands"] = _STANDS.get(old["stands"], old["stands"])
@@ -62,8 +62,9 @@ def with_old_keys(kind: str, facts: dict[str, Any]) -> dict[str, Any]:
 
 
 def condition(name: str) -> str:
-    """Return format 1's name for an item's condition if the process uses the old DATABASE_URL, else the current name.
+    """Return the name under which JSON output reports an item's condition, such as `without_progress`.
 
-    The JSON key is the same in both formats, so the output cannot carry both values.
+    The first release called that condition `lying`, under the same JSON key, so the output cannot carry both names. A
+    process that is still configured through the old variable DATABASE_URL gets the old name.
     """
     return "lying" if name == "without_progress" and "DATABASE_URL" in variables.used else name

@@ -66,7 +66,9 @@ def _extend(module: ModuleType) -> None:
 
 
 class _Finder(MetaPathFinder):
-    """Finder for old module names. It also handles new ones, as `from workitems import states` imports by the new name."""
+    """An import finder that resolves old module names, with or without the `fencewatch.` prefix."""
+
+    # New names matter too, because `from workitems import states` imports the submodule by its new name.
 
     def find_spec(self, name: str, path: Sequence[str] | None, target: ModuleType | None = None) -> ModuleSpec | None:
         if name in _EXTENDED:

@@ -1,4 +1,4 @@
-"""Module attributes that were renamed or moved after format 1. A module-level `__getattr__` resolves them lazily."""
+"""Module attributes that were renamed or moved since the first release. A module `__getattr__` resolves them."""
 
 import sys
 from collections.abc import Callable
@@ -61,7 +61,7 @@ NAMES: dict[str, dict[str, str | tuple[str, str]]] = {
 
 
 def restore(module_name: str) -> None:
-    """Make the format 1 names of a `fencewatch` module available on that module."""
+    """Make a `fencewatch` module's attributes available under the names that they had in the first release."""
     module = sys.modules[module_name]
     key = next(old for old in NAMES if current(f"fencewatch.{old}") == module_name)
     vars(module)["__getattr__"] = partial(_find, key)

@@ -1,4 +1,4 @@
-"""Format 1's protocol functions. Each write is fenced by its claim, exactly as in the current protocol."""
+"""Deprecated worker functions from the first release. Each write checks the claim's fence, as current ones do."""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -68,7 +68,7 @@ def hold(claim: Claim, *, using: str = "worker") -> None:
 
 
 def heartbeat_many(marks: Sequence[tuple[Claim, int]], *, using: str = "worker") -> list[bool]:
-    """Extend several leases. Return False for each claim that is no longer held or made no progress."""
+    """Extend the lease of each (claim, progress) pair. Return False for each that is lost or made no progress."""
     return _written((Write(Verb.HEARTBEAT, claim, progress=mark) for claim, mark in marks), using=using)
 
 
@@ -90,7 +90,10 @@ def park_many(outcomes: Sequence[tuple[Claim, str]], *, using: str = "worker") -
 def quarantine_many(
     outcomes: Sequence[tuple[Claim, QuarantineReason]], *, faults: Sequence[str] = (), using: str = "worker"
 ) -> list[bool]:
-    """Quarantine several claims, with optional payload error paths. Return False for each that is lost or has begun."""
+    """Quarantine the items of several claims. Return False for each claim that is lost or has begun its effect.
+
+    `faults` optionally gives, for each claim, the path of the invalid field in its payload.
+    """
     writes = (
         Write(Verb.QUARANTINE, claim, str(reason), detail={"path": faults[place] if faults else ""})
         for place, (claim, reason) in enumerate(outcomes)

@@ -1,4 +1,4 @@
-"""URLs and forms of format 1's dashboard, so that a form that was open during the upgrade can still be submitted."""
+"""The first release's dashboard URLs and forms, so that a form left open during an upgrade can still be submitted."""
 
 import re
 from collections.abc import Callable, Iterable
@@ -78,7 +78,7 @@ def _decide(request: HttpRequest, decision: str) -> HttpResponseBase:
 
 
 def _group(request: HttpRequest, verb: str) -> HttpResponseBase:
-    """Perform an action on the selected items of an inbox group. Without a valid token, show the new-batch form."""
+    """Handle the old form that acts on selected quarantined items. If its token is invalid, preview a batch instead."""
     group, ticks = inbox.group_in(request.POST), _ticks(request.POST, "[0-9a-f]{64}")
     query = inbox._query(group)
     asks = _token(request, "ask", f"group/{query}/{verb}")
@@ -98,7 +98,7 @@ def _group(request: HttpRequest, verb: str) -> HttpResponseBase:
 
 
 def _each(request: Any, ticks: dict[str, int], act: Act, *, form: UUID, then: str) -> HttpResponseBase:
-    """Act on each selected row in its own transaction, with its own token, so that resubmitting the form is idempotent."""
+    """Call `act` for each selected row in its own transaction. Per-row tokens make a resubmission harmless."""
     answers = []
     for key, fence in ticks.items():
         with operator_context(request.user.pk, username=request.user.get_username(), writes=True) as person:
@@ -159,7 +159,7 @@ def spelled(route: str) -> str:
 
 
 def patterns() -> Iterable[URLPattern]:
-    """Return the old routes. They share the new routes' names, so list them first: `reverse` takes the last match."""
+    """Return the old URL patterns. List them before the new ones of the same name, as `reverse` uses the last."""
     return [path(old, _warns(view, old, new), name=name) for old, (view, name, new) in ROUTES.items()]
 
 

@@ -1,4 +1,4 @@
-"""Support for sessions stored by format 1, which name an authentication backend that is no longer configured."""
+"""Support for sessions from the first release, which name an authentication backend that is no longer configured."""
 
 from typing import Any
 
@@ -8,6 +8,6 @@ BACKENDS = {"django.contrib.auth.backends.ModelBackend": "fencewatch.dashboard.p
 
 
 def with_new_backend(session: dict[str, Any]) -> dict[str, Any]:
-    """Replace a session's old backend name. Keeping that backend configured would bypass the sign-in rate limit."""
+    """Return session data with the old authentication backend, which had no rate limit, replaced by the new one."""
     new = BACKENDS.get(session.get(BACKEND_SESSION_KEY, ""))
     return session | {BACKEND_SESSION_KEY: new} if new else session

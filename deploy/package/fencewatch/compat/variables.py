@@ -1,4 +1,4 @@
-"""Environment variables of format 1. They have no prefix, so a host project may use the same names for itself."""
+"""The first release's environment variables. They lack the FENCEWATCH_ prefix, so they may belong to a host project."""
 
 import os
 import sys
