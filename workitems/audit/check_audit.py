@@ -73,7 +73,7 @@ class Unchecked(Exception):
 
 
 class Chain:
-    """A sequence of seals in ascending order, packed into 88 bytes each because an export may have millions."""
+    """The audit log's seals (Merkle checkpoints) in order, packed into 88 bytes each as an export may have millions."""
 
     def __init__(self):
         self.numbers, self.counts, self.hashes = array.array("Q"), array.array("Q"), bytearray()
@@ -95,7 +95,7 @@ class Chain:
 
 
 class ZipInPieces(io.BufferedReader):
-    """A reader that rejects reads over 1 MiB, because zipfile loads a central directory of any size in one read."""
+    """A ZIP file reader that rejects reads over 1 MiB, so that a huge central directory cannot exhaust memory."""
 
     def read(self, size=-1):
         if size is not None and size > MAX_BYTES:
@@ -156,7 +156,8 @@ def sha256(data):
 
 
 def leaf_of(entry):
-    """Return an entry's RFC 6962 leaf hash over 0x00, a label, and each field (length-prefixed, or 0x00 for null)."""
+    """Return an audit entry's Merkle leaf hash (RFC 6962), computed over a label and all of the entry's fields."""
+    # The input is 0x00, the label, and each field: length-prefixed, or 0x00 for null.
     names = NAMES if "os_user" in entry else FORMER_NAMES
     if not isinstance(entry, dict) or set(entry) != set(names):
         raise Wrong("an entry does not have the fields of format 1")
@@ -197,7 +198,7 @@ def chained_of(previous, seal, entries, total, root):
 
 
 def check_entry(line, seals):
-    """Verify an entry against its seal's Merkle root, and its reason against the entry's salted hash."""
+    """Verify an audit entry's Merkle inclusion proof against `seals`, and its reason text against its salted hash."""
     name = f"entry {line['entry'].get('entry_id')}"
     text = line.get("text")
     if text is not None:
@@ -215,7 +216,7 @@ def check_entry(line, seals):
 
 
 def chain_of(document, chain):
-    """Verify a chain of seals. Return it as a Chain, with a description of the restores that the document records."""
+    """Verify that each seal follows from the one before. Return the Chain, and a text about any database restores."""
     seals, before, last = Chain(), bytes.fromhex(document["previous"]), None
     restores = document.get("restores", ())
     after_gap = {line["seal"] for line in restores if facts_of(line).get("last_seal") == line["seal"] - 1}
@@ -230,14 +231,14 @@ def chain_of(document, chain):
 
 
 def facts_of(line):
-    """Return the parsed subject of an entry that records a restore."""
+    """Return the details (the JSON field `subject`) of an audit entry that records a database restore."""
     if line["entry"]["verb"] not in ("restored", "seals_lost"):
         raise Wrong(f"entry {line['entry']['entry_id']} records no restore")
     return json_of(line["entry"]["subject"], "the subject of a restore")
 
 
 def check_restore(line, seals):
-    """Verify an entry that records a restore, and return its description, preceded by a newline."""
+    """Verify an audit entry that records a database restore, and return its description, preceded by a newline."""
     check_entry(line, seals)
     facts = facts_of(line)
     words = LOST_SEALS if "last_seal" in facts else LOST_PERIOD if facts.get("lost_since") else LOSSLESS
@@ -268,7 +269,7 @@ def signed_by(note, key):
 
 
 def read_note(note):
-    """Return the fields of a checkpoint note. Raise Wrong if its chained hash does not match its other fields."""
+    """Return the fields of a signed checkpoint. Raise Wrong if its chained hash does not match its other fields."""
     lines = note[1]
     fields = dict(line.split(" ", 1) for line in lines[2:] if " " in line)
     if len(lines) != 2 + len(SEAL_FIELDS) or lines[1] != SEAL or tuple(fields) != SEAL_FIELDS:
@@ -290,7 +291,7 @@ def check_note(text, keys):
 
 
 def read_key(line):
-    """Parse a public key line, `name+mark+key`, into name, key id and raw key."""
+    """Parse a public key line, `name+key id+base64 key`, into its three parts."""
     name, _, rest = line.strip().partition("+")
     mark, _, encoded = rest.partition("+")
     try:
@@ -325,7 +326,7 @@ def keys_of(options):
 
 
 def with_successors(keys, rotations):
-    """Extend `keys` with their successors. A rotation note must be signed by both the old and the new key."""
+    """Add to the trusted `keys` those that replaced them. Both keys must have signed each note in `rotations`."""
     unread = [read_signed(text) for text in rotations]
     while True:
         for note in unread:
@@ -345,7 +346,7 @@ def with_successors(keys, rotations):
 
 
 def require_in_chain(fields, seals):
-    """Return a checkpoint's seal number. Raise Wrong if the chain lacks that seal or differs from it."""
+    """Return a published checkpoint's seal number. Raise Wrong if `seals` lacks that seal or has a different hash."""
     seal = int(fields["seal"])
     found = seals.get(seal)
     if found is None:

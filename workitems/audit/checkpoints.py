@@ -1,7 +1,8 @@
-"""Checkpoints: seals of the audit log, written as signed notes for publication outside the database.
+"""Checkpoints: seals (Merkle roots) of the audit log, written as signed notes for publication outside the database.
 
 A note holds every input of the seal's hash, so the hash can be recomputed from the note alone. Signing is
-deterministic, so publishing a seal twice is harmless. Rotation notes link the first signing key to the current one.
+deterministic: publishing a seal twice gives the same note. When the signing key is replaced, a rotation note signed by
+both keys lets verifiers trust the new one.
 """
 
 import datetime
@@ -52,14 +53,14 @@ class Seal:
 
     @property
     def checkpoint(self) -> Checkpoint:
-        """The fields of this seal that `verify` compares with the published copy."""
+        """This seal as a `Checkpoint`: the fields that verification compares with the copy outside the database."""
         return Checkpoint(
             seal_id=self.seal_id, entries_total=self.entries_total, chained=self.chained, sealed_at=self.sealed_at
         )
 
     @property
     def is_consistent(self) -> bool:
-        """True if the chained hash matches the seal's other fields."""
+        """True if the seal's stored chained hash equals the one recomputed from its other fields."""
         return self.chained == chained_of(
             previous=self.previous,
             seal_id=self.seal_id,
@@ -69,7 +70,7 @@ class Seal:
         )
 
     def note(self, key: SigningKey) -> str:
-        """Return this seal as a note signed with `key`."""
+        """Return this seal as a text for publication: a C2SP signed note, signed with `key`."""
         hashes = (self.root.hex(), self.previous.hex(), self.chained.hex())
         values = (self.seal_id, self.entries, self.entries_total, *hashes, _time(self.sealed_at))
         lines = [key.name, SEAL, *(f"{name} {value}" for name, value in zip(_SEAL_FIELDS, values, strict=True))]
@@ -88,7 +89,7 @@ class Rotation:
 
 @dataclass(frozen=True, kw_only=True)
 class Published:
-    """The contents of a publication target: signed seals, key rotations and unsigned checkpoint lines."""
+    """Everything published outside the database for an audit log: signed seals, key rotations, unsigned checkpoints."""
 
     seals: tuple[tuple[Seal, Note], ...] = ()
     rotations: tuple[Rotation, ...] = ()
@@ -122,14 +123,14 @@ def seal_of(row: Sequence[Any]) -> Seal:
 
 
 def numbered(seal_id: int | None = None, *, using: str = "keeper") -> Seal | None:
-    """Return the seal with this number, by default the newest, or None if there is no such seal."""
+    """Return the audit log's seal (Merkle checkpoint) with this number, by default the newest, or None."""
     sql = "SELECT seal_id, sealed_at, entries, entries_total, root, previous, chained FROM fencewatch.seal_numbered(%s)"
     row = fetch_row(sql, [seal_id], using=using)
     return None if row is None else seal_of(row)
 
 
 def rotation(*, old: SigningKey, new: SigningKey, after_seal: int, at: datetime.datetime) -> str:
-    """Return a key rotation note, signed by the old key and by the new key of the same name."""
+    """Return a note, signed by both keys, which says that `new` replaces `old` after seal number `after_seal`."""
     values = (old.public.line, new.public.line, after_seal, _time(at))
     lines = [old.name, ROTATION, *(f"{name} {value}" for name, value in zip(_ROTATION_FIELDS, values, strict=True))]
     return signed("\n".join(lines) + "\n", old, new)
@@ -183,7 +184,7 @@ def check_signatures(published: Published, trusted: Iterable[PublicKey]) -> list
 
 
 def read_seal(note: Note) -> Seal:
-    """Parse a note into a Seal. Raise ValueError if a field is missing or invalid, or the chained hash is wrong."""
+    """Parse a published signed note into a Seal. Raise ValueError for a missing or invalid field, or a wrong hash."""
     fields = _fields(note, _SEAL_FIELDS)
     try:
         found = Seal(

@@ -76,7 +76,7 @@ class EntryFilters:
 
     @property
     def conditions(self) -> list[str]:
-        """The SQL conditions on an entry `e`, with placeholders from `params`. `keys` adds the tenant condition."""
+        """The filters, except the tenant, as SQL conditions on the entry alias `e`, with placeholders from `params`."""
         wanted = {
             "e.at >= %(since)s": self.since,
             "e.at < %(until)s": self.until,
@@ -98,7 +98,7 @@ class EntryFilters:
 
 @dataclass(frozen=True, kw_only=True)
 class Entry:
-    """One entry of the audit log. `reason` is None if none was given or it was erased; erasure keeps `text_hash`."""
+    """One entry of the audit log. `reason` is None if the user gave none, or if it was erased (its hash remains)."""
 
     entry_id: int
     at: datetime.datetime
@@ -162,7 +162,7 @@ class Entry:
 
     @property
     def about(self) -> str:
-        """A short summary of the entry's subject, such as a job type or a role (not an item or user), or ''."""
+        """A short text for what the entry is about, such as a job type or a role. Empty if that is an item or user."""
         facts = self._facts
         if "erasure" in facts:
             number = (facts.get("found") or facts.get("erased") or {}).get("operations")
@@ -174,7 +174,7 @@ class Entry:
 
     @property
     def about_person(self) -> int | None:
-        """The id of the user whose membership changed, or None."""
+        """The id of the user whose role this audit entry changed, or None."""
         person = self._facts.get("user_id")
         return person if isinstance(person, int) else None
 
@@ -186,7 +186,7 @@ class Entry:
 
     @property
     def subject_rows(self) -> list[tuple[str, Any, Any]]:
-        """The subject as (name, old value, new value) rows. A field that records no change has only the new value."""
+        """The entry's details as (name, old value, new value) rows. The old value is None except for a change."""
         subject = self.subject if isinstance(self.subject, dict) else {}
         before, after = subject.get("was") or {}, subject.get("is") or {}
         if not isinstance(before, dict) or not isinstance(after, dict):
@@ -208,7 +208,7 @@ class EntryPage:
 
 
 def audit_scope() -> Scope:
-    """Return the tenants in which the current user has the `read_audit` permission; membership is not enough."""
+    """Return the tenants whose audit entries the current user may read: those with the `read_audit` permission."""
     every, tenants = fetch_row(
         "SELECT fencewatch.person_may('read_audit', NULL), fencewatch.tenants_open_to('read_audit')", using=DASHBOARD
     )
@@ -245,7 +245,7 @@ def keys(
     ascending: bool,
     up_to_seal: int | None = None,
 ) -> list[tuple[datetime.datetime, int]]:
-    """Return the (time, id) keys of up to `take` entries after `position`, sealed by `up_to_seal` if given."""
+    """Return (time, id) of the next `take` matching entries after `position`, in seals up to `up_to_seal` if given."""
     allowed = scope.only(filters.tenant)
     if allowed.is_empty:
         return []

@@ -55,7 +55,7 @@ class ExportBroken(FencewatchError):
 
 @dataclass(frozen=True, kw_only=True)
 class Export:
-    """The result of `begin`: the outcome (`applied`, `refused` or `busy`) and its reason.
+    """An audit log export as `begin` returns it. `outcome` is `applied`, or `refused` or `busy` with a reason code.
 
     The export contains the entries in `scope` that were sealed up to and including seal `up_to_seal`.
     """
@@ -69,7 +69,7 @@ class Export:
 
 
 def begin(filters: EntryFilters, *, form: str, reason: str) -> Export:
-    """Record the start of an export, which fixes the entries that it contains. Needs a writable signed context."""
+    """Audit the start of an export, which fixes the entries that it contains. Needs `operator_context(writes=True)`."""
     sql = (
         "SELECT outcome, because, export_id, up_to_seal, every_tenant, tenants, clock_timestamp()"
         " FROM fencewatch.begin_export(%(form)s, %(filter)s::jsonb, %(tenant)s, %(reason)s)"
@@ -81,14 +81,17 @@ def begin(filters: EntryFilters, *, form: str, reason: str) -> Export:
 
 
 def end(export: Export, *, rows: int, sha256: bytes, whole: bool) -> bool:
-    """Record the end of an export, or return False if that was already done. Needs a writable signed context."""
+    """Audit the end of an export, or return False if that was already done. Needs `operator_context(writes=True)`."""
     sql = "SELECT outcome FROM fencewatch.end_export(%(export)s, %(rows)s::bigint, %(sha256)s, %(whole)s)"
     params = {"export": export.export_id, "rows": rows, "sha256": sha256, "whole": whole}
     return bool(fetch_value(sql, params, using=DASHBOARD) == "applied")
 
 
 def require_permissions(export: Export) -> None:
-    """Raise ExportBroken if the user lost a permission. Call it per chunk, or row security silently omits entries."""
+    """Raise ExportBroken if the user may no longer read or export the audit entries of this export.
+
+    Call it for each chunk. Otherwise row-level security would silently omit entries once a permission is revoked.
+    """
     sql = (
         "SELECT CASE WHEN %(every)s"
         " THEN fencewatch.person_may('export_audit', NULL) AND fencewatch.person_may('read_audit', NULL)"
@@ -100,7 +103,10 @@ def require_permissions(export: Export) -> None:
 
 
 def covering_checkpoint(up_to_seal: int) -> tuple[int | None, str | None]:
-    """Return (seal, note) of the first published checkpoint covering `up_to_seal`, else the newest, else two Nones."""
+    """Return the first published checkpoint at or after seal `up_to_seal`, or else the newest one.
+
+    The result is (seal number, signed note), or (None, None) if nothing has been published.
+    """
     found = fetch_row(
         "(SELECT seal_id, note FROM fencewatch.audit_publication WHERE seal_id >= %(seal)s ORDER BY seal_id LIMIT 1)"
         " UNION ALL"

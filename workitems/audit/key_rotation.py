@@ -8,7 +8,7 @@ from fencewatch.workitems.db import shards
 
 
 def rotate_key(path: Path, place: publication.Target) -> SigningKey:
-    """Publish a new key for each shard, signed by the old and the new one, then store it in `path` and return it."""
+    """Replace the audit signing key in `path` with a new one, after publishing the change to `place` for each shard."""
     following = path.with_name(path.name + ".next")
     old = read_key(path)
     for name in shards.names():

@@ -1,4 +1,4 @@
-"""Detection of lost seals. A database that lacks a published seal was restored, or its audit log was truncated."""
+"""Detection of published audit seals that the database no longer has, after a restore or a truncation of its log."""
 
 from collections.abc import Iterable, Iterator, Sequence
 
@@ -18,9 +18,10 @@ class NotInLog(FencewatchError):
 
 
 def missing(newest_first: Iterable[Seal], *, using: str) -> Iterator[Seal]:
-    """Yield the published seals that the log lacks and has not recorded as lost, stopping at the first that it has.
+    """Yield the published seals that the database's audit log lacks, except those already recorded as lost.
 
-    Raises NotInLog if the log has a seal with the same time but a different hash, which no restore can cause.
+    It stops at the first seal that the log has. Raises NotInLog if the log's seal has the same time but a different
+    hash: that means a rewritten log, not a restore.
     """
     entered = fetch_all("SELECT * FROM fencewatch.lost_seals()", using=using)
     for seal in newest_first:
@@ -34,9 +35,9 @@ def missing(newest_first: Iterable[Seal], *, using: str) -> Iterator[Seal]:
 
 
 def account_for(newest_first: Iterable[Seal], *, using: str) -> None:
-    """Record missing published seals as lost if a restore explains them, and raise NotInLog otherwise.
+    """Handle published seals that the audit log lacks: record them as lost if a database restore explains that.
 
-    If a failover cannot explain them either, the database is suspended first.
+    Otherwise raise NotInLog, after suspending the database unless a failover may be the reason.
     """
     lacking = missing(newest_first, using=using)
     newest = next(lacking, None)
@@ -52,7 +53,7 @@ def account_for(newest_first: Iterable[Seal], *, using: str) -> None:
 
 
 def enter(newest_first: Sequence[Seal], *, using: str) -> None:
-    """Write a `seals_lost` audit entry for these seals."""
+    """Record in the audit log (as `seals_lost`) that a database restore lost these already published seals."""
     first, last = newest_first[-1], newest_first[0]
     values = (first.seal_id, last.seal_id, first.sealed_at, last.sealed_at)
     execute("SELECT fencewatch.enter_lost_seals(%s, %s, %s, %s)", values, using=using)

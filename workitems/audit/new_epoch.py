@@ -1,4 +1,4 @@
-"""The step of `fencewatch restored` that reconciles the audit log with its published seals."""
+"""The step of `fencewatch restored` that compares the restored audit log with the seals published outside it."""
 
 from django.conf import settings
 from django.core.management.base import CommandError
@@ -10,9 +10,10 @@ from fencewatch.workitems.db.statements import execute
 
 
 def step(*, using: str, epoch: Epoch) -> list[str]:
-    """Skip the ids of lost audit entries, record the published seals that were lost, and return lines to print.
+    """Update the audit log after a database restore, and return lines to print.
 
-    If the published seals cannot be read now, the keeper records them later. Raises CommandError if a published seal is
+    It advances the entry id sequence, so that the ids of lost entries are not reused, and records which published seals
+    were lost. If those cannot be read now, the keeper records them later. Raises CommandError if a published seal is
     missing although the restore was declared lossless.
     """
     if epoch.lost_since and epoch.lost_until:

@@ -25,11 +25,11 @@ class TooFar(FencewatchError):
 
 
 def prove(entry_id: int, *, key: SigningKey | None = None, using: str = "owner") -> dict[str, Any] | None:
-    """Return an entry's inclusion proof as JSON data, or None if the entry is unsealed or the role may not read it.
+    """Return an audit entry's Merkle inclusion proof as JSON data, or None if it is unsealed or not readable.
 
-    The proof ends at the first published checkpoint that covers the entry, or else at the newest seal, signed with
-    `key` if given. The `owner` connection can prove any entry; the dashboard's needs a signed context and proves only
-    entries that the user may read. Raises TooFar.
+    The proof leads to the first published checkpoint that covers the entry. If there is none, it leads to the newest
+    seal, signed with `key` if given. The database alias `owner` can prove any entry; the dashboard's alias needs
+    `operator_context`, and proves only entries that the user may read. Raises TooFar.
     """
     found = sealed([entry_id], using=using)
     if not found:
@@ -57,15 +57,16 @@ def prove(entry_id: int, *, key: SigningKey | None = None, using: str = "owner")
 
 
 def restores(*, using: str) -> list[dict[str, Any]]:
-    """Return the sealed entries that record restores, in the format of `sealed`. They explain gaps in seal numbers."""
+    """Return the audit entries that record database restores, with proofs. They explain gaps in the seal numbers."""
     entries = fetch_value("SELECT fencewatch.restore_entries()", using=using)
     return sealed(entries, using=using) if entries else []
 
 
 def sealed(entries: Sequence[int], *, using: str) -> list[dict[str, Any]]:
-    """Return entries with their text (unless erased), seal, leaf index and inclusion path, sorted by seal and index.
+    """Return these audit entries, each with its reason text (unless erased) and its Merkle path within its seal.
 
-    Unsealed entries, and those that the role may not read, are omitted.
+    They are sorted by seal and leaf index. Unsealed entries, and those that the database role may not read, are
+    omitted.
     """
     rows = fetch_all(
         f"SELECT l.seal_id, l.place, s.entries, encode(t.salt, 'hex'), t.reason, t.evidence, {FIELDS}"  # noqa: S608

@@ -40,26 +40,26 @@ class Unpublished(FencewatchError):
 
 
 class Target(Protocol):
-    """A write-once store for published notes, keyed by name."""
+    """A write-once store outside the database for the audit log's signed checkpoints (notes), keyed by name."""
 
     def add(self, name: str, text: str) -> None:
-        """Store a note, idempotently. Raise Unpublished if the name already holds a different text."""
+        """Store a signed checkpoint, idempotently. Raise Unpublished if `name` already holds a different text."""
 
     def texts(self) -> Iterator[str]:
-        """Yield every stored note."""
+        """Yield the text of every signed checkpoint and key rotation in the store."""
 
     def newest_first(self) -> Iterator[str]:
-        """Lazily yield the notes of seals, newest first."""
+        """Lazily yield the texts of the signed checkpoints, newest first, without the key rotations."""
 
 
 class Folder:
-    """A publication target in a local directory: a subdirectory per day, a file per note. Copy it to another host."""
+    """A local directory that stores signed audit checkpoints, one file each, by day. Back it up to another host."""
 
     def __init__(self, path: Path, below: str = "") -> None:
         self._root, self._path = path, path / below
 
     def add(self, name: str, text: str) -> None:
-        """Store a note atomically, by writing a temporary file and hard-linking it to its name."""
+        """Store a signed checkpoint atomically, by writing a temporary file and hard-linking it to its name."""
         target = self._path / name
         temporary = target.with_name(f".{secrets.token_hex(8)}")
         try:
@@ -99,7 +99,7 @@ class Folder:
 
 
 class Bucket:
-    """A publication target below an S3 prefix, with boto3's credentials. Failed requests are not retried."""
+    """An S3 prefix that stores signed audit checkpoints. It uses boto3's credentials and does not retry requests."""
 
     def __init__(self, *, bucket: str, prefix: str, client: Any = None) -> None:
         self._bucket = bucket
@@ -112,7 +112,7 @@ class Bucket:
         )
 
     def add(self, name: str, text: str) -> None:
-        """Store a note with a conditional PUT, which fails if the object exists."""
+        """Store a signed checkpoint with a conditional PUT, so that an existing object is never overwritten."""
         with _translate_s3_errors():
             try:
                 self._client.put_object(
@@ -157,7 +157,7 @@ class Bucket:
 
 
 class File:
-    """A read-only publication target: a single saved file of notes and checkpoint lines."""
+    """A single file with saved audit checkpoints, which can be verified against but not published to."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -173,12 +173,12 @@ class File:
         yield "\n".join(line.rstrip() for line in text.split("\n"))  # copying from a terminal adds spaces
 
     def newest_first(self) -> Iterator[str]:
-        """Yield nothing: only publishing needs this order, and a file is read-only."""
+        """Yield nothing. Only publishing calls this method, and checkpoints cannot be published to a single file."""
         return iter(())
 
 
 def target_at(address: str) -> Target:
-    """Return the current shard's publication target at `s3://bucket/prefix`, in a directory, or in an existing file."""
+    """Open the current shard's checkpoint store at `address`: `s3://bucket/prefix`, a directory or an existing file."""
     below = "" if shards.current_shard() == shards.MAIN else f"{_OTHERS}/{shards.current_shard()}"
     if address.startswith("s3://"):
         parts = urlsplit(address)
@@ -230,7 +230,7 @@ def hand_over(target: Target, old: SigningKey, new: SigningKey, *, using: str = 
 
 
 def published(target: Target) -> Published:
-    """Parse all notes in the target. Raises Unpublished if it is unreadable, or ValueError for an invalid note."""
+    """Parse all checkpoints in a store. Raises Unpublished if it is unreadable, or ValueError for an invalid one."""
     return read_published(target.texts())
 
 
@@ -251,13 +251,13 @@ def newest_seals(target: Target) -> Iterator[Seal]:
 
 
 def require_not_suspended(*, using: str) -> None:
-    """Raise Unpublished if the database is suspended: it may be a copy of production that has production's key."""
+    """Raise Unpublished if the database is suspended, so that a restored copy cannot sign with production's key."""
     if suspension := marks.check_in(using=using, advance=False, force=True):
         raise Unpublished(f"nothing is signed while the database is suspended. {status.explain(suspension)}")
 
 
 def _require_same(name: str, *, existing: str, text: str) -> None:
-    """Raise Unpublished unless both notes have the same body. Their signatures may differ after a key rotation."""
+    """Raise Unpublished unless two signed notes have the same text. Signatures may differ, after a key rotation."""
     if existing.partition("\n\n")[0] != text.partition("\n\n")[0]:
         raise Unpublished(f"{name} is published already with another text: history was rewritten.")
 

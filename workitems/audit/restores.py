@@ -1,7 +1,7 @@
 """Database restores, as recorded in the audit log.
 
-A `restored` entry starts an epoch and gives the lost period. A `seals_lost` entry lists the published seals that the
-restore lost. Its own seal gets a higher number than all of them, so no published seal number is reused.
+A `restored` entry gives the period whose data the restore lost. A `seals_lost` entry lists the seals (Merkle
+checkpoints) that had been published and were lost. Sealing resumes above their numbers, so none is published twice.
 """
 
 import datetime
@@ -24,7 +24,7 @@ AS_JSON = (
 
 @dataclass(frozen=True, kw_only=True)
 class LostSeals:
-    """A `seals_lost` entry: the range of published seals that a restore lost. `seal_id` is the entry's own seal."""
+    """An audit entry for the range of published seals that a restore lost. `seal_id` is the seal covering the entry."""
 
     first: int
     last: int
@@ -38,7 +38,7 @@ class LostSeals:
 
 @dataclass(frozen=True, kw_only=True)
 class Restore:
-    """A `restored` audit entry with its `seals_lost` entries. The lost period is None if nothing was lost."""
+    """A database restore as the audit log records it: the lost period (None if lossless) and lost published seals."""
 
     entry_id: int
     at: datetime.datetime
@@ -51,11 +51,12 @@ class Restore:
 
     @property
     def since(self) -> datetime.datetime | None:
-        """The start of the lost period, or the time of a lost seal if that is earlier."""
+        """The time from which this restore lost data: `lost_since`, or the time of a lost seal if that is earlier."""
         return self.lost_since and min([self.lost_since, *(lost.since for lost in self.lost_seals)])
 
     def explains(self, missing: Checkpoint) -> bool:
-        """Return True if sealed entries show that this restore lost the checkpoint, by its number or by its time."""
+        """Return True if this restore accounts for a published checkpoint missing from the log, by number or time."""
+        # Only entries that are sealed themselves count.
         if self.seal_id is None or self.lost_since is None or self.lost_until is None:
             return False
         if any(lost.covers(missing.seal_id) and (lost.seal_id or 0) > lost.last for lost in self.lost_seals):
@@ -63,7 +64,7 @@ class Restore:
         return missing.sealed_at is not None and self.lost_since <= missing.sealed_at <= self.lost_until
 
     def sentences(self, lost: Sequence[Checkpoint] = ()) -> list[str]:
-        """Describe this restore for `audit verify`. `lost` comes from the published notes, not from the log."""
+        """Describe this restore for `fencewatch audit verify`. `lost` lists the published checkpoints that it lost."""
         head = f"entry {self.entry_id}: epoch {self.epoch} began at {_utc(self.at)}"
         if self.since is None or self.lost_until is None:
             return [f"{head}, after a move or a restore that is recorded as lossless"]
@@ -81,12 +82,12 @@ class Restore:
 
 
 def read(*, using: str) -> tuple[Restore, ...]:
-    """Return the restores recorded in the audit log, oldest first. Needs the owner role."""
+    """Return the database restores recorded in the audit log, oldest first. `using` must connect as the owner role."""
     return from_json(fetch_value(f"SELECT {AS_JSON}", using=using))
 
 
 def from_json(text: str | None) -> tuple[Restore, ...]:
-    """Parse the result of `AS_JSON` into restores, skipping entries with a malformed subject."""
+    """Parse the result of the SQL subquery `AS_JSON` into database restores, skipping malformed audit entries."""
     return tuple(_restores(json.loads(text or "[]")))
 
 

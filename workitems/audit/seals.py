@@ -49,7 +49,7 @@ class Verified:
     """The result of verifying the audit log.
 
     `unsealed` counts the entries that wait for a seal, and `lag_seconds` is the age of the oldest. `restores` pairs
-    each restore with the published checkpoints that it lost; `checkpoints` counts the remaining ones.
+    each database restore with the published checkpoints that it lost. `checkpoints` counts those that were not lost.
     """
 
     entries: int
@@ -115,7 +115,7 @@ def _node(left: bytes, right: bytes) -> bytes:
 
 
 def leaf_of(fields: Sequence[str | None]) -> bytes:
-    """Return an entry's leaf hash (format 1) from its columns as text. Values are length-prefixed; null is 0x00."""
+    """Return an audit entry's Merkle leaf hash, from its columns as text. Values are length-prefixed; null is 0x00."""
     parts = [LEAF_LABEL]
     for value in fields:
         if value is None:
@@ -127,7 +127,7 @@ def leaf_of(fields: Sequence[str | None]) -> bytes:
 
 
 def seal(*, limit: int = 5_000, using: str = "keeper") -> int:
-    """Seal at most `limit` waiting entries, and return their number. Uncommitted entries go into a later seal."""
+    """Seal up to `limit` committed, unsealed audit entries under a new Merkle root, and return their number."""
     return int(fetch_value("SELECT fencewatch.seal(%s)", [limit], using=using))
 
 
@@ -138,7 +138,7 @@ def checkpoint(*, using: str = "owner") -> Checkpoint | None:
 
 
 def verify(*, checkpoints: Sequence[Checkpoint] = (), using: str = "owner") -> Verified:
-    """Recompute every leaf, root and chained hash, and compare them with the stored seals and with `checkpoints`.
+    """Check the audit log for tampering: recompute all hashes, and compare them with its seals and with `checkpoints`.
 
     The whole log is streamed from one snapshot. Mismatches are listed in the result, not raised.
     """
@@ -194,7 +194,7 @@ def _chain(using: str, checkpoints: Sequence[Checkpoint], losses: _Losses, fault
 
 
 def _note_loss(missing: Checkpoint, losses: _Losses) -> bool:
-    """Attribute a missing checkpoint to the first restore that explains it. Return False if none does."""
+    """Add a published checkpoint that the log lacks to the first restore that explains it. False if none does."""
     for restore, lost in losses:
         if restore.explains(missing):
             lost.append(missing)
@@ -203,7 +203,10 @@ def _note_loss(missing: Checkpoint, losses: _Losses) -> bool:
 
 
 def _batches(using: str, faults: _Discrepancies) -> int:
-    """Verify each leaf against its entry, and each batch against its Merkle root. Return the number of leaves."""
+    """Recompute each audit entry's leaf hash and each seal's Merkle root, and return the number of leaves.
+
+    Mismatches with the stored hashes are added to `faults`.
+    """
     rows = _stream(
         using,
         "SELECT coalesce(l.seal_id, s.seal_id), s.entries, s.root, l.place, l.entry_id, l.leaf,"  # noqa: S608
@@ -258,7 +261,10 @@ def _text_fits(text_hash: str | None, salt: bytes, reason: str, evidence: str) -
 
 
 def _waiting(using: str, faults: _Discrepancies) -> tuple[int, float]:
-    """Return the number of unsealed entries and the oldest one's age in seconds. Report any not queued for sealing."""
+    """Return the number of unsealed audit entries, and the age of the oldest in seconds.
+
+    An unsealed entry that is not queued for sealing was inserted from outside, and is added to `faults`.
+    """
     rows = fetch_all(
         "SELECT e.entry_id FROM fencewatch.audit_entry e LEFT JOIN fencewatch.audit_leaf l USING (entry_id)"
         " LEFT JOIN fencewatch.audit_unsealed u USING (entry_id) WHERE l.entry_id IS NULL AND u.entry_id IS NULL"

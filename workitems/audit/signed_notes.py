@@ -49,7 +49,7 @@ class Note:
 
 
 def signed(body: str, *keys: SigningKey) -> str:
-    """Return `body` as a note signed with these keys. It must end with a newline and contain no empty line."""
+    """Return `body` with a signature from each key appended. `body` must end with a newline and have no empty line."""
     lines = []
     for key in keys:
         encoded = base64.b64encode(key.public.mark + key.sign(body.encode())).decode()

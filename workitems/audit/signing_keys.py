@@ -42,7 +42,7 @@ class PublicKey:
 
     @property
     def line(self) -> str:
-        """The key as `name+mark+key`, which C2SP calls a verifier key."""
+        """The public key as one line, `name+key id+base64 key`: a verifier key in the C2SP signed note format."""
         return f"{self.name}+{self.mark.hex()}+{base64.b64encode(ED25519 + self.raw).decode()}"
 
     def fits(self, message: bytes, signature: bytes) -> bool:
@@ -89,7 +89,7 @@ def make_key(name: str) -> SigningKey:
 
 
 def read_public(line: str) -> PublicKey:
-    """Parse a public key line, `name+mark+key`. Raise BadKey if it is malformed or the key id does not match."""
+    """Parse a public key line, `name+key id+base64 key`. Raise BadKey if it is malformed or the id does not match."""
     parts = line.strip().split("+", 2)
     if len(parts) != 3 or not NAME.fullmatch(parts[0]):
         raise BadKey("this is no public key: `fencewatch audit key` prints one, name+mark+key.")

@@ -34,7 +34,7 @@ class ReconcileRun(ReadOnlyModel):
 
 
 class ActionToken(ReadOnlyModel):
-    """An action's idempotency token with its stored first result, visible to the user who sent it."""
+    """The idempotency token of a submitted operator action, with the stored result. Only its sender can see it."""
 
     token = models.UUIDField(primary_key=True)
     user_id = models.BigIntegerField()
@@ -85,7 +85,7 @@ class PayloadCheck(ReadOnlyModel):
 
 
 class Replacement(ReadOnlyModel):
-    """The link between a replaced operation and its replacement."""
+    """The link from an operation to the new one, with a new payload, that a user enqueued to replace it."""
 
     replaced_digest = models.BinaryField(primary_key=True)
     new_digest = models.BinaryField()
@@ -180,7 +180,7 @@ class Twin(ReadOnlyModel):
 
 
 class IntakeRejected(ReadOnlyModel):
-    """An incoming message that the intake could not turn into an item."""
+    """A broker message or HTTP request that could not be turned into a work item."""
 
     rejected_id = models.BigIntegerField(primary_key=True)
     tenant_digest = models.BinaryField(null=True)
@@ -201,7 +201,7 @@ class IntakeRejected(ReadOnlyModel):
 
 
 class NoticeChannel(ReadOnlyModel):
-    """The delivery status of a notification channel. Its URLs and recipients are stored only in a file."""
+    """The delivery status of a notification channel. Its URLs and recipients are in a file, not in the database."""
 
     channel = models.TextField(primary_key=True)
     tried_at = models.DateTimeField(null=True)
@@ -249,7 +249,7 @@ class Batch(ReadOnlyModel):
 
 
 class BatchItem(ReadOnlyModel):
-    """One item of a batch, with its state and fence when it was added, its forecast and its result."""
+    """One item of a batch: its state and fence when it was added, and the action's predicted and actual result."""
 
     pk = models.CompositePrimaryKey("batch_id", "place")
     batch_id = models.UUIDField()

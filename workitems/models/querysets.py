@@ -33,7 +33,7 @@ class DatabaseClock(Func):
 
 
 class ProgressAllowance(Func):
-    """The interval for which a claim may make no progress. NULL for an unregistered job type."""
+    """An SQL expression for how long a claim may go without progress. NULL for an unregistered job type."""
 
     template = "make_interval(secs => %(expressions)s)"
     output_field = models.DurationField()
@@ -48,7 +48,7 @@ def refuse(*args: object, **kwargs: object) -> NoReturn:
 
 
 class WithDigest(Func):
-    """SQL condition: the item has one of these digests. It uses `places_of`, as the work table has no digest index."""
+    """SQL condition: the item has one of these digests. The work table lacks a digest index, so it matches by ctid."""
 
     template = '"fencewatch"."work_item".ctid = ANY ((SELECT fencewatch.places_of(%(expressions)s::bytea[]))::tid[])'
     output_field = models.BooleanField()
@@ -93,7 +93,8 @@ class WorkItemQuerySet[Row: models.Model](TenantQuerySet[Row]):
         return self.filter(WithDigest(Value(list(digests))))
 
     def in_state(self, *states: State) -> Self:
-        """Filter to unclosed items in these states. For `claimed`, add `attempts > 0` to match the partial index."""
+        """Filter to items in these states, except those that a user has closed."""
+        # `attempts > 0` lets PostgreSQL use the partial index of claimed items.
         wanted = Q(state__in=[state.value for state in states if state is not State.CLAIMED], closed=False)
         if State.CLAIMED in states:
             wanted |= Q(state=State.CLAIMED.value, attempts__gt=0)
@@ -114,8 +115,8 @@ class WorkItemQuerySet[Row: models.Model](TenantQuerySet[Row]):
     def begun(self) -> Self:
         """Filter to items that may have had an effect.
 
-        Either a claim stamped an effect, a foreign worker held the item, a type D handler has started, or a failover
-        may have lost a claim.
+        That is so if a worker committed `begin`, a foreign worker held the item, the handler of a type D item has
+        started, or a failover may have lost a claim.
         """
         return self.filter(Q(effect_fence__isnull=False) | Q(foreign_claimed=True) | _started() | _failed_over())
 
@@ -145,14 +146,15 @@ def _without_progress(at: datetime.datetime | None) -> Q:
 
 
 def _started() -> Q:
-    """Return the ORM equivalent of `queries.scope.STARTED`."""
+    """Return the filter for claimed type D items whose handler has started, like the SQL in `queries.scope.STARTED`."""
     return Q(
         state=State.CLAIMED.value, waiting_in_worker=False, registered__target__isnull=False, registered__target="D"
     )
 
 
 def _failed_over() -> Q:
-    """Return the ORM equivalent of `queries.scope.FAILED_OVER`. An unregistered job type may have had any target."""
+    """Return the filter for items of which a failover may have lost a claim, like `queries.scope.FAILED_OVER`."""
+    # An unregistered job type may have had any target, so it is not exempt.
     open_states = (State.QUEUED.value, State.CLAIMED.value)
     claimed_under = F("fence").bitrightshift(32) - F("timeline_shift")
     by_claim = Q(fence__gt=0) & ~Q(enqueue_timeline=claimed_under)

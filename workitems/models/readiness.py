@@ -1,4 +1,4 @@
-"""Read-only models for the readiness of job types: checks, attestations and drills. None is tenant-specific."""
+"""Read-only models for job types' production readiness: automatic checks, users' attestations and fault drills."""
 
 from django.db import models
 
@@ -41,7 +41,7 @@ class Statement(ReadOnlyModel):
 
 
 class Drill(ReadOnlyModel):
-    """The result of one injected fault in a drill."""
+    """The result of one injected fault in a drill, which tests a job type's handler and target on staging."""
 
     pk = models.CompositePrimaryKey("drill_id", "fault")
     drill_id = models.UUIDField()

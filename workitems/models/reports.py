@@ -1,4 +1,4 @@
-"""Read-only models for uploaded provider reports. Users see only their own uploads, and no keys from them."""
+"""Read-only models for uploaded provider reports. Users see only their own uploads, and no payment ids from them."""
 
 from django.db import models
 
@@ -45,7 +45,7 @@ class ReportPart(ReadOnlyModel):
 
 
 class ReportItem(ReadOnlyModel):
-    """The finding of a provider report for one unknown item."""
+    """The result of comparing one unknown item with an uploaded provider report, such as `happened` or `absent`."""
 
     pk = models.CompositePrimaryKey("report_id", "op_digest")
     report_id = models.UUIDField()
@@ -62,7 +62,7 @@ class ReportItem(ReadOnlyModel):
 
 
 class ReportColumns(ReadOnlyModel):
-    """The saved column mapping for a job type's reports that have these headings."""
+    """The saved meaning of each column (id, status, amount…) in a job type's provider reports with these headings."""
 
     pk = models.CompositePrimaryKey("job_type", "headings")
     job_type = models.TextField()

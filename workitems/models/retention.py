@@ -35,7 +35,7 @@ class RetentionRound(ReadOnlyModel):
 
 
 class RetentionCount(ReadOnlyModel):
-    """Finished items of one job type and state, as of retention's last full scan. For users who see all tenants."""
+    """The number of finished items of one job type and state at retention's last scan. Needs access to all tenants."""
 
     pk = models.CompositePrimaryKey("under_way", "job_type", "state")
     under_way = models.BooleanField()
@@ -102,5 +102,5 @@ class Erasure(ReadOnlyModel):
 
     @property
     def standing(self) -> str:
-        """The erasure's stage, with `ended` reported as `owed` until each of the tenant's former shards confirms."""
+        """The erasure's stage, or `owed` if it has ended here but one of the tenant's former shards is not done."""
         return "owed" if self.stage == "ended" and not all(self.elsewhere.values()) else self.stage

@@ -1,4 +1,4 @@
-"""Read-only models for shadow mode, which observes existing Celery applications. None is tenant-specific."""
+"""Read-only models for `fencewatch shadow`, which watches a Celery application for tasks that run twice or get lost."""
 
 from django.db import models
 
@@ -7,7 +7,7 @@ from fencewatch.workitems.models.work import ReadOnlyModel
 
 
 class ShadowApplication(ReadOnlyModel):
-    """A Celery application that shadow mode watches or has watched. Its digest key is deliberately not a field."""
+    """A Celery application that `fencewatch shadow` observes. The key that hashes its task ids is not exposed here."""
 
     application = models.TextField(primary_key=True)
     watcher = models.UUIDField(null=True)
@@ -24,7 +24,7 @@ class ShadowApplication(ReadOnlyModel):
 
 
 class ShadowPeriod(ReadOnlyModel):
-    """A period during which shadow mode watched an application without interruption."""
+    """A period during which `fencewatch shadow` observed a Celery application without interruption."""
 
     pk = models.CompositePrimaryKey("application", "began_at")
     application = models.TextField()
@@ -38,7 +38,7 @@ class ShadowPeriod(ReadOnlyModel):
 
 
 class ShadowTask(ReadOnlyModel):
-    """Shadow mode's statistics for one Celery task. Durations are in seconds."""
+    """The runs, repeats and losses of one Celery task, as counted by `fencewatch shadow`. Durations are in seconds."""
 
     pk = models.CompositePrimaryKey("application", "task")
     application = models.TextField()
@@ -64,7 +64,7 @@ class ShadowTask(ReadOnlyModel):
 
 
 class ShadowFinding(ReadOnlyModel):
-    """An operation that shadow mode saw run twice, overlap, end late or get lost, with its runs."""
+    """A Celery task call that `fencewatch shadow` saw run twice, overlap itself, end late or get lost."""
 
     finding_id = models.UUIDField(primary_key=True)
     application = models.TextField()

@@ -1,7 +1,7 @@
 """Read-only models for tenants, job types, items, events and workers.
 
-The dashboard's database role has no write privilege on these tables; the models just fail earlier. Raw tenant ids,
-operation ids and payload references have no fields.
+Writes raise ReadOnly in Python, and the dashboard's database role could not make them anyway. The models have no fields
+for real tenant ids, operation ids or payload references.
 """
 
 import datetime
@@ -57,7 +57,7 @@ class Membership(ReadOnlyModel):
 
 
 class JobTypes(models.Manager["JobType"]):
-    """A manager that hides the temporary job type copies that drills create."""
+    """A manager for job types that hides the temporary copies which drills (fault injection tests) create."""
 
     def get_queryset(self) -> ReadOnlyQuerySet["JobType"]:
         return ReadOnlyQuerySet(self.model, using=self._db).exclude(name__endswith=" (drill)")
@@ -118,11 +118,15 @@ class JobType(ReadOnlyModel):
 
     @property
     def answers_last_seconds(self) -> int:
-        """The seconds for which a verdict or payload check stays valid. Mirrors `fencewatch.answer_valid`."""
+        """The seconds for which a reconcile verdict or payload check stays valid, as in SQL's `answer_valid`."""
         return max(self.answer_valid_seconds, 14_400 if self.name == LEGACY else 0)
 
     def outdates(self, *, job_type: str, asked_at: datetime.datetime) -> bool:
-        """Return whether an automatic verdict or check predates this job type's current declaration in a file."""
+        """Return whether a reconcile or payload check is obsolete because the item's job type has changed since.
+
+        That is so if it ran under another `job_type` name, or (at `asked_at`) before a file last declared this job
+        type.
+        """
         return job_type != self.name or (self.declared_at is not None and asked_at < self.declared_at)
 
 
@@ -206,7 +210,7 @@ class ArchivedItem(Item):
 
 
 class WorkEvent(ReadOnlyModel):
-    """One change of an item's state, fence or effect stamp."""
+    """One event in an item's history: a change of its state, fence or `begin` stamp."""
 
     event_id = models.BigIntegerField(primary_key=True)
     item_id = models.BigIntegerField()
@@ -228,7 +232,7 @@ class WorkEvent(ReadOnlyModel):
 
 
 class ItemKey(ReadOnlyModel):
-    """The index entry of an item's digest. The raw operation id in the same row is deliberately not a field."""
+    """A row of the table that maps digests to items. The real operation id in that row is deliberately not a field."""
 
     op_digest = models.BinaryField(primary_key=True)
     tenant_digest = models.BinaryField()
@@ -252,7 +256,7 @@ class FormerDigest(ReadOnlyModel):
 
 
 class WorkerPresence(ReadOnlyModel):
-    """A worker's last presence report. Its claims are not stored here, but counted from the visible items."""
+    """A worker process as of its last periodic status report. The items that it has claimed are not stored here."""
 
     worker = models.TextField(primary_key=True)
     started_at = models.DateTimeField()

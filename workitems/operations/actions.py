@@ -1,8 +1,8 @@
 """Python wrappers for operator actions. The database validates and applies each one, and returns its result.
 
-Call them inside a writable signed context. An action on an item applies only if the item still has the state and fence
-that the user saw. Each request carries an idempotency token: repeating it with the same input returns the first result
-and changes nothing. See docs/reference/states-and-actions.md, "Operator actions".
+Call them inside `operator_context(writes=True)`. An action on an item applies only if the item still has the state and
+fence that the user saw. Each request carries an idempotency token: repeating it with the same input returns the first
+result and changes nothing. See docs/reference/states-and-actions.md, "Operator actions".
 """
 
 from collections.abc import Mapping
@@ -24,10 +24,11 @@ from fencewatch.workitems.telemetry import traces
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class ActionResult:
-    """The result of an operator action: `applied`, `changed`, `refused` or `busy`, with a reason code in `because`.
+    """The result of an operator action, with a reason code in `because`.
 
+    `outcome` is `applied`, `refused`, `changed` (the user's page was out of date) or `busy` (locked; try again).
     `state_now` and `fence_now` are None if the user may not see the item, or if the action is not on an item.
-    `repeated` is true if the token was used before and this is the stored first result.
+    `repeated` is true if the request's idempotency token was used before and this is the stored first result.
     """
 
     outcome: str
@@ -60,19 +61,19 @@ class ExpectedState:
 
 
 def reveal(op_digest: bytes, *, field: str, reason: str, token: UUID | None, using: str = DASHBOARD) -> ActionResult:
-    """Request access to one hidden field of an item. After commit, `revealed` returns its value for one minute."""
+    """Request audited access to a hidden field of an item. After commit, `revealed(token)` returns it for a minute."""
     return submit_action("reveal", item=op_digest, subject=field, reason=reason, token=token, using=using)
 
 
 def revealed(token: UUID, *, using: str = DASHBOARD) -> str | None:
-    """Return the value unlocked by a committed `reveal` of this user, or None once its minute has passed."""
+    """Return the hidden field that this user unlocked by `reveal` with `token`, or None a minute after that."""
     value = fetch_value("SELECT fencewatch.revealed(%s)", [token], using=using)
     return None if value is None else str(value)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class RevealedPayload:
-    """A revealed payload. `body` is None if the bytes are in an external store, under `payload_ref`."""
+    """An item's payload, as revealed to a user. `body` is None if it is in an external store, under `payload_ref`."""
 
     tenant_id: str
     payload_ref: str
@@ -80,7 +81,7 @@ class RevealedPayload:
 
 
 def revealed_payload(token: UUID, *, using: str = DASHBOARD) -> RevealedPayload | None:
-    """Return the payload unlocked by a committed `reveal` of this user, or None once its minute has passed."""
+    """Return the payload that this user unlocked by `reveal` with `token`, or None a minute after that."""
     row = fetch_row("SELECT tenant_id, payload_ref, body FROM fencewatch.revealed_payload(%s)", [token], using=using)
     if row is None:
         return None
@@ -90,7 +91,10 @@ def revealed_payload(token: UUID, *, using: str = DASHBOARD) -> RevealedPayload 
 def hold(
     job_type: str, *, seen_until: datetime | None, hours: int, reason: str, token: UUID | None, using: str = DASHBOARD
 ) -> ActionResult:
-    """Stop new claims of a job type for up to 720 hours. Items that are already claimed keep running."""
+    """Put a job type on hold: workers claim none of its items for `hours` (up to 720). Claimed items keep running.
+
+    `seen_until` is the end of the current hold as the user saw it, or None. If that has changed, nothing happens.
+    """
     given = {"seen_until": seen_until, "hours": hours}
     return submit_action("hold", subject=job_type, given=given, reason=reason, token=token, using=using)
 
@@ -98,7 +102,7 @@ def hold(
 def release_hold(
     job_type: str, *, seen_until: datetime | None, reason: str, token: UUID | None, using: str = DASHBOARD
 ) -> ActionResult:
-    """Release a job type's hold, provided that it still ends at `seen_until`."""
+    """Let workers claim a job type's items again, if its hold (pause) still ends at `seen_until`, as the user saw."""
     given = {"seen_until": seen_until}
     return submit_action("release_hold", subject=job_type, given=given, reason=reason, token=token, using=using)
 

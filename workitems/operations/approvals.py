@@ -52,10 +52,10 @@ def _schemas(op_digest: bytes, *, using: str) -> Mapping[int, Any]:
 
 
 def decide(request_id: UUID, decision: str, *, reason: str, token: UUID | None, using: str = DASHBOARD) -> ActionResult:
-    """Agree to, decline or withdraw an approval request.
+    """Agree to, decline or withdraw a request for two-person approval.
 
-    Agreeing performs the requested action and returns that action's result. A request is decided once; later decisions
-    return `changed` with `decided_already`.
+    Agreeing performs the requested action and returns that action's result. Only the first decision counts: a later one
+    returns the outcome `changed` with the reason code `decided_already`.
     """
     if decision not in DECISIONS:
         return ActionResult(outcome="refused", because="no_such_request")

@@ -1,6 +1,7 @@
-"""Batches, which apply one action to many items. The database snapshots the items and a keeper processes them.
+"""Batches, which apply one operator action to many items, in the background. See docs/guides/batches.md.
 
-Call these functions inside a writable signed context. See docs/guides/batches.md.
+The database records each item's state and fence when it is added, and a keeper processes the items. Call these
+functions inside `operator_context(writes=True)`.
 """
 
 import json
@@ -22,8 +23,8 @@ def open_batch(
 ) -> UUID | None:
     """Create an empty batch and return its id, or None if the user lacks permission or the action cannot be batched.
 
-    `chosen_by` describes the selection for display and must hold no raw identifier. `with_two` forces two-person
-    approval.
+    `chosen_by` describes, for display, how the items were selected; it must hold no real tenant or operation id.
+    `evidence` is the text that justifies the action. `with_two` forces two-person approval.
     """
     sql = "SELECT fencewatch.open_batch(%s, %s::jsonb, %s, %s)"
     batch = fetch_value(sql, [verb, json.dumps(chosen_by), evidence, with_two], using=using)
@@ -33,9 +34,9 @@ def open_batch(
 def add(
     batch: UUID, digests: Sequence[bytes], *, given: Sequence[Mapping[str, Any]] | None = None, using: str = DASHBOARD
 ) -> int:
-    """Add up to `STEP` items with their current state and fence, and return how many were new to the batch.
+    """Add up to `STEP` items to a batch, with their current state and fence. Return how many were not in it yet.
 
-    `given` holds per-item inputs for the action.
+    `given` holds the action's inputs for each item, in the order of `digests`.
     """
     inputs = None if given is None else [json.dumps(each) for each in given]
     sql = "SELECT fencewatch.add_to_batch(%s, %s::bytea[], %s::text[]::jsonb[])"
@@ -43,14 +44,14 @@ def add(
 
 
 def fill(batch: UUID, steps: Iterable[Sequence[bytes]], *, using: str = DASHBOARD) -> int:
-    """Add chunks of items to a batch, forecast the first items' results, and return the number added."""
+    """Add each chunk of digests in `steps` to a batch, start its dry run (`examine`), and return the number added."""
     added = sum(add(batch, digests, using=using) for digests in steps)
     examine(batch, using=using)
     return added
 
 
 def examine(batch: UUID, *, using: str = DASHBOARD) -> None:
-    """Forecast the action's result for the batch's first items. The keeper forecasts the rest."""
+    """Dry-run the batch's action on its first items, to forecast their results. The keeper does the other items."""
     execute("SELECT fencewatch.examine_batch(%s, %s)", [batch, EXAMINED_AT_ONCE], using=using)
 
 

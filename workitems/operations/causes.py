@@ -17,9 +17,10 @@ def take(
     token: UUID | None,
     using: str = DASHBOARD,
 ) -> ActionResult:
-    """Assign a cause on the overview to this user.
+    """Record that this user is handling a cause: a group of items with the same problem, as the overview shows it.
 
-    `later` snoozes the cause: it moves to the end of the overview for that many hours (0 for no snooze).
+    `job_type`, `state`, `because` (the outcome code) and `fault` (the validation error) identify the cause. `later`
+    snoozes it: it moves to the end of the overview for that many hours (0 for no snooze).
     """
     given = {"state": state, "because": because, "fault": fault, "note": note, "later": later}
     return submit_action("take", subject=job_type, given=given, reason=None, token=token, using=using)
@@ -28,6 +29,6 @@ def take(
 def leave(
     job_type: str, *, state: str, because: str, fault: str, token: UUID | None, using: str = DASHBOARD
 ) -> ActionResult:
-    """Remove this user's assignment to a cause."""
+    """Undo `take`: record that this user no longer handles this cause (a group of items with the same problem)."""
     given = {"state": state, "because": because, "fault": fault}
     return submit_action("leave", subject=job_type, given=given, reason=None, token=token, using=using)

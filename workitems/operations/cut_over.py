@@ -36,7 +36,7 @@ def replacing(*, using: str = DASHBOARD) -> tuple[CutOverStatus, ...]:
 
 
 def may_switch(*, using: str = DASHBOARD) -> tuple[datetime, bool]:
-    """Return the database time, and whether the current user may both cut over and switch back."""
+    """Return the database time, and whether this user may switch a job type from Celery to Fencewatch and back."""
     allowed = "fencewatch.person_may('cut_over', NULL) AND fencewatch.person_may('switch_back', NULL)"
     at, may = fetch_row(f"SELECT clock_timestamp(), {allowed}", using=using)
     return at, bool(may)
@@ -45,13 +45,20 @@ def may_switch(*, using: str = DASHBOARD) -> tuple[datetime, bool]:
 def switch(
     verb: str, job_type: str, *, seen_at: datetime | None, anyway: str, reason: str, token: UUID | None
 ) -> ActionResult:
-    """Perform `cut_over` or `switch_back`, provided that the job type's last switch is still the one at `seen_at`."""
+    """Switch a job type from its Celery task to Fencewatch (`verb` is `cut_over`) or back (`switch_back`).
+
+    `seen_at` is the time of the last switch that the user saw; if there is a newer one, nothing happens. `anyway="yes"`
+    overrides unmet preconditions.
+    """
     given = {"seen_at": seen_at, "anyway": anyway}
     return submit_action(verb, subject=job_type, given=given, reason=reason, token=token, using=DASHBOARD)
 
 
 def switch_by_command(job_type: str, *, to_old: bool, anyway: bool, reason: str, using: str = "owner") -> str | None:
-    """Cut over or switch back from the command line. Return the refusal code, or None on success."""
+    """Switch a job type from its Celery task to Fencewatch, or back if `to_old`, for the command line.
+
+    `anyway` overrides unmet preconditions. Return the refusal code, or None on success.
+    """
     sql = (
         "SELECT fencewatch.switch_by_command(%s, %s, (SELECT r.switched_at FROM fencewatch.cut_overs() r"
         " WHERE r.name = %s), %s, %s)"

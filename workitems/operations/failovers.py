@@ -9,7 +9,10 @@ from fencewatch.workitems.db.statements import fetch_all, fetch_row
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class FailoverResult:
-    """The result of a change to a failover record: `applied`, or `changed`, `refused` or `busy` with a reason code."""
+    """The result of proposing, confirming or withdrawing the record that a failover lost no commits.
+
+    `outcome` is `applied`, or else `changed`, `refused` or `busy` with a reason code in `because`.
+    """
 
     outcome: str
     because: str | None
@@ -49,19 +52,19 @@ _SENTENCES = {
 
 
 def propose(*, since: int, until: int, reason: str, evidence: str, using: str = DASHBOARD) -> FailoverResult:
-    """Propose that the failover between two timelines lost no commits. Call inside a signed context."""
+    """Propose that the failover from timeline `since` to `until` lost no commits. Call inside `operator_context`."""
     sql = "SELECT * FROM fencewatch.propose_lossless(%s, %s, %s, %s)"
     outcome, because, failover_id = fetch_row(sql, [since, until, reason, evidence], using=using)
     return FailoverResult(outcome=outcome, because=because, failover_id=failover_id)
 
 
 def confirm(failover_id: int, *, reason: str, using: str = DASHBOARD) -> FailoverResult:
-    """Confirm another user's proposal that a failover was lossless. Call inside a signed context."""
+    """Confirm another user's proposal that a failover lost no commits. Call inside `operator_context`."""
     return _decide("confirm_lossless", failover_id, reason, using)
 
 
 def withdraw(failover_id: int, *, reason: str, using: str = DASHBOARD) -> FailoverResult:
-    """Withdraw a proposed or confirmed record. Items from before the failover must then reconcile before running."""
+    """Withdraw the record that a failover lost no commits. Items from before it then need a reconcile to run."""
     return _decide("withdraw_lossless", failover_id, reason, using)
 
 
@@ -72,7 +75,7 @@ def _decide(verb: str, failover_id: int, reason: str, using: str) -> FailoverRes
 
 
 def list_records(*, using: str = DASHBOARD) -> list[Failover]:
-    """Return the newest 200 failover records, newest first. Empty unless the user sees all tenants."""
+    """Return the newest 200 lossless-failover records, newest first. Empty unless the user sees all tenants."""
     sql = (
         "SELECT f.failover_id, f.from_timeline, f.to_timeline, f.proposed_at,"
         " CASE WHEN f.withdrawn_at IS NOT NULL THEN 'withdrawn' WHEN f.confirmed_at IS NOT NULL THEN 'confirmed'"

@@ -65,9 +65,10 @@ def refusal_message(because: str | None) -> str:
 
 
 def locked_by_worker(*, is_stalled: bool) -> str:
-    """Return the message for an item that is row-locked by its worker's open transaction.
+    """Return the refusal message for an item that is row-locked by its worker's open transaction.
 
-    PostgreSQL terminates a frozen worker's transaction soon after the lease expires.
+    The message says when to retry: in seconds, or in a minute if the worker `is_stalled`, because PostgreSQL terminates
+    a frozen worker's transaction soon after the lease expires.
     """
     if is_stalled:
         return "Its frozen worker still locks it, so nothing was done. Try again in a minute."

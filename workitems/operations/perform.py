@@ -29,13 +29,13 @@ def perform_action(
 def request_agreement(
     verb: str, op_digest: bytes, seen: ExpectedState, given: Given = NOTHING, *, using: str = DASHBOARD
 ) -> ActionResult:
-    """Request a second user's approval for an action. The request holds only for the state and fence in `seen`."""
+    """Request a second user's approval for an action. The request lapses if the item's state or fence leaves `seen`."""
     parts = _parts(op_digest, given, using=using)
     return submit_item_action("request", op_digest, seen, subject=verb, **parts, using=using)
 
 
 def wake_for(verb: str) -> None:
-    """Wake the workers, reconcilers or payload checkers that have work after this action commits."""
+    """Once the transaction commits, wake the workers, reconcilers or payload checkers that follow up on `verb`."""
     wakes = VERBS[verb].wakes
     if wakes is Process.RECONCILERS:
         ask_on_commit()
@@ -46,7 +46,7 @@ def wake_for(verb: str) -> None:
 
 
 def because_of(answer: ActionResult, op_digest: bytes, given: Given) -> str:
-    """Return the message for a refused action, with the validation errors of a new payload or operation id."""
+    """Return the message that says why an action was refused, naming any errors in the submitted payload or id."""
     body = given.get("payload")
     if answer.because == "payload_unfit" and isinstance(body, bytes) and len(body) <= LIMIT_BYTES:
         return unfit(payload_faults(op_digest, body))
@@ -62,8 +62,8 @@ def _fault_of_id(given: Given) -> str:
 def _parts(op_digest: bytes, given: Given, *, using: str) -> dict[str, Any]:
     """Split an action's inputs into the `given`, `body` and `evidence` arguments of `submit_action`.
 
-    An invalid payload is replaced by empty bytes and an invalid operation id by a space, so that the database refuses
-    the action and audits the refusal.
+    Invalid input is not rejected here, because the database must audit the refusal. Instead it is replaced by input
+    that the database is sure to refuse: empty bytes for a payload, a space for an operation id.
     """
     rest = dict(given)
     body, evidence = rest.pop("payload", None), rest.pop("evidence", None)

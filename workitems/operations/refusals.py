@@ -18,9 +18,10 @@ def see_to(
     token: UUID | None,
     using: str = DASHBOARD,
 ) -> ActionResult:
-    """Mark one inbox line of rejected messages as seen, or of enqueue conflicts if `source` is None.
+    """Mark a group of rejected messages as seen, which removes it from the producer teams' inbox page.
 
-    At most `shown` entries are marked, and none newer than `shown_until`.
+    `tenant`, `job_type`, `source` and the rejection's `reason` identify the group; `source=None` means enqueue
+    conflicts. Only what the user saw is marked: at most `shown` entries, and none newer than `shown_until`.
     """
     given = {
         "tenant": None if tenant is None else tenant.hex(),

@@ -16,7 +16,7 @@ _ROUNDS = 3  # a round skips locked rows, and the next round finds them
 
 @dataclass(frozen=True, kw_only=True)
 class RedigestProgress:
-    """The progress of `redigest`: rows changed in the last batch, and in the whole run so far."""
+    """The progress of recomputing digests after a key rotation: rows changed in the last batch, and in total."""
 
     changed: int
     total: int
@@ -49,8 +49,8 @@ def redigest(
 ) -> Iterator[RedigestProgress]:
     """Recompute a tenant's item digests under its newest key, yielding progress after each committed batch.
 
-    Old links keep resolving for `resolve_days` (0 to 3,650). The run can be interrupted and restarted at any point.
-    Workers and producers wait only for one batch's row locks. Raises UnknownTenant.
+    Dashboard links with an old digest keep working for `resolve_days` (0 to 3,650). It is safe to interrupt and restart
+    at any point. Workers and producers wait only for one batch's row locks. Raises UnknownTenant.
     """
     _require(tenant_id, using)
     total = 0
@@ -73,7 +73,7 @@ def redigest(
 
 
 def rows_left(*, tenant_id: str, using: str = "owner") -> bool:
-    """Return whether any of a tenant's items still use an older digest key."""
+    """Return whether any of a tenant's items still has a digest computed with an older key than the newest."""
     sql = (
         "SELECT EXISTS (SELECT FROM fencewatch.items() w WHERE w.tenant_id = %s AND w.digest_key_version <>"
         " (SELECT max(k.version) FROM fencewatch.tenant_key k WHERE k.tenant_id = w.tenant_id))"
@@ -82,7 +82,8 @@ def rows_left(*, tenant_id: str, using: str = "owner") -> bool:
 
 
 def retire_tenant_key(*, tenant_id: str, version: int, reason: str = "", using: str = "owner") -> Retired | None:
-    """Destroy a digest key unless an item or tombstone needs it; refusals are audited. None if there is no such key."""
+    """Destroy a version of a tenant's digest key, unless an item or tombstone needs it. None if it does not exist."""
+    # The database audits refusals too.
     sql = "SELECT retired, is_newest, rows_left, tombstones_left FROM fencewatch.retire_tenant_key(%s, %s)"
     with audit_context(reason=reason, using=using):
         retired, is_newest, left, tombstones = fetch_row(sql, [tenant_id, version], using=using)

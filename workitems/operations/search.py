@@ -1,4 +1,4 @@
-"""Search by raw operation id. Only the database can compute its digest, so the id is masked and sent there."""
+"""Search for items by real operation id. The id is sent encrypted to the database, which alone can compute digests."""
 
 import datetime
 import hmac
@@ -36,8 +36,9 @@ class Searched:
 def search(text: str, *, key: bytes, using: str = DASHBOARD) -> Searched:
     """Find items by a pasted operation id, trying each spelling from `forms_of`.
 
-    `key` is the context signing key. Call inside a writable signed context, because the search is audited. Raises
-    BadIdentifier, without echoing the text, if it cannot be an operation id.
+    `key`, the dashboard's signing key, encrypts the id on its way to the database. Call inside
+    `operator_context(writes=True)`, because the search is audited. Raises BadIdentifier, without echoing the text, if
+    it cannot be an operation id.
     """
     nonce = secrets.token_bytes(_NONCE)
     masked = [mask(form, key=key, nonce=nonce, place=place) for place, form in enumerate(forms_of(text), start=1)]
@@ -54,7 +55,7 @@ def search(text: str, *, key: bytes, using: str = DASHBOARD) -> Searched:
 
 
 def mask(text: str, *, key: bytes, nonce: bytes, place: int) -> bytes:
-    """XOR a text with a single-use HMAC keystream. The SQL function `fencewatch.unmask` reverses this."""
+    """Encrypt a text for the database by XOR with a single-use HMAC keystream. `fencewatch.unmask` decrypts it."""
     octets = text.encode()
     blocks = range((len(octets) + _BLOCK - 1) // _BLOCK)
     stream = b"".join(

@@ -1,4 +1,4 @@
-"""The keeper's periodic task that runs batches. It takes no arguments, so skipped or concurrent runs are harmless."""
+"""The keeper's periodic task that runs batches. Their state is in the database, so a run may be skipped or overlap."""
 
 import logging
 import time

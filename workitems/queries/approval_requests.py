@@ -23,7 +23,7 @@ LATELY = datetime.timedelta(days=7)
 
 @dataclass(frozen=True, kw_only=True)
 class Request:
-    """A two-person approval request. `refusal` is the code that bars this user from deciding, or None."""
+    """A two-person approval request. `refusal` is the reason code if this user may not decide it, or else None."""
 
     request_id: UUID
     full: str
@@ -48,7 +48,7 @@ class Request:
 
     @property
     def waits(self) -> bool:
-        """True if the request is still open."""
+        """True if the approval request still awaits a decision."""
         return self.status == "waits"
 
     @property
@@ -59,7 +59,7 @@ class Request:
 
 @dataclass(frozen=True, kw_only=True)
 class RequestDecision:
-    """A verdict on the item of an approval request. `person` is None if the target system gave it."""
+    """A reconcile verdict, shown to a second approver as evidence. `person` is None if it came from a lookup."""
 
     person: int | None
     verdict: str
@@ -78,17 +78,17 @@ class Requests:
 
     @property
     def yours(self) -> tuple[Request, ...]:
-        """The open requests that this user may decide."""
+        """The open approval requests that this user may decide."""
         return tuple(request for request in self.waiting if request.refusal is None)
 
     @property
     def asked(self) -> tuple[Request, ...]:
-        """The open requests that this user sent."""
+        """The open approval requests that this user sent."""
         return tuple(request for request in self.waiting if request.refusal == "own_request")
 
     @property
     def others(self) -> tuple[Request, ...]:
-        """The open requests that this user neither sent nor may decide."""
+        """The open approval requests that this user neither sent nor may decide."""
         return tuple(request for request in self.waiting if request.refusal not in (None, "own_request"))
 
     @property
@@ -120,7 +120,7 @@ def requests(scope: Scope) -> Requests:
 
 
 def answers_to(found: Sequence[Request]) -> Mapping[UUID, Sequence[RequestDecision]]:
-    """Return, by request id, the verdicts that the approver should see before deciding."""
+    """Return, for each approval request's id, the reconcile verdicts on its item that the approver should see."""
     sql = (
         "SELECT r, a.person, a.verdict, a.at, a.words FROM unnest(%(requests)s::uuid[]) r, fencewatch.evidence_for(r) a"
     )

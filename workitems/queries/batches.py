@@ -1,4 +1,4 @@
-"""Queries for batches: each item's forecast and result, and the batch's overall progress."""
+"""Queries for batches (one action on many items): each item's forecast and actual result, and overall progress."""
 
 import datetime
 from collections.abc import Iterator
@@ -26,7 +26,7 @@ _NOT_DONE = ("waiting", "changed", "refused", "failed")
 
 @dataclass(frozen=True, kw_only=True)
 class Part:
-    """The number of a batch's items that share a forecast, or a result and reason."""
+    """One line of a batch's breakdown: how many items have the same forecast result, or the same actual result."""
 
     key: str  # the forecast or the result category
     count: int
@@ -65,7 +65,7 @@ class Progress:
 
     @property
     def unexamined(self) -> int:
-        """The number of items that have no forecast yet."""
+        """The number of the batch's items whose result has not been forecast by a dry run yet."""
         return sum(part.count for part in self.expected if not part.key)
 
     @property
@@ -86,7 +86,7 @@ class Progress:
 
     @property
     def left(self) -> int:
-        """The number of items that are waiting, changed, refused or failed. A new batch can retry them."""
+        """The number of items that a new batch could retry: those still waiting, changed since, refused or failed."""
         return sum(part.count for part in self.kinds if part.key in _NOT_DONE)
 
     @property
@@ -176,7 +176,7 @@ def members(batch: Batch, *, show_only: str = "", after: int = 0, take: int = SH
 
 
 def digests_left(batch_id: UUID, *, step: int) -> Iterator[list[bytes]]:
-    """Yield the digests of a batch's waiting, changed, refused and failed items, in chunks of `step`."""
+    """Yield, in chunks of `step`, the digests of a batch's waiting, changed, refused or failed items, for a retry."""
     after = 0
     while True:
         found = BatchItem.objects.filter(batch_id=batch_id, place__gt=after, result__in=_NOT_DONE).order_by("place")

@@ -1,4 +1,4 @@
-"""Operator activity on the overview's causes: who is assigned to each, and its open and last finished batch."""
+"""Operator activity on each cause (a group of items with the same problem): who handles it, and its batches."""
 
 import datetime
 from collections import defaultdict
@@ -19,7 +19,7 @@ type Key = tuple[str, str, str, str]
 
 @dataclass(frozen=True, kw_only=True)
 class Assignment:
-    """A user's assignment to a cause on the overview."""
+    """The record that a user is handling a cause: a group of items with the same problem, as the overview shows it."""
 
     person: int
     at: datetime.datetime
@@ -31,7 +31,7 @@ class Assignment:
 
 @dataclass(frozen=True, kw_only=True)
 class LastBatch:
-    """The last finished batch for an item list. `done` counts its successes, or is None if the batch is too large."""
+    """The last finished batch on a filtered list of items. `done` counts successes, or is None for a huge batch."""
 
     batch_id: UUID
     verb: str
@@ -42,7 +42,7 @@ class LastBatch:
 
 @dataclass(frozen=True, kw_only=True)
 class OpenBatch:
-    """A started, unfinished batch for an item list."""
+    """A started, unfinished batch that acts on a filtered list of items."""
 
     batch_id: UUID
     made_by: int
@@ -50,7 +50,7 @@ class OpenBatch:
 
 
 def marks() -> Mapping[Key, list[Assignment]]:
-    """Return the assignments that this user may see, by cause, newest first."""
+    """Return who is handling each cause (a group of items with the same problem), newest assignment first."""
     found = defaultdict(list)
     rows = fetch_all(statements(_SQL)["taken"], using=DASHBOARD)
     for name, state, because, fault, person, at, later_until, note, is_whole in rows:
@@ -62,10 +62,10 @@ def marks() -> Mapping[Key, list[Assignment]]:
 def active_assignments(
     found: Iterable[Assignment], *, since: datetime.datetime, at: datetime.datetime
 ) -> tuple[tuple[Assignment, ...], bool]:
-    """Return the assignments that still apply to a cause, and whether the cause is snoozed.
+    """Return who still handles a cause (a group of items with the same problem), and whether it is snoozed at `at`.
 
-    An assignment that covers all the viewer's tenants supersedes older ones, of which only the notes remain. An
-    assignment older than all current items has lapsed, unless its snooze is still running.
+    An assignment made before `since`, the time of the cause's oldest item, has lapsed unless its snooze is running. One
+    that covers all of the viewer's tenants replaces older ones, which are then returned only if they have a note.
     """
     shown: list[Assignment] = []
     stands_later = is_replaced = False
@@ -80,13 +80,13 @@ def active_assignments(
 
 
 def open_batches(queries: Iterable[str]) -> Mapping[str, OpenBatch]:
-    """Return the newest unfinished batch of each item list, keyed by the list's query string."""
+    """Return, for each item list's URL query string in `queries`, the newest unfinished batch started from it."""
     rows = fetch_all(statements(_SQL)["open_batches"], {"queries": sorted(set(queries))}, using=DASHBOARD)
     return {query: OpenBatch(batch_id=found, made_by=person, stage=stage) for query, found, person, stage in rows}
 
 
 def last_batches(queries: Iterable[str]) -> Mapping[str, LastBatch]:
-    """Return the last finished batch of each item list, keyed by the list's query string."""
+    """Return, for each item list's URL query string in `queries`, the last finished batch started from it."""
     rows = fetch_all(
         statements(_SQL)["last_times"], {"queries": sorted(set(queries)), "counted": COUNTED}, using=DASHBOARD
     )

@@ -1,4 +1,4 @@
-"""Readable labels for outcome codes and faults, shared by the dashboard, notifications and commands."""
+"""Readable labels for items' outcome codes and payload errors, shared by the dashboard, notifications and commands."""
 
 import re
 
@@ -52,9 +52,10 @@ _KINDS = (
 
 
 def went_wrong(state: str, code: str | None, fault: str = "", *, target: str = "") -> str:
-    """Return a readable label, such as `the call timed out`, for a state, outcome code and fault.
+    """Return a readable label for what went wrong with an item, such as `the call timed out`.
 
-    `state` may also be `stalled`. `target` is the job type's target. An unrecognised code is returned unchanged.
+    `state` is its state or `stalled`, `code` its outcome code, `fault` its payload's validation error, and `target` its
+    target type (A to F). An unrecognised code is returned unchanged.
     """
     if state == "stalled":
         return "the worker stopped or stands still"

@@ -1,7 +1,7 @@
 """The overview's causes: groups of items of one job type that need attention for the same reason.
 
-One outage produces several outcome codes (some calls time out, others get an error), so all unknown items of a job type
-form a single cause. Its `kinds` break it down by code.
+All unknown items of a job type form a single cause, whatever their outcome codes, because one outage produces several
+codes (some calls time out, others get an error). The cause's `kinds` break it down by code.
 """
 
 import datetime
@@ -66,7 +66,7 @@ class Cause:
 
     @property
     def verb(self) -> str:
-        """The action that suits all items of this cause, or empty if there is none."""
+        """The operator action to suggest for this whole group of items, such as `redrive`; empty if none suits."""
         match self.state:
             case State.UNKNOWN:
                 return "redrive" if self.facts.reconciles else "verdict"
@@ -78,7 +78,7 @@ class Cause:
 
     @property
     def filters(self) -> Mapping[str, str]:
-        """The list filters that select exactly this cause's items."""
+        """The filters of the dashboard's item list that select exactly the items with this problem."""
         if self.state == STALLED:
             return {"stalled": "yes", "type": self.facts.name}
         named = {"state": self.state, "type": self.facts.name, "because": self.because, "fault": self.fault}
@@ -86,25 +86,25 @@ class Cause:
 
     @property
     def key(self) -> str:
-        """A short hash that identifies the cause."""
+        """A short hash that identifies this group of items, computed from its list filters."""
         return hashlib.sha256(self.query.encode()).hexdigest()[:20]
 
     @property
     def query(self) -> str:
-        """The URL query string of the list of this cause's items."""
+        """The URL query string of the dashboard's list of the items with this problem."""
         return _query_of(tuple(self.filters.items()))
 
 
 @dataclass(frozen=True, kw_only=True)
 class Kind(Cause):
-    """The number of a cause's items that share one outcome code and fault."""
+    """A subgroup of the items with one problem: those with the same outcome code and payload error, counted."""
 
     count: int
 
 
 @dataclass(frozen=True, kw_only=True)
 class Waiting(Cause):
-    """A cause as the overview shows it, with its counts, reconcile schedule, assignments and batches."""
+    """A group of items with the same problem, as the overview shows it: counts, next reconcile, assignees, batches."""
 
     count: int
     is_cut: bool
@@ -137,7 +137,7 @@ class Waiting(Cause):
 
     @property
     def shown(self) -> tuple[object, ...]:
-        """The displayed values that go into the overview's change-detection hash."""
+        """The values that the overview displays for this group of items, which are hashed to detect changes."""
         numbers = (self.count_text, self.begun, self.tenants, [(kind.because, kind.count) for kind in self.kinds])
         schedule = (self.next_ask, self.left_to_people, self.in_decision)
         people = (self.marks, self.is_later, self.last_time, self.open_batch)
@@ -145,12 +145,12 @@ class Waiting(Cause):
 
     @property
     def people(self) -> list[int]:
-        """The ids of the users who are assigned to the cause or run a batch for it."""
+        """The ids of the users who are assigned to this group of items or run a batch on it."""
         return [*(mark.person for mark in self.marks), *([self.open_batch.made_by] if self.open_batch else [])]
 
     @property
     def next_owner(self) -> str:
-        """The owner of the next step, such as on-call or the producer team."""
+        """The party that must act next on these items, such as on-call or the producer team."""
         if self.state != STALLED:
             return self.facts.next_owner(State(self.state))
         return self.facts.next_owner(State.CLAIMED) if self.urgency == _BY_ITSELF else "On-call"
@@ -159,7 +159,8 @@ class Waiting(Cause):
 def causes(
     tallies: Sequence[Tally], *, cut: Container[str], at: datetime.datetime, parts: Parts
 ) -> tuple[Waiting, ...]:
-    """Group tallies into causes, most urgent first. `cut` names the states whose tallies are incomplete."""
+    """Group item counts (`tallies`) into the overview's causes, one per problem, most urgent first."""
+    # `cut` names the states whose tallies were truncated, so that their counts are lower bounds.
     groups: dict[tuple[str, str, str, str], list[Tally]] = defaultdict(list)
     for tally in tallies:
         kind = ("", "") if tally.condition == State.UNKNOWN else (tally.because, tally.fault)
@@ -186,10 +187,10 @@ def causes(
 
 
 def for_person(found: Sequence[Waiting]) -> tuple[Waiting, ...]:
-    """Flag the causes on which the current user may act, and sort them first. Snoozed causes stay last."""
+    """Flag the overview's item groups on which this user may act, and sort them first. Snoozed groups stay last."""
 
     def right(cause: Cause) -> tuple[str, str]:
-        """Return the permission that a cause needs: its action, and the job type if the action is team-bound."""
+        """Return the permission to check: the suggested action, and the job type if only its team may perform it."""
         return cause.verb, cause.facts.name if VERBS[cause.verb].by_team else ""
 
     asked = sorted({right(cause) for cause in found if cause.verb})
@@ -207,7 +208,7 @@ def for_person(found: Sequence[Waiting]) -> tuple[Waiting, ...]:
 
 
 def cause_of(filters: Filters) -> Cause | None:
-    """Return the cause that these list filters select, or None if they do not select exactly one."""
+    """Return the overview's cause (group of items with one problem) that these list filters select exactly, or None."""
     if len(filters.job_types) != 1 or filters.closed or filters.pending:
         return None
     if filters.stalled:
@@ -260,7 +261,7 @@ def _kinds(cause: Cause, tallies: Sequence[Tally]) -> tuple[Kind, ...]:
 
 
 def _urgency(tally: Tally, facts: JobFacts) -> int:
-    """Rank a tally from 1 (most urgent: an irreversible effect that may have happened) to 8."""
+    """Rank a group of items by urgency, from 1 (an irreversible effect may have happened) to 8 (least urgent)."""
     match tally.condition, tally.begun > 0:
         case "unknown", True:
             return 1 if facts.side_effect in ("", SideEffect.IRREVERSIBLE) else 4
@@ -278,7 +279,7 @@ def _urgency(tally: Tally, facts: JobFacts) -> int:
 
 
 def _scheduled(shown: Sequence[Waiting]) -> list[Waiting]:
-    """Add each cause's automatic reconcile schedule."""
+    """Return the overview's item groups with the time of their next automatic reconcile filled in."""
     asked = {one.key: one.oldest for one in shown if one.state == State.UNKNOWN and one.facts.reconciles}
     due = _next_asks([item for items in asked.values() for item in items])
 
@@ -292,7 +293,7 @@ def _scheduled(shown: Sequence[Waiting]) -> list[Waiting]:
 
 
 def _with_batches(shown: Sequence[Waiting]) -> list[Waiting]:
-    """Add each cause's open batch and last finished batch."""
+    """Return the overview's item groups with their unfinished batch and last finished batch filled in."""
     queries = [one.query for one in shown]
     ended, begun = last_batches(queries), open_batches(queries)
     return [replace(one, last_time=ended.get(one.query), open_batch=begun.get(one.query)) for one in shown]

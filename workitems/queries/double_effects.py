@@ -24,7 +24,7 @@ class DoubleEffect:
 
     @property
     def is_open(self) -> bool:
-        """True until a user closes the double effect."""
+        """True until a user records that the duplicate effect has been dealt with."""
         return self.closed_at is None
 
     @property
@@ -35,7 +35,7 @@ class DoubleEffect:
 
 @dataclass(frozen=True, kw_only=True)
 class OpenDoubles:
-    """A summary of one job type's open double effects. `oldest` holds the digests of up to five items."""
+    """A summary of a job type's items that took effect twice and are unresolved. `oldest` has up to five digests."""
 
     job_type: str
     count: int
@@ -59,17 +59,17 @@ class OpenDoubles:
 
     @property
     def next_step(self) -> str:
-        """A sentence that names the owner and the steps to close these double effects."""
+        """A sentence that says who must undo these duplicate effects, and how to mark them as resolved."""
         return f"{self.owner} must check the other system, undo the extra effect, and close it on the item's page."
 
 
 def open_doubles(tenants: list[bytes] | None, *, using: str) -> tuple[OpenDoubles, ...]:
-    """Return the open double effects per job type, oldest first. `tenants=None` means all tenants."""
+    """Return, per job type, the unresolved items that took effect twice, oldest first. `tenants=None` means all."""
     found = "fencewatch.doubles_to_tell" if using == "keeper" else "fencewatch.open_doubles"
     rows = fetch_all(f"SELECT * FROM {found}(%s::bytea[]) ORDER BY since", [tenants], using=using)  # noqa: S608
     return tuple(map(OpenDoubles.of, rows))
 
 
 def may_close_double(tenant: bytes) -> bool:
-    """Return whether the current user may close this tenant's double effects."""
+    """Return whether the current user may mark this tenant's duplicate effects as resolved."""
     return bool(fetch_value("SELECT fencewatch.person_may('close_double', %s)", [tenant], using=DASHBOARD))

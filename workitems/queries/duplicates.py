@@ -44,7 +44,7 @@ class Group:
 
     @property
     def unnamed(self) -> int:
-        """The number of the group's items that are not shown."""
+        """The number of this group's suspected duplicates that are counted but not listed."""
         return self.count - len(self.rows)
 
     @property

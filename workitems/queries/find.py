@@ -61,7 +61,7 @@ def read(text: str) -> DigestQuery | None:
 
 
 def current(scope: Scope, digest: bytes) -> bytes | None:
-    """Return an item's current digest, following a key rotation while old links are valid. None if not in `scope`."""
+    """Resolve a digest, even one from before a recent key rotation, to the item's current one. None outside `scope`."""
     if _whose(scope).filter(op_digest=digest).exists():
         return digest
     moved = FormerDigest.objects.filter(former=digest).values_list("op_digest", flat=True).first()

@@ -12,9 +12,10 @@ from fencewatch.workitems.states import PENDING, RATE_LIMITED, State
 
 @dataclass(frozen=True, kw_only=True)
 class Line:
-    """One line of an item's history: a single event, or consecutive follow-ups that left the item pending.
+    """One line of an item's history: a single event, or consecutive polls that found the item still pending.
 
-    `event` is the line's newest event and `first` its oldest. `is_withdrawn` marks an effect stamp that was withdrawn.
+    `event` is the line's newest event and `first` its oldest. `is_withdrawn` marks a `begin` stamp that the worker
+    later withdrew, being certain that it had not acted.
     """
 
     event: Event
@@ -25,13 +26,13 @@ class Line:
 
 
 def marked(claims: Sequence[ClaimEpisode], events: Sequence[Event], item: Any) -> list[ClaimEpisode]:
-    """Flag the claims that were follow-ups or withdrew their effect stamp. Both sequences are newest first."""
+    """Flag the claims that only polled a pending item, or withdrew their `begin` stamp. Inputs are newest first."""
     fences = _follow_ups(events, item.pending_since)
     return [replace(one, follow_ups=int(one.fence in fences), is_withdrawn=_is_withdrawn(one, item)) for one in claims]
 
 
 def folded(claims: Sequence[ClaimEpisode]) -> tuple[ClaimEpisode, ...]:
-    """Collapse consecutive follow-up claims that left the item pending into one claim. Expects `marked` claims."""
+    """Merge consecutive claims that only polled a still pending item into one entry. Pass the result of `marked`."""
     found: list[ClaimEpisode] = []
     for is_run, group in groupby(claims, key=_changed_nothing):
         run = list(group)
@@ -40,7 +41,8 @@ def folded(claims: Sequence[ClaimEpisode]) -> tuple[ClaimEpisode, ...]:
 
 
 def lines_of(events: Sequence[Event], claims: Sequence[ClaimEpisode], *, folds: bool) -> list[Line]:
-    """Build history lines from events and `marked` claims, all newest first. `folds` collapses follow-ups."""
+    """Build an item's history lines, newest first like the inputs. `folds` merges repeated polls of a pending item."""
+    # `claims` must come from `marked`.
     quiet = {claim.fence for claim in claims if folds and _changed_nothing(claim)}
     withdrawn = {claim.fence for claim in claims if claim.is_withdrawn}
     found: list[Line] = []
@@ -58,7 +60,8 @@ def lines_of(events: Sequence[Event], claims: Sequence[ClaimEpisode], *, folds: 
 
 
 def _follow_ups(events: Sequence[Event], pending_since: datetime.datetime | None) -> set[int]:
-    """Return the fences of the claims that found the item pending. Takeovers are excluded: they mean a lost worker."""
+    """Return the fences of the claims that were made to poll the provider about a pending item."""
+    # Takeovers are excluded, because they mean that a worker was lost.
     fences = set()
     # The events may begin in the middle of a long history.
     is_cut = bool(events) and events[-1].verb not in FIRST
@@ -76,9 +79,10 @@ def _changed_nothing(claim: ClaimEpisode) -> bool:
 
 
 def _is_withdrawn(claim: ClaimEpisode, item: Any) -> bool:
-    """Infer whether a claim withdrew its effect stamp, which no event records.
+    """Infer whether a worker withdrew this claim's `begin` stamp, being certain that it had not acted.
 
-    The evidence is the item's current stamp, or an ending that the guard allows only for an unstamped claim.
+    No event records that. It shows in the item's current stamp, or in the claim ending in a way that the database
+    allows only without a stamp.
     """
     if claim.begun_at is None:
         return False

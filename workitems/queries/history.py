@@ -56,7 +56,7 @@ class Event:
 
     @property
     def evidence(self) -> Any:
-        """The part of `detail` to display, without the user id and internal bookkeeping."""
+        """The part of the event's `detail` to display, without the user id and internal bookkeeping."""
         if self.is_by_webhook:
             return None
         if not isinstance(self.detail, dict):
@@ -65,17 +65,17 @@ class Event:
 
     @property
     def is_late(self) -> bool:
-        """True for a report from a worker that had lost its claim. Any resulting change is a separate event."""
+        """True if this event only records a write that a worker attempted after losing its claim, to no effect."""
         return self.verb in LATE
 
     @property
     def tried(self) -> str:
-        """For a late report, the write that the worker attempted and the fence rejected, such as `complete`."""
+        """The write, such as `complete`, that a worker attempted after losing its claim; empty for other events."""
         return str(self.detail.get("tried", "")) if self.is_late and isinstance(self.detail, dict) else ""
 
     @property
     def is_news(self) -> bool:
-        """True for a late outcome that adds new information (see protocol/late_outcomes.sql)."""
+        """True if a worker that had lost its claim reported an outcome that was not already known."""
         return self.verb == "late_outcome" and bool(self.tried) and "no_news" not in self.detail
 
 
@@ -107,7 +107,7 @@ class ClaimEpisode:
 
 
 def history_of(of_item: Any, *, before: int | None) -> tuple[Sequence[Event], Sequence[Event]]:
-    """Return an item's newest events, and the page of events older than the event id `before`."""
+    """Return two lists of an item's events: the newest, and the page before event id `before` (or the newest again)."""
     newest = _events(of_item, before=None, limit=EVENTS_READ + 1)
     return newest, newest if before is None else _events(of_item, before=before, limit=EVENTS_SHOWN + 1)
 
@@ -120,9 +120,10 @@ def _events(of_item: Any, *, before: int | None, limit: int) -> Sequence[Event]:
 
 
 def claims_of(events: Iterable[Event]) -> tuple[ClaimEpisode, ...]:
-    """Reconstruct an item's claims, newest first, from its events, oldest first.
+    """Reconstruct an item's claims, newest first, from its events, which must be sorted oldest first.
 
-    A claim ends when the item leaves `claimed`, is taken over, or gets a higher fence. Late reports are ignored.
+    A claim ends when the item leaves `claimed`, is taken over, or gets a higher fence. Reports from workers that had
+    already lost their claim are ignored.
     """
     claims: list[ClaimEpisode] = []
     for event in events:

@@ -1,4 +1,4 @@
-"""The producer teams' inbox: quarantined items grouped by fault, first-run approvals, and rejected messages."""
+"""The producer teams' inbox page: quarantined items, items that need approval to run, and rejected messages."""
 
 import datetime
 import functools
@@ -29,7 +29,7 @@ _SQL = Path(__file__).with_name("inbox.sql")
 
 @dataclass(frozen=True, kw_only=True)
 class Group:
-    """An inbox line: items of one job type that share a fault or, if `first_run`, await first-run approval."""
+    """An inbox line: a job type's items with the same payload error or, if `first_run`, that need approval to run."""
 
     facts: JobFacts
     reason: str
@@ -49,7 +49,7 @@ class Group:
 
 @dataclass(frozen=True, kw_only=True)
 class GroupName:
-    """The key that identifies an inbox group."""
+    """The fields that identify a group of items on the inbox page, such as those with the same payload error."""
 
     job_type: str
     reason: str
@@ -114,7 +114,7 @@ class Members:
 
     @property
     def understood(self) -> int:
-        """The number of these items with a passed payload check that is still valid for approval."""
+        """The number of these items whose payload passed a check recently enough for a user to approve them."""
         return sum(
             1
             for member in self.members
@@ -123,7 +123,7 @@ class Members:
 
 
 def inbox(scope: Scope, teams: tuple[str, ...] = ()) -> Inbox:
-    """Return the inbox of these producer teams, or of all. The result depends on the scope, not on the user."""
+    """Return the inbox of these producer teams, or of all teams. Users with the same `scope` get the same result."""
     at = database_clock()
     tenants = tenants_of(scope)
     params = {"tenants": tenants, "hops": HOPS, "cap": CAP, "named": NAMED}
@@ -148,7 +148,7 @@ def inbox(scope: Scope, teams: tuple[str, ...] = ()) -> Inbox:
 
 
 def _quarantined(scope: Scope) -> list[tuple[Any, ...]]:
-    """Return the groups of quarantined items, with the same columns as the query `first_runs`."""
+    """Return one row per group of quarantined items with the same error, shaped like the SQL query `first_runs`."""
     found, _ = tallies(scope, [State.QUARANTINED], most=HOPS)
     reasons = {NO_CODE: ""}
     return [
@@ -180,7 +180,7 @@ def members(scope: Scope, group: GroupName) -> Members:
 
 
 def refusals(verbs: Sequence[str], *, job_type: str) -> Mapping[str, str | None]:
-    """Map each action to the code that bars this user from it for a job type, or None if some tenant allows it."""
+    """Map each action to the code for why this user may not use it on a job type, or None if any tenant allows it."""
     asked = "SELECT v, fencewatch.refused_everywhere(v, %(job_type)s) FROM unnest(%(verbs)s::text[]) v"
     return dict(fetch_all(asked, {"verbs": list(verbs), "job_type": job_type}, using=DASHBOARD))
 

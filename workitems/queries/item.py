@@ -98,7 +98,7 @@ class Item(Row):
 
     @property
     def attempts_before_history(self) -> int:
-        """The number of times an adopted item was claimed before its history began."""
+        """The number of claims that this item had before Fencewatch adopted its table and began recording history."""
         if not self.began_before_history:
             return 0
         return self.claims[-1].attempt - 1 if self.claims else self.attempts
@@ -121,7 +121,7 @@ class Item(Row):
 
     @property
     def claim_count(self) -> int:
-        """The total number of claims, counting each collapsed follow-up."""
+        """The number of the item's claims, including polls of a pending item that the page merges into one line."""
         return sum(claim.follow_ups or 1 for claim in self.claims)
 
     @property
@@ -135,7 +135,7 @@ class Item(Row):
 
     @property
     def key_is_over(self) -> bool:
-        """True if the job type's key record has expired, which stops all claims."""
+        """True if the provider's idempotency guarantee is overdue for rechecking, so workers do not claim the item."""
         return self.facts.key_is_over(self.at)
 
     @functools.cached_property
@@ -155,7 +155,7 @@ class Item(Row):
 
     @property
     def _ages(self) -> bool:
-        """True if the page changes with time alone, because it shows durations or an action awaits the settle time."""
+        """True if the item's page can change without a write: it shows durations, or an action unlocks after a wait."""
         if self.state is State.UNKNOWN:
             settles = (self.facts.lease_seconds or 0) + (self.facts.settle_seconds or 60)
             return self.failed_over or self.age_seconds <= settles
@@ -168,11 +168,11 @@ class Item(Row):
 
     @property
     def answer(self) -> Run | None:
-        """The reconcile whose `did_not_happen` verdict is still valid for a redrive or abandon, or None."""
+        """The reconcile whose `did_not_happen` verdict still permits requeueing or abandoning the item, or None."""
         return next((run for run in self.runs if run.counts), None)
 
     def since_seen(self, *, state: str, fence: int) -> tuple[Event, ...]:
-        """Return the events since the item had this state and fence, newest first; the last three if it never had."""
+        """Return the events since the item had this state and fence, newest first (the last three if none match)."""
         newer: list[Event] = []
         for event in self.events:
             if event.is_late:
@@ -184,10 +184,10 @@ class Item(Row):
 
 
 def item(scope: Scope, digest: bytes, *, before_event: int | None = None) -> Item | None:
-    """Return the item with this digest, or None if `scope` has no such item.
+    """Return the item with this digest, with all that its detail page shows, or None if `scope` has no such item.
 
-    `before_event` pages through the history: up to 100 events with a lower id, newest first. Follow-ups are collapsed
-    only on the first page.
+    `before_event` pages through the history: up to 100 events with a lower id, newest first. Repeated polls of a
+    pending item are merged into one line only on the first page.
     """
     at = database_clock()
     row = next(iter(rows_of([digest], at=at)), None)
@@ -234,7 +234,8 @@ def item(scope: Scope, digest: bytes, *, before_event: int | None = None) -> Ite
 
 
 def _bearing(late: Event | None, row: Row, events: Sequence[Event]) -> Event | None:
-    """Return a late outcome, unless it is irrelevant or agrees with how the item ended."""
+    """Return `late`, the outcome reported by a worker that had lost its claim, if it is worth showing; else None."""
+    # It is not if that worker could do no harm, or if the outcome agrees with how the item ended.
     if late is None or not row.facts.may_act_late:
         return None
     if row.state is State.SUCCEEDED:

@@ -1,4 +1,4 @@
-"""Job type metadata for display: configuration, hold status, duplicate risk and warnings."""
+"""Job type metadata for display: configuration, whether an operator has paused it, duplicate risk and warnings."""
 
 import datetime
 from collections.abc import Iterable, Sequence
@@ -93,9 +93,9 @@ class JobFacts:
         return self.target in (Target.D, Target.F) or self.drops_repeats is False
 
     def caution(self, verb: str, *, claims: int = 2) -> str:
-        """Return the warning to show before an action on this job type, or an empty string.
+        """Return the warning to show before an action on an item of this job type, or an empty string.
 
-        `claims` is how often the item was claimed. The default suits a batch.
+        `claims` is how often the item was claimed. A batch omits it, and gets the warning for items claimed repeatedly.
         """
         if verb == "approve":
             is_unsafe = self.is_foreign and self.target in (Target.C, Target.D) and claims > 1
@@ -138,20 +138,20 @@ class JobFacts:
 
     @property
     def holds_twins(self) -> bool:
-        """True if only this job type's suspected duplicates need approval before their first run."""
+        """True if this job type's suspected duplicates need a user's approval to run, while its other items do not."""
         return bool(self.hold_twins_seconds) and not self.approve_first_run
 
     @property
     def held_from(self) -> str:
-        """A phrase for the origin of a hold that no dashboard user placed: a failed check, or the command line."""
+        """A phrase for what paused this job type, if no dashboard user did: `by a check` or `from the command line`."""
         return "by a check" if self.held_reason.startswith("A check failed: ") else "from the command line"
 
     def key_is_over(self, at: datetime.datetime) -> bool:
-        """Return whether the key record has expired at database time `at`, which stops all claims of this job type."""
+        """Return whether the provider's idempotency guarantee is overdue for rechecking at `at`, which stops claims."""
         return self.key_expires_on is not None and self.key_expires_on <= at.date()
 
     def next_owner(self, state: State) -> str:
-        """Return the owner of the next step for an item in `state`."""
+        """Return the party that must act next on an item in `state`, such as on-call or the producer team."""
         if not self.registered and state is not State.SUCCEEDED:
             return "On-call: no job type of this name is registered"
         return next_owner(state, owner=self.owner, producer_team=self.producer_team, system_owner=self.system_owner)

@@ -1,6 +1,7 @@
 """Queries for key records that have expired or soon will.
 
-A key record documents a provider's idempotency key guarantee. Once it expires, its job type is no longer claimed.
+A key record documents a provider's idempotency key guarantee, with a date by which it must be rechecked. From that
+date, workers claim no items of its job type.
 """
 
 import datetime
@@ -19,7 +20,10 @@ WARN_BEFORE = datetime.timedelta(days=30)
 
 @dataclass(frozen=True, kw_only=True)
 class EndingKey:
-    """An expired or expiring key record. Once it has expired, `waiting` counts the job type's queued items."""
+    """A job type whose provider's idempotency guarantee is due for rechecking, soon or already (`is_over`).
+
+    Once it is overdue, workers claim none of the job type's items, and `waiting` counts the queued ones.
+    """
 
     facts: JobFacts
     is_over: bool
@@ -34,13 +38,16 @@ class EndingKey:
 
 
 def ending_facts(*, at: datetime.datetime, using: str = DASHBOARD) -> list[JobFacts]:
-    """Return the job types whose key record has expired or expires within 30 days of `at`, earliest first."""
+    """Return the job types whose provider's idempotency guarantee needs rechecking within 30 days, earliest first."""
     ending = JobType.objects.using(using).filter(key_expires_on__lte=at.date() + WARN_BEFORE)
     return [facts_of(row.name, row) for row in ending.order_by("key_expires_on", "name")]
 
 
 def ending_keys(scope: Scope, *, at: datetime.datetime) -> Sequence[EndingKey]:
-    """Return the expired and expiring key records, with the number of queued items that each expired one blocks."""
+    """Return the job types whose provider's idempotency guarantee is due for rechecking within 30 days of `at`.
+
+    An overdue recheck stops all claims, so those job types come with the number of their queued items in `scope`.
+    """
     keys = []
     for facts in ending_facts(at=at):
         is_over, queued = facts.key_is_over(at), Filters(states=(State.QUEUED,), job_types=(facts.name,))

@@ -24,7 +24,7 @@ class LateOutcomes:
 
 
 def with_open_doubles(tenants: Sequence[bytes] | None) -> tuple[LateOutcomes | None, tuple[OpenDoubles, ...]]:
-    """Return the overdue outbox backlog, if any, and the open double effects of these tenants (or all) in one query."""
+    """Return, from one query, the overdue outbox backlog (or None) and the unresolved items that took effect twice."""
     rows = fetch_all(
         "SELECT l.waiting, l.waits_since, d.* FROM fencewatch.outcomes_late() l"
         " LEFT JOIN fencewatch.open_doubles(%(tenants)s::bytea[]) d ON true ORDER BY d.since",

@@ -103,7 +103,7 @@ def digests(scope: Scope, filters: Filters, *, most: int, step: int) -> Iterator
 
 
 def counted(scope: Scope, filters: Filters, *, at: datetime.datetime) -> int:
-    """Count the items that match `filters`. If the count hits the cap, add one to signal that there are more."""
+    """Count the items that match `filters`. If counting stopped at `CAP`, add one to signal that there are more."""
     ranges, params = _ranges(scope, filters, at=at)
     count, are_more = _count(scope, ranges, filters, params)
     return count + are_more
@@ -142,7 +142,7 @@ def _ranges(
 
 
 def _of_types(filters: Filters) -> tuple[str, list[str]]:
-    """Translate the job type and target filters into an SQL condition on `i` and its `types` parameter."""
+    """Return an SQL condition on items for the job type and target filters, and the value of its parameter `types`."""
     if not filters.targets and len(filters.job_types) == 1:  # PostgreSQL 16 can use more indexes for `=` than ANY
         return "i.job_type = (%(types)s::text[])[1]", list(filters.job_types)
     if not filters.targets:
@@ -209,10 +209,8 @@ def _count(
 
 
 def count_arm(index_range: IndexRange, conditions: Sequence[str]) -> str:
-    """Return SQL that selects up to `CAP` + 1 rows of each index range, for counting.
-
-    The ORDER BY and a LIMIT hidden in a subquery make the planner use an index scan that stops early.
-    """
+    """Return SQL that selects up to `CAP` + 1 items from each index range, so that they can be counted cheaply."""
+    # The ORDER BY and a LIMIT hidden in a subquery make the planner use an index scan that stops early.
     return index_range.each("1 AS one", conditions, f"ORDER BY {index_range.since} LIMIT (SELECT {CAP + 1})")
 
 

@@ -30,18 +30,18 @@ def silent_workers(claims: Sequence[ClaimEpisode], events: Sequence[Event]) -> t
 
 
 def start_of(worker: str) -> str:
-    """Return the start id in a worker's name, which its forked processes share; empty for a foreign worker."""
+    """Return the last part of a worker's name (`host/pid/start id`), which its forks share. Empty if it is foreign."""
     return found["start"] if (found := _OUR_NAME.fullmatch(worker)) else ""
 
 
 def earlier_worker(name: str, *, running: Collection[str]) -> EarlierWorker:
-    """Parse a worker's name into host and pid. `running` holds the start ids of the live workers."""
+    """Describe a worker that lost its claim, from its name `host/pid/start id`. `running` has the live start ids."""
     found = _OUR_NAME.fullmatch(name)
     host, pid = (found["host"], found["pid"]) if found else ("", "")
     return EarlierWorker(name=name, host=host, pid=pid, reports=bool(found) and start_of(name) in running)
 
 
 def most_significant_outcome(events: Sequence[Event]) -> Event | None:
-    """Return the newest late success that a worker reported, or failing that its newest other late outcome."""
+    """Return the newest success reported by a worker that had lost its claim, or else the newest other such outcome."""
     late = [event for event in events if event.is_news and not event.is_by_webhook]
     return next((event for event in late if event.tried == "complete"), next(iter(late), None))

@@ -1,6 +1,6 @@
 """Functions that merge per-shard query results into one. Each needs at least one result.
 
-The merged result carries the latest of the shards' clocks.
+The merged result's time, `at`, is the latest of the shards' database times.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -17,7 +17,7 @@ from fencewatch.workitems.queries.rates import Rate, Rates
 
 
 def overviews(found: Sequence[Overview]) -> Overview:
-    """Merge the shards' overviews. Counts are summed; causes stay separate, because a batch runs on one shard."""
+    """Merge the shards' overviews. Tile counts are summed; item groups stay separate, as a batch cannot span shards."""
     tiles = [[tile for one in found for tile in one.tiles if tile.key == key] for key in THRESHOLDS]
     rates = [one.rates for one in found if one.rates]
     return Overview(
@@ -88,7 +88,10 @@ def one_page[Row](
     of_list: str,
     size: int = SIZE,
 ) -> tuple[tuple[Row, ...], str | None, str | None]:
-    """Return the rows nearest the cursor, with the next and previous cursors. `cursors` has that pair per shard."""
+    """Cut the rows fetched from all shards down to one page, and return it with its next and previous cursors.
+
+    `cursor` is the requested position, `cursors` each shard's own (next, previous) pair, and `place` a row's sort key.
+    """
     back = cursor is not None and unseal(cursor, of_list=of_list).back
     near = sorted(rows, key=place, reverse=newest_first != back)
     # Rows from two shards can tie on position. Keep ties together, since a cursor cannot point between them.

@@ -1,4 +1,4 @@
-"""The overview's data: tiles, causes and rates, read from one snapshot so that the numbers agree.
+"""The data of the dashboard's overview page, read from one snapshot so that its numbers agree.
 
 This module also re-exports `items`, `item` and their types.
 """
@@ -105,7 +105,7 @@ class Tile:
 
 @dataclass(frozen=True, kw_only=True)
 class Overview:
-    """The overview's tiles, causes and rates, as of database time `at`."""
+    """The overview page's data at database time `at`: item counts, groups of items that need attention, and rates."""
 
     at: datetime.datetime
     tiles: tuple[Tile, ...]
@@ -114,7 +114,7 @@ class Overview:
     left_out: tuple[str, ...]  # sections that timed out; their tiles and causes are missing
 
     def tile(self, key: str) -> Tile:
-        """Return the tile with this key."""
+        """Return the overview's counter tile with this key, such as `unknown` or `stalled`."""
         return next(tile for tile in self.tiles if tile.key == key)
 
     @property
@@ -147,7 +147,7 @@ type _Counted = tuple[list[Tile], list[Tally]]
 
 
 def overview(scope: Scope) -> Overview:
-    """Return the overview for `scope`. It does not depend on the user; `causes.for_person` personalises it."""
+    """Return the overview page's data for the tenants in `scope`. `causes.for_person` adapts it to a user."""
     at = database_clock()
     params = functools.cache(lambda: scope.params | {"at": at, "kinds": open_kinds() if scope.sees_all else []})
     with in_parts() as parts:
@@ -169,13 +169,13 @@ def job_types() -> tuple[JobFacts, ...]:
 
 
 def pauses() -> Mapping[str, tuple[datetime.datetime, datetime.datetime]]:
-    """Return the start and end of each active pause that a provider's rate limit imposes, by job type."""
+    """Return, by job type, the start and end of each current pause in claiming caused by a provider's rate limit."""
     sql = "SELECT job_type, since, until FROM fencewatch.rate_limit WHERE until > fencewatch.page_clock()"
     return {name: (since, until) for name, since, until in fetch_all(sql, using=DASHBOARD)}
 
 
 def may_hold() -> tuple[datetime.datetime, Mapping[str, bool]]:
-    """Return the database time, and whether the current user may hold and release job types."""
+    """Return the database time, and whether this user may pause (`hold`) and resume (`release_hold`) job types."""
     sql = (
         "SELECT fencewatch.page_clock(), fencewatch.person_may('hold', NULL),"
         " fencewatch.person_may('release_hold', NULL)"
@@ -198,7 +198,7 @@ def _waiting(scope: Scope, *, at: datetime.datetime) -> _Counted:
 
 
 def _claimed(scope: Scope, params: dict[str, Any]) -> _Counted:
-    """Return the tiles for claimed and stalled items, and the tallies of the stalled ones."""
+    """Return the overview's tiles for claimed and stalled items, and the stalled items' counts by job type."""
     flight = range_of(State.CLAIMED, scope)
     columns = f"i.job_type, i.tenant_digest, {LAPSED} AS lapsed, {STALLED_SINCE} AS since, {BEGUN} AS begun"
     stalled = functools.partial(flight.each, columns, [STALLED])

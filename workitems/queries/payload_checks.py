@@ -1,4 +1,4 @@
-"""Queries for payload checks: their findings, and how long a passed check stays valid for approval."""
+"""Queries for payload checks (validations of an item's payload), which a user needs before approving the item."""
 
 import datetime
 from collections.abc import Mapping, Sequence
@@ -11,9 +11,9 @@ from fencewatch.workitems.states import State
 
 @dataclass(frozen=True, kw_only=True)
 class CheckRun:
-    """One check of an item's payload. `started_by` is the user's id, or None for a scheduled check.
+    """One validation of an item's payload. `started_by` is the user's id, or None for a scheduled check.
 
-    `findings` holds paths, rules, types and lengths, never payload values.
+    `findings` describes the payload's errors and structure by paths, rules, types and lengths, never by its values.
     """
 
     check_id: int
@@ -51,7 +51,7 @@ class CheckRun:
 
     @property
     def fault(self) -> str:
-        """The validation error in the format of an item's `fault` column, such as `/version known 7`."""
+        """The check's validation error as "path rule value", like an item's `fault` column: `/version known 7`."""
         return " ".join(str(self.findings[part]) for part in ("path", "rule", "found") if part in self.findings)
 
     @property
@@ -61,7 +61,7 @@ class CheckRun:
 
 
 def waits_for_producer(item: Any) -> bool:
-    """Return whether an item awaits its producer team: it is quarantined, or needs first-run approval."""
+    """Return whether an item awaits its producer team: it is quarantined, or needs approval before it first runs."""
     return bool(item.state == State.QUARANTINED or item.start_when_approved is not None)
 
 

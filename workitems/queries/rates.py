@@ -1,4 +1,4 @@
-"""Takeover and quarantine rates, from the keeper's per-minute totals (see alerting/metrics/counting.sql)."""
+"""Rates of lease takeovers and quarantines, from the keeper's per-minute totals (see alerting/metrics/counting.sql)."""
 
 import datetime
 from dataclasses import dataclass
@@ -17,7 +17,7 @@ _SQL = Path(__file__).with_name("overview.sql")
 
 @dataclass(frozen=True, kw_only=True)
 class Rate:
-    """A ratio over the last hour, with the last five minutes and the previous hour for comparison."""
+    """A ratio, such as takeovers per claim, over the last hour, the last five minutes and the hour before."""
 
     part: int
     whole: int
@@ -50,7 +50,10 @@ class Rate:
 
 @dataclass(frozen=True, kw_only=True)
 class Rates:
-    """The takeover and quarantine rates. If the keeper's totals are stale (`is_late`), `late_since` is their time."""
+    """The rates of lease takeovers and quarantines.
+
+    `is_late` means that they are stale: the keeper, which counts them, last did so at `late_since`.
+    """
 
     takeovers: Rate
     quarantines: Rate

@@ -41,16 +41,16 @@ def columns_of(model: type[models.Model]) -> str:
 
 
 def database_clock() -> datetime.datetime:
-    """Return the database time, which a page reads once for all its queries. On a replica it trails by the lag."""
+    """Return the database time, which a page reads once for all its queries. On a replica, it trails by the lag."""
     return fetch_value("SELECT fencewatch.page_clock()", using=DASHBOARD)  # type: ignore[no-any-return]
 
 
 def stamp_of(at: datetime.datetime, *shown: object, bucket_seconds: int = 15) -> str:
-    """Hash a page's displayed data, so that polling can detect changes, as with an ETag.
+    """Hash a page's displayed data (`shown`), so that polling can detect changes, as with an ETag.
 
-    The newest event id would not do, because heartbeats change a page without writing an event. The hash also changes
-    every `bucket_seconds`, to refresh anything that `shown` does not cover.
+    The hash also changes every `bucket_seconds`, to refresh anything that `shown` does not cover.
     """
+    # The newest event id could not replace this hash, because heartbeats change a page without writing an event.
     step = int(at.timestamp()) // bucket_seconds
     return hashlib.sha256(repr((step, shown)).encode()).hexdigest()[:20]
 
@@ -63,7 +63,7 @@ class Parts:
         self._milliseconds = milliseconds
 
     def read[Found](self, name: str, reads: Callable[[], Found]) -> Found | None:
-        """Return the result of the read-only callable `reads`, or None if one of its statements times out."""
+        """Load the page section `name` by calling the read-only `reads`. Return None if a query in it times out."""
         try:
             return reads()
         except OperationalError as error:
@@ -78,7 +78,7 @@ class Parts:
 
 @contextlib.contextmanager
 def in_parts(milliseconds: int | None = None) -> Iterator[Parts]:
-    """Yield a `Parts` loader, with a statement timeout set for the block. Call inside a transaction."""
+    """Yield a loader for page sections that skips any whose query exceeds `milliseconds`. Call inside a transaction."""
     limit = milliseconds or PART_MILLISECONDS
     sql = f"SHOW statement_timeout; SET LOCAL statement_timeout = {limit}; SAVEPOINT parts"
     before = fetch_value(sql, using=DASHBOARD)

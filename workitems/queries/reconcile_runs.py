@@ -39,7 +39,7 @@ class Run:
 
     @property
     def counts(self) -> bool:
-        """True if the verdict is still valid for a redrive or abandon."""
+        """True if this reconcile's `did_not_happen` verdict still permits requeueing or abandoning the item."""
         return self.valid_until is not None
 
 

@@ -38,7 +38,7 @@ class Conflict:
 
 @dataclass(frozen=True, kw_only=True)
 class Rejected:
-    """An incoming message that could not become an item. Its bytes are stored."""
+    """A broker message or HTTP request that could not be turned into an item. Its bytes are stored."""
 
     number: int
     body_hash: str
@@ -54,9 +54,10 @@ class Rejected:
 
 @dataclass(frozen=True, kw_only=True)
 class Refused[Kind]:
-    """An inbox line that counts (up to `CAP`) the refusals with one tenant, job type and reason, and lists the newest.
+    """An inbox line for rejected messages or enqueue conflicts that have the same tenant, job type and reason.
 
-    `tenant` is the full digest, or empty if it was unreadable. `source` names the intake, and is empty for conflicts.
+    It counts them up to `CAP`, and lists the newest. `tenant` is the full digest, or empty if the message's tenant was
+    unreadable. `source` says where rejected messages came from, and is empty for conflicts.
     """
 
     tenant: str
@@ -83,7 +84,8 @@ class Refused[Kind]:
 def refused[Kind: _Named](
     kind: type[Kind], rows: Sequence[tuple[Any, ...]], *, ours: Callable[[str], bool]
 ) -> tuple[Refused[Kind], ...]:
-    """Build inbox lines from the rows of `conflicts` or `rejected`. Lines without a job type go to every team."""
+    """Build inbox lines from query rows of conflicts or rejected messages, for the job types that `ours` accepts."""
+    # Lines without a job type go to every team.
     return tuple(
         Refused(
             tenant=bytes(tenant).hex(),

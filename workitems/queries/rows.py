@@ -74,14 +74,14 @@ class Row:
 
     @property
     def cause(self) -> str:
-        """The problem's label for an unknown or failed item, or empty if it would only repeat the outcome code."""
+        """The readable problem of an unknown or failed item, or empty if there is no text beyond its outcome code."""
         has_words = self.outcome_code and self.went_wrong != self.outcome_code
         is_wrong = self.state in (State.UNKNOWN, State.FAILED_TERMINAL) and not self.ended_by_person
         return self.went_wrong if is_wrong and has_words else ""
 
     @property
     def key_window_left_seconds(self) -> float | None:
-        """The seconds until the provider forgets a begun type C item's idempotency key; negative afterwards."""
+        """The seconds until the provider forgets this item's idempotency key, if it has one; negative afterwards."""
         return situations.key_window_left(self.stored, self.facts)
 
     @property
@@ -91,7 +91,7 @@ class Row:
 
     @property
     def may_send_again(self) -> bool:
-        """True if the target is not known to deduplicate the call of a redrive."""
+        """True if requeueing this item could repeat its effect, as the target is not known to deduplicate calls."""
         return self.facts.target == Target.D or self.facts.drops_repeats is False or self.has_own_key
 
     @property
@@ -124,7 +124,7 @@ class Row:
 
     @property
     def waits_for_hold(self) -> bool:
-        """True if only its job type's hold keeps workers from claiming this item."""
+        """True if a worker could claim this item, except that its job type is on hold (paused)."""
         return self.held and (self.lapsed or (self.state is State.QUEUED and not self.awaits_approval))
 
     @property
@@ -139,12 +139,12 @@ class Row:
 
     @property
     def started(self) -> bool:
-        """True if a type D handler is running, so that nobody can tell whether it has acted."""
+        """True if the handler of a type D (plain external system) item is running, and so may already have acted."""
         return self.state is State.CLAIMED and self.facts.target == Target.D and not self.waiting
 
     @property
     def waits_for_producer(self) -> bool:
-        """True if the item awaits its producer team: it is quarantined, or needs first-run approval."""
+        """True if the item awaits its producer team: it is quarantined, or needs approval before it first runs."""
         return self.state is State.QUARANTINED or self.awaits_approval
 
     @property

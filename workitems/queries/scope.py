@@ -1,10 +1,10 @@
 """The building blocks of item queries: tenant scope, filters and index ranges.
 
-A list reads the head of several index ranges and merges them. Each range holds one state of one tenant or job type, in
-list order, so the cost depends on the page size and not on the number of items.
+An index range is the part of an index that holds one state of one tenant or job type, in list order. A list merges the
+first rows of several ranges, so its cost depends on the page size and not on the number of items.
 
-The SQL conditions below define stalled, without progress and begun. `WorkItem.objects` has ORM equivalents, and a test
-compares the two.
+The SQL conditions below define which items are stalled, without progress and begun. `WorkItem.objects` has ORM
+equivalents, and a test compares the two.
 """
 
 import datetime
@@ -80,7 +80,7 @@ class Scope:
 
     @property
     def condition(self) -> str:
-        """The SQL condition that restricts rows of the alias `i` to this scope."""
+        """The SQL condition that restricts an item query, whose table has the alias `i`, to this scope's tenants."""
         return "true" if self.sees_all else "i.tenant_digest = ANY (%(tenants)s::bytea[])"
 
     @property
@@ -91,7 +91,10 @@ class Scope:
 
 @dataclass(frozen=True, kw_only=True)
 class Filters:
-    """The filters of an item list. No state means all unfinished items; succeeded ones are limited to a time window."""
+    """The filters of an item list. Empty `states` means all unfinished items.
+
+    Succeeded items are listed only if they finished within the last `window_hours`.
+    """
 
     states: tuple[State, ...] = ()
     stalled: bool = False
@@ -139,12 +142,12 @@ class Filters:
 
     @property
     def name(self) -> str:
-        """A short hash of the filters, which binds a signed cursor to this list."""
+        """A short hash of the filters. Pagination cursors are signed with it, so they work only for this list."""
         facts = {**asdict(self), "tenant": self.tenant.hex() if self.tenant else None}
         return hashlib.sha256(json.dumps(facts, sort_keys=True).encode()).hexdigest()[:16]
 
     def conditions(self, state: State) -> list[str]:
-        """Return the filters' SQL conditions on the alias `i`, for items in `state`."""
+        """Return the filters as SQL conditions for items in `state`. They refer to the item table as `i`."""
         found = []
         if state is State.SUCCEEDED:
             found.append("i.updated_at > %(window_start)s")
@@ -167,9 +170,10 @@ class Filters:
 
 @dataclass(frozen=True, kw_only=True)
 class IndexRange:
-    """An SQL builder that scans the items of one state along an index, once per tenant or job type.
+    """An SQL builder that reads the items of one state in index order, with one scan per tenant or job type.
 
-    `source` yields one row per range, `within` ties an item `i` to its range, and `since` is the sort column.
+    `source` is a FROM clause with one row per scan, `within` is the condition that limits a scan to its items, and
+    `since` is the timestamp column to sort by.
     """
 
     state: State
@@ -181,12 +185,12 @@ class IndexRange:
     def head(
         self, *, columns: str, conditions: Sequence[str] = (), descending: bool = False, take: str = "%(take)s"
     ) -> str:
-        """Return SQL for the first `take` rows of each range, sorted by time and then digest."""
+        """Return SQL for the first `take` items of each tenant's or job type's index scan, by time and then digest."""
         way = "DESC" if descending else "ASC"
         return self.each(columns, conditions, f"ORDER BY {self.since} {way}, i.op_digest {way} LIMIT {take}")
 
     def each(self, columns: str, conditions: Sequence[str], rest: str) -> str:
-        """Return SQL that selects from each range. `rest` holds the ORDER BY and LIMIT for one range."""
+        """Return SQL that runs one index scan per tenant or job type. `rest` is each scan's ORDER BY and LIMIT."""
         where = " AND ".join((f"i.state = '{self.state}'", self.within, *conditions))
         rows = f"SELECT {columns} FROM fencewatch.{self.table} i WHERE {where} {rest}"  # noqa: S608
         return f"SELECT item.* FROM {self.source} CROSS JOIN LATERAL ({rows}) item"  # noqa: S608
@@ -196,10 +200,10 @@ SINCE = {State.CLAIMED: "i.claimed_at", State.QUEUED: "i.available_at"}
 
 
 def range_of(state: State, scope: Scope, *, closed: bool = False) -> IndexRange:
-    """Return the index range that lists the items in `state` for `scope`.
+    """Return the SQL builder that scans an index for the items in `state` of the tenants in `scope`.
 
-    Its SQL needs the parameter `tenants`, or `kinds` (job types) for the open items of all tenants. Items that a user
-    closed have separate ranges, because they need no attention.
+    `closed` selects the items that a user has closed instead of those that still need attention. The SQL needs the
+    parameter `tenants`, or `kinds` (job type names) for queued or claimed items of all tenants.
     """
     since = SINCE.get(state, "i.updated_at")
     within = "i.attempts > 0" if state is State.CLAIMED else "true"
@@ -218,7 +222,7 @@ def range_of(state: State, scope: Scope, *, closed: bool = False) -> IndexRange:
 
 
 def pending_range(state: State, scope: Scope) -> IndexRange:
-    """Return the index range of queued or claimed items that are pending at their provider, by `pending_since`."""
+    """Return the SQL builder that scans queued or claimed items pending at their provider, by `pending_since`."""
     if state is State.CLAIMED:
         claimed = range_of(state, scope)
         return replace(claimed, within=f"{claimed.within} AND {_PENDING}", since="i.pending_since")
@@ -238,7 +242,7 @@ def pending_range(state: State, scope: Scope) -> IndexRange:
 
 
 def ranges_of(state: State, scope: Scope, *, closed: bool, pending: bool = False) -> tuple[IndexRange, ...]:
-    """Return the index range for `state` in the work table, and in the archive if such items get archived."""
+    """Return the SQL builders that scan the items in `state`: in the work table and, if any go there, the archive."""
     if pending:
         return (pending_range(state, scope),)
     found = range_of(state, scope, closed=closed)

@@ -137,7 +137,7 @@ def _claimed_reason(item: Any, *, facts: JobFacts, lapsed: bool) -> str:
 
 
 def key_window_left(item: Any, facts: JobFacts) -> float | None:
-    """Return the seconds until the provider forgets a begun type C item's idempotency key; negative afterwards."""
+    """Return the seconds until the provider forgets an item's idempotency key, if it has one; negative afterwards."""
     if facts.is_foreign and facts.key_window_seconds is not None and item.foreign_claimed:
         return float(facts.key_window_seconds - (item.clock - item.enqueued_at).total_seconds())
     if facts.key_window_seconds is None or item.first_effect_at is None or item.effect_system == FOREIGN:
@@ -146,7 +146,8 @@ def key_window_left(item: Any, facts: JobFacts) -> float | None:
 
 
 def can_ask(item: Any, facts: JobFacts) -> bool:
-    """Return whether a worker can poll a pending item: by a lookup or, early on, by repeating the idempotent call."""
+    """Return whether a worker can poll the provider about a pending item: by a lookup, or by repeating the call."""
+    # Repeating is an option only early on, and while the provider deduplicates the call.
     asked_at = item.clock if item.state == State.CLAIMED else max(item.available_at, item.clock)
     is_early = (asked_at - item.since).total_seconds() < REPEAT_PENDING_SECONDS
     return facts.reconciles or bool(facts.drops_repeats and is_early and (key_window_left(item, facts) or 0) > 0)

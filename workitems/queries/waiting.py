@@ -18,7 +18,7 @@ _SQL = Path(__file__).with_name("waiting.sql")
 
 @dataclass(frozen=True, slots=True)
 class Tally:
-    """The number of items that share a job type, condition, outcome code and fault.
+    """The number of items with the same job type, state or kind of stall (`condition`), outcome code and payload error.
 
     `begun` counts those that may have acted. For unknown items, `oldest` holds the digests of the oldest few.
     """
@@ -44,7 +44,7 @@ class Total:
 
 
 def tallies(scope: Scope, states: Sequence[State], *, most: int = MOST) -> tuple[list[Tally], dict[str, Total]]:
-    """Return up to `most` tallies per state, and each state's total, which includes the tallies that were cut."""
+    """Count the items in `states` by job type and error. Return up to `most` groups per state, and the full totals."""
     ranges = "(VALUES (1)) AS t (everybody)" if scope.sees_all else "unnest(c.tenants) AS t (digest)"
     sql = statements(_SQL)["tallies"].format(
         own=scope.condition, ranges=ranges, within="i.attempts >= 0" if scope.sees_all else "i.tenant_digest = t.digest"

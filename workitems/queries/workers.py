@@ -24,7 +24,10 @@ SELECT w.worker, NULL, NULL, w.seen_at, are_only
 
 @dataclass(frozen=True, kw_only=True)
 class Worker:
-    """A worker's last presence report. `needs_beat` is true under Celery; `holds` counts its claims by job type."""
+    """A worker process as of its last status report.
+
+    `holds` counts its claimed items by job type. `needs_beat` is true for a worker that runs under Celery.
+    """
 
     host: str
     process: str
@@ -48,7 +51,11 @@ class ForeignWorker:
 
 @dataclass(frozen=True, kw_only=True)
 class Workers:
-    """All workers, with unresponsive ones first. `elsewhere` counts the claims of processes in neither list."""
+    """The data of the dashboard's Workers page.
+
+    `listed` has Fencewatch's own workers, unresponsive ones first, and `foreign` those of other programs. `elsewhere`
+    counts, by job type, the claims whose worker is in neither list.
+    """
 
     at: datetime.datetime
     listed: tuple[Worker, ...]
@@ -59,12 +66,12 @@ class Workers:
 
     @property
     def running(self) -> int:
-        """The number of workers that have not stopped and reported recently."""
+        """The number of workers that have reported recently and have not shut down."""
         return sum(worker.is_running for worker in self.listed)
 
 
 def workers(scope: Scope) -> Workers:
-    """Return the workers with their claims in `scope`, counting the oldest 10,000 claims of each index range."""
+    """Return the workers, with how many items of `scope` each has claimed. Counts stop at 10,000 per index scan."""
     at = database_clock()
     with in_parts() as parts:
         rows = parts.read("the claims of each worker", lambda: _claims(scope)) or []
@@ -115,6 +122,6 @@ def _claims(scope: Scope) -> list[tuple[Any, ...]]:
 
 
 def _start_of(worker: str) -> tuple[str, str]:
-    """Return the host and start id from a worker's name, which child processes share with their parent."""
+    """Return the host and start id from a worker's name, `host/pid/start id`. Forked children share both with it."""
     parts = worker.split("/")
     return parts[0], parts[-1]

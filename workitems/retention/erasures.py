@@ -1,4 +1,4 @@
-"""Users' requests for erasures and legal holds. Call these functions inside a signed context."""
+"""Users' requests to erase data, or to protect it by a legal hold. Call these functions inside `operator_context`."""
 
 import secrets
 import uuid
@@ -33,7 +33,7 @@ _SENTENCES = {
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class ErasureResult:
-    """The result of an erasure or legal hold request: `applied`, or `changed` or `refused` with a reason code."""
+    """The result of an erasure or legal hold request. Unless `outcome` is `applied`, `because` has the reason code."""
 
     outcome: str
     because: str | None
@@ -54,7 +54,7 @@ class Preview(ErasureResult):
 def preview(tenant: bytes, operations: Sequence[Listed] | None, *, key: bytes, using: str = DASHBOARD) -> Preview:
     """Create a preview of what erasing these operations (None: the whole tenant) would delete. Nothing is erased yet.
 
-    `key` is the context signing key, with which the operation ids are masked on their way to the database.
+    `key`, the dashboard's signing key, encrypts the operation ids on their way to the database.
     """
     at_once = min(_AT_ONCE, _FORMS_AT_ONCE // max((len(one.forms) for one in operations or ()), default=1))
     sql = "SELECT outcome, because, erasure FROM fencewatch.preview_erasure(%s, %s)"

@@ -118,7 +118,7 @@ def ids_in(text: str) -> list[Listed]:
 
 
 def remarks(listed: Sequence[Listed], unknown_lines: Collection[int]) -> list[Remark]:
-    """Return warnings for the lines that match no operation, and for those taken as headings."""
+    """Return warnings for the lines of an erasure's id list that match no operation, or that were taken as headings."""
     unknown, found = set(unknown_lines), []
     for one in listed:
         shown = with_codes(one.written.strip(" "))
@@ -155,7 +155,8 @@ def _rows(lines: list[str]) -> Iterator[_Row]:
 
 
 def _single(lines: list[str]) -> Iterator[_Row]:
-    """Parse lines with one id each. If any line has several fields, a lone field may belong to another column."""
+    """Parse a list with one id per line. A line with several fields gets a warning, since its id column is unknown."""
+    # If any line has several fields, a lone field next to a separator may belong to another column.
     open_quotes = [index for index, line in enumerate(lines) if line.count('"') % 2]
     if (opens := next((index for index in open_quotes[:-1] if _OPENS_FIELD.search(lines[index])), None)) is not None:
         raise BadIdentifier(f"Line {opens + 1}: a field goes on in the next line. {_NAME_THE_COLUMN}")

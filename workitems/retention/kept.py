@@ -17,10 +17,10 @@ UNREGISTERED = "?"
 
 @dataclass(frozen=True, kw_only=True)
 class OfJobType:
-    """The retention of one job type's finished work: periods in days (None: for ever), and current counts.
+    """The retention of one job type's finished items: periods in days (None: for ever), and current counts.
 
-    Succeeded and failed work may have different rules. A payload is deleted with its item at the latest. `items` is
-    None for users who do not see all tenants.
+    Succeeded and failed items may have different periods. A payload is never kept longer than its item. The count
+    `items` is None for users who do not see all tenants.
     """
 
     name: str
@@ -55,7 +55,7 @@ class OtherData:
 
 @dataclass(frozen=True, kw_only=True)
 class Kept:
-    """A summary of all retention periods and counts. `counted_at` is None until a retention round has finished."""
+    """All retention periods and item counts. `counted_at` is None until retention has scanned the work table once."""
 
     at: datetime.datetime
     counted_at: datetime.datetime | None
@@ -65,7 +65,7 @@ class Kept:
 
 
 def kept() -> Kept:
-    """Return the current retention summary. Call it inside a signed context."""
+    """Return the retention periods and item counts for the dashboard's data page. Call inside `operator_context`."""
     at = database_clock()
     rules = {(rule.kind, rule.job_type, rule.state): rule for rule in RetentionRule.objects.all()}
     counts: dict[str, list[RetentionCount]] = {}
@@ -96,7 +96,7 @@ def kept() -> Kept:
 
 
 def may(verb: str) -> bool:
-    """Return True if the current user has the permission `erase` or `legal_hold`, as given, in any tenant."""
+    """Return True if the current user may perform `verb` (`erase` or `legal_hold`) in at least one tenant."""
     return bool(fetch_value("SELECT fencewatch.may_somewhere(%s)", [verb], using=DASHBOARD))
 
 
@@ -108,7 +108,7 @@ def erasures_asked() -> tuple[Erasure, ...]:
 def rule_for(
     rules: Mapping[tuple[str, str, str], RetentionRule], kind: str, name: str, state: str
 ) -> RetentionRule | None:
-    """Return the most specific retention rule that applies, with the same precedence as fencewatch.kept_since."""
+    """Return the most specific retention rule for a kind of data, job type `name` and state, as `kept_since` in SQL."""
     looked_up = ((kind, name, state), (kind, name, ""), (kind, "", state), (kind, "", ""))
     return next((rules[key] for key in looked_up if key in rules), None)
 

@@ -66,7 +66,7 @@ STAGES = {
 
 
 def lines_of(numbers: Mapping[str, int], words: Mapping[str, str]) -> list[tuple[int, str]]:
-    """Return a (count, description) pair for each kind of data with a non-zero count."""
+    """Pair each non-zero count in `numbers` with its description in `words`, for the record of an erasure."""
     return [(numbers[key], text.format(s=_s(numbers[key]))) for key, text in words.items() if numbers.get(key)]
 
 
@@ -79,7 +79,7 @@ def found_by(erasure: Erasure) -> list[tuple[int, str]]:
 
 
 def unknown_ids(erasure: Erasure) -> list[tuple[int, str]]:
-    """Return a (count, description) pair for the ids that match no operation, or an empty list if there are none."""
+    """Return a one-element list of (count, description) for the ids to erase that matched no operation, or []."""
     lines = sorted(erasure.unknown_lines)
     if not lines:
         return []

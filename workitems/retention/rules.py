@@ -76,16 +76,16 @@ def set_rule(rule: Rule, *, reason: str, using: str = "owner") -> bool:
 
 
 def name_owner(name: str, *, reason: str, using: str = "owner") -> None:
-    """Set the owner of every rule that has none, for the kinds of data other than work items."""
+    """Make `name` the responsible owner of each retention rule that has none, except the rules for work items."""
     for rule in rules(using=using):
         if not rule.owner and rule.kind in OTHER_KINDS:
             set_rule(replace(rule, owner=name), reason=reason, using=using)
 
 
 def drop_rule(*, kind: str, job_type: str, state: str, reason: str, using: str = "owner") -> bool:
-    """Delete the rule for a job type or state, so that the general rule applies.
+    """Delete the retention rule for a job type or state, so that the general rule for this kind of data applies.
 
-    Return False if either of the two rules does not exist. Raises BadRule.
+    Return False if there is no such rule, or no general rule to fall back on. Raises BadRule.
     """
     _check(kind, job_type, state)
     with audit_context(reason=reason, using=using):
@@ -103,7 +103,7 @@ def _check(kind: str, job_type: str, state: str) -> None:
 
 
 def is_registered(job_type: str, *, using: str = "owner") -> bool:
-    """Return True if the job type is registered. An unregistered one may still have items, and therefore rules."""
+    """Return True if the job type is registered. A retention rule may also name an unregistered one that has items."""
     return bool(fetch_value("SELECT EXISTS (SELECT FROM fencewatch.job_type WHERE name = %s)", [job_type], using=using))
 
 

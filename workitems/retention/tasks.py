@@ -35,8 +35,8 @@ _pages = 64
 def forget() -> None:
     """Delete expired sessions, form tokens, messages, history, audit reasons and provider reports.
 
-    Each kind gets at most FORGET_ROUNDS batches per run. The task also records who holds a snapshot, since that keeps
-    deleted rows on disk.
+    Each kind gets at most FORGET_ROUNDS batches per run. The task also records which PostgreSQL sessions hold a
+    snapshot, because an old snapshot keeps vacuum from removing the deleted rows from disk.
     """
     connections["keeper"].close_if_unusable_or_obsolete()
     try:
@@ -91,7 +91,7 @@ def erase() -> None:
 
 
 def turn_history(*, seconds: float) -> None:
-    """Rotate the history partitions for up to `seconds`: open the next one if it is due, and empty an expired one."""
+    """Maintain the item history's partitions for up to `seconds`: start a new one if due, and empty an expired one."""
     until = time.monotonic() + seconds
     while fetch_value("SELECT fencewatch.turn_history(%s)", [FORGET_ROWS], using="keeper"):
         if _must_stop(until):
@@ -99,7 +99,7 @@ def turn_history(*, seconds: float) -> None:
 
 
 def retire(*, seconds: float) -> int:
-    """Continue the retention round for up to `seconds`, and return the number of items removed."""
+    """Continue scanning the work table for expired items for up to `seconds`, and return the number removed."""
     global _pages
     until = time.monotonic() + seconds
     removed = 0

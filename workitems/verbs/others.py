@@ -1,4 +1,4 @@
-"""The actions on job types, approval requests, rejected messages, double effects and causes."""
+"""The operator actions on job types, approval requests, rejected messages, duplicate effects and groups of items."""
 
 from fencewatch.workitems.verbs.row import Choice, Hours, Option, Text, Verb
 

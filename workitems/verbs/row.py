@@ -46,10 +46,10 @@ class Text(Input):
 
 @dataclass(frozen=True, kw_only=True)
 class NewId(Text):
-    """An input for the id of a new operation."""
+    """A form input for the id of the new operation that replaces an item."""
 
     def read(self, typed: str) -> str:
-        """Return the id without the byte order mark and whitespace that copying from a file can add."""
+        """Return the typed id without the byte order mark and whitespace that copying from a file can add."""
         return typed.strip().removeprefix("\ufeff").strip()
 
 
@@ -78,14 +78,14 @@ class Payload(Input):
 
 @dataclass(frozen=True, kw_only=True)
 class Hours(Input):
-    """An input for a number of hours, chosen from `offered` with `usual` as the default."""
+    """A form input for a number of hours. `offered` lists the choices, and `usual` is the default."""
 
     kind = "hours"
     offered: tuple[int, ...]
     usual: int
 
     def read(self, typed: str) -> int:
-        """Return the number, or -1 for invalid text so that the database refuses it."""
+        """Return the typed number of hours, or -1 for invalid text, so that the database refuses the action."""
         return int(typed) if typed.isascii() and typed.isdecimal() and len(typed) < 5 else -1
 
 

@@ -15,7 +15,7 @@ SECONDS = 60  # statement timeout of one search
 
 
 def find_twins() -> None:
-    """Search the last few minutes' items for suspected duplicates, and once an hour the last two hours' items."""
+    """Search the items of the last few minutes for suspected duplicates. Once an hour, search the last two hours."""
     connections["keeper"].close_if_unusable_or_obsolete()
     try:
         since = fetch_value("SELECT fencewatch.begin_twin_search()", using="keeper")

@@ -1,4 +1,4 @@
-"""Parsing of the sign of amounts. The magnitude is never needed, so an ambiguous `1.234` does no harm."""
+"""Parsing of the sign of amounts in provider reports. Their size is never needed, so it is not parsed."""
 
 import re
 import unicodedata

@@ -1,4 +1,4 @@
-"""Query helpers that bind parameters on the server, so that a report's values never appear in logged SQL text."""
+"""Query helpers that bind parameters on the server, so that a provider report's data never appears in logged SQL."""
 
 from collections.abc import Sequence
 from typing import Any

@@ -1,6 +1,6 @@
 """The reader for ISO 20022 bank statements (camt.052, camt.053 and camt.054), with one row per transaction.
 
-Each element that it reads has one path in all schema versions, or two paths that are both listed here.
+It need not know the file's schema version: where versions put an element at different XML paths, both are listed.
 """
 
 import re
@@ -81,7 +81,7 @@ def table_of(file: IO[bytes], encoding: str) -> Table:
 
 
 def _tree(part: str, namespace: str) -> _Node:
-    """Build the tree of the XML elements to read, rooted at the message element."""
+    """Build a lookup tree of the XML paths to read. `part` is the statement element's name, such as `Stmt`."""
     entry, transaction = f"{part}/Ntry", f"{part}/Ntry/NtryDtls/TxDtls"
     fields = {
         part: "<statement>",
@@ -103,7 +103,7 @@ def _tree(part: str, namespace: str) -> _Node:
 
 
 class _Reader:
-    """A streaming camt parser on expat callbacks. Building an element tree would take three times as long."""
+    """A streaming parser for camt bank statements. It uses expat callbacks, three times as fast as an element tree."""
 
     def __init__(self) -> None:
         from defusedxml.ElementTree import DefusedXMLParser
@@ -194,7 +194,7 @@ class _Reader:
             self._record[_CURRENCIES[field]] = attributes.get("Ccy", "")
 
     def _envelope(self, name: str) -> _Node:
-        """Handle an element outside the camt message: the `Document` root, or a bank's wrapper around it."""
+        """Handle an XML element around the statement data, such as `Document`. Raise BadFile for other formats."""
         local = name.rpartition("}")[2]
         if local in _MESSAGES:
             self.format, part = _MESSAGES[local]
@@ -262,7 +262,8 @@ def _sum(numbers: str) -> int:
 
 
 def _fields(entry: dict[str, str], transaction: dict[str, str], *, is_alone: bool) -> list[str]:
-    """Build a transaction's row. It inherits the entry's amount only if it is the entry's sole transaction."""
+    """Build the row of one transaction in a statement entry (a booking, which may bundle several transactions)."""
+    # A transaction without an amount inherits the entry's only if it is the entry's sole transaction.
     get = (entry | transaction).get
     amount = currency = ""
     for field in _AMOUNTS:

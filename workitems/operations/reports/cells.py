@@ -72,7 +72,7 @@ _HEADING = re.compile(
 
 
 def kind_of(text: str) -> Kind:
-    """Classify a stripped text as a date, an amount, a number, a key or other text."""
+    """Classify a report cell's stripped text as a date, an amount, a number, a key (an identifier) or other text."""
     if not text:
         return ""
     if len(text) > _LONGEST or (text.isalpha() and len(text) < 32):
@@ -93,12 +93,12 @@ def kind_of(text: str) -> Kind:
 
 
 def says(words: re.Pattern[str], text: str) -> bool:
-    """Return whether a text of up to 80 characters fully matches the pattern."""
+    """Return whether `text` has at most 80 characters and fully matches the regular expression `words`."""
     return len(text) <= 80 and words.fullmatch(text) is not None
 
 
 def may_name_a_total(fields: list[str]) -> bool:
-    """Pre-filter a line cheaply: if this returns False, none of its cells matches `TOTAL`."""
+    """Return False if no cell of a line can be a label such as "Total". This is a cheap pre-filter for `TOTAL`."""
     return _OF_TOTALS.search("\n".join(fields).lower()) is not None
 
 

@@ -74,7 +74,8 @@ def text_parts(file: IO[bytes], encoding: str) -> Iterator[str]:
 
 
 def _code_page(sample: bytes, used: bytes) -> str:
-    """Guess a legacy code page. Short Latin texts defeat statistics, so pick the one with the fewest odd characters."""
+    """Guess a file's legacy code page from a `sample` of its text and the non-ASCII bytes `used` in it."""
+    # Statistical detection fails on short Latin texts. For those, pick the code page with the fewest odd characters.
     if 8 * len(_RUN.findall(sample)) > len(re.findall(rb"[\x80-\xff]", sample)):
         from charset_normalizer import from_bytes
 

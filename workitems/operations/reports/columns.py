@@ -1,4 +1,4 @@
-"""A report's column mapping (key, status, type, amount, time): guessing it, and applying it to rows."""
+"""Guessing and applying a provider report's column mapping: which columns hold id, status, type, amount and time."""
 
 import hashlib
 import re
@@ -44,9 +44,11 @@ _KEY = re.compile(r"[0-9A-F]{64}|[0-9A-F]{8}(-[0-9A-F]{4}){3}-[0-9A-F]{12}")
 
 @dataclass(frozen=True, kw_only=True)
 class Columns:
-    """A report's column mapping. Indexes start at 0, and None means that the file has no such column.
+    """The column mapping of a provider report: the 0-based index of each relevant column, or None if it is absent.
 
-    Without a status column, every line counts as happened. `meanings` and `kinds` are keyed by hashes of the values.
+    `key` is the column that identifies a payment. `meanings` says what each status value means (such as `happened`),
+    and `kinds` what each type value means (such as `refund`); both are keyed by `hash_of_value`. Without a status
+    column, every line counts as happened.
     """
 
     key: int
@@ -63,7 +65,7 @@ class Columns:
 
     @property
     def stored(self) -> dict[str, Any]:
-        """The mapping as JSON for storage. It contains no text from the file."""
+        """The column mapping as JSON for storage. It contains no text from the uploaded report."""
         return asdict(self)
 
 
@@ -73,7 +75,7 @@ def read(file: IO[bytes], described: Described, columns: Columns) -> Lines:
 
 
 def lines_of(rows: Iterable[Row], described: Described, columns: Columns) -> Lines:
-    """Apply the column mapping to these rows."""
+    """Interpret a report's raw rows by the column mapping, giving each line's hashed id, meaning, sign and time."""
     numbers, signs, moments = array("i"), array("b"), array("d")
     keys: list[bytes] = []
     meanings: list[str] = []
@@ -100,7 +102,8 @@ def lines_of(rows: Iterable[Row], described: Described, columns: Columns) -> Lin
 
 
 def hash_of_key(text: str) -> bytes:
-    """Hash a key for matching with items, or return empty bytes for none. Upper-case UUIDs and hashes are lowered."""
+    """Hash a payment's id from a report, to match it with items. Return empty bytes for an empty cell."""
+    # Upper-case UUIDs and SHA-256 hashes are converted to lower case first.
     text = text.strip() if text.isascii() else visible(text)
     if len(text) in (36, 64) and _KEY.fullmatch(text):
         text = text.lower()
@@ -108,12 +111,12 @@ def hash_of_key(text: str) -> bytes:
 
 
 def hash_of_value(text: str) -> str:
-    """Hash a status or type value, ignoring case and surrounding whitespace."""
+    """Hash a cell of a report's status or type column, ignoring case and surrounding whitespace."""
     return hashlib.sha256(visible(text).lower().encode()).hexdigest()[:24]
 
 
 def guessed(described: Described) -> Columns:
-    """Guess a column mapping from known keys, headings and values. If it finds no status, the user must choose."""
+    """Guess a report's column mapping from its summary. If no status column is found, the user must choose one."""
     every = range(len(described.headings))
     texts = [[fields[number] for _, fields in described.first_rows if fields[number].strip()] for number in every]
 
@@ -153,14 +156,16 @@ def guessed(described: Described) -> Columns:
 
 
 def guessed_kinds(described: Described, column: int) -> dict[str, str]:
-    """Guess the line type of each value in a column. In a type column with several values, unknown ones stay so."""
+    """Guess whether each distinct value of a column means a payment, a refund or a fee. Keys are the values' hashes."""
+    # An unrecognised value means a payment, except in a column headed "type" (or similar) that has several values.
     values = described.values[column] or ()
     is_strict = len(values) > 1 and _headed(described, "kind", [column]) is not None
     return {hash_of_value(value): kind_of(value, "not_known" if is_strict else "payment") for value in values}
 
 
 def _status(described: Described, few: Mapping[int, Sequence[str]]) -> int | None:
-    """Find the payment status column. Return None if several columns qualify, since they may disagree."""
+    """Find the payment status column among `few`, the columns with few distinct values. None if several qualify."""
+    # Several status columns may disagree, so none is guessed.
     ends = ("happened", "did_not_happen")
     telling = [
         number
@@ -176,7 +181,7 @@ def _status(described: Described, few: Mapping[int, Sequence[str]]) -> int | Non
 
 
 def _kind(described: Described, few: Mapping[int, Sequence[str]]) -> int | None:
-    """Find the column that distinguishes payments from refunds and fees, by its heading or its values."""
+    """Find the column that tells payments from refunds and fees, among `few`, the columns with few distinct values."""
     telling = [
         number
         for number, values in few.items()
@@ -187,7 +192,10 @@ def _kind(described: Described, few: Mapping[int, Sequence[str]]) -> int | None:
 
 
 def _meaning(columns: Columns, is_prose: bool, status: str, kind: str) -> str:
-    """Return a line's meaning from its status and type. `is_prose` means that the type column is free text."""
+    """Return what a report line means, such as `happened`, from the texts in its status and type (`kind`) columns.
+
+    `is_prose` means that the type column holds free text, so an unmapped value is classified by its words.
+    """
     new_kind = kind_of(kind) if is_prose else "not_known"
     of_kind = "payment" if columns.kind is None else columns.kinds.get(hash_of_value(kind), new_kind)
     if of_kind != "payment":
@@ -200,7 +208,7 @@ def _cells(lines: Sequence[Sequence[str]], column: int | None, otherwise: str = 
 
 
 def _sided(sign: int, side: str) -> int:
-    """Combine an amount's sign with the side column, which holds either a word such as `DR` or a debit amount."""
+    """Return an amount's sign, corrected by the debit/credit cell `side`: a word such as `DR`, or a debit amount."""
     if (named := side_of(side)) != NO_AMOUNT:
         return named if sign == PLUS else sign
     if side and sign_of(side) != ZERO:
@@ -209,7 +217,8 @@ def _sided(sign: int, side: str) -> int:
 
 
 def _headed(described: Described, name: str, numbers: Sequence[int], patterns: int | None = None) -> int | None:
-    """Return the column whose heading best matches the role `name`, trying only the first `patterns` patterns."""
+    """Return the column among `numbers` whose heading best fits a purpose (`name`), such as "status", or None."""
+    # `patterns` limits the search to that many of the purpose's heading patterns, which are sorted best first.
     for pattern in _HEADINGS[name][:patterns]:
         for number in numbers:
             if re.search(pattern, plain(described.headings[number])):

@@ -1,6 +1,6 @@
-"""Storage of provider reports for a day, and their comparison with unknown items.
+"""Comparison of uploaded provider reports with unknown items, and the reports' storage, which lasts a day.
 
-Call these functions inside a signed context; the database checks the user's permissions.
+Call these functions inside `operator_context`; the database checks the user's permissions.
 """
 
 import hashlib
@@ -50,9 +50,9 @@ class NoBatch(FencewatchError):
 def keep(
     file: IO[bytes], described: Described, *, job_type: str, tenant: bytes | None, rows: Iterable[Row] | None = None
 ) -> UUID | None:
-    """Store a report encrypted for a day and return its id, or None if the user may not record verdicts there.
+    """Store a provider report, encrypted, for a day, and return its id. Pass `rows` if the file is already parsed.
 
-    Pass `rows` if they are already parsed.
+    Return None if the user may not record verdicts for this job type and tenant.
     """
     sha256 = bytes.fromhex(described.sha256)
     values = [job_type, tenant, sha256, described.lines, _kind_of_file(described)]
@@ -74,7 +74,7 @@ def find(report: UUID) -> Report | None:
 
 
 def description_of(report: UUID) -> Described | None:
-    """Return a stored report's description, or None if the report is no longer stored."""
+    """Return the summary (headings, sample rows) of a stored provider report, or None if it is no longer stored."""
     text = _part(report, 0)
     described = None if text is None else Described(**json.loads(text))
     if described is None or described.format:
@@ -97,9 +97,10 @@ def copy_to(file: IO[bytes], report: UUID) -> None:
 
 
 def remembered(job_type: str, described: Described) -> Columns | None:
-    """Return the column mapping saved for the last report with the same headings, or None.
+    """Return the column mapping that was saved for this job type's last report with the same headings, or None.
 
-    A mapping is ignored if an earlier release saved it, or if only this file has a recognisable status or type column.
+    It is also None if an earlier release saved the mapping, or if this file has a recognisable status or type column
+    that the last report lacked, since the saved mapping would ignore that column.
     """
     found = ReportColumns.objects.filter(job_type=job_type, headings=_kind_of_file(described)).first()
     if found is None or "kinds" not in found.chosen:
@@ -113,10 +114,10 @@ def remembered(job_type: str, described: Described) -> Columns | None:
 def compare(
     report: UUID, lines: Lines, columns: Columns, covers: Covered | None = None, *, complete: bool = False
 ) -> bool:
-    """Compare a report's lines with the unknown items. Return False if the report is no longer stored.
+    """Compare a provider report's lines with the unknown items. Return False if the report is no longer stored.
 
-    `covers` is the period that the user entered. With `complete`, the user confirms that the export is complete and
-    includes pending payments; without it, an item's absence proves nothing.
+    `covers` is the report's period as the user entered it. An item's absence from the report can prove that it did not
+    happen only with `complete`: the user's confirmation that the export is complete and includes pending payments.
     """
     found, described = find(report), description_of(report)
     if found is None or described is None:
@@ -143,21 +144,22 @@ def compare(
 
 
 def findings(report: UUID) -> dict[str, int]:
-    """Return the number of items per finding of a report."""
+    """Count the unknown items by what a provider report says about them, such as `happened` or `absent`."""
     found = ReportItem.objects.filter(report_id=report).values_list("finding").annotate(Count("op_digest"))
     return dict(found.order_by("finding"))
 
 
 def items(report: UUID, finding: str, *, after: bytes = b"", take: int) -> list[ReportItem]:
-    """Return the next `take` items with this finding after the digest `after`, in digest order."""
+    """Return a page of the items about which a report says `finding`, such as `absent`: `take` items after `after`."""
     found = ReportItem.objects.filter(report_id=report, finding=finding, op_digest__gt=after)
     return list(found.order_by("op_digest")[:take])
 
 
 def make_batch(report: Report) -> UUID:
-    """Create an unstarted two-person batch of the verdicts that a report proves, skipping items that have changed.
+    """Create a batch that records the verdicts which a provider report proves for unknown items, and return its id.
 
-    Raises NoBatch, after which the caller must roll back the transaction.
+    The batch is not started, needs two-person approval, and omits items that have changed since the comparison. Raises
+    NoBatch, after which the caller must roll back the transaction.
     """
     if report.basis is None:
         raise NoBatch("map the columns of this file first.")
@@ -190,10 +192,8 @@ def _unchanged(found: Sequence[ReportItem]) -> list[ReportItem]:
 
 
 def evidence_of(report: Report) -> str:
-    """Return the audit evidence for a report's verdicts.
-
-    The file's hash is split by spaces, so that its digits cannot be mistaken for a short raw id.
-    """
+    """Return the text that the audit log stores as evidence for the verdicts taken from a provider report."""
+    # The file's hash is split by spaces, so that its digits cannot be mistaken for a short raw id.
     digits = " ".join(wrap(bytes(report.sha256).hex(), 3))
     covers = "an unknown time"
     if report.covers_from and report.covers_until:
@@ -212,7 +212,8 @@ def evidence_of(report: Report) -> str:
 
 
 def _kind_of_file(described: Described) -> bytes:
-    """Return the key of a saved column mapping. It is prefixed, because schema 5 and earlier use the bare hash."""
+    """Return the hash of a report's headings under which its column mapping is saved."""
+    # The prefix separates it from mappings of schema version 5 and earlier, which use the bare hash.
     return hashlib.sha256(b"2" + described.headings_hash).digest()
 
 

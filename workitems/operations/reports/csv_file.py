@@ -113,7 +113,7 @@ def _parts(file: IO[bytes], encoding: str) -> Generator[list[str]]:
 
 
 def _separator(lines: Sequence[str]) -> tuple[str, int]:
-    """Detect the separator that yields the best header row over rows of equal width. Return it with that width."""
+    """Detect the CSV separator, by which one gives the most plausible header row. Return it and the column count."""
     named = _NAMED_SEPARATOR.match("".join(lines[:1]))
     separators = named[1] if named and named[1] in "".join(lines[1:]) else SEPARATORS
     ranks = {separator: _rank(lines, separator) for separator in separators}
@@ -139,7 +139,7 @@ def _rank(lines: Sequence[str], separator: str) -> tuple[bool, bool, int, int]:
 
 
 def _unwrapped(fields: list[str], separator: str) -> list[str]:
-    """Split a line that a spreadsheet, expecting another separator, saved as one quoted cell."""
+    """Split a line that was saved as one quoted cell, as spreadsheets do when they expect another separator."""
     if len(fields) == 1 and separator in fields[0]:
         with suppress(csv.Error):
             return next(csv.reader(fields, delimiter=separator, skipinitialspace=True))
@@ -154,7 +154,7 @@ def _unmarked(text: str) -> str:
 
 
 def _has_swallowed_a_line(fields: Sequence[str], separator: str, width: int) -> bool:
-    """Return whether a stray quotation mark has made one field absorb another line's separators and values."""
+    """Return whether an unclosed quotation mark has made the CSV parser read a whole further line into one field."""
     for text in fields:
         lines = text.splitlines()
         if len(lines) > 1 and text.count(separator) >= width - 1:
@@ -165,7 +165,8 @@ def _has_swallowed_a_line(fields: Sequence[str], separator: str, width: int) -> 
 
 
 def _check_is_table(lines: Sequence[str], *, has_one_column: bool) -> None:
-    """Raise BadFile if a text in which no separator yields headings is anything but a single column of keys."""
+    """Raise BadFile if a file without a recognisable header row looks like another format, such as YAML."""
+    # A single column of ids passes.
     texts = [text[:1_000] for line in lines[:FIRST_LINES] if (text := line.strip())]
 
     def most_have(pattern: str) -> bool:

@@ -14,7 +14,7 @@ _TOTAL, _TIME = re.compile(r"total|summe"), re.compile(r"dat[eua]|day|time|creat
 
 
 def header_score(fields: Sequence[str]) -> int:
-    """Score a line as a header row, by its number of names and of common headings. 0 means it cannot be one."""
+    """Score how much a line looks like a header row, by its cell count and common headings. 0: it cannot be one."""
     names = list(filter(None, fields))
     odd = 0
     for name in names:
@@ -30,7 +30,7 @@ def header_score(fields: Sequence[str]) -> int:
 
 
 def is_summary(fields: Sequence[str]) -> bool:
-    """Return whether these headings belong to a summary of totals or balances, with no reference column."""
+    """Return whether these headings belong to a table of totals or balances instead of individual payments."""
     names = "|".join(fields).lower()
     return not _REFERENCES.search(names) and bool(
         _SUMMARY.search(names) or (_TOTAL.search(names) and not _TIME.search(names))
@@ -79,7 +79,7 @@ def _is_like_those_below(fields: Sequence[str], below: Sequence[Row]) -> bool:
 
 
 def _form(text: str) -> str:
-    """Return a key's shape, which one provider's keys share: its prefix, or else its length."""
+    """Return an id's prefix, or else its length, to recognise ids of the same style. Empty if the text is no id."""
     prefix = re.match(r"[A-Za-z]{1,8}[-_]|[A-Za-z]{1,8}(?=\d+$)", text)
     if " " in text or not (re.search(r"\d", text) or re.search(r"_.*[a-z][A-Z]", text[:40])):
         return ""

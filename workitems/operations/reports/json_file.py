@@ -1,4 +1,4 @@
-"""The JSON and JSON Lines reader. It yields one row per object, also from saved pages of an API's responses."""
+"""The reader for reports in JSON or JSON Lines, or saved from a paginated API. Each object becomes one row."""
 
 import marshal
 import re
@@ -41,7 +41,7 @@ type _Rows = tuple[int, list[dict[str, str]]]
 
 
 def table_of(file: IO[bytes], encoding: str) -> Table:
-    """Read a JSON file as a table, eagerly because the last object may add a column. Raise BadFile if invalid."""
+    """Read a JSON report as a table, or raise BadFile. It reads the whole file, as any object may add a column."""
     reader = _Reader(Values(text_parts(file, encoding)))
     names: set[str] = set()
     filled: set[str] = set()
@@ -67,7 +67,10 @@ def _rows(kept: list[bytes], headings: list[str]) -> Iterator[Row]:
 
 
 def _headings(names: set[str], filled: set[str], notes: Notes) -> list[str]:
-    """Order columns by depth, then name. If there are too many, drop the empty ones and then the deepest."""
+    """Turn a JSON report's dotted field names into headings, sorted by nesting depth and then name.
+
+    If there are more than `MAX_COLUMNS`, drop those that no row fills, and then the most deeply nested.
+    """
     outer = {name[: dot.start()] for name in names for dot in re.finditer(r"\.", name)}
     headings = sorted(names - (outer - filled), key=lambda name: (name.count("."), name))  # null in place of an object
     if len(headings) > MAX_COLUMNS:
@@ -92,9 +95,10 @@ def _holds_list(members: Object) -> bool:
 
 
 def _is_page(value: Value, *, is_alone: bool) -> bool:
-    """Return whether an object is an API page, as opposed to a payment with a nested list such as its refunds.
+    """Return whether a JSON object is a page of a paginated API response, rather than a single payment.
 
-    A payment is recognised by an amount, or by an id if it has sibling objects.
+    Both may contain a list, such as a payment's refunds. Without pagination fields, the object is a payment if it has
+    an amount, or if it has an id and is not the file's only object (`is_alone`).
     """
     if not isinstance(value, tuple) or not _holds_list(value):
         return False
@@ -105,7 +109,7 @@ def _is_page(value: Value, *, is_alone: bool) -> bool:
 
 
 class _Reader:
-    """A reader of JSON rows. The first object decides whether the top-level objects are rows or API pages."""
+    """A reader of a JSON report's rows. It infers from the first object whether objects are payments or API pages."""
 
     def __init__(self, values: Values) -> None:
         self.format = "JSON"
@@ -133,7 +137,7 @@ class _Reader:
                 self._count_page_field()
 
     def partial(self) -> str:
-        """Return a message if the pages' metadata shows that the export is incomplete, otherwise an empty string."""
+        """Return a warning if the API's pagination fields show that the export is incomplete, or an empty string."""
         if self._has_error:
             return "One of the provider's answers in the file reports an error."
         first, last = self._first, self._last
@@ -187,7 +191,7 @@ class _Reader:
         self._pages += 1
 
     def _lists(self, above: str, beside: list[tuple[str, Value]], depth: int) -> Iterator[_Rows]:
-        """Yield the rows inside the next object, and append its other fields to `beside`."""
+        """Yield the rows in the next JSON object's list. Append its other fields, such as paging data, to `beside`."""
         values = self._values
         if depth > MAX_DEPTH:
             raise too_deep(values.line())

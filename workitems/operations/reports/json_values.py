@@ -31,7 +31,7 @@ class TooLarge(BadFile):
 
 
 class Values:
-    """A cursor over streamed JSON text, which buffers at least one maximum-size value ahead."""
+    """A cursor that reads JSON values one by one from streamed text, buffering enough for the largest allowed one."""
 
     def __init__(self, parts: Iterator[str]) -> None:
         self._parts = parts
@@ -61,7 +61,8 @@ class Values:
         return value
 
     def take_some(self, *, in_list: bool) -> list[Value]:
-        """Consume the next value and, for speed, following objects that share its line or take one line each."""
+        """Consume and return the next JSON value, plus any following objects that can be decoded in the same call."""
+        # For speed. It applies to objects that share a line or take one line each.
         text, start = self._text, self._at
         if start >= self._singly_until:
             self._singly_until = until = start + min(_SOME_CHARS, MAX_VALUE_CHARS)
@@ -79,12 +80,12 @@ class Values:
         return [self.take()]
 
     def look(self) -> tuple[Value, bool]:
-        """Decode the next value without consuming it, and return it with whether it is the file's last."""
+        """Decode the next JSON value without consuming it. Return the value, and whether it is the file's last."""
         value, end = self._decode()
         return value, not _FILLED.search(self._text, end)
 
     def each(self, closing: str) -> Iterator[str]:
-        """Enter the list or object at the cursor. Yield each element's first character; the caller consumes it."""
+        """Iterate over a JSON list or object, yielding each element's first character. The caller must consume it."""
         self._at += 1
         if (first := self.peek()) != closing:
             yield first
@@ -96,7 +97,7 @@ class Values:
         self._at += 1
 
     def members(self) -> Iterator[str]:
-        """Enter the object at the cursor and yield each member's name. The caller must consume its value."""
+        """Iterate over the JSON object at the cursor, yielding member names. The caller must consume each value."""
         for first in self.each("}"):
             if first != '"':
                 raise self.invalid("expecting a name in double quotes")
@@ -156,7 +157,7 @@ class Flattener:
         self._outer: set[str] = set()  # names that stay as they are
 
     def fields_of_all(self, objects: list[Any], line: int) -> list[dict[str, str]]:
-        """Flatten several objects, with a fast path for those that are already flat and use known names."""
+        """Flatten JSON objects into dicts with dotted field names. `line` is their line number, for error messages."""
         if len(objects) > 1:
             flat = list(map(dict, objects))
             with suppress(TypeError):
@@ -167,7 +168,7 @@ class Flattener:
         return [self.fields(members, line) for members in objects]
 
     def fields(self, members: Object, line: int) -> dict[str, str]:
-        """Flatten one object. Raise BadFile if it is nested too deeply or has too many names."""
+        """Flatten a JSON object into a dict with dotted names. Raise BadFile for too many levels or names."""
         fields: dict[str, str] = {}
         more: list[tuple[str, str]] = []
         self._add(members, "", fields, more, line, 1)

@@ -1,4 +1,4 @@
-"""Calibration of a report against the items that it names, to find its key column, payment sign and clock offset."""
+"""Inference of a provider report's id column, payment sign and clock offset, from lines that match known items."""
 
 import datetime
 import math
@@ -20,7 +20,7 @@ SAMPLE_LINES = 20_000
 
 
 class Hit(NamedTuple):
-    """A report key that matches an item, with the times of that item's first and last attempt."""
+    """An id in a provider report that matches an item, with the times of that item's first and last attempt."""
 
     place: int
     is_reference: bool
@@ -30,7 +30,8 @@ class Hit(NamedTuple):
 
 
 def key_column(rows: Sequence[Row], described: Described, *, job_type: str, tenant: bytes | None) -> int | None:
-    """Return the column with the most matching keys. Idempotency keys outweigh provider references three to one."""
+    """Guess which report column identifies payments: the one whose cells match the most items. None if none match."""
+    # A match by idempotency key counts three times as much as a match by the provider's own reference.
     cells = [(hash_of_key(text), column) for _, fields in rows for column, text in enumerate(fields) if text]
     lines = lines_of(rows, described, guessed(described))
     votes: Counter[int] = Counter()
@@ -40,7 +41,7 @@ def key_column(rows: Sequence[Row], described: Described, *, job_type: str, tena
 
 
 def hits_among_payments(report: Report, lines: Lines) -> list[Hit]:
-    """Match a sample of the successful payment lines to items, skipping keys that occur with both signs."""
+    """Match a sample of a report's successful payments to items, skipping ids listed as both debit and credit."""
     places = _payments(lines)
     tenant = None if report.tenant_digest is None else bytes(report.tenant_digest)
     hits = _hits([lines.keys[place] for place in places], lines, places, job_type=report.job_type, tenant=tenant)
@@ -48,9 +49,11 @@ def hits_among_payments(report: Report, lines: Lines) -> list[Hit]:
 
 
 def sign_of_payments(lines: Lines, hits: Sequence[Hit], columns: Columns, *, is_camt: bool) -> int:
-    """Infer the sign of payments from most succeeded items, falling back to the user's choice and then to plus.
+    """Return whether a report writes payments as PLUS or MINUS amounts, so that they can be told from refunds.
 
-    Return ZERO, which yields no verdicts, if those items contradict the choice or most lines are inexplicably negative.
+    Most lines that match succeeded items decide; failing that, the user's choice, and then PLUS. Return ZERO (unknown,
+    so the report proves no verdict) if those lines contradict the choice, or if most amounts are negative and neither
+    an item nor the user confirms that payments are.
     """
     chosen = SIGNS.get(columns.sign)
     voters = [hit.place for hit in hits if hit.has_succeeded]
@@ -66,7 +69,11 @@ def sign_of_payments(lines: Lines, hits: Sequence[Hit], columns: Columns, *, is_
 
 
 def corrected_period(covers: Covered | None, lines: Lines, hits: Sequence[Hit]) -> Covered | None:
-    """Shrink a report's period by the 90th percentile of how far its lines' dates lead or lag our attempts."""
+    """Narrow the period that a report `covers`, to allow for the provider's dates differing from Fencewatch's.
+
+    The allowance is the 90th percentile of how far the dates of the matched lines (`hits`) lead or lag their items'
+    attempts.
+    """
     later, earlier = [], []
     for hit in hits:
         at, before, after = lines.times[hit.place], *lines.moments[4 * hit.place + 2 : 4 * hit.place + 4]
@@ -88,7 +95,7 @@ def _payments(lines: Lines) -> list[int]:
 
 
 def _hits(keys: list[bytes], lines: Lines, places: Sequence[int], *, job_type: str, tenant: bytes | None) -> list[Hit]:
-    """Return the keys that match an item from these lines' period, or from the last week if they have no dates."""
+    """Match hashed ids to items from the period of the report lines at `places`, or the last week if undated."""
     if len(lines.date_orders) == 1:
         times = [lines.times[place] for place in places]
     else:

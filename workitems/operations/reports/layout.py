@@ -48,10 +48,10 @@ def table_of(
     separator: str = "",
     may_be_cut: bool = False,
 ) -> Table:
-    """Build a table from stripped, non-empty lines of varying width. Raise BadFile if they form none.
+    """Find the header and data rows among a report's stripped, non-empty lines. Raise BadFile if there is no table.
 
-    A `separator` means that they come from a text file, where a line of another width may have shifted columns.
-    `may_be_cut` means that the file does not end with a line break.
+    Pass `separator` for a CSV file: there, a line with too many or too few fields may have shifted columns.
+    `may_be_cut` means that the file does not end with a line break, so its last line may be truncated.
     """
     lines, notes = rows, Notes()
     first = list(islice(lines, FIRST_LINES))
@@ -69,7 +69,7 @@ def table_of(
 
 
 def tidied(number: int, fields: list[str]) -> list[str]:
-    """Strip a line's fields and drop empty ones beyond the column limit. Raise BadFile if those hold text."""
+    """Strip a line's fields and drop those beyond `MAX_COLUMNS`. Raise BadFile if a dropped field is not empty."""
     if len(fields) > MAX_COLUMNS and "".join(fields[MAX_COLUMNS:]).strip():
         raise too_wide(number)
     return [*map(str.strip, fields[:MAX_COLUMNS])]
@@ -135,7 +135,7 @@ class _Layout:
             self._check_last(number, fields, is_row=last_row == number, follows_row=follows_row)
 
     def _plain_row(self, fields: list[str], *, is_plain: bool) -> list[str] | None:
-        """Return a line as a row if cheap checks show that it is one, otherwise None."""
+        """Return a line's cells if cheap checks show that it is a data row, or None if it needs a closer look."""
         start, end, length, usual = self._start, self._end, len(fields), self._usual
         if self._is_in_summary or (length > end and any(fields[end:])) or (start and any(fields[:start])):
             return None
@@ -217,7 +217,7 @@ class _Layout:
         return self._padded(own)
 
     def _check_last(self, number: int, fields: list[str], *, is_row: bool, follows_row: bool) -> None:
-        """Check a last line without a line break: raise if it lacks fields, or flag a likely cut in its last field."""
+        """Check a file's last line for truncation: raise BadFile if it lacks fields, or warn if one seems cut."""
         if not is_row:
             text = next(filter(None, fields))
             is_plain_note = NOTE.match(text) or COMMENT.match(text) or len(text.split()) > 3 or len(fields) >= self._end

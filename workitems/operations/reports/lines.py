@@ -22,7 +22,7 @@ _NO_PAYMENT = ("did_not_happen", "fee", "reversal")
 
 @dataclass(frozen=True, kw_only=True)
 class Lines:
-    """A report's lines in columnar form: one entry per line in each sequence, and four (a `Moment`) in `moments`."""
+    """A provider report's interpreted lines, as parallel sequences with one entry per line (four in `moments`)."""
 
     numbers: Sequence[int]
     keys: list[bytes]  # hashes; empty if the line has no key
@@ -34,13 +34,17 @@ class Lines:
 
     @cached_property
     def says(self) -> list[str]:
-        """Each line's meaning: happened, did_not_happen, neither, negative (money returned), fee or not_known."""
+        """The meaning of each line of a provider report, as one word.
+
+        It is `happened`, `did_not_happen`, `neither` (such as pending), `negative` (money returned), `fee` or
+        `not_known`.
+        """
         said = {pair: _says(*pair, of_payments=self.sign) for pair in set(zip(self.meanings, self.signs, strict=True))}
         return [said[pair] for pair in zip(self.meanings, self.signs, strict=True)]
 
     @cached_property
     def date_orders(self) -> tuple[str, ...]:
-        """The day/month orders that fit all dates. With two, the user must choose; with none, the dates conflict."""
+        """The orders (day-first, month-first) in which all dates parse. If both do, the user must choose one."""
         one, other = self.moments[0::4], self.moments[1::4]
         if one.tobytes() == other.tobytes():
             return (self.chosen_order or DATE_ORDERS[0],)
@@ -61,7 +65,8 @@ class Lines:
 
     @cached_property
     def covers(self) -> Covered | None:
-        """The period that the lines certainly cover, ignoring refunds, fees, lines without a key and outliers."""
+        """The period that the report certainly covers, judged by its payments' dates without outliers, or None."""
+        # Refunds, fees and lines without an id do not count.
         counts = (key and says not in ("negative", "fee") for key, says in zip(self.keys, self.says, strict=True))
         if not (known := sorted(filter(math.isfinite, compress(self.times, counts)))):
             return None
@@ -73,7 +78,11 @@ class Lines:
         return (in_time(since), in_time(until)) if since < until and is_past else None
 
     def to_explain(self, since: datetime.datetime | None) -> list[int]:
-        """Return each line's number if it may be a payment, otherwise 0. Lines dated before `since` get 0."""
+        """Return, for each report line, its line number if it may be a payment made after `since`, and otherwise 0.
+
+        The comparison checks that these lines match items. One that does not may be an unknown item's payment under
+        another id, in which case an item's absence from the report proves nothing.
+        """
         start = since.timestamp() if since else -math.inf
         lines = zip(self.numbers, self.meanings, self.signs, self.times, self.moments[3::4], strict=True)
         return [
@@ -96,8 +105,8 @@ def _says(meaning: str, sign: int, *, of_payments: int) -> str:
 def _without_strays(times: Sequence[float]) -> tuple[float, float]:
     """Return the first and last of these sorted times, excluding outliers.
 
-    The range starts as the densest half and grows across gaps of up to a day or its own length. In a large file, the
-    very first and last time are dropped.
+    The range starts as the shortest one that holds half of the times. It then absorbs neighbouring times as long as the
+    gap is at most a day, or the range's length if that is more. With 20 or more times, both extremes are ignored.
     """
     times = times[1:-1] if len(times) >= MANY_LINES else times
     half = len(times) // 2

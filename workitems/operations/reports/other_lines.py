@@ -1,6 +1,6 @@
 """Heuristics that tell titles, totals and notes from payments, by comparing a line with its table's typical rows.
 
-A payment that is wrongly skipped could be sent again, so a doubtful line always counts as a data row.
+A doubtful line always counts as a payment. Skipping a real one would make it look unpaid, and it could be sent again.
 """
 
 import re
@@ -33,7 +33,10 @@ _INSTEAD = {  # the cell kinds accepted in a column of each typical kind
 
 
 class TableProfile:
-    """The typical cell kind of each column in a table. The kind is empty for a mostly empty column."""
+    """The typical content (date, amount, id…) of each column of a report, used to tell payments from other lines.
+
+    `kinds` has one entry per column, which is "" for a mostly empty one.
+    """
 
     def __init__(self, rows: Sequence[Sequence[str]], width: int) -> None:
         most = sorted(sum(map(bool, fields)) for fields in rows)[-1:]
@@ -51,14 +54,14 @@ class TableProfile:
         self._keys = [column for column in self.filled if self.kinds[column] == "key"][:3]
 
     def fits(self, fields: Sequence[str]) -> bool:
-        """Return whether a line of unusual width still has its dates and amounts in the right columns."""
+        """Return whether a line with an unusual number of fields still has dates and amounts in the right columns."""
         pairs = [(usual, kind_of(text)) for usual, text in zip(self.kinds, fields, strict=False) if text]
         return 2 * len(pairs) > max(len(self.filled), 2) and all(
             kind in _INSTEAD.get(usual, (kind,)) for usual, kind in pairs
         )
 
     def is_title(self, fields: Sequence[str], *, is_in_table: bool = False) -> bool:
-        """Return whether a line is a title, not a payment. `is_in_table` means that another header row precedes it."""
+        """Return whether a report line is a title, not a payment. `is_in_table`: it is below another table's header."""
         texts = list(filter(None, fields))
         kinds = list(map(kind_of, texts))
         if self._is_alike(fields) and not (texts[0].endswith(":") or self.total(fields)):
@@ -78,7 +81,7 @@ class TableProfile:
         return len({"date", "amount", "key"} & {*kinds}) < 2
 
     def total(self, fields: Sequence[str]) -> str:
-        """Return "a total" or "a balance" if the line is one, otherwise an empty string."""
+        """Return "a total" or "a balance" if this report line states a sum or a balance, else an empty string."""
         cells = self._cells(fields)
         if self._has_key(cells):
             return ""
@@ -119,19 +122,19 @@ class TableProfile:
         return len(cells) == 2 and usual == "date" and bool(fields[1]) and cells[1][0] != "key" and len(self.filled) > 3
 
     def may_be_a_sum(self, fields: Sequence[str]) -> bool:
-        """Return whether a line may belong to a summary table with its own header row."""
+        """Return whether a line is unlike the payments, so that it may belong to a separate table of totals."""
         in_place = {kind for usual, kind, _ in self._cells(fields) if kind == usual != "text"}
         return not self._is_alike(fields) and "key" not in in_place and not ("date" in in_place and len(in_place) > 1)
 
     def has_units(self, fields: Sequence[str]) -> bool:
-        """Return whether a line holds only units, such as `EUR` or `(UTC)`, with one in a date or number column."""
+        """Return whether a line only states column units, such as `EUR` under an amount or `(UTC)` under a date."""
         cells = self._cells(fields)
         return all(_UNIT.fullmatch(text) for _, _, text in cells) and any(
             usual in ("date", "amount", "number") for usual, _, _ in cells
         )
 
     def has_key(self, fields: Sequence[str]) -> bool:
-        """Return whether a line has a key in one of the key columns."""
+        """Return whether a line has an identifier in one of the columns that usually hold identifiers."""
         return "key" in [kind_of(fields[column]) for column in self._keys if column < len(fields)]
 
     def is_plain(self, fields: list[str]) -> bool:
@@ -148,7 +151,7 @@ class TableProfile:
         return self._last is not None and kind_of(fields[self._last]) == self.kinds[self._last]
 
     def _cells(self, fields: Sequence[str]) -> list[tuple[Kind, Kind, str]]:
-        """Return the column's typical kind, the actual kind and the text of each non-empty cell."""
+        """Return (the column's usual kind of content, this cell's kind, its text) for each non-empty cell of a line."""
         usual = dict(enumerate(self.kinds))
         return [(usual.get(column, ""), kind_of(text), text) for column, text in enumerate(fields) if text]
 
@@ -156,7 +159,7 @@ class TableProfile:
         return any(kind == "key" and (usual == "key" or _LONG_KEY.search(text)) for usual, kind, text in cells)
 
     def _is_alike(self, fields: Sequence[str]) -> bool:
-        """Return whether a line has the typical kind in every date, amount, number and key column."""
+        """Return whether a line has a date, amount, number or id in every column where the table's rows usually do."""
         return bool(self.values) and all(
             column < len(fields) and kind_of(fields[column]) == self.kinds[column] for column in self.values
         )

@@ -20,14 +20,14 @@ _NEXT = re.compile(r"continued on|next page|fortsetzung")
 
 
 class Parts:
-    """A collector of remarks such as "page 1 of 2". A file that contains all its pages counts as complete."""
+    """A collector of a report's remarks such as "page 1 of 2", which show whether the file is a partial export."""
 
     def __init__(self) -> None:
         self._pages: set[int] = set()
         self._most_pages = self._most_lines = self._more_at = self._next_at = 0
 
     def note(self, number: int, fields: Sequence[str]) -> None:
-        """Scan a skipped line for page numbers, row counts and truncation remarks."""
+        """Record any page number, row count or truncation remark in the title or footer at line `number`."""
         text = " ".join(filter(None, fields))[:500].lower()
         if page := _PAGE.search(text):
             self._pages.add(int(page[1]))
@@ -40,7 +40,8 @@ class Parts:
             self._next_at = number
 
     def sentence(self, rows: int, last_row: int) -> str:
-        """Return a message if the remarks show that the file is partial. `last_row` is its last row's line number."""
+        """Return a warning if titles or footers show that the export is incomplete, or else an empty string."""
+        # `rows` is the number of data rows, and `last_row` the line number of the last one.
         if len(self._pages) < self._most_pages:
             found = len(self._pages)
             return f"The file says that the export has {self._most_pages:,} pages, but it has {found:,} of them."

@@ -46,9 +46,9 @@ _OF_NUMBERS = re.compile(r"card|phone|account|iban|ref|number|(?<![a-z])id\b")
 
 @dataclass(frozen=True, kw_only=True)
 class Described:
-    """A summary of a report file, with a `sample` in which keys and names are shortened.
+    """A summary of a provider report's file: format, headings, and `sample` rows in which ids and names are masked.
 
-    `values` lists each column's distinct values, or None if there are too many for a status column.
+    `values` has each column's distinct values, or None for a column with too many to be a status column.
     """
 
     encoding: str
@@ -72,9 +72,10 @@ class Described:
 
 
 def describe(file: IO[bytes], *, encoding: str = "", spool: IO[bytes] | None = None) -> Described:
-    """Read a whole file once and summarise it. Raise BadFile if it cannot be read.
+    """Read a provider report once and summarise it. Raise BadFile if it cannot be read.
 
-    An empty `encoding` is detected. If `spool` is given, the parsed rows are written to it for `spooled`.
+    If `encoding` is empty, it is detected. If the file `spool` is given, the parsed rows are cached in it, and
+    `spooled` reads them back.
     """
     table = open_table(file, encoding=encoding)
     headings = table.headings
@@ -112,7 +113,7 @@ def describe(file: IO[bytes], *, encoding: str = "", spool: IO[bytes] | None = N
 
 
 def spooled(spool: IO[bytes]) -> Iterator[Row]:
-    """Yield the rows that `describe` wrote to `spool`, which is much faster than parsing the file again."""
+    """Yield the rows that `describe` cached in the file `spool`, which is much faster than parsing the report again."""
     spool.seek(0)
     while size := int.from_bytes(spool.read(4)):
         yield from marshal.loads(spool.read(size))  # noqa: S302  # written by `describe`
@@ -154,7 +155,7 @@ def _limited(rows: Iterator[Row]) -> Iterator[Row]:
 
 
 def _shortened(text: str, heading: str, repeats: bool) -> str:
-    """Mask a sample field for display. Dates, amounts, plain words and short repeated values stay whole."""
+    """Mask a cell that may hold an id or name. Dates, amounts, plain words and short repeated values stay whole."""
     text, heading = text.strip(), heading[:MAX_HEADING_CHARS].lower()
     kind, digits = kind_of(text), sum(map(str.isdigit, text))
     if _OF_FIGURES.search(heading) and not _OF_NUMBERS.search(heading):

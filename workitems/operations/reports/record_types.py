@@ -1,7 +1,7 @@
-"""The reader for reports whose first field is a record type, such as PayPal's settlement and transaction reports.
+"""The reader for reports in which each line starts with a two-letter record type, such as PayPal's settlements.
 
-A report (RH to RF and RC) has sections (SH to SF and SC) and may span several files (each FH to FF). CH is the header
-row and SB a data row. SC, RC and FF hold row counts.
+CH is the header row and SB a data row. The other types are headers (RH, SH, FH), totals (RF, SF) and row counts (RC,
+SC, FF) of the report, of one of its sections, and of one of the files that it may span.
 """
 
 from collections.abc import Iterator, Sequence
@@ -17,13 +17,13 @@ _COUNTS = {"SC": "SH", "RC": "RH", "FF": "FH"}  # each counts the rows since tha
 
 
 def are_in(first: Sequence[Row]) -> bool:
-    """Return whether a file's first lines start with record types."""
+    """Return whether a file's first lines start with two-letter record types (CH, SB…), as in PayPal's reports."""
     types = [_typed(fields)[0] for _, fields in first[:30]]
     return len({*_HEADERS, "CH", "SB"} & {*types}) > 2 or types[:2] in (["CH", "SB"], ["FH", "SB"])
 
 
 def headings_in(first: Sequence[Row]) -> list[str]:
-    """Return the headings of the CH line, without the record type. Raise BadFile if there is none."""
+    """Return the column headings of a PayPal-style report, from its line of type CH. Raise BadFile if it has none."""
     for _, fields in first:
         record_type, names = _typed(fields)
         if record_type == "CH" and any(names):
@@ -37,7 +37,7 @@ def headings_in(first: Sequence[Row]) -> list[str]:
 
 
 def rows_of(first: Sequence[Row], rest: Iterator[Row], notes: Notes, *, may_be_cut: bool) -> Iterator[Row]:
-    """Yield the SB rows without their record type, and check the row counts. May raise BadFile."""
+    """Yield the data rows (type SB) of a PayPal-style report, and check its stated row counts. May raise BadFile."""
     headings = headings_in(first)
     usual = TableProfile(
         [fields for kind, fields in (_typed(line) for _, line in first) if kind == "SB"], len(headings)

@@ -1,4 +1,4 @@
-"""Encryption of stored reports, which hold raw keys and perhaps personal names.
+"""Encryption of stored provider reports, which hold real payment ids and perhaps personal names.
 
 Each chunk is compressed, then encrypted with a key derived from Django's SECRET_KEY, which neither the database nor its
 backups contain.
@@ -25,12 +25,12 @@ def parts_of(file: IO[bytes]) -> Iterator[bytes]:
 
 
 def seal(part: bytes, *, report: UUID, number: int) -> bytes:
-    """Compress and encrypt one chunk. The chunk number is the nonce, since each report has its own key."""
+    """Compress and encrypt chunk `number` of a report. The number is a safe nonce, as each report has its own key."""
     return _cipher(report).encrypt(number.to_bytes(12), zlib.compress(part, 1), None)
 
 
 def unseal(sealed: bytes, *, report: UUID, number: int) -> bytes:
-    """Decrypt and decompress one chunk."""
+    """Decrypt and decompress chunk `number` of a stored provider report."""
     return zlib.decompress(_cipher(report).decrypt(number.to_bytes(12), sealed, None))
 
 

@@ -23,7 +23,7 @@ class BadFile(FencewatchError):
 
 @dataclass(kw_only=True)
 class Notes:
-    """A report's skipped lines and partial-export warning. They are complete only after all rows have been read."""
+    """Remarks collected while a report's rows are read: the skipped lines, and a warning if the export is partial."""
 
     skipped: list[tuple[int, str]] = field(default_factory=list)  # the first skipped lines, with reasons
     skipped_count: int = 0

@@ -75,7 +75,7 @@ def in_time(seconds: float) -> datetime.datetime:
 
 
 def _all_iso(texts: Sequence[str], in_utc: bool) -> list[float] | None:
-    """Parse ISO 8601 texts on a fast path. Return None if any is not ISO 8601, or only some have a zone."""
+    """Parse ISO 8601 texts quickly into a flat list of `Moment` values. None for other formats, or mixed zone use."""
     try:
         times = list(map(datetime.datetime.fromisoformat, texts))
         has_zone = times[0].tzinfo is not None
@@ -116,7 +116,7 @@ def _counted(whole: str, fraction: str | None, in_utc: bool) -> Moment:
 
 @lru_cache(maxsize=4096)
 def _days_of(text: str) -> tuple[float, float]:
-    """Return a date's UTC midnight in Unix seconds, read day-first and month-first."""
+    """Return a date's UTC midnight in Unix seconds twice: with `1/2` read as day/month, and as month/day."""
     plain = unicodedata.normalize("NFKD", text.partition("(")[0].lower()).encode("ascii", "replace").decode()
     numbers = re.findall(r"\d+", plain)
     words = re.findall("[a-z]{3,}", plain.replace("?", ""))

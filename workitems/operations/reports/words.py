@@ -1,4 +1,4 @@
-"""Common status and line-type words in provider reports. They prefill the mapping form, which the user confirms."""
+"""Common words for statuses and line types in provider reports, used to suggest what each value means to the user."""
 
 import re
 import unicodedata
@@ -36,12 +36,12 @@ def plain(text: str) -> str:
 
 
 def meaning_of(value: str, heading: str = "") -> str:
-    """Guess the meaning of a status value, or return an empty string for an unknown word."""
+    """Guess what a report's status value means, such as `happened` for "paid". Empty for an unrecognised word."""
     if (plain(heading), plain(value)) == ("reporting category", "charge"):  # Stripe's balance lists only what is booked
         return "happened"
     return next((meaning for meaning, words in _STATUS.items() if re.fullmatch(words, plain(value))), "")
 
 
 def kind_of(value: str, otherwise: str = "payment") -> str:
-    """Guess the type of a line: payment, refund, fee or not_known."""
+    """Classify a value of a report's type column as payment, refund, fee or not_known; `otherwise` if no word fits."""
     return next((kind for kind, words in _KINDS.items() if re.search(words, plain(value))), otherwise)

@@ -1,7 +1,7 @@
 """A standalone script that converts a workbook's cells to text. xlsx_file.py runs it as a subprocess.
 
-calamine holds a sheet's whole rectangle in memory and aborts when allocation fails; a 2 kB file can demand gigabytes.
-It therefore runs here under resource limits instead of in the web process.
+The xlsx library, calamine, allocates memory even for a sheet's empty cells, and aborts the process if that fails. A 2
+kB file can demand gigabytes, so the library runs here under resource limits instead of in the web process.
 """
 
 import datetime
@@ -21,7 +21,7 @@ CPU_SECONDS = 60
 
 
 def _number(value: float) -> str:
-    """Format a float. An id longer than a spreadsheet's 15 digits keeps its exponent, which shows the lost digits."""
+    """Format a numeric cell. A long id that the spreadsheet rounded keeps its exponent, so the damage is visible."""
     text = f"{value:.15g}"
     if "e" not in text:
         return text
@@ -52,7 +52,8 @@ def _limit(kind: int, most: int) -> None:
 
 
 def main(most_bytes: int) -> None:
-    """Write the non-empty sheets' names and sizes, then each sheet's rows in batches, ending with an empty batch."""
+    """Read a workbook from stdin, using at most `most_bytes` of memory, and write its sheets' rows to stdout."""
+    # The output is the non-empty sheets' names and sizes, then each sheet's rows in batches, ending with an empty one.
     from python_calamine import CalamineWorkbook, SheetTypeEnum, SheetVisibleEnum
 
     _limit(resource.RLIMIT_AS, most_bytes)

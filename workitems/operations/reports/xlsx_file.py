@@ -106,7 +106,7 @@ def _quoted(name: str) -> str:
 
 
 def _messages(file: IO[bytes]) -> Generator[Any]:
-    """Run xlsx_cells.py on the file and yield its messages. Closing the generator kills the subprocess."""
+    """Parse the workbook in a subprocess, and yield its sheet list, then batches of rows. Closing kills the process."""
     command = [sys.executable, "-P", xlsx_cells.__file__, str(MAX_MEMORY_BYTES)]
     with _archive(file) as archive, subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as program:
         assert program.stdin
@@ -174,7 +174,7 @@ def _check_members(archive: zipfile.ZipFile) -> None:
 
 
 def _check_formulas(xml: bytes) -> None:
-    """Raise BadFile for a formula without a cached value, which would read as empty though a spreadsheet shows one."""
+    """Raise BadFile if a formula cell has no saved result, because it would wrongly be read as an empty cell."""
     if b"</f>" in xml and (cell := _UNCOMPUTED.search(xml)):
         raise BadFile(
             f"Cell {cell[1].decode()} has a formula, but no value. Open the workbook in a spreadsheet and save it, then"
