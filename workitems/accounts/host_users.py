@@ -45,7 +45,7 @@ UPDATE fencewatch.auth_user SET is_active = false WHERE host_table = %s AND host
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class HostUser:
-    """An account in the host's table."""
+    """A user account as stored in the user table of the Django project that hosts Fencewatch."""
 
     host_id: str
     name: str
@@ -56,15 +56,16 @@ class HostUser:
     def copy(self) -> tuple[str, str, bool]:
         """The username, password placeholder and active flag to store in fencewatch.auth_user.
 
-        Nobody can sign in with the placeholder. It changes with the host's password hash, which invalidates sessions
-        and tokens. It reveals nothing about the password, because each hash has a random salt.
+        The placeholder is a digest of the password hash in the host project, and nobody can sign in with it. A password
+        change alters it, which invalidates the user's sessions and tokens. The hash's random salt keeps the digest from
+        revealing the password.
         """
         mark = "!" + hashlib.sha256(self.password.encode()).hexdigest()
         return self.name[:NAME_LENGTH], mark, self.is_active
 
 
 def find(name: str) -> HostUser | None:
-    """Return the host account with this name, or None unless exactly one exists. Raises: PeopleUnreadable."""
+    """Return the host project's user with this name, or None unless exactly one exists. Raises PeopleUnreadable."""
     found = _read(1, [name])
     return found[0] if len(found) == 1 else None
 
@@ -81,10 +82,10 @@ def upsert(user: HostUser) -> int:
 
 
 def refresh(user_id: int | None = None) -> bool:
-    """Refresh one user's row in fencewatch.auth_user from the host, or all rows. Return False if there is no such row.
+    """Update fencewatch.auth_user from the host project's user table: the row `user_id`, or all rows if it is None.
 
-    A deactivated or deleted host account makes the row inactive. The host's table is on the shard `main`; while that
-    shard is unreachable, the rows stay unchanged. Raises: PeopleUnreadable.
+    Return False if there is no such row. A deactivated or deleted host account makes its row inactive. The host's table
+    is on the shard `main`; while that shard is unreachable, the rows stay unchanged. Raises PeopleUnreadable.
     """
     if shards.current_shard() == shards.MAIN:
         exists, is_changed = _refresh(user_id)
@@ -102,7 +103,7 @@ def _copies(user_id: int | None) -> dict[str, tuple[Any, ...]]:
 
 
 def _refresh(user_id: int | None) -> tuple[bool, bool]:
-    """Refresh the rows on this shard. Return whether any row exists, and whether any row changed."""
+    """Update this shard's copies of the host project's users. Return (any copy exists, any copy changed)."""
     copies = _copies(user_id)
     users = {user.host_id: user for user in _read(0, list(copies))}
     changed = [user for user in users.values() if user.copy != copies[user.host_id]]
@@ -116,8 +117,8 @@ def _refresh(user_id: int | None) -> tuple[bool, bool]:
 def user_id_of(name: str, *, also_deleted: bool = False) -> int | None:
     """Return the id of the user with this name, or None. For management commands that run as the owner role.
 
-    With host accounts, this finds the name's current holder in the host, even before their first sign-in.
-    `also_deleted` also finds users who remain only in fencewatch.auth_user. Raises: PeopleUnreadable.
+    If users sign in with the host project's accounts, the name is looked up there, so a user is found even before their
+    first sign-in. With `also_deleted`, so is a user whom the host has deleted. Raises PeopleUnreadable.
     """
     if settings.PEOPLE_TABLE:
         if user := find(name):
@@ -129,7 +130,10 @@ def user_id_of(name: str, *, also_deleted: bool = False) -> int | None:
 
 
 def any_password_hash() -> str:
-    """Return any user's password hash. Checking unknown names against it makes them take as long as known names."""
+    """Return an arbitrary user's password hash, to check a password against when the username is unknown.
+
+    The failed sign-in then takes as long as for a real user, so its timing does not reveal which names exist.
+    """
     columns = [sql.Identifier(name) for name in settings.PEOPLE_COLUMNS]
     found = _query(sql.SQL("SELECT {0}::text FROM {1} WHERE {0} LIKE '%%$%%' LIMIT 1").format(columns[2], _table()), [])
     return str(found[0][0]) if found else ""

@@ -11,8 +11,8 @@ HASHING = threading.Lock()  # held while a password is hashed
 class OneAtATime(Argon2PasswordHasher):
     """Argon2 hasher that computes one hash at a time per process, because each needs 100 MB and a CPU.
 
-    On a machine with few CPUs, one thread is as fast as Django's default of eight, and leaves the rest to the
-    dashboard.
+    Each hash uses one thread instead of Django's eight. On a machine with few CPUs that is just as fast, and leaves the
+    other CPUs to the dashboard.
     """
 
     parallelism = 1
@@ -28,5 +28,5 @@ class OneAtATime(Argon2PasswordHasher):
             return super().verify(password, encoded)
 
     def must_update(self, encoded: str) -> bool:
-        """Return whether the hash is outdated. Ignore parallelism, because rehashing invalidates the user's tokens."""
+        """Return whether to rehash. A changed thread count is ignored, as a new hash revokes the user's tokens."""
         return super().must_update(re.sub(r",p=\d+\$", f",p={self.parallelism}$", encoded))

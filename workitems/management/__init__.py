@@ -1,1 +1,1 @@
-"""The `fencewatch` command line. Start with command_line.py; each module in commands/ parses, calls and prints."""
+"""The `fencewatch` command line. Start with command_line.py; commands/ holds one thin module for each command."""

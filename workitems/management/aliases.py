@@ -1,6 +1,7 @@
-"""Standard names for commands, subcommands and flags whose original name is peculiar to Fencewatch. Both work.
+"""Conventional aliases for unusually named commands, subcommands and flags, such as `--force` for `--anyway`.
 
-Django finds commands by module name, so a command's alias is also a module in commands/ that re-exports the class.
+Both names work. Django finds commands by module name, so a command's alias also needs a module in commands/ that
+re-exports the command's class.
 """
 
 from argparse import ArgumentParser, _SubParsersAction

@@ -35,9 +35,9 @@ def required_reason(options: dict[str, Any]) -> str:
 
 
 def hidden_characters(arguments: Sequence[str]) -> Iterator[str]:
-    """Yield a warning for each argument that contains an invisible character.
+    """Yield a warning for each command-line argument that contains an invisible character.
 
-    The arguments are not cleaned, because a program may have stored a tenant, user or job type with that character.
+    The character is not removed, because it may really be part of a stored tenant id, username or job type name.
     """
     for number, argument in enumerate(arguments, start=1):
         if hidden := hidden_in(argument.replace("\n", " ").replace("\t", " ")):

@@ -73,7 +73,7 @@ def main(arguments: Sequence[str] | None = None) -> None:
 
 
 def _without_database(words: list[str]) -> list[str]:
-    """Move a leading `--in NAME` into FENCEWATCH_IN, which the settings and child processes read."""
+    """Remove a leading `--in SHARD` from the arguments, and export it as FENCEWATCH_IN for settings and children."""
     if not words or words[0].partition("=")[0] != "--in":
         return words
     _, *rest = *words[0].split("=", 1), *words[1:]
@@ -129,7 +129,7 @@ def _run(words: list[str]) -> None:
 
 
 def _change_account(words: list[str]) -> None:
-    """Run Django's `createsuperuser` or `changepassword` on main, then sync the change to the other shards."""
+    """Run Django's `createsuperuser` or `changepassword` on the shard `main`, then sync to the other shards."""
     django.setup()
     command = load_command_class("django.contrib.auth", words[1])
     command.requires_migrations_checks = False  # the check would use the dashboard's role, which cannot read migrations

@@ -15,7 +15,7 @@ from fencewatch.workitems.management.terminal import PlainCommand
 
 @contextlib.contextmanager
 def decided(warn: Callable[[str], Any], *, role: str = "owner", where: str = shards.MAIN) -> Iterator[None]:
-    """Run the block on main (or `where`), then sync metadata to the other shards. `warn` reports unreached ones."""
+    """Run the block on the shard `where`, then sync metadata to the other shards. `warn` reports any that fail."""
     with shards.on_shard(where):
         yield
         if role in connections.settings and (faults := metadata_sync.sync(role=role)):
@@ -23,12 +23,12 @@ def decided(warn: Callable[[str], Any], *, role: str = "owner", where: str = sha
 
 
 class MainShardCommand(PlainCommand):
-    """A command that changes metadata, which is the same on all shards."""
+    """Base class of commands that change metadata shared by all shards, such as job types and users' roles."""
 
     role = "owner"
 
     def execute(self, *args: Any, **options: Any) -> Any:
-        """Run a change on main, whatever FENCEWATCH_IN says, and sync it. Read-only uses run on the current shard."""
+        """Run the command on the shard `main`, then sync the other shards. Only `list` and `--check` obey `--in`."""
         if "list" in (options.get("verb"), options.get("what")) or options.get("check"):
             return super().execute(*args, **options)
         with decided(self._warn, role=self.role, where=self.database_for(options)):
@@ -51,7 +51,7 @@ def give_up_owner() -> None:
 
 
 def usable() -> tuple[list[str], dict[str, str]]:
-    """Return the usable shards among the selected ones, and an error code for each of the others."""
+    """Return the usable shards among those that this command runs on, and an error code for each of the others."""
     if len(selected()) == 1 or "owner" not in connections.settings:
         return [shards.current_shard()], {}
     states, faults = metadata_sync.survey()

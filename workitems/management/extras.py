@@ -1,4 +1,4 @@
-"""Fallbacks for a command whose extra is not installed: run it in a separate environment, or print instructions."""
+"""Fallbacks for a command whose pip extra is missing: run it in a separate environment, or print instructions."""
 
 import hashlib
 import os
@@ -41,9 +41,10 @@ def has(extra: str) -> bool:
 
 
 def run_with(extra: str, words: Sequence[str]) -> NoReturn:
-    """Re-execute this command in a separate environment with the extra, or exit with install instructions.
+    """Re-execute the command line `words` in a separate environment that has the pip extra `extra`.
 
-    uv creates that environment, and only from a source that a commit or a hash pins to the running code.
+    uv creates that environment, provided that a commit or a hash identifies the exact source of the running Fencewatch.
+    Otherwise this exits with install instructions.
     """
     extras = f"{extra},traces" if trace_export.is_wanted() else extra
     source, uv = install_source.find(), shutil.which("uv")
@@ -53,7 +54,7 @@ def run_with(extra: str, words: Sequence[str]) -> NoReturn:
 
 
 def _install(uv: str, source: Source, extras: str) -> str | None:
-    """Create the environment unless it exists. Return the path of its `fencewatch` script, or None on failure."""
+    """Install Fencewatch with `extras` in a cached uv environment. Return its `fencewatch` script's path, or None."""
     requirement = source.requirement(extras)
     key = hashlib.sha256(f"{sys.executable} {requirement}".encode()).hexdigest()[:16]
     folder = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "fencewatch-extras", key).resolve()

@@ -1,6 +1,7 @@
 """Detection of the source that Fencewatch was installed from, through the installer's `direct_url.json` (PEP 610).
 
-Requirements built here are never the bare name, because `fencewatch` on a package index may be anybody's package.
+Extras are installed from that same source, never by the bare name `fencewatch`, which on a package index may be
+somebody else's package.
 """
 
 import hashlib
@@ -33,10 +34,10 @@ class Source:
         return f"{self.location}[{extras}]"
 
     def verified(self, folder: Path) -> "Source":
-        """Download a pinned archive into `folder` and verify its hash, which `uv tool` would ignore.
+        """If this source is an archive with a known hash, download it into `folder`, verify it, and return the copy.
 
-        Return the copy as a source; other sources are returned unchanged. Raise OSError if the download or the check
-        fails.
+        `uv tool` would not check the hash itself. Other sources are returned unchanged. Raises OSError if the download
+        or the check fails.
         """
         url = urlsplit(self.location)
         wanted = parse_qs(url.fragment).get("sha256")
@@ -83,7 +84,7 @@ def from_record(record: dict[str, Any]) -> Source:
 
 
 def _sha256(archive: dict[str, Any]) -> str:
-    """Return the archive's SHA-256, or "". Older installers write only the key `hash`, as `sha256=…`."""
+    """Return the SHA-256 in the `archive_info` of a `direct_url.json`, or "". Reads the older key `hash` too."""
     algorithm, _, digest = archive.get("hash", "").partition("=")
     return str(archive.get("hashes", {}).get("sha256") or (digest if algorithm == "sha256" else ""))
 
@@ -94,7 +95,7 @@ def _with_fragment(url: str, **fields: str) -> str:
 
 
 def _without_credentials(url: str) -> str:
-    """Drop the password, the query and the user, any of which may be a token. Only ssh needs its user."""
+    """Remove a URL's password, query and username, any of which may be an access token. An ssh URL keeps its user."""
     parts = urlsplit(url)
     host = parts.netloc.rpartition("@")[2]
     user = f"{parts.username}@" if parts.scheme == "ssh" and parts.username else ""

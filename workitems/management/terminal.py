@@ -18,10 +18,10 @@ class _Escaping(OutputWrapper):
 
 
 class PlainCommand(BaseCommand):
-    """A command that escapes control characters in its output, errors and tracebacks.
+    """A management command that escapes control characters in its output, errors and tracebacks.
 
-    Colour codes inside a text would be escaped too, so `style` is plain. For colour, pass one of `colours` as the
-    `style_func` of `write`.
+    Django's `self.style` adds no colour here, because its colour codes would be escaped too. For colour, write
+    `self.stdout.write(text, style_func=self.colours.ERROR)`.
     """
 
     style = no_style()
@@ -33,7 +33,7 @@ class PlainCommand(BaseCommand):
         self.stderr.style_func = self.colours.ERROR
 
     def __setattr__(self, name: str, value: Any) -> None:
-        """Wrap the streams and divert the style whenever Django assigns them: in `__init__` and in `execute`."""
+        """Make every output stream that Django assigns escape its text, and store Django's `style` as `colours`."""
         if type(value) is OutputWrapper:
             value = _Escaping(vars(value)["_out"])
         super().__setattr__("colours" if name == "style" else name, value)
@@ -58,7 +58,7 @@ class PlainCommand(BaseCommand):
         super().run_from_argv(argv)
 
     def write_script(self, text: str) -> None:
-        """Write SQL, escaped only on a terminal: in a file or a pipe, an escape would change a name or a value."""
+        """Print an SQL script. Escape control characters only on a terminal, so that a saved script stays exact."""
         OutputWrapper.write(self.stdout, escaped(text) if self.stdout.isatty() else text)
 
 

@@ -32,11 +32,12 @@ SELECT max(pg_relation_size(c.oid)) / current_setting('block_size')::int
 
 
 class Backfill(OnlineOperation):
-    """Set a new column to `value`, an SQL expression over the row alone. Filling `work_item` also fills its archive.
+    """Migration operation that fills a new column with `value`, an SQL expression over the row's other columns.
 
-    The running release does not know the column, so a temporary trigger fills it in each row that is written. The
-    backfill is exempted from the table's triggers and row-level security. The trigger and the exemption last until the
-    new release's SQL files are installed, which must fill the column from then on.
+    For `work_item`, the archive table is filled too. Workers of the previous release do not know the column, so a
+    temporary trigger fills it in each row that they write. The backfill's own updates bypass the table's triggers and
+    row-level security. Both arrangements end when the new release's triggers are installed, which must fill the column
+    from then on.
     """
 
     def __init__(self, table: str, column: str, value: str) -> None:
@@ -68,7 +69,7 @@ class Backfill(OnlineOperation):
             )
 
     def _fill(self, table: str, value: str, *, using: str) -> None:
-        """Scan the table until every row is filled. Skip locked rows, because waiting for one would also block workers."""
+        """Fill the column in batches. Locked rows are left for another pass, since waiting would block workers too."""
         unfilled = f"{self.column} IS DISTINCT FROM {value}"
         deadline = None
         while _as_backfill(f"SELECT FROM {table} WHERE {unfilled} LIMIT 1", using=using):
@@ -93,7 +94,7 @@ class Backfill(OnlineOperation):
 
 
 def drop_triggers(cursor: Any) -> None:
-    """Drop the triggers left by backfills. Needed before the first install of the SQL files, which skips clear.sql."""
+    """Drop the temporary triggers left by backfills. Adoption calls this; other installs drop them in clear.sql."""
     cursor.execute(
         "SELECT oid::regprocedure::text FROM pg_proc"
         " WHERE pronamespace = 'fencewatch'::regnamespace AND proname ~ '^backfill_.*_[0-9]+$'"
@@ -103,7 +104,10 @@ def drop_triggers(cursor: Any) -> None:
 
 
 def _let_backfills_pass(cursor: Any, table: str, column: str) -> None:
-    """Exempt backfills from the table's triggers, row-level security and privileges until the SQL files are installed."""
+    """Let backfills update `column` despite the table's triggers, row-level security and privileges.
+
+    The exemption lasts until the new release's triggers and policies are installed.
+    """
     triggers = (
         f"SELECT dropped, made FROM ({TRIGGERS}) t WHERE tgrelid = '{table}'::regclass AND tgtype & {_ON_UPDATE} > 0"  # noqa: S608
     )
@@ -123,7 +127,7 @@ def _let_backfills_pass(cursor: Any, table: str, column: str) -> None:
 
 
 def _as_backfill(statement: str, *, using: str) -> int:
-    """Run a statement as a backfill, in its own transaction, and return its row count."""
+    """Run a statement in its own transaction, flagged so that the table's triggers skip it. Return its row count."""
     with transaction.atomic(using=using), connections[using].cursor() as cursor:
         execute_script(cursor, f"SET LOCAL {_SETTING} = on")
         rows = int(execute_script(cursor, statement).rowcount)

@@ -45,9 +45,10 @@ SELECT t.dropped, t.made FROM ({TRIGGERS}) t WHERE ('pg_trigger'::regclass, t.oi
 
 @contextmanager
 def without_dependents(cursor: Any) -> Iterator[None]:
-    """Remove the objects that depend on our columns for the duration of the block, in the caller's transaction.
+    """Remove the functions, policies and triggers that use Fencewatch's columns, and recreate them after the block.
 
-    Recreating them fails if one needs a column that was dropped. The transaction then rolls back.
+    This runs in the caller's transaction. If the block drops a column that one of them needs, recreating it fails and
+    the transaction rolls back.
     """
     run = cursor.connection.execute
     found = run(_DEPENDENTS.encode()).fetchall()

@@ -58,7 +58,7 @@ class AlterTable(OnlineOperation):
 
 
 class AddColumn(OnlineOperation):
-    """Add a column that is nullable or has a constant default. A column of `work_item` is also added to the archive."""
+    """Migration operation that adds a nullable or constant-default column. For `work_item`, its archive gets it too."""
 
     def __init__(self, table: str, column: str, definition: str) -> None:
         self.table, self.column, self.definition = table, column, definition
@@ -117,7 +117,7 @@ def with_archive(table: str) -> tuple[str, ...]:
 
 
 def with_work_table_locked(step: Callable[[Any], None], *, using: str) -> None:
-    """Run a step in a transaction that locks the work table first, to avoid deadlocks (see db/guards/clear.sql)."""
+    """Run `step` in a transaction that first locks the work table, to avoid deadlocks (see db/guards/clear.sql)."""
 
     def attempt() -> None:
         with transaction.atomic(using=using), connections[using].cursor() as cursor:

@@ -97,7 +97,7 @@ def _create_roles(
 
 
 def _register(name: str, at: str | None, admin_url: str | None) -> dict[str, Any]:
-    """Add the shard to this process's environment and connections, and return its DSN parts."""
+    """Add the shard to this process's environment and Django connections, and return its connection parameters."""
     known = dict(word.split("=", 1) for word in os.environ.get(OTHERS, "").strip('"').split())
     if at and known.get(name, at) != at:
         raise FencewatchError(f"{name} is at {known[name]}. Take another name, or change the address in {OTHERS}.")

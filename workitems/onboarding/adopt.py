@@ -1,4 +1,4 @@
-"""The logic of `fencewatch adopt --admin-url`: a complete adoption in one run, from the roles to the first users."""
+"""The logic of `fencewatch adopt --admin-url`: create the database roles, convert the work table, and add users."""
 
 import os
 import unicodedata
@@ -35,7 +35,7 @@ class Adopt(SetupSteps):
     new_passwords: bool
 
     def run(self, workers: list[str]) -> None:
-        """Check the table, create the roles, convert the table and add the users. `workers` are database roles."""
+        """Check the work table, create the roles, convert the table and add users. `workers` are its workers' roles."""
         people = list(dict.fromkeys(unicodedata.normalize("NFKC", name) for name in self.person))
         _check_arguments(workers, people)
         at = place_of(self.admin_url, takes_postgres=True)
@@ -80,7 +80,7 @@ class Adopt(SetupSteps):
         )
 
     def _inspect(self, connection: psycopg.Connection[Any], workers: list[str]) -> bool:
-        """Check the table and print the plan. Return False if an earlier run has already moved the table."""
+        """Check that the table can be adopted, and print the plan. Return False if adoption has already begun."""
         try:
             with hand_over.with_owner_privileges(connection, keep=False), connection.cursor() as cursor:
                 stage = inspection.stage(cursor)
@@ -147,7 +147,11 @@ def _check_folder() -> None:
 
 
 def _variables(at: dict[str, str], known: dict[str, str]) -> dict[str, str]:
-    """Return the content of fencewatch.env for this database, without what is specific to another installation."""
+    """Return the variables to write to fencewatch.env for the database with the connection parameters `at`.
+
+    `known` is the file's present content. If it was copied from another database, its passwords and keys are kept, but
+    its shards, replicas, project and user table are dropped.
+    """
     addresses = database_setup.addresses(at, database_setup.passwords(known), known=known)
     owner = database_setup.VARIABLES["migrator"]
     if addresses[owner] != known.get(owner):

@@ -43,7 +43,7 @@ NO_DATABASE = (
 
 @dataclass(frozen=True, kw_only=True)
 class Setup(SetupSteps):
-    """One run of `fencewatch setup`. The fields after `write_script` are the command's flags."""
+    """One run of `fencewatch setup`. `write_script` prints the SQL for --print; the other fields are the flags."""
 
     write_script: Callable[[str], None]
     admin_url: str | None
@@ -146,7 +146,7 @@ class Setup(SetupSteps):
         return variables
 
     def _place(self, admin_url: str | None, project: Project | None, owners: list[str]) -> dict[str, str]:
-        """Return the administrator's DSN parts. The database is the project's, or else that of the owner's URL."""
+        """Return the administrator's libpq parameters, from `admin_url`, the project, or the first DSN in `owners`."""
         if admin_url is None:
             if project is not None:
                 return project.connection
@@ -165,7 +165,7 @@ class Setup(SetupSteps):
         return True
 
     def _ask_about_tables(self, project: Project | None, answer: str) -> str:
-        """Resolve `--tables ask` with a prompt. Without a terminal, return `ask` unchanged."""
+        """Ask whether workers may use the project's tables, if `answer` is "ask" and there is a terminal to ask on."""
         if project is None or answer != "ask":
             return answer
         self.say(
@@ -209,7 +209,10 @@ class Setup(SetupSteps):
 
 
 def _refuse_plain_table(at: dict[str, str]) -> None:
-    """Refuse a work table that needs adoption now, because the migrations would do so only after the roles exist."""
+    """Raise FencewatchError if the database has a work table that needs `fencewatch adopt` instead of `setup`.
+
+    The migrations would refuse it too, but only after the roles had been created.
+    """
     with database_setup.administrator(at) as connection, suppress(psycopg.errors.InsufficientPrivilege):
         if install.awaits_adoption(connection.cursor()):
             raise FencewatchError(install.UNADOPTED)
@@ -218,5 +221,5 @@ def _refuse_plain_table(at: dict[str, str]) -> None:
 
 
 def _names(address: str | None, at: dict[str, str]) -> bool:
-    """Return whether the URL is set and names the same database as `at`."""
+    """Return whether the DSN `address` is set and has the same database name as the connection parameters `at`."""
     return conninfo_to_dict(address or "").get("dbname") == at["dbname"]

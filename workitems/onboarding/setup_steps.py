@@ -47,7 +47,7 @@ def place_of(admin_url: str, *, database: str | None = None, takes_postgres: boo
 
 
 def with_defaults(known: Mapping[str, str]) -> dict[str, str]:
-    """Return these variables, with new secrets and loopback defaults added for the missing ones."""
+    """Return the fencewatch.env variables `known`, plus new secrets and localhost defaults for any missing ones."""
     defaults = LOCAL_HOSTS | ({} if known else ON_THIS_MACHINE)  # an installation that has https keeps it
     new = defaults | database_setup.new_secrets()
     return {**known, **{name: value for name, value in new.items() if name not in known}}
@@ -84,7 +84,7 @@ class SetupSteps:
             self.say(f"  note: {remark}")
 
     def _connect(self, variables: dict[str, str]) -> None:
-        """Add the new roles' URLs to this process's environment and connections, and test the owner's."""
+        """Make this process use the DSNs in `variables`, and check that the owner role can connect."""
         os.environ.update(variables)
         settings.PEOPLE_TABLE = variables.get("FENCEWATCH_PEOPLE_TABLE", "")
         settings.PEOPLE_COLUMNS = variables.get("FENCEWATCH_PEOPLE_COLUMNS", "").split(",")
@@ -100,7 +100,7 @@ class SetupSteps:
             ) from None
 
     def _add_person(self, name: str | None) -> bool:
-        """Create a user with all roles, and return whether it did. Without a name, create only a first user."""
+        """Create a user with all roles, unless `name` is taken, or is None and users exist. Return True if created."""
         people: Any = get_user_model()
         if name is None and people.objects.using("owner").exists():
             return False
@@ -120,7 +120,7 @@ class SetupSteps:
         name_owner(person.get_username(), reason="added by set-up")
 
     def _keep_out_of_git(self) -> None:
-        """Add fencewatch.env and fencewatch.mark to .gitignore, if that file exists."""
+        """Add fencewatch.env and fencewatch.mark (which detects restores) to .gitignore, if there is one."""
         ignored = Path(".gitignore")
         for name, why in ((environment_file.NAME, "it holds passwords"), ("fencewatch.mark", "it is this machine's")):
             if ignored.is_file() and name not in (text := ignored.read_text()):

@@ -1,4 +1,4 @@
-"""The readiness check that the intake acknowledges a message only after committing it."""
+"""The readiness check that `fencewatch intake` acknowledges a queue message only after committing its work item."""
 
 from collections.abc import Sequence
 from contextlib import suppress
@@ -37,7 +37,7 @@ class _Queue:
 
 
 def acknowledged_late(using: str) -> Result:
-    """Run the intake loop inside a transaction, where it cannot commit, and check that it acknowledges nothing."""
+    """Run the queue consumer of `fencewatch intake` where it cannot commit, and check that it acknowledges nothing."""
     stop = Event()
     queue = _Queue(stop)
     with rolled_back(using), suppress(RuntimeError):  # `store_messages` raises this inside a transaction

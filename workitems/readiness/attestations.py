@@ -23,7 +23,7 @@ REVIEW = "data_flow_review"  # needs a separate permission
 
 @dataclass(frozen=True, kw_only=True)
 class Attestation:
-    """A new attestation about a job type. `says` is its text, such as a name or a URL."""
+    """A fact that a user declares about a job type, such as its owner or runbook. `says` is the name, URL or text."""
 
     job_type: str
     kind: str
@@ -58,9 +58,10 @@ def newest(*, job_type: str = "", using: str = DASHBOARD) -> Mapping[tuple[str, 
 def questions(
     *, at: datetime.datetime, kinds: Collection[str] = tuple(ATTESTATIONS), job_type: str = ""
 ) -> tuple[FormField, ...]:
-    """Return the form fields for attestations that are missing or expire within 30 days of `at` (database time).
+    """Return form fields for the facts, such as a job type's owner, that users still have to attest or renew.
 
-    With `job_type`, all of its attestations are included. Job types with the same initial value share a field.
+    These are the attestations of `kinds` that are missing, or expire within 30 days of `at` (database time). With
+    `job_type`, all of its attestations are included. Job types with the same initial value share a field.
     """
     stated = newest(job_type=job_type)
     of_code = JobType.objects.filter(declared_at=None).exclude(name=LEGACY)
@@ -81,7 +82,7 @@ def questions(
 
 
 def _known(kind: str, row: JobType, keepers: Mapping[str, str]) -> str:
-    """Return a default for an attestation, taken from the job type or its retention rules, or an empty string."""
+    """Return a value to prefill an attestation's form field, from the job type or its retention rules, or ""."""
     general = f"{site()}runbooks/" if site() else ""
     return {
         "end_to_end_owner": row.owner,
@@ -93,7 +94,7 @@ def _known(kind: str, row: JobType, keepers: Mapping[str, str]) -> str:
 def confirm(
     said: Sequence[Attestation], *, months: int, seen: int, token: UUID | None, using: str = DASHBOARD
 ) -> ActionResult:
-    """Record attestations for `months` months. `seen` is the `last_number` from when the form was rendered."""
+    """Record attestations for `months` months. `seen`, the form's `last_number()`, detects concurrent changes."""
     names = list(dict.fromkeys(one.job_type for one in said))
     subject = f"{names[0]} and {len(names) - 1} more" if len(names) > 1 else "".join(names)
     given = {"said": _listed(said), "months": months, "seen": seen}
@@ -118,7 +119,7 @@ def _listed(said: Iterable[Attestation]) -> str:
 
 
 def last_number() -> int:
-    """Return the id of the newest attestation, or 0. Read it before the form's data, to detect concurrent changes."""
+    """Return the id of the newest attestation, or 0. A form reads this first, to detect later changes on submit."""
     return Statement.objects.order_by("-statement_id").values_list("statement_id", flat=True).first() or 0
 
 
@@ -126,7 +127,8 @@ def last_number() -> int:
 class Expiring:
     """A summary of the attestations that expire within 30 days, or expired in the last 30 days.
 
-    Older ones show as missing only on the board, so that a retired job type is not reported forever.
+    Older ones are left out, so that a retired job type does not cause a warning forever. The readiness board still
+    shows them as missing.
     """
 
     statements: int

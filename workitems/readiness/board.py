@@ -1,7 +1,7 @@
-"""The readiness board: a go or no-go for each job type, with the evidence for each control.
+"""The readiness board: a go or no-go for each job type, with the evidence for each readiness requirement.
 
-The dashboard and `fencewatch readiness` both use it. The command runs in host projects, which do not load Fencewatch's
-models, so this module uses plain SQL.
+Both the dashboard and `fencewatch readiness` use it. That command runs inside the user's Django project, where
+Fencewatch's models are not loaded, so this module uses plain SQL.
 """
 
 import datetime
@@ -60,7 +60,7 @@ type _Rows = Mapping[tuple[str, str], SimpleNamespace]  # by job type and code
 
 
 class Standing(StrEnum):
-    """The status of a control or a piece of evidence. There is no partial credit."""
+    """The status of a readiness requirement or its evidence: it holds, fails, or has not been shown either way."""
 
     HOLDS = "holds"
     FAILS = "fails"
@@ -90,26 +90,26 @@ class Evidence:
 
 @dataclass(frozen=True, kw_only=True)
 class Cell:
-    """The evidence for one control of one job type."""
+    """The evidence on whether one job type meets one readiness requirement (a `Control`)."""
 
     control: Control
     evidence: tuple[Evidence, ...]
 
     @property
     def standing(self) -> Standing:
-        """The worst standing among the evidence. A control without evidence holds."""
+        """The worst status among this requirement's evidence, or HOLDS if it needs no evidence."""
         found = {evidence.standing for evidence in self.evidence}
         return next((one for one in (Standing.FAILS, Standing.NOT_SHOWN) if one in found), Standing.HOLDS)
 
     @property
     def open(self) -> tuple[Evidence, ...]:
-        """The evidence that fails or is not shown."""
+        """The evidence for this requirement that has failed, or is missing, outdated or inconclusive."""
         return tuple(evidence for evidence in self.evidence if evidence.standing is not Standing.HOLDS)
 
 
 @dataclass(frozen=True, kw_only=True)
 class Readiness:
-    """The status of all controls of one job type."""
+    """A job type's status on each of the nine readiness requirements."""
 
     name: str
     side_effect: SideEffect
@@ -118,23 +118,23 @@ class Readiness:
 
     @property
     def is_go(self) -> bool:
-        """True if every control holds."""
+        """True if the job type meets every readiness requirement."""
         return all(cell.standing is Standing.HOLDS for cell in self.cells)
 
     @property
     def open(self) -> tuple[Cell, ...]:
-        """The controls that do not hold."""
+        """The readiness requirements that the job type does not meet."""
         return tuple(cell for cell in self.cells if cell.standing is not Standing.HOLDS)
 
     @property
     def missing(self) -> tuple[Evidence, ...]:
-        """All evidence that does not hold, failures first."""
+        """The checks, attestations and drill results that keep the job type from being ready, failures first."""
         found = [evidence for cell in self.open for evidence in cell.open]
         return tuple(sorted(found, key=lambda evidence: evidence.standing is not Standing.FAILS))
 
     @property
     def steps(self) -> tuple[str, ...]:
-        """The distinct next steps for the missing evidence, most urgent first."""
+        """What a user must do to make the job type ready, most urgent first and without repeats."""
         return tuple(dict.fromkeys(evidence.next_step for evidence in self.missing))
 
 
@@ -160,7 +160,7 @@ def _read(query: str, about: str | list[str] | None, *, using: str) -> list[Simp
 
 
 class _Evaluator:
-    """Evaluates one job type's controls from the stored checks, attestations and drill results."""
+    """Evaluates one job type's readiness requirements from the stored checks, attestations and drill results."""
 
     def __init__(self, row: SimpleNamespace, *, checks: _Rows, attestations: _Rows, faults: _Rows) -> None:
         self._row, self._checks, self._attestations, self._faults = row, checks, attestations, faults

@@ -17,10 +17,10 @@ CONCURRENCY = 8  # targets that are checked concurrently
 def check(
     job_types: Iterable[JobType], *, stops: bool | None = None, using: str = "worker"
 ) -> Mapping[str, Mapping[str, Result]]:
-    """Run all checks for these job types, store the results, and return them by job type and check code.
+    """Run all readiness checks for these job types, store the results, and return them by job type and check code.
 
-    With `stops=True`, a job type is put on hold while a check fails; False releases such holds, and None leaves them
-    alone. The database checks are the same for all job types, so they run only once.
+    With `stops=True`, a job type is paused (put on hold) while a check fails. False resumes job types paused in this
+    way, and None changes nothing. The checks of the database are the same for all job types, so they run only once.
     """
     jobs = list(job_types)
     if not jobs:

@@ -1,7 +1,7 @@
-"""The nine readiness controls, all of which must hold.
+"""The nine readiness controls: the requirements that a job type must meet to count as safe to run.
 
-Their evidence comes from automatic checks (`CHECKS`), users' attestations (`ATTESTATIONS`) and the faults that a drill
-injects (`FAULTS`).
+Their evidence comes from automatic checks (`CHECKS`), facts that users declare (`ATTESTATIONS`) and the faults that a
+drill injects (`FAULTS`).
 """
 
 from dataclasses import dataclass

@@ -66,7 +66,7 @@ class Probe:
         return claim(self.job_type, worker=worker, overdue=overdue, limit=limit, using=self._using)
 
     def items(self) -> list[Any]:
-        """Return the first tenant's items with all their columns."""
+        """Return the work items of the first test tenant, with all their columns."""
         query = "SELECT to_jsonb(w) FROM fencewatch.work_item w WHERE w.tenant_id = %s"
         return fetch_all(query, [self.north], using=self._using)
 
@@ -74,12 +74,12 @@ class Probe:
         self.change("lease_expires_at = clock_timestamp() - interval '1 second'")
 
     def change(self, what: str) -> None:
-        """Apply a SET clause to the first tenant's items, as any program with the worker role could try to."""
+        """Run `UPDATE work_item SET <what>` on the first test tenant's items, as any worker could try to."""
         statement = f"UPDATE fencewatch.work_item SET {what} WHERE tenant_id = %s"  # noqa: S608 - texts of this module
         execute(statement, [self.north], using=self._using)
 
     def is_refused(self, act: Callable[[], object]) -> bool:
-        """Return whether `act` is rejected or changes nothing. Any change is rolled back."""
+        """Call `act`, and return whether the database rejected it or left the test items unchanged. Rolls back."""
         before = self.items()
         try:
             with transaction.atomic(using=self._using):
@@ -142,7 +142,7 @@ def payload_bound(using: str) -> Result:
 
 
 def claimed_once(using: str, job_types: Iterable[str] = ()) -> Result:
-    """Check that no item goes to two workers: first with probe items, then with real ones if any are waiting."""
+    """Check that no item goes to two workers: first with test items, then with real ones if any are waiting."""
     with rolled_back(using):
         probe = Probe(using)
         for operation in ("one", "two"):
@@ -235,7 +235,7 @@ def attempts_end(using: str) -> Result:
 
 
 def guard_in_place(using: str) -> Result:
-    """Check that the database's schema matches this version's manifest."""
+    """Check that the database's schema, with the triggers that enforce its rules, is what this version expects."""
     # An extra index weakens no guarantee.
     found = [one for one in drift.differences(using=using) if one.live is None or not one.object.startswith("index ")]
     if not found:
@@ -262,7 +262,7 @@ def _is_transient(error: Exception) -> bool:
 
 
 def run_check(check: Callable[[str], Result], using: str) -> Result:
-    """Run a check and convert its errors into a result. A transient database failure is inconclusive."""
+    """Run a readiness check, and turn an error into a failed result, or an inconclusive one if it is transient."""
     try:
         return check(using)
     except (InterfaceError, TimeoutError) as error:

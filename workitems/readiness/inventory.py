@@ -42,7 +42,7 @@ class Listed:
 
 
 def inventory() -> tuple[Listed, ...]:
-    """Return all job types, ordered by side effect and name, except those removed from the job types file."""
+    """Return all job types with their readiness, by side effect and name. Omits those deleted from the TOML file."""
     known = {one.name: one for one in board()}
     drills = _last_drills()
     listed = [

@@ -1,7 +1,7 @@
-"""Checks that a job type's lookup finds effects that did happen. A wrong URL would return 404 for everything.
+"""Checks that a job type's reconciler finds effects that did happen; with a wrong URL it would get 404 for all.
 
-Only Fencewatch's built-in reconcilers are run on real items, since they just send a GET. A custom reconciler may cancel
-the operation before looking it up.
+Only Fencewatch's built-in reconcilers are run on real items, since they just send a GET. A custom reconciler is not,
+because it may cancel the operation before looking it up.
 """
 
 from collections.abc import Iterator
@@ -34,9 +34,10 @@ SELECT tenant_id, operation_id, payload_ref, payload_hash, idempotency_key::text
 
 
 def finds_effects(probe: Work) -> Result | None:
-    """Look up the newest effects of the probe's job type. Return None if its reconciler cannot be checked this way.
+    """Check that a job type's reconciler finds the effects of its newest succeeded items.
 
-    Exceptions from the lookup propagate.
+    `probe` is a dummy `Work` of that job type. Return None if its reconciler cannot be checked this way. Exceptions
+    from the lookup propagate.
     """
     reconcile = probe.job.reconcile
     if isinstance(reconcile, LookUp):
@@ -66,7 +67,10 @@ def _has_found_in_drill(probe: Work) -> bool:
 
 
 def _by_reference(look_up: LookUp, probe: Work) -> Result:
-    """Check a lookup by provider reference. Its 404 is never trusted, so it passes unless it misses real effects."""
+    """Check a lookup that finds effects by the provider's own id. It passes unless it misses all recent effects.
+
+    Having no effect to test with is acceptable, because a 404 from such a lookup never counts as `did_not_happen`.
+    """
     was_asked = False
     for work in _effects(probe, within=_WEEK):
         try:
@@ -104,7 +108,7 @@ def _of_long_form(job: JobType, probe: Work) -> Result | None:
 
 
 def _effects(probe: Work, *, within: timedelta) -> Iterator[Work]:
-    """Yield a `Work` for each of the three newest succeeded items. Writes made through it are discarded."""
+    """Yield a `Work` for up to three items of the probe's job type that succeeded last. Its writes are discarded."""
     job, using = probe.job, probe.using
     rows = fetch_all(_EFFECTS, [job.name, within.total_seconds(), job.row["system"]], using=using)
     for tenant_id, operation_id, payload_ref, payload_hash, key in rows:

@@ -27,7 +27,7 @@ def fails(says: str) -> Result:
 
 
 def unclear(says: str) -> Result:
-    """Return an inconclusive result, which puts no job type on hold."""
+    """Return an inconclusive result. Unlike a failed check, it never pauses the job type."""
     return Result(None, says)
 
 

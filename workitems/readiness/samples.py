@@ -9,10 +9,10 @@ _EMPTY: dict[str, Any] = {"null": None, "boolean": False, "array": [], "object":
 
 
 def sample(schemas: Mapping[int, JsonSchema]) -> bytes:
-    """Return a payload for the newest schema version.
+    """Return a made-up payload for the newest version in `schemas`.
 
-    The schema's first example is used if there is one. Otherwise the payload is built from the common keywords, and may
-    violate others, such as `pattern`.
+    The schema's first example is used if there is one. Otherwise the payload is built from common JSON Schema keywords,
+    such as `type` and `required`, and may violate others, such as `pattern`.
     """
     version, schema = max(schemas.items())
     made = _value(schema)

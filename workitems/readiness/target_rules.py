@@ -1,8 +1,8 @@
 """Readiness checks of a job type's target system: does it reject stale writes, and is its reconciler truthful?
 
-Only the reconciler is called, since it has no side effect, and it is asked about an operation that does not exist. With
-target B, this leaves one small record of the highest fencing token in the store. The record must stay, since the store
-may never forget a token, and later checks reuse it. lookups.py also checks real effects.
+The handler is never run. Only the reconciler is called, about an operation that does not exist. In a conditional store
+(target type B), that leaves one small record with the highest fencing token. Later checks reuse the record, and it must
+not be deleted, because the store must never forget a token. lookups.py also checks real effects.
 """
 
 import dis
@@ -36,7 +36,7 @@ ANSWER_SECONDS = 15.0
 
 
 def at_target(job: JobType, clock: datetime, *, using: str = "worker") -> dict[str, Result]:
-    """Run the checks `target_refuses` and `reconciler_answers`. `clock` is the database's current time."""
+    """Check that the job's target refuses stale writes and that its reconciler works. `clock` is database time."""
     match job.target:
         case Target.A:
             return {"target_refuses": _same_database(job), "reconciler_answers": holds("There is nothing to ask.")}
@@ -130,7 +130,7 @@ def _key_record(job: JobType, clock: datetime) -> Result:
 
 
 def _is_of_preset(key: KeyRecord, api: object) -> bool:
-    """Return whether the key record is covered by the provider's preset. A longer window needs its own verification."""
+    """Return whether a built-in provider preset confirms `key`: how long the provider remembers idempotency keys."""
     return isinstance(api, Preset) and key.source == api.promise.source and key.window <= api.promise.window
 
 

@@ -13,7 +13,7 @@ log = logging.getLogger(__name__)
 
 
 def prove() -> None:
-    """Check the job types that are due: every five minutes, or immediately on request."""
+    """Rerun the readiness checks of each job type that is due: every five minutes, or at once on a user's request."""
     connections["worker"].close_if_unusable_or_obsolete()
     try:
         known = job_type_table.matching(registry.job_types(), using="worker")

@@ -28,7 +28,7 @@ def plain(text: str) -> str:
 
 
 def hidden_in(text: str) -> str:
-    """Describe the text's first invisible character, as a phrase to follow "has". Return "" if there is none."""
+    """Return a phrase such as "an invisible character, U+200B …" for the text's first one, or "" if there is none."""
     found = _HIDDEN.search(text)
     return f"an invisible character, {_named(found)}" if found else ""
 
@@ -39,9 +39,10 @@ def with_codes(text: str) -> str:
 
 
 def misleading_in(text: str) -> str:
-    """Describe a new id's first invisible or misleading character, as a phrase to follow "has", or return "".
+    """Describe the first invisible or misleading character in a pasted id, such as "a second line", or return "".
 
-    The character is not removed: a program may have stored the id with it, and the cleaned id would look unused.
+    The character is reported instead of removed: a program may have stored the id with it, and the cleaned id would
+    then wrongly look unused.
     """
     if "\n" in text or "\r" in text:
         return "a second line"

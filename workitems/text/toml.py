@@ -22,7 +22,7 @@ _PLACE = re.compile(r"(.*) \(at (?:line (\d+), column (\d+)|end of document)\)",
 
 
 class BadToml(FencewatchError):
-    """A text is not valid TOML. The message gives the cause. `line` and `column` are 0 for an unterminated value."""
+    """A text is not valid TOML. The message gives the cause. `line` and `column` are 0 if a value is never closed."""
 
     def __init__(self, cause: str, line: int = 0, column: int = 0) -> None:
         super().__init__(cause)

@@ -1,4 +1,4 @@
-"""`fencewatch audit`: seal the audit log, publish its seals, check it, and prove single entries."""
+"""`fencewatch audit`: checkpoint (seal), publish and verify the audit log, or prove that an entry is in it."""
 
 import json
 from argparse import ArgumentParser

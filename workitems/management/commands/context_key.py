@@ -1,4 +1,4 @@
-"""`fencewatch context_key`: store the key that signs a user's identity for row-level security."""
+"""`fencewatch context_key`: store the key with which the dashboard signs a user's identity for row-level security."""
 
 from typing import Any
 

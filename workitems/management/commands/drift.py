@@ -1,4 +1,4 @@
-"""`fencewatch drift`: compare the database's schema and privileges with this version's manifest."""
+"""`fencewatch drift`: compare the database's schema and privileges with those that this version expects."""
 
 from argparse import ArgumentParser
 from typing import Any

@@ -1,4 +1,4 @@
-"""`fencewatch intake`: turn messages of a queue into work items."""
+"""`fencewatch intake`: consume a message queue, and enqueue each message as a work item."""
 
 import json
 import signal

@@ -1,4 +1,4 @@
-"""`fencewatch job_type`: hold or release a job type, attest it, cut it over, or switch it to UUID keys."""
+"""`fencewatch job_type`: pause or resume a job type, attest facts about it, replace a Celery task, or use UUID keys."""
 
 from argparse import ArgumentParser, ArgumentTypeError
 from datetime import UTC, datetime, timedelta
@@ -65,7 +65,7 @@ class Command(MainShardCommand):
         subparser.add_argument("--reason", default="new items get UUIDs as idempotency keys")
 
     def database_for(self, options: dict[str, Any]) -> str:
-        """Return any usable shard for a hold or release, so that they work while main is unreachable."""
+        """Return the shard to change. Pausing or resuming a job type uses any usable one, in case `main` is down."""
         if options["verb"] in ("hold", "release") and (names := usable()[0]):
             return names[0]
         return super().database_for(options)

@@ -92,7 +92,11 @@ class Command(PlainCommand):
             lookups.join(END_SECONDS)
 
     def _prepare(self, file: str, declared: Sequence[job_types.Declared]) -> None:
-        """Declare the file's job types if the database's differ, drop the owner role, and assign rows to job types."""
+        """Bring the database in line with the TOML file of job types, before the keeper starts.
+
+        This stores the job types if they differ, closes the owner role's connection, and assigns each open row to the
+        job type whose prefixes it matches.
+        """
         if job_types.fingerprints() != {job.name: job.row["fingerprint"] for job in declared}:
             if "owner" not in connections.settings:
                 raise CommandError(

@@ -1,4 +1,4 @@
-"""`fencewatch outcomes`: show the backlog of the outbox."""
+"""`fencewatch outcomes`: show how many outcomes of work items wait in the outbox to be published."""
 
 import json
 from argparse import ArgumentParser

@@ -50,7 +50,7 @@ class Command(PlainCommand):
 
 
 def _jobs(name: str | None) -> dict[str, JobType]:
-    """Return the active definition of every job type in the code, or of the named one. Raise CommandError if none."""
+    """Return the definitions of all job types in the code, or only of `name`. Raise CommandError if there is none."""
     jobs = registry.load(job_modules())
     if not jobs:
         raise CommandError(NO_JOBS)
@@ -60,7 +60,7 @@ def _jobs(name: str | None) -> dict[str, JobType]:
 
 
 def as_json(found: Sequence[Readiness]) -> list[dict[str, Any]]:
-    """Return the readiness board as JSON-compatible values."""
+    """Return each job type's readiness (go or no-go, with the evidence) as JSON-compatible values."""
     return [
         {
             "job_type": one.name,

@@ -1,4 +1,4 @@
-"""`fencewatch retention`: list and change retention periods and their owners."""
+"""`fencewatch retention`: list and change how long each kind of data is kept, and who is responsible for it."""
 
 from argparse import ArgumentParser, ArgumentTypeError
 from contextlib import suppress

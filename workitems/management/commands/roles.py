@@ -14,7 +14,8 @@ from fencewatch.workitems.management.terminal import PlainCommand
 
 
 def _password(role: str, database: Mapping[str, Any]) -> str | None:
-    """Return the password in an alias's URL if the URL is for this role. Tenant-scoped workers use other roles."""
+    """Return the password of a DATABASES entry, or None unless the entry logs in as fencewatch_<role>."""
+    # Workers that are limited to some tenants log in as other roles.
     return database.get("PASSWORD") if database.get("USER") == f"fencewatch_{role}" else None
 
 

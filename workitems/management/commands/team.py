@@ -1,4 +1,4 @@
-"""`fencewatch team`: manage the members of producer teams."""
+"""`fencewatch team`: manage the members of producer teams, which decide about their own quarantined items."""
 
 from argparse import ArgumentParser
 from typing import Any

@@ -30,7 +30,7 @@ FIRST_MIGRATION = "0001_tables"
 
 @dataclass(frozen=True, kw_only=True)
 class Report:
-    """The progress of an adoption. `rows` counts converted rows; `normalised` counts corrections by kind."""
+    """The progress of an adoption. `rows` counts converted rows; `normalised` counts fixes to invalid rows, by kind."""
 
     started_at: datetime
     flipped_at: datetime | None

@@ -19,9 +19,10 @@ IS_MOVED = (
 
 
 def script(*, workers: Iterable[str]) -> str:
-    """Return the SQL that a DBA runs after the `fencewatch roles` script, preferably in the same transaction.
+    """Return the SQL with which a DBA gives the table to fencewatch_owner, and grants the roles `workers` access.
 
-    The SQL fails before any change if the table cannot be adopted. Raises CannotAdopt for invalid role names.
+    Run it after the `fencewatch roles` script, preferably in the same transaction. The SQL fails before any change if
+    the table cannot be adopted. Raises CannotAdopt for invalid role names.
     """
     named = tuple(workers)
     roles = roles_of(named)
@@ -102,7 +103,7 @@ SELECT r.rolname, pg_has_role(r.oid, 'USAGE WITH ADMIN OPTION')
 
 
 def require_other_administrator(connection: psycopg.Connection[Any], *, workers: Sequence[str]) -> None:
-    """Raise CannotAdopt if a worker role is a member of the administrator's role, and so could become the owner."""
+    """Raise CannotAdopt if a worker's role is a member of the administrator's, and so could act as table owner."""
     found = connection.execute(
         "SELECT rolname FROM pg_roles"
         " WHERE rolname = ANY (%s) AND NOT rolsuper AND pg_has_role(oid, current_user, 'MEMBER')",
@@ -116,7 +117,7 @@ def require_other_administrator(connection: psycopg.Connection[Any], *, workers:
 
 
 def require_schema(cursor: Any) -> None:
-    """Raise CannotAdopt if fencewatch_owner cannot be granted CREATE on the schema public, which the view needs."""
+    """Raise CannotAdopt unless fencewatch_owner can be allowed to create the view that replaces public.work_item."""
     cursor.execute(
         "SELECT has_schema_privilege('public', 'CREATE WITH GRANT OPTION')"
         " OR has_schema_privilege('public', 'public', 'CREATE')"
@@ -134,10 +135,10 @@ def require_schema(cursor: Any) -> None:
 def with_owner_privileges(
     connection: psycopg.Connection[Any], *, keep: bool, also: Sequence[str] = ()
 ) -> Iterator[None]:
-    """Open a transaction with the privileges of the database's and the table's owners. Read-only unless `keep`.
+    """Open a transaction in which an administrator has the privileges of the database's and the work table's owners.
 
-    An administrator who is not a superuser is temporarily granted those roles, and the roles in `also`. Raises
-    CannotAdopt if that is not permitted.
+    With `keep` it commits; otherwise it is read-only and rolled back. An administrator who is not a superuser is
+    temporarily granted those owners' roles, and the roles in `also`. Raises CannotAdopt if that is not permitted.
     """
     me = quoted(connection.info.user)
     with connection.transaction(force_rollback=not keep):
@@ -157,7 +158,8 @@ def with_owner_privileges(
 
 
 def hand_over(connection: psycopg.Connection[Any], *, workers: Sequence[str], say: locks.Say) -> None:
-    """Make the changes of `script` without its checks, retrying while the table is locked. Raises CannotAdopt."""
+    """Give the work table to fencewatch_owner, and the roles `workers` access to it. Raises CannotAdopt."""
+    # The same changes as `script`, without its checks.
     body = f"IF NOT {IS_MOVED} THEN {_table(workers)} END IF; {_memberships(roles_of(workers))}"
 
     def attempt(milliseconds: int) -> None:

@@ -78,7 +78,7 @@ class CannotAdopt(FencewatchError):
 
 
 def names_of_ours(kind: str) -> dict[str, str]:
-    """Return the schema manifest's definitions of one kind of object, such as `index`, keyed by name."""
+    """Return the expected definitions of Fencewatch's database objects of one kind, such as `index`, keyed by name."""
     objects = drift.manifest().objects
     return {name.removeprefix(f"{kind} "): text for name, text in objects.items() if name.startswith(f"{kind} ")}
 
@@ -90,9 +90,10 @@ def added_columns() -> list[str]:
 
 
 def hidden(name: str) -> str:
-    """Return a column's name in the adopted table: custom columns get the prefix `own_`, which the view hides.
+    """Return the name that a column has after adoption: a column that the user added gets the prefix `own_`.
 
-    The prefix avoids clashes with Fencewatch's columns and PL/pgSQL variables, present or future.
+    The prefix avoids clashes with Fencewatch's present or future columns and PL/pgSQL variables. The user's programs
+    still see the old name, through the view public.work_item.
     """
     return f"own_{name}" if name not in COLUMNS and re.fullmatch("(?!own_)[a-z][a-z0-9_]{0,58}", name) else name
 
@@ -115,10 +116,10 @@ def stage(cursor: Any) -> str:
 
 
 def checks(workers: Iterable[str], *, only_roles: bool = False) -> str:
-    """Return a read-only statement that fails with every obstacle to the adoption, one per line.
+    """Return a read-only SQL statement that raises an error listing every reason why the table cannot be adopted.
 
-    The checks are SQL so that the DBA's script rejects the same tables as the command. If the catalog shows no
-    obstacle, the statement scans every row.
+    The checks are SQL so that the DBA's script rejects the same tables as the command. They cover the roles `workers`
+    and, unless `only_roles` is set, the table's definition. If those pass, every row is scanned too.
     """
     given = {
         "workers": list(workers),

@@ -1,8 +1,8 @@
 """Short exclusive locks on a work table that workers are using.
 
-A lock request times out after LOCK_MILLISECONDS, because other statements queue behind it, and is then retried. That
-never succeeds if longer transactions keep overlapping, so after GAP_SECONDS the timeout rises to
-LONG_LOCK_MILLISECONDS.
+Workers' statements queue behind a waiting lock request, so each request gives up after LOCK_MILLISECONDS and is
+retried. If the table always has a transaction longer than that, no retry can succeed, so after GAP_SECONDS the timeout
+rises to LONG_LOCK_MILLISECONDS.
 """
 
 import time
@@ -32,11 +32,11 @@ type Say = Callable[[str], None]
 
 
 def adoption_lock(*, using: str, say: Say) -> AbstractContextManager[None]:
-    """Hold the advisory lock that serialises adoptions. A killed run keeps it until its last statement finishes."""
+    """Hold the advisory lock that allows one adoption at a time, waiting up to TIMEOUT_SECONDS for its holder."""
     deadline = time.monotonic() + TIMEOUT_SECONDS
     say_once = cache(say)
 
-    def wait() -> None:
+    def wait() -> None:  # a killed run keeps the lock until its last statement finishes
         if time.monotonic() > deadline:
             raise CannotAdopt("Another run of `fencewatch adopt` is in progress on this database: wait for it.")
         say_once("waiting for another run of adopt, or for the last statement of one that was stopped")

@@ -1,4 +1,4 @@
-"""The record of the work table's definition before adoption, which an undo restores. Inferred if it is missing."""
+"""Saves the work table's definition before adoption, for `adopt --undo` to restore, or infers it if none was saved."""
 
 import json
 import textwrap
@@ -55,14 +55,14 @@ class Definition(TypedDict):
 
 
 class Original(Definition):
-    """The definition that an undo restores. `assumed` has a message for each part that had to be inferred."""
+    """The table's definition before adoption, which an undo restores. `assumed` describes each guessed part."""
 
     workers: list[str]
     assumed: list[str]
 
 
 def record() -> str:
-    """Return the SQL that records the table's definition. It must run after the roles script, before any change."""
+    """Return SQL that saves the table's definition for an undo. Run it after `fencewatch roles`, before any change."""
     query = textwrap.indent(sql("onboarding/adoption/original_definition.sql").rstrip(), " " * 8)
     return sql("onboarding/adoption/original.sql").replace(" {{definition}}", f"\n{query}")
 
@@ -84,12 +84,12 @@ def definition(cursor: Any, relation: str) -> Definition:
 
 
 def is_recorded(cursor: Any) -> bool:
-    """Return whether the original definition is recorded. The record stays until an administrator ends the undo."""
+    """Return whether the table's pre-adoption definition is saved. It is deleted in the last step of an undo."""
     return bool(cursor.execute("SELECT to_regnamespace('fencewatch_original') IS NOT NULL").fetchone()[0])
 
 
 def read(cursor: Any, *, table: str) -> Original:
-    """Return the recorded or inferred original definition, without grants on dropped roles, sequences or columns."""
+    """Return the table's pre-adoption definition, saved or inferred, omitting grants whose role or object is gone."""
     live, named = definition(cursor, table), definition(cursor, "public.work_item")
     workers = _workers(cursor, named)
     found: Original
@@ -122,14 +122,14 @@ def read(cursor: Any, *, table: str) -> Original:
 
 
 def save(cursor: Any, original: Original) -> None:
-    """Store the original definition, so that an undo can resume after it has removed the view and the adoption row."""
+    """Save the table's pre-adoption definition, so that an interrupted undo can resume from it."""
     cursor.execute("CREATE SCHEMA IF NOT EXISTS fencewatch_original")
     cursor.execute(f"CREATE TABLE IF NOT EXISTS {RECORD} AS SELECT '{{}}'::jsonb AS definition")
     cursor.execute(f"UPDATE {RECORD} SET definition = %s::jsonb", [json.dumps(original)])
 
 
 def _workers(cursor: Any, named: Definition) -> list[str]:
-    """Return the worker roles of the adoption. Until the adoption row exists, infer them from their privileges."""
+    """Return the roles given to `adopt --worker`. If they are not stored yet, infer them from the grants in `named`."""
     if cursor.execute("SELECT to_regclass('fencewatch.adoption') IS NOT NULL").fetchone()[0]:
         cursor.execute("SELECT unnest(workers)::text FROM fencewatch.adoption")
         if listed := [name for (name,) in cursor.fetchall()]:
@@ -138,7 +138,7 @@ def _workers(cursor: Any, named: Definition) -> list[str]:
 
 
 def _given_later(cursor: Any, original: Original, *, live: Definition, view: Definition) -> list[Grant]:
-    """Return the grants that an undo must add for workers, readers and sequences that are newer than the adoption."""
+    """Return the grants that keep roles and sequences added since the adoption working after it is undone."""
     had = {original["owner"], *(grant["role"] for grant in original["grants"] if grant["relation"] == "work_item")}
     given = {(grant["role"], grant["column"], grant["privilege"]) for grant in view["grants"]}
     given |= {
@@ -192,7 +192,11 @@ def _with_owner(grants: list[Grant], former: str, owner: str) -> list[Grant]:
 
 
 def _guess(live: Definition, named: Definition, *, workers: list[str], owner: str) -> Original:
-    """Infer the original definition from `named`, which is the view, or the table itself if it has not moved yet."""
+    """Infer the table's pre-adoption definition when none was saved.
+
+    `live` is the table's current definition. `named` is that of public.work_item: the view with the original columns,
+    or the table itself if the adoption has not moved it yet.
+    """
     on_table = [grant for grant in named["grants"] if grant["relation"] == "work_item"]
     grants = _with_owner(on_table + _of_sequences(live), OUR_OWNER, owner)
     found: Original = {

@@ -54,7 +54,7 @@ def plan(cursor: Any, *, workers: Sequence[str]) -> str:
 
 
 def count_corrections(cursor: Any) -> tuple[int, dict[str, int]]:
-    """Return the table's row count, and the number of rows that need each kind of correction."""
+    """Return the table's row count, and how many rows adoption would fix for each defect, such as a missing lease."""
     counts = ", ".join(f"count(*) FILTER (WHERE {changed})" for changed in NORMALISED.values())
     cursor.execute(f"SELECT count(*), {counts} FROM public.work_item b, LATERAL (SELECT {inspection.CORRECTED}) w")
     rows, *changed = cursor.fetchone()
@@ -62,7 +62,7 @@ def count_corrections(cursor: Any) -> tuple[int, dict[str, int]]:
 
 
 def _recorded_statements(cursor: Any) -> list[str]:
-    """Return a warning for each statement in pg_stat_statements that may fail against the view (ten at most)."""
+    """Warn of up to ten statements in pg_stat_statements that may fail once a view has replaced public.work_item."""
     cursor.execute("SELECT extnamespace::regnamespace::text FROM pg_extension WHERE extname = 'pg_stat_statements'")
     for (schema,) in cursor.fetchall():
         # The extension may be installed without its library being loaded.
@@ -130,7 +130,7 @@ def _table(cursor: Any, *, rows: int) -> list[str]:
 
 
 def undo_plan(cursor: Any, original: Original, *, is_moved: bool, keeps_log: bool) -> str:
-    """Return the undo plan as readable text, with one line for each change."""
+    """Return the changes that `fencewatch adopt --undo` would make, as readable text with one line for each."""
     _, memberships = undo_grants.of_database(cursor, original, keeps_log=keeps_log)
     parts = {
         "The table": _restored_table(cursor, original, is_moved=is_moved, keeps_log=keeps_log),

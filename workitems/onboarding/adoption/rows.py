@@ -1,4 +1,4 @@
-"""The adoption's backfill: updates each existing row once, in batches, so that the trigger fills and corrects it."""
+"""The adoption's backfill: updates each existing row once, so that a trigger fills its new columns and fixes it."""
 
 import json
 import time
@@ -82,12 +82,12 @@ SELECT (SELECT tenant_id FROM last), (SELECT operation_id FROM last), count(*) F
 
 
 def counted(normalised: Any) -> dict[str, int]:
-    """Decode the correction counts in `adoption.normalised`. Django's cursors return JSON as text."""
+    """Return the JSON column `adoption.normalised` (fixed rows per defect) as a dict. Django may return it as text."""
     return dict(json.loads(normalised) if isinstance(normalised, str) else normalised)
 
 
 def add_tenants(*, using: str) -> None:
-    """Create a tenant, with its digest key, for each tenant id in the table that has none yet."""
+    """Create a tenant, with the key for its digests, for each unregistered tenant id in the work table."""
     found = [tenant_id for (tenant_id,) in fetch_all(_TENANTS, using=using)]
     known = {tenant_id for (tenant_id,) in fetch_all("SELECT tenant_id FROM fencewatch.tenant", using=using)}
     for tenant_id in found:
@@ -97,7 +97,7 @@ def add_tenants(*, using: str) -> None:
 
 
 def backfill(*, using: str, say: Say) -> None:
-    """Convert every row that is not locked, in short transactions, and count the corrections."""
+    """Fill the new columns of every unlocked row, in short transactions, and count the invalid rows that were fixed."""
     total = 0
     after: tuple[str, str] | None = None
     batch = FIRST_BATCH

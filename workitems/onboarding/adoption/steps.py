@@ -76,7 +76,7 @@ def move(*, using: str, say: Say) -> None:
 
 
 def hide(cursor: Any, names: list[str]) -> None:
-    """Add the prefix `own_` to the custom columns among `names`. The view keeps the old names."""
+    """Rename the user's own columns among `names` to `own_<name>`. The view public.work_item keeps the old names."""
     for name in names:
         if hidden(name) != name:
             cursor.execute(f"ALTER TABLE fencewatch.work_item RENAME {quoted(name)} TO {hidden(name)}")

@@ -1,4 +1,4 @@
-"""The switchover: the short transaction of an adoption after which the database enforces the protocol."""
+"""The switchover: the short transaction that ends an adoption, after which the database enforces Fencewatch's rules."""
 
 import json
 from collections.abc import Sequence
@@ -14,13 +14,14 @@ from fencewatch.workitems.onboarding.adoption.steps import UNNUMBERED, finish_ro
 
 
 class _RowsUnconverted(Exception):
-    """The switchover must be retried: a row of a new tenant was written just before the table was locked."""
+    """A new tenant's row arrived just before the table was locked. Adoption must convert it and lock again."""
 
 
 def switch_over(*, using: str, say: Say, workers: tuple[str, ...], others: tuple[str, ...]) -> None:
-    """Lock the table and install its identity column, guard, policies and privileges.
+    """Lock the adopted table, and install the triggers, policies and privileges that enforce Fencewatch's rules.
 
-    `workers` and `others` (the roles that read the table) keep only the privileges that they need to use the view.
+    item_id also becomes an identity column. The roles in `workers` and in `others` (the table's other users) keep only
+    the privileges that they need to use the view public.work_item.
     """
 
     def step(cursor: Any) -> None:
@@ -58,7 +59,7 @@ def switch_over(*, using: str, say: Say, workers: tuple[str, ...], others: tuple
 
 
 def catch_up(*, workers: Sequence[str], using: str = "owner", say: Say) -> None:
-    """Update a finished adoption: grant privileges to new workers and readers, and add new columns to the view."""
+    """Rerun `adopt` on an adopted table: grant access to new workers and readers, and add new columns to its view."""
 
     def step(cursor: Any) -> None:
         cursor.execute(
@@ -100,7 +101,7 @@ def _make_identity(cursor: Any) -> None:
 
 
 def _raise_ceiling(cursor: Any, *, using: str) -> None:
-    """Raise the attempt limits of the job type `legacy` to the highest max_attempts that the table contained."""
+    """Raise the attempt limits of `legacy`, the job type of adopted rows, to the highest max_attempts among them."""
     (most,) = cursor.execute("SELECT most_attempts FROM fencewatch.adoption").fetchone()
     (allowed,) = cursor.execute("SELECT max_attempts FROM fencewatch.job_type WHERE name = 'legacy'").fetchone()
     if most > allowed:

@@ -1,4 +1,4 @@
-"""The target definition of an adopted table, read from a throwaway copy of the work table of migration 0001."""
+"""The definition that an adopted table must reach, read from a throwaway work table created by migration 0001."""
 
 from dataclasses import dataclass
 from typing import Any
@@ -31,7 +31,7 @@ class Template:
 
 
 def read(cursor: Any) -> Template:
-    """Create the table in a temporary schema, read its definition, and drop it, all in the caller's transaction."""
+    """Create migration 0001's work table in a scratch schema, read its definition, and drop it, in a transaction."""
     cursor.execute(f"CREATE SCHEMA {SCHEMA}")
     (path,) = cursor.execute("SELECT current_setting('search_path')").fetchone()
     cursor.execute(f"SET LOCAL search_path = {SCHEMA}")

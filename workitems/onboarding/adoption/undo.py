@@ -1,8 +1,9 @@
 """`fencewatch adopt --undo`: returns an adopted table to its owner while workers run (docs/migrate/adopted-table.md).
 
-Archived rows are restored first. One short transaction then rechecks the rows, removes Fencewatch's guard, columns,
-indexes and constraints, and moves the table back to the schema public. An empty placeholder replaces it in the schema
-fencewatch. Finally, an administrator restores the owner. Each step checks the catalog, so an undo can be resumed.
+Archived rows are restored first. One short transaction then checks that no row blocks the undo, removes Fencewatch's
+triggers, policies, columns, indexes and constraints, and moves the table back to the schema public. An empty table
+takes its place in the schema fencewatch. Finally, an administrator restores the owner. Each step checks the catalog
+first, so an interrupted undo can be resumed.
 """
 
 from collections.abc import Iterator
@@ -111,7 +112,7 @@ def undo(
 
 @contextmanager
 def _reading(using: str) -> Iterator[Any]:
-    """Yield a cursor with the search path pg_catalog, so that definitions are schema-qualified as in the record."""
+    """Yield a cursor whose search path is only pg_catalog, so that PostgreSQL schema-qualifies names in definitions."""
     with transaction.atomic(using=using), connections[using].cursor() as cursor:
         cursor.execute("SET LOCAL search_path = pg_catalog")
         yield cursor
@@ -152,7 +153,7 @@ def _require_undoable(cursor: Any, found: AdoptionState) -> None:
 
 
 def _roles(found: AdoptionState) -> list[str]:
-    """Return the roles that the administrator must act as: the original owner and every grantor."""
+    """Return the roles that an administrator must act as to restore the table's grants: its owner and each grantor."""
     return sorted({found.original["owner"], *(grant["grantor"] for grant in found.original["grants"])})
 
 
@@ -186,7 +187,7 @@ def _give_back(found: AdoptionState, *, using: str, say: Say) -> None:
 
 
 def _return_to_owner(found: AdoptionState, *, using: str, say: Say) -> bool:
-    """Try to restore the owner with the function that an adoption by a superuser leaves behind. Return success."""
+    """Try to restore the table's owner through a function left by a superuser's adoption. Return True if it worked."""
     answers: list[bool] = []
 
     def step(cursor: Any) -> None:
@@ -237,7 +238,7 @@ def _move_out(found: AdoptionState, *, using: str, say: Say) -> None:
 
 
 def _index_suspects(found: AdoptionState, *, using: str) -> None:
-    """If many rows are open, index those that could block the undo, so that the check under the lock stays short."""
+    """On a long queue, index the rows that could block the undo, so that checking them holds the table lock briefly."""
     _drop_index(using=using)
     with connections[using].cursor() as cursor:
         cursor.execute(
@@ -258,7 +259,10 @@ def _drop_index(*, using: str) -> None:
 def _hand_back(
     connection: psycopg.Connection[Any], found: AdoptionState, *, of_table: list[str], of_database: list[str], say: Say
 ) -> None:
-    """Run the administrator's statements in one transaction. Print the `of_database` statements that are denied."""
+    """Restore the table's owner (`of_table`) and the database's privileges (`of_database`) in one transaction.
+
+    `connection` is the administrator's. Denied `of_database` statements are printed for a superuser to run.
+    """
 
     def attempt(milliseconds: int) -> list[str]:
         denied = []

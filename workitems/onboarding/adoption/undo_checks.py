@@ -1,4 +1,4 @@
-"""The checks that can block an undo. Each returns messages that state the obstacle and the fix."""
+"""The checks that can block `fencewatch adopt --undo`. Each returns messages that state the obstacle and the fix."""
 
 from datetime import datetime
 from typing import Any
@@ -110,7 +110,7 @@ SELECT DISTINCT CASE WHEN r.rulename = '_RETURN' THEN pg_describe_object('pg_cla
 
 
 def dependents(cursor: Any, original: Original) -> list[str]:
-    """Return a message for each user object that depends on the view or on one of Fencewatch's columns."""
+    """Return a message for each of the user's database objects that needs a view or column that the undo drops."""
     theirs = {column["name"] for column in original["columns"]}
     cursor.execute(_DEPENDENTS, [sorted(ours("column") - theirs)])
     return [
@@ -119,7 +119,7 @@ def dependents(cursor: Any, original: Original) -> list[str]:
 
 
 def suspects(cursor: Any, *, since: datetime) -> str:
-    """Return an indexable SQL condition that matches every row that could block the undo, and few others."""
+    """Return an indexable SQL condition that matches every row that could block `adopt --undo`, and few others."""
     cursor.execute(
         "SELECT ARRAY(SELECT name FROM fencewatch.job_type"
         "              WHERE foreign_claims AND name <> ALL (fencewatch.held_types()) AND fencewatch.is_foreign(name)"
@@ -135,7 +135,11 @@ def suspects(cursor: Any, *, since: datetime) -> str:
 
 
 def under_the_guard(cursor: Any, *, since: datetime) -> list[str]:
-    """Return a message for each obstacle to the undo of a table whose guard is installed. `since` is any past time."""
+    """Return a message for each reason why a finished adoption cannot be undone now, such as a job type on hold.
+
+    Most concern rows that only Fencewatch's rules keep workers from claiming. `since`, any past time, narrows the
+    search for rows that are not due yet.
+    """
     cases = " ".join(f"WHEN {condition} THEN {number}" for number, (condition, _, _) in enumerate(_BLOCKING_ROWS))
     found = execute_script(
         cursor,

@@ -35,7 +35,7 @@ _SIGNING_IN = ", ".join(
 
 
 def interim(cursor: Any, original: Original) -> list[str]:
-    """Return statements that restore each role's privileges on the table while fencewatch_owner still owns it."""
+    """Return SQL that restores the table's original grants, for the time until an administrator restores its owner."""
     live = definition(cursor, "public.work_item")["grants"]
     return _revoked([grant for grant in live if grant["role"] not in (OUR_OWNER, backup.ROLE)]) + [
         statement for _, statement in _granted(original["grants"])
@@ -90,7 +90,7 @@ def _granted(grants: list[Grant]) -> list[tuple[str, str]]:
 
 
 def of_database(cursor: Any, original: Original, *, keeps_log: bool) -> tuple[list[str], list[str]]:
-    """Return the statements that restore database privileges, and a message for each role membership that stays."""
+    """Return SQL that restores the database's pre-adoption privileges, and a note on each role membership kept."""
     cursor.execute(
         "SELECT quote_ident(current_database()), ARRAY(SELECT rolname FROM pg_roles)::text[],"
         " has_database_privilege('public', current_database(), 'CONNECT'),"

@@ -1,6 +1,7 @@
-"""The empty work table that an undo leaves behind, so that the dashboard, the keeper and migrations still run.
+"""The empty work table that `adopt --undo` leaves behind, so that the dashboard, keeper and migrations still run.
 
-A new adoption drops it. All migrations are recorded as applied by then, so their work-table changes are replayed.
+Adopting the table again drops this placeholder. Django then considers all migrations applied and would skip them, so
+this module replays their changes on the newly adopted table.
 """
 
 from typing import Any
@@ -21,14 +22,14 @@ OF_ITEMS = (
 
 
 def had_guard(cursor: Any) -> bool:
-    """Return whether the guard was ever installed in this database, in which case there is an audit log."""
+    """Return whether Fencewatch's triggers and policies were ever installed here. If so, there is an audit log."""
     if not cursor.execute("SELECT to_regclass('fencewatch.installed') IS NOT NULL").fetchone()[0]:
         return False
     return bool(cursor.execute("SELECT EXISTS (SELECT FROM fencewatch.installed)").fetchone()[0])
 
 
 def create(*, using: str) -> None:
-    """Create the placeholder after the work table has moved out, and install the guard on it. Idempotent."""
+    """Create an empty work table, with triggers and policies, in place of the one that an undo removed. Idempotent."""
 
     def make() -> None:
         with transaction.atomic(using=using), connections[using].cursor() as cursor:
@@ -53,7 +54,7 @@ def create(*, using: str) -> None:
 
 
 def remove(*, using: str) -> bool:
-    """Drop the placeholder and its guard before a repeat adoption. Return False if this is the first adoption."""
+    """Drop the empty work table that an earlier undo left behind. Return False if this is the first adoption."""
 
     def drop() -> None:
         with transaction.atomic(using=using), connections[using].cursor() as cursor:
@@ -79,7 +80,7 @@ def remove(*, using: str) -> bool:
 
 
 def catch_up(*, using: str) -> None:
-    """Prepare a re-adopted table for the guard: replay later migrations, and delete the tombstones of existing rows."""
+    """Prepare a table adopted again after an undo: replay migrations, and delete the tombstones of existing rows."""
     repeat_migrations(using=using)
     query = "DELETE FROM fencewatch.tombstone t USING fencewatch.item_key k WHERE k.op_digest = t.op_digest"
     execute(query, using=using)

@@ -126,7 +126,10 @@ def _added(live: list[str], original: list[str], kind: str) -> list[str]:
 
 
 def _constraints(live: Definition, original: Original) -> list[str]:
-    """Return SQL that drops Fencewatch's constraints. One equal to an original is renamed, to avoid revalidation."""
+    """Return SQL that drops the constraints that the adoption added, and restores the table's original ones.
+
+    If an added constraint equals an original one, it is renamed instead, which avoids validating every row again.
+    """
     names = [one["name"] for one in live["constraints"]]
     added = _added(names, [one["name"] for one in original["constraints"]], "constraint")
     ours_by_definition = {
@@ -150,10 +153,10 @@ def _constraints(live: Definition, original: Original) -> list[str]:
 
 
 def _columns(live: Definition, original: Original, *, shown: list[str]) -> list[str]:
-    """Return SQL that drops Fencewatch's columns and restores the others' names and defaults. Newer columns stay."""
+    """Return SQL that drops Fencewatch's columns, and restores the original columns' names and defaults."""
     now = {column["name"]: column for column in live["columns"]}
     theirs = {column["name"]: column for column in original["columns"]}
-    our_names = ours("column")
+    our_names = ours("column")  # columns that the user added after the adoption stay
     renamed = [name for name in shown if f"own_{name}" in now.keys() - set(shown)]
     changes = [f"DROP COLUMN {name}" for name in now if name in our_names and (name not in theirs or name in renamed)]
     for name in theirs.keys() & now.keys() & our_names - set(renamed):

@@ -1,4 +1,4 @@
-"""Parses the job types file, and stores its declarations in the table job_type."""
+"""Parses the TOML file that declares the job types of foreign workers, and stores them in the table job_type."""
 
 import hashlib
 import json
@@ -95,7 +95,7 @@ def declare(job_types: Sequence[Declared], *, using: str = "owner") -> list[str]
 
 
 def fingerprints(*, using: str = "reconciler") -> dict[str, str]:
-    """Return the stored fingerprint of each file-declared job type, keyed by name."""
+    """Return the hash of each job type's declaration, as stored from the TOML file, keyed by job type name."""
     query = "SELECT name, fingerprint FROM fencewatch.job_type WHERE operation_prefix IS NOT NULL"
     return dict(fetch_all(query, using=using))
 
@@ -152,7 +152,7 @@ def _prefix(table: Table, key: str) -> str:
 
 
 def _refuse_overlap(earlier: Declared, later: Declared) -> None:
-    """Raise BadFile if two job types match the same rows, unless one is strictly more specific and so takes them."""
+    """Raise BadFile if two job types' prefixes match the same rows, and neither is more specific than the other."""
     pairs = [(earlier.row[key], later.row[key]) for key in _PREFIXES]
     if not all(one.startswith(other) or other.startswith(one) for one, other in pairs):
         return

@@ -1,6 +1,6 @@
-"""Reconciliation for foreign job types: queries the declared source, and classifies the record that it returns.
+"""Reconciles foreign workers' items: queries the URL or database that the job types file names, and gives a verdict.
 
-The resulting evidence contains only fixed strings and words from the job types file, never text from a response.
+The evidence stored with a verdict contains only fixed strings and words from that file, never text from a response.
 """
 
 import json
@@ -50,7 +50,10 @@ _REQUEST = httpx.Request("GET", "/")  # the classifier is stricter with the resp
 
 @dataclass(frozen=True, kw_only=True)
 class LookUp:
-    """A job type's `reconcile` table. `words` holds extra status words, keyed by the classifier's argument names."""
+    """The `reconcile` section of a job type in the TOML file: where to look up an operation, and how to read the reply.
+
+    `words` lists the target's own status values that mean `succeeded`, `refused` or `pending`.
+    """
 
     source: Url | Query
     trusts_absence: bool
@@ -62,7 +65,7 @@ class LookUp:
 
     @classmethod
     def read(cls, table: Table) -> Self:
-        """Parse a `reconcile` table. Raises BadFile."""
+        """Build an instance from a job type's `reconcile` section in the TOML file. Raises BadFile."""
         table.only(_KEYS)
         source = source_in(table, ("url", "query"), ("tenant_id", "operation_id"))
         assert isinstance(source, Url | Query)
@@ -89,7 +92,11 @@ class LookUp:
         )
 
     def ask(self, *, tenant_id: str, operation_id: str) -> Answer:
-        """Query the source for an operation's outcome. The settle time is enforced later, by the database."""
+        """Query the target system for whether an operation happened, and return the verdict.
+
+        This does not wait for a call that may still be in flight. The database enforces that wait (`settle_time`)
+        later.
+        """
         identifiers = {"tenant_id": tenant_id, "operation_id": operation_id}
         try:
             if isinstance(self.source, Query):
@@ -114,7 +121,7 @@ class LookUp:
         return answer
 
     def _of_404(self, reply: httpx.Response, has_slash: bool) -> Answer:
-        """Interpret a 404, which may also come from a proxy or a wrong path and then proves nothing."""
+        """Return the verdict for an HTTP 404, which is `cannot_tell` if a proxy or a wrong path may have caused it."""
         if self.not_found_text:
             if self.not_found_text.encode() not in reply.content:
                 return cannot_tell(answer="not found", but="the reply lacks the file's not_found_text")
@@ -213,15 +220,15 @@ def _of_status(reply: httpx.Response) -> Answer:
 
 
 def _has_id(record: Any, outcome: Outcome, is_row: bool) -> bool:
-    """Return whether the record has an id. An aggregate query that finds nothing returns a row of NULLs."""
+    """Return whether a looked-up record has an id, unlike the all-NULL row of an aggregate query that found nothing."""
     return (reference_in(record) if is_row else outcome.reference) is not None
 
 
 def _entries(body: dict[str, Any] | list[Any]) -> Any:
-    """Return the list that a response is or merely wraps. A list inside a record, such as its fees, is ignored."""
+    """Return the records of a JSON response that is a list or only wraps one. Return None for a single record."""
     if isinstance(body, list):
         return body
-    names = body.keys() - _PAGING
+    names = body.keys() - _PAGING  # a list beside other fields, such as a record's fees, does not count
     return body[names.pop()] if len(names) == 1 and not names & {"errors", "warnings", "messages"} else None
 
 

@@ -34,17 +34,17 @@ _OLD_KEYWORDS = {"dependencies": "dependentRequired", "$recursiveRef": "$ref"}
 
 @dataclass(frozen=True, kw_only=True)
 class Payloads:
-    """A job type's `payloads` table. Without a schema, a payload need not be JSON."""
+    """The `payloads` section of a job type in the TOML file: where to fetch a payload, and how to validate it."""
 
     source: Url | Query | Bucket
     strip_prefix: str
     algorithm: str
-    schema: JsonSchema | None
+    schema: JsonSchema | None  # without one, a payload need not be JSON
     max_bytes: int
 
     @classmethod
     def read(cls, table: Table) -> Self:
-        """Parse a `payloads` table. Raises BadFile."""
+        """Build an instance from a job type's `payloads` section in the TOML file. Raises BadFile."""
         table.only(_KEYS, hints={"hash_format": "Bytes, hex digits and base64 in payload_hash are all recognised."})
         kinds = ("url", "query", "bucket")
         source = source_in(table, kinds, ("tenant_id", "operation_id", "payload_ref"))
@@ -100,7 +100,7 @@ class Payloads:
 
 
 def _with_required(schema: JsonSchema) -> JsonSchema:
-    """Extend a schema for the structure preview, so that keys listed only under `required` count as declared."""
+    """Add a JSON schema's `required` keys to its `properties`, so that a payload's preview treats them as declared."""
     lists = [names for keyword, names in keywords(schema) if keyword == "required" and isinstance(names, list)]
     return {"allOf": [schema], "properties": {str(name): True for names in lists for name in names}}
 
@@ -113,7 +113,7 @@ def _written_like(stored: bytes, digest: bytes) -> bytes:
 
 
 def _schema(table: Table) -> JsonSchema:
-    """Load the `schema` key: a TOML table, a JSON string, or a file name relative to the job types file."""
+    """Load a job type's JSON schema, given as a TOML table, a JSON string, or a path relative to the TOML file."""
     given = table.values["schema"]
     try:
         if not isinstance(given, str):

@@ -1,4 +1,4 @@
-"""Runs the reconciliation lookups and payload checks of file-declared job types.
+"""Reconciles unknown items and checks payloads for the job types that a TOML file declares for foreign workers.
 
 One thread uses Fencewatch's database. Each request to an external system runs in its own thread, with a concurrency
 limit per job type so that a slow system cannot block the others. Several runners may work concurrently.
@@ -37,7 +37,10 @@ type Taken = reconciler.Run | payload_checker.TakenCheck
 
 
 class Runner(Thread):
-    """The thread that runs lookups and payload checks. It skips job types whose stored fingerprint differs."""
+    """The keeper's thread that reconciles items and checks payloads for the job types of a TOML file.
+
+    It skips a job type whose declaration in the database has since been replaced from another file.
+    """
 
     def __init__(self, job_types: Sequence[Declared], *, using: str = "reconciler") -> None:
         super().__init__(name="job types", daemon=True)
@@ -69,7 +72,7 @@ class Runner(Thread):
         self._results.put(None)
 
     def step(self) -> None:
-        """Start all work that is due, and store the next result if it arrives within POLL_SECONDS."""
+        """Start the lookups and payload checks that are due, and store one result if it comes within POLL_SECONDS."""
         if not self._ends.is_set():
             self._compare()
             self._report()
@@ -159,7 +162,7 @@ def _unanswered(taken: Taken, cause: str) -> Answer | payload_checker.Checked:
 
 
 def assign(*, using: str = "keeper") -> int:
-    """Assign open foreign rows to the job type that matches their prefixes. Return the number of rows changed."""
+    """Give each unfinished row of foreign workers the job type whose prefixes it matches. Return the number changed."""
     assigned = 0
     while count := fetch_value("SELECT fencewatch.assign_job_types(%s)", [ASSIGN_ROWS], using=using):
         assigned += count
@@ -167,7 +170,7 @@ def assign(*, using: str = "keeper") -> int:
 
 
 def keep_assigning(ends: Event) -> None:
-    """Repeat `assign` with exponential backoff up to an hour, since each run skips locked and uncommitted rows."""
+    """Repeat `assign`, with backoff up to an hour, to catch rows that were locked or uncommitted on earlier runs."""
     pause = 5.0
     while not ends.wait(pause):
         try:

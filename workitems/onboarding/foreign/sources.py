@@ -1,6 +1,7 @@
-"""The read-only sources that a job types file can declare: a URL, an SQL query or an S3 bucket. Each has a timeout.
+"""The places from which foreign job types read outcomes and payloads: a URL, an SQL query or an S3 bucket.
 
-Library error messages may contain URLs, passwords and identifiers, so only the type of an error is reported.
+All are read-only and have a timeout. Only the type of an error is reported, because libraries' error messages may
+contain URLs, passwords and identifiers.
 """
 
 import asyncio
@@ -55,7 +56,7 @@ class Url:
 
     @classmethod
     def read(cls, table: Table, allowed: Collection[str], timeout: int) -> Self:
-        """Parse the `url` and `headers` keys. Raises BadFile."""
+        """Parse the TOML keys `url` and `headers`. `allowed` lists the valid placeholders. Raises BadFile."""
         url, given = _url(table, "url", allowed), table.table("headers")
         headers = {name: Template.read(given, name, allowed) for name in given.values}
         for name, header in headers.items():
@@ -73,7 +74,7 @@ class Url:
         return {name for template in (self.url, *self.headers.values()) for name in template.placeholders}
 
     def get(self, identifiers: Identifiers, *, limit: int) -> httpx.Response:
-        """Send the request and return the response, whatever its status. Raises NotSent or NoAnswer."""
+        """Send the GET request and return the response, whatever its status. Raises NotSent or SourceError."""
         headers = httpx.Headers({"User-Agent": f"Fencewatch/{__version__}", "Accept": "application/json, */*;q=0.5"})
         headers.update({name: header.header(identifiers) for name, header in self.headers.items()})
         headers.update({"Accept-Encoding": "identity", "Cache-Control": "no-cache"})  # a cached 404 proves nothing
@@ -96,7 +97,7 @@ class Url:
             return await Exchange(client.build_request("GET", url, headers=headers), limit=limit).send_async(client)
 
     def payload(self, identifiers: Identifiers, *, limit: int) -> bytes | None:
-        """Fetch a payload, or return None on HTTP 404 or 410. Raises NotSent or NoAnswer."""
+        """Fetch a payload, or return None on HTTP 404 or 410. Raises NotSent or SourceError."""
         reply = self.get(identifiers, limit=limit)
         if reply.status_code in (404, 410):
             return None
@@ -116,7 +117,7 @@ class Query:
 
     @classmethod
     def read(cls, table: Table, allowed: Collection[str], timeout: int) -> Self:
-        """Parse the `database` and `query` keys. Raises BadFile."""
+        """Parse the TOML keys `database` and `query`. `allowed` lists the valid placeholders. Raises BadFile."""
         if "database" not in table:
             table.refuse("query", 'needs a database beside it, such as database = "${SHOP_DATABASE_URL}".')
         address = Template.read(table, "database").texts[0]
@@ -135,7 +136,10 @@ class Query:
         return set(self.parameters)
 
     def records(self, identifiers: Identifiers, *, most: int) -> tuple[list[Any], str]:
-        """Return up to `most` rows as JSON objects, and the reason why rows may be missing, or "". Raises NoAnswer."""
+        """Run the query, and return up to `most` rows as JSON objects, plus a caveat or "". Raises SourceError.
+
+        The caveat says why rows may be missing: the database is a replica, or row-level security may hide them.
+        """
         with self._cursor() as cursor:
             rows = self._run(cursor, identifiers, "to_json(answer.*)", limit=most).fetchall()
             if cursor.execute("SELECT pg_is_in_recovery()").fetchone() == (True,):
@@ -149,7 +153,7 @@ class Query:
             return [row[0] for row in rows], ""
 
     def payload(self, identifiers: Identifiers, *, limit: int) -> bytes | None:
-        """Fetch up to `limit` + 1 bytes of a payload, or return None if there is no row. Raises NoAnswer."""
+        """Fetch up to `limit` + 1 bytes of a payload, or return None if there is no row. Raises SourceError."""
         with self._cursor() as cursor:
             columns = self._run(cursor, identifiers, "*", limit=0).description or []
             if len(columns) != 1:
@@ -201,7 +205,7 @@ class Bucket:
 
     @classmethod
     def read(cls, table: Table, allowed: Collection[str], timeout: int) -> Self:
-        """Parse the `bucket` and `endpoint` keys. Raises BadFile."""
+        """Parse the TOML keys `bucket` and `endpoint`. `allowed` lists the valid placeholders. Raises BadFile."""
         url = Template.read(table, "bucket", allowed)
         if not _BUCKET.match(url.texts[0]):
             table.refuse(
@@ -216,7 +220,7 @@ class Bucket:
         return set(self.url.placeholders)
 
     def payload(self, identifiers: Identifiers, *, limit: int) -> bytes | None:
-        """Fetch up to `limit` + 1 bytes of an object, or return None if it is missing. Raises NotSent or NoAnswer."""
+        """Fetch up to `limit` + 1 bytes of an S3 object, or None if it is missing. Raises NotSent or SourceError."""
         from fencewatch.workitems.jobs.s3_payloads import read_object  # imports boto3, which is slow
 
         _, _, bucket, key = self.url.object_url(identifiers).split("/", 3)
@@ -233,7 +237,10 @@ class Bucket:
 
 
 def source_in(table: Table, kinds: Collection[str], allowed: Collection[str]) -> Url | Query | Bucket:
-    """Parse a table's source, which one key of `kinds` declares. `allowed` lists its placeholders. Raises BadFile."""
+    """Return the URL, query or bucket that a TOML section declares. Raises BadFile.
+
+    The section must have exactly one of the keys in `kinds`. `allowed` lists the valid placeholders.
+    """
     named = [kind for kind in kinds if kind in table]
     if len(named) != 1:
         table.refuse("", f"needs exactly one of these keys: {', '.join(kinds)}.")

@@ -17,25 +17,25 @@ type Identifiers = Mapping[str, str]
 
 
 class NotSent(Exception):
-    """An identifier is unsafe to send, for example because it would escape the declared path. The message omits it."""
+    """An item's identifier is unsafe to put in a request, as `../` is in a URL. The message does not quote it."""
 
 
 @dataclass(frozen=True)
 class Template:
-    """A parsed template: the literal `texts`, with variables expanded, alternate with the `placeholders`."""
+    """A parsed template string: literal `texts`, with environment variables expanded, alternate with `placeholders`."""
 
     texts: tuple[str, ...] = field(repr=False)
     placeholders: tuple[str, ...]
 
     @classmethod
     def read(cls, table: Table, key: str, allowed: Collection[str] = ()) -> Self:
-        """Parse the template at `key`. Braces in a variable's value are literal. Raises BadFile."""
+        """Parse the template string at a TOML key. `allowed` lists the valid placeholders. Raises BadFile."""
         texts, placeholders = [""], []
         for place, part in enumerate(_MARK.split(table.text(key, most=2_000).strip())):
             if place % 2 == 0:
                 texts[-1] += part
             elif part.startswith("$"):
-                texts[-1] += _variable(table, key, part[2:-1])
+                texts[-1] += _variable(table, key, part[2:-1])  # braces in the variable's value are literal
             elif part[1:-1] in allowed:
                 placeholders.append(part[1:-1])
                 texts.append("")

@@ -63,7 +63,7 @@ class Table:
         return key in self.values
 
     def line(self, key: str = "") -> int:
-        """Return the line number of a key or, if it is not found, of the nearest enclosing table or value."""
+        """Return the line on which `key` is set. If it is not found, return that of the closest table that holds it."""
         wanted, best = (*self.keys, key) if key else self.keys, (0, 1)
         for line, table, content in _statements(self.source):
             depth = _depth(wanted, table, content)
@@ -110,7 +110,7 @@ class Table:
         return values
 
     def choice(self, key: str, choices: Collection[str]) -> str:
-        """Return the choice that `key` names, ignoring case and separators. The first choice is the default."""
+        """Return the value at `key` as one of `choices`, ignoring case and separators. The first is the default."""
         value = self.get(key, str, next(iter(choices))).lower()
         found = [choice for choice in choices if re.sub(r"[\s_-]", "", value) == re.sub(r"[\s_-]", "", choice)]
         if not found:
@@ -145,9 +145,10 @@ def _advice(key: str, known: Collection[str]) -> str:
 
 
 def _statements(text: str) -> Iterator[tuple[int, Keys, Mapping[str, Any]]]:
-    """Yield (first line, table, content) for each header and assignment. The last one may be incomplete.
+    """Split TOML text into headers and assignments, and yield (line number, table path, parsed content) for each.
 
-    tomllib reports no positions, so this feeds it line after line until they parse as a complete statement.
+    tomllib reports no positions, so this feeds it line after line until they parse as a complete statement. If the text
+    ends in an incomplete statement, that one is yielded with empty content.
     """
     table: Keys = ()
     statement, first, searched = "", 1, 0
@@ -175,7 +176,7 @@ def _keys_of(header: Any) -> Keys:
 
 
 def _depth(wanted: Keys, table: Keys, content: Any) -> int:
-    """Return how many leading keys of `wanted` match a statement with this table and content."""
+    """Return how many leading parts of the key path `wanted` lead to the TOML statement `content` in `table`."""
     for depth, key in enumerate(wanted):
         if depth < len(table):
             if table[depth] != key:

@@ -87,7 +87,7 @@ class Reader:
 
 
 def readers(cursor: Any) -> list[Reader]:
-    """Return the members of fencewatch_backup, and roles that can read all through BYPASSRLS and pg_read_all_data."""
+    """Return the roles meant for pg_dump: those in fencewatch_backup, or with BYPASSRLS and pg_read_all_data."""
     cursor.execute(_READERS)
     found = [Reader(*row) for row in cursor.fetchall()]
     return [reader for reader in found if reader.is_named or not reader.closed]
@@ -99,7 +99,7 @@ def script(role: str) -> str:
 
 
 def make_role(administrator: psycopg.Connection[Any], role: str, *, password: str) -> bool:
-    """Allow `role` to dump the database. Return True if it was created, with `password`. Raises FencewatchError."""
+    """Let `role` dump the database. Return True if it had to be created, with `password`. Raises FencewatchError."""
     is_new = not administrator.execute("SELECT FROM pg_roles WHERE rolname = %s", [role]).rowcount
     within_reach = f"SELECT rolname FROM ({OWNERS}) o WHERE pg_has_role(oid, 'USAGE WITH ADMIN OPTION')"  # noqa: S608
     owners = [name for (name,) in administrator.execute(within_reach.encode())]

@@ -18,7 +18,7 @@ from fencewatch.workitems.onboarding.project.host import job_modules
 
 @register()
 def check_jobs(**ignored: Any) -> list[CheckMessage]:
-    """Check that the project's job types can be imported and are consistent, and report gaps in their declarations."""
+    """Check that the project's job types import and are consistent, and report what their declarations lack."""
     try:
         jobs = registry.load(job_modules())
     except (BadJobType, ImproperlyConfigured) as error:
@@ -65,7 +65,7 @@ def check_database(*, databases: Sequence[str] | None = None, **ignored: Any) ->
 
 @register(Tags.database)
 def check_look_ups(*, databases: Sequence[str] | None = None, **ignored: Any) -> list[CheckMessage]:
-    """Report reconciliation lookups that the workers could not verify. Contacts no provider."""
+    """Warn of job types whose provider lookup is not yet known to find real effects. Reads only the database."""
     if options.DATABASE not in (databases or ()):
         return []
     try:

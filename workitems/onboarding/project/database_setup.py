@@ -57,7 +57,7 @@ class CannotSetUp(FencewatchError):
 
 
 def passwords(known: Mapping[str, str]) -> dict[str, str]:
-    """Return a password for each login role: the one in its known DSN, or else a new random one."""
+    """Return a password for each login role: the one in its DSN among the variables `known`, or a new random one."""
     found = {}
     for role, variable in VARIABLES.items():
         address = conninfo_to_dict(known[variable]) if known.get(variable) else {}
@@ -68,9 +68,10 @@ def passwords(known: Mapping[str, str]) -> dict[str, str]:
 def addresses(
     connection: Mapping[str, str], of_roles: Mapping[str, str], *, known: Mapping[str, str]
 ) -> dict[str, str]:
-    """Return each role's DSN for the database that `connection` describes, keyed by environment variable.
+    """Return a DSN for each role in `of_roles` (role to password), keyed by the environment variable that holds it.
 
-    A known DSN for that database is kept: it may have been edited to bypass the project's connection pooler.
+    The DSNs point to the database in `connection`. If `known` already has a DSN for that database, it is kept, because
+    a user may have edited it to bypass the project's connection pooler.
     """
     rest = {name: value for name, value in connection.items() if name.startswith("ssl")}
     hosts, ports = connection.get("host", ""), connection.get("port", "").split(",")
@@ -96,18 +97,18 @@ def _server(host: str, port: str) -> str:
 
 
 def statements(project: Project | None, of_roles: Mapping[str, str], *, database: str) -> list[str]:
-    """Return the SQL scripts that the administrator runs. They contain password hashes, never plain passwords."""
+    """Return SQL scripts that create the roles and let the project enqueue. Passwords appear only as hashes."""
     producers = table_grants.of_producers(project, database=database) if project else []
     return [role_script(passwords=of_roles), table_grants.script(producers)]
 
 
 def connect(address: str) -> psycopg.Connection[Any]:
-    """Open an autocommit connection, named so that an upgrade does not mistake it for a running process."""
+    """Open an autocommit connection whose application_name keeps an upgrade from taking it for a running worker."""
     return psycopg.connect(address, connect_timeout=5, autocommit=True, application_name=APPLICATION)
 
 
 def administrator(at: Mapping[str, str]) -> psycopg.Connection[Any]:
-    """Connect as the administrator. Raises CannotSetUp."""
+    """Connect as the database administrator, with the libpq parameters `at`. Raises CannotSetUp."""
     try:
         return connect(make_conninfo(**at))
     except psycopg.OperationalError as error:
@@ -143,9 +144,11 @@ def is_prepared(variables: Mapping[str, str], project: Project | None) -> bool:
 
 
 def check(connection: psycopg.Connection[Any], *, knows_passwords: bool, upgrades: bool = False) -> str | None:
-    """Raise CannotSetUp unless this administrator can complete the set-up. Format 1 is accepted only with `upgrades`.
+    """Raise CannotSetUp unless the administrator on `connection` can set Fencewatch up in this database.
 
-    Return the database's owner if the administrator must temporarily be granted that role, or else None.
+    Existing Fencewatch roles are accepted only with `knows_passwords`, and a database of the first release (data format
+    1) only with `upgrades`. Return the role that owns the database if the administrator must temporarily be granted it,
+    or else None.
     """
     row = connection.execute(_ADMINISTRATOR).fetchone()
     assert row is not None
@@ -202,7 +205,11 @@ def commit(
     passwords: Mapping[str, str],
     before_commit: Callable[[], None] = lambda: None,
 ) -> list[str]:
-    """Like `run`, but also set the roles' passwords, in plain text if the server rejects hashes. Raises NotPrivate."""
+    """Run the set-up `scripts` and set the roles' `passwords` in one transaction. Return the server's notices.
+
+    The administrator is temporarily granted the role `as_member_of`. If the server rejects hashed passwords, they are
+    sent as plain text, or NotPrivate is raised if that would expose them.
+    """
 
     def change(set_passwords: plain_passwords.Setter) -> list[str]:
         with connection.transaction():

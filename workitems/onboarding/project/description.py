@@ -77,7 +77,7 @@ def describe(settings: str) -> Project:
 
 
 def _user_options(connection: Any) -> dict[str, str]:
-    """Return the FENCEWATCH_PEOPLE_* options for the project's user model, or {} if it is in another database."""
+    """Return the FENCEWATCH_PEOPLE_* options that locate the project's user table, or {} if it is not found."""
     from django.conf import settings
     from django.contrib.auth import get_user_model
 
@@ -91,7 +91,7 @@ def _user_options(connection: Any) -> dict[str, str]:
         [connection.ops.quote_name(meta.db_table)],
         using=connection.alias,
     )
-    if found is None or meta.pk is None:
+    if found is None or meta.pk is None:  # the user table may be in another database
         return {}
     columns = {field.name: str(field.column) for field in meta.concrete_fields}
     wanted = (meta.pk.name, get_user_model().USERNAME_FIELD, "password", *({"is_active"} & columns.keys()))

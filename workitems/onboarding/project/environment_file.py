@@ -52,9 +52,10 @@ def _text() -> str:
 
 
 def load(*, process: str = "") -> None:
-    """Export the file's variables that `process` needs, without overriding variables that are already set.
+    """Export the variables of fencewatch.env that the command `process` needs, unless they are already set.
 
-    Nothing is loaded for `setup`, which reads the file itself because it may have been copied from another project.
+    Nothing is exported for `setup`: the file may have been copied from another project, so `setup` first checks which
+    of its values apply.
     """
     if process == "setup":
         return
@@ -63,13 +64,13 @@ def load(*, process: str = "") -> None:
 
 
 def keeper_process(arguments: Sequence[str] = ()) -> str:
-    """Return the `process` name that `load` and `needed_by` take for a keeper with these command-line arguments."""
+    """Return "keeper", or "keeper with job types" if it has a job types file. `load` picks the secrets by this name."""
     has_file = any(word.startswith("--j") for word in arguments) or "FENCEWATCH_JOB_TYPES" in read() | os.environ
     return "keeper with job types" if has_file else "keeper"
 
 
 def needed_by(process: str, variables: Mapping[str, str]) -> dict[str, str]:
-    """Return `variables` without the secrets that `process` does not need."""
+    """Return `variables` without the secrets that a process of this kind, such as "worker", does not need."""
     if process not in _SECRETS_OF:
         return dict(variables)
     needed = {f"FENCEWATCH_{name}" for name in _SECRETS_OF[process]}
@@ -78,14 +79,15 @@ def needed_by(process: str, variables: Mapping[str, str]) -> dict[str, str]:
 
 
 def can_hold(value: str) -> bool:
-    """Return whether a value can be stored on one line of the file."""
+    """Return whether a value can be stored on one line of fencewatch.env."""
     return not re.search(r"[\n\r\0\ud800-\udfff]", value)
 
 
 def write(variables: Mapping[str, str]) -> None:
-    """Replace the file atomically, with mode 0600. Raises ImproperlyConfigured for a value that it cannot hold.
+    """Write `variables` to fencewatch.env, atomically and with mode 0600.
 
-    Comments and other programs' variables are kept. So are unchanged lines, which the previous release may still read.
+    Comments and other programs' variables are kept. Lines whose value is unchanged are not reformatted, so that the
+    previous release can still read them. Raises ImproperlyConfigured for a value that is not one line of text.
     """
     if unfit := [name for name, value in variables.items() if not can_hold(value)]:
         raise ImproperlyConfigured(f"{path()} cannot hold {unfit[0]}, which is not one line of text.")

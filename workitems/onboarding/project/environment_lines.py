@@ -1,7 +1,8 @@
-"""Parser for the environment file, compatible with shells, python-dotenv and systemd. Errors never quote a value.
+"""Parser for fencewatch.env, compatible with shells, python-dotenv and systemd. Errors never quote a value.
 
-A value is rejected if a shell and python-dotenv would interpret it differently. Earlier releases took every value
-literally, so that still applies to files with their heading, and to unquoted values in files without a heading.
+A value is rejected if a shell and python-dotenv would interpret it differently. For compatibility, values are taken
+literally, as earlier releases took them, in two cases: the file has the header comment that those releases wrote, or it
+has no header comment and the value is unquoted.
 """
 
 import os
@@ -42,7 +43,7 @@ _DIFFER = "which a shell and python-dotenv read differently"
 
 @dataclass(frozen=True)
 class Line:
-    """A line of the file, split into parts. Only an assignment has a name; its value may span several lines."""
+    """A line of fencewatch.env, split into parts. Only an assignment has a `name`, and it may span several lines."""
 
     number: int
     before: str
@@ -98,12 +99,12 @@ def variables_of(text: str) -> dict[str, str]:
 
 
 def is_earlier_heading(line: Line) -> bool:
-    """Return whether this line is the heading that earlier releases wrote."""
+    """Return whether this line is the header comment that earlier releases wrote at the top of fencewatch.env."""
     return " ".join(visible(line.before).split()) == EARLIER_HEADING
 
 
 def spelled(value: str) -> str:
-    """Quote a value for the file, but only if necessary, since Docker treats quotes as part of the value."""
+    """Quote a value for fencewatch.env only if it needs quotes, because Docker's env files keep quotes in the value."""
     is_odd = _invisible(value) or _TYPOGRAPHIC.search(value)
     if not (is_odd or _SPECIAL.search(value)):
         return value
@@ -114,7 +115,11 @@ def spelled(value: str) -> str:
 
 
 def _as_earlier(line: Line, *, as_it_stands: bool) -> str | None:
-    """Return the value as earlier releases read it, or None if they rejected the line or misread typed quotes."""
+    """Return a line's value taken literally, as earlier releases read it, or None if today's syntax must apply.
+
+    That is the case if those releases rejected the line or, unless `as_it_stands`, if the value has quotes or invisible
+    characters, which they mistook for part of it.
+    """
     if visible(line.before) != f"{line.name}=" or line.after.strip():
         return None
     if line.name in _LISTS:
@@ -127,7 +132,7 @@ def _as_earlier(line: Line, *, as_it_stands: bool) -> str | None:
 
 
 def _value_of(line: Line, known: Mapping[str, str | None], *, room: int) -> str:
-    """Return a line's value, unquoted and with references expanded. Raises BadText with the cause."""
+    """Return a line's value, unquoted and with each `${NAME}` expanded from `known`. Raises BadText if invalid."""
     if _MEANT_FOR_US.match(line.name) and not re.fullmatch(rf"{PREFIX}[A-Z0-9_]+", line.name):
         raise BadText(f"a name begins with {PREFIX}, and has only capital letters, digits and underscores.")
     if "\n" in line.value:
@@ -154,7 +159,7 @@ def _value_of(line: Line, known: Mapping[str, str | None], *, room: int) -> str:
 
 
 def _ambiguity(inner: str, quote: str, *, may_have_spaces: bool) -> str:
-    """Return the reason why a value is ambiguous, or an empty string if it is not."""
+    """Return why a shell and python-dotenv might not both read a value as intended, or "" if it is unambiguous."""
     if sign := _invisible(inner):
         name = unicodedata.name(sign, "a control character").lower()
         return f"the value has an invisible character (U+{ord(sign):04X}, {name}). Type it again."

@@ -16,7 +16,7 @@ class WithoutMessages(logging.Formatter):
         super().__init__("{asctime} {levelname} {message}", style="{")
 
     def formatMessage(self, record: logging.LogRecord) -> str:
-        """Escape control characters and indent continuation lines, so that external text cannot forge a record."""
+        """Escape control characters and indent continuation lines, so that logged text cannot forge a log entry."""
         return re.sub(r"\n(?! )", "\n  ", escaped(super().formatMessage(record)))
 
     def formatException(self, ei: Any) -> str:

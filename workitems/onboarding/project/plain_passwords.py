@@ -40,10 +40,10 @@ class NotPrivate(FencewatchError):
 def with_passwords[T](
     connection: psycopg.Connection[Any], passwords: Mapping[str, str], change: Callable[[Setter], T]
 ) -> T:
-    """Call `change`, passing it a function that sets the passwords. `change` creates the roles in one transaction.
+    """Run `change`, a transaction that creates roles, and pass it a callback that sets the roles' `passwords`.
 
-    If the server rejects hashes, possibly only at commit, `change` is called again with a function that sends plain
-    text. Raises NotPrivate if that would expose the passwords.
+    The callback sends SCRAM hashes. If the server rejects hashes, possibly only at commit, `change` runs again with a
+    callback that sends plain text. Raises NotPrivate if that would expose the passwords.
     """
 
     def as_hashes() -> None:

@@ -70,7 +70,7 @@ def restore(dump: Path, at: Mapping[str, str], *, variables: Mapping[str, str], 
 
 
 def _passwords(connection: psycopg.Connection[Any], variables: Mapping[str, str]) -> dict[str, str]:
-    """Return passwords for Fencewatch's roles, or {} if the roles exist, since another database may use them."""
+    """Return the passwords for new Fencewatch roles, or {} if the roles exist: another database may rely on theirs."""
     if connection.execute("SELECT FROM pg_roles WHERE rolname = 'fencewatch_migrator'").rowcount:
         return {}
     if missing := [name for name in database_setup.VARIABLES.values() if not variables.get(name)]:
@@ -105,7 +105,7 @@ def _as_owners(connection: psycopg.Connection[Any], contents: Sequence[str]) -> 
 
 @contextmanager
 def _our_schema(connection: psycopg.Connection[Any]) -> Iterator[None]:
-    """Create the schema in advance, and let function owners CREATE in it, which a non-superuser's restore requires."""
+    """Create the schema fencewatch, and grant its functions' owners CREATE on it for a non-superuser's restore."""
     connection.execute(
         "CREATE SCHEMA fencewatch AUTHORIZATION fencewatch_owner;"
         f" GRANT CREATE ON SCHEMA fencewatch TO {_OWNERS_OF_FUNCTIONS}".encode()

@@ -8,7 +8,7 @@ from fencewatch.workitems.onboarding.project.description import Project
 
 
 def of_workers(project: Project) -> list[str]:
-    """Return the grants that give workers access to the project's current and future tables. The owner runs them."""
+    """Return GRANTs, for the tables' owner to run, that let workers use the project's current and future tables."""
     statements: list[str] = []
     if project.tables:
         tables = ", ".join(project.tables)  # PostgreSQL has quoted them
@@ -28,7 +28,7 @@ def of_workers(project: Project) -> list[str]:
 
 
 def of_producers(project: Project, *, database: str) -> list[str]:
-    """Return the administrator's statements that let the project enqueue, and put its schemas on the workers' path."""
+    """Return an administrator's SQL that lets the project enqueue, and adds its schemas to the workers' search_path."""
     path = ", ".join(quoted(schema) for schema in (*project.schemas, "fencewatch"))
     workers = ("fencewatch_worker", "fencewatch_reconciler")
     return [

@@ -6,7 +6,7 @@ from fencewatch.workitems.onboarding.shadow.runs import BEGAN, ENDED, RECEIVED, 
 
 
 def because(finding: Finding, facts: Facts) -> str:
-    """Return the key in BECAUSE of a finding's most likely cause."""
+    """Return the most likely reason why a Celery task ran twice or was lost, as a key of `facts.BECAUSE`."""
     if finding.lost:
         return "lost"
     if not finding.ran_twice:
@@ -28,7 +28,7 @@ def because(finding: Finding, facts: Facts) -> str:
 
 
 def sentence(finding: Finding, facts: Facts, *, now: float) -> str:
-    """Return the explanation of a finding, with the setting to change."""
+    """Return a text that explains why a Celery task ran twice or was lost, and which setting to change."""
     if not finding.runs:
         return ""
     first = finding.runs[0]

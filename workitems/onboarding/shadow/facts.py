@@ -1,4 +1,4 @@
-"""The relevant settings of a Celery application, and the explanations and warnings derived from them."""
+"""The Celery settings that affect duplicate and lost task runs, and the explanations and warnings based on them."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, fields
@@ -10,11 +10,11 @@ NEAR = 0.5
 
 @dataclass(frozen=True, kw_only=True)
 class Facts:
-    """An application's settings and the watcher's statistics. Stored as JSON, so it must contain no secret.
+    """A Celery application's settings, plus statistics of `fencewatch shadow`. Stored as JSON, so it holds no secret.
 
-    `redelivery_seconds` is the broker's visibility timeout, or None if it has none or is unknown. `acked_late`,
-    `put_back` and `silent_tasks` name the tasks with acks_late, with reject_on_worker_lost, and without send_events.
-    `tells_sent` is task_send_sent_event.
+    `redelivery_seconds` is the broker's visibility timeout, or None if it has none or is unknown. `acked_late` names
+    the tasks with acks_late, `put_back` those with reject_on_worker_lost, and `silent_tasks` those without send_events.
+    `tells_sent` is the setting task_send_sent_event.
     """
 
     redelivery_seconds: float | None = None
@@ -69,7 +69,7 @@ BECAUSE = {
 
 
 def warning(facts: Facts, *, longest_held: float) -> str:
-    """Return a warning if a task was held for half the visibility timeout or longer, or else an empty string."""
+    """Return a warning if a Celery task stayed unacknowledged for half the broker's visibility timeout, or else ""."""
     limit = facts.redelivery_seconds
     if limit is None or longest_held < limit * NEAR:
         return ""

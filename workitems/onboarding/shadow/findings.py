@@ -17,10 +17,11 @@ REAL_ENDS = (Outcome.SUCCEEDED, Outcome.FAILED, Outcome.RETRIED)
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """An operation that ran twice or was lost. `runs` is ordered by start time.
+    """A Celery task id that ran twice or was lost. `runs` is ordered by start time.
 
     `overlapped` means that two runs were concurrent, `ended_late` that a run finished after the next had started, and
-    `lost` that the worker died mid-run and no redelivery follows. `sent` counts the sends, if they are reported.
+    `lost` that the worker died mid-run and no redelivery follows. `sent` is how often the application sent the task, if
+    Celery reports that.
     """
 
     finding_id: uuid.UUID
@@ -38,7 +39,7 @@ class Finding:
 
     @property
     def what(self) -> tuple[str, ...]:
-        """The names in KINDS that apply to this finding. They are also columns of `shadow_task`."""
+        """What went wrong: those of `ran_twice`, `overlapped`, `ended_late` and `lost` that are true."""
         return tuple(name for name in KINDS if getattr(self, name))
 
 
@@ -47,9 +48,10 @@ KINDS = ("ran_twice", "overlapped", "ended_late", "lost")
 
 @dataclass(slots=True, eq=False)
 class Operation:
-    """Everything observed about one task id.
+    """Everything observed about one Celery task id.
 
-    `sent` holds the retry count of each message sent. `told` and `ends_told` hold what was last reported about it.
+    `sent` holds the retry count of each broker message sent. `told` (what went wrong) and `ends_told` (how each run
+    ended) are the values last reported, so that only changes are reported again.
     """
 
     runs: list[Run] = field(default_factory=list)
@@ -60,9 +62,10 @@ class Operation:
 
 
 def recognise(runs: Sequence[Run]) -> None:
-    """Infer the message of runs whose task-received event was missed, as happens just after a worker starts.
+    """Fill in `message` for runs of a Celery task whose task-received event was missed, as just after a worker starts.
 
-    If another run of the same task id ended without sending a new message, both runs had the same message.
+    Such a run gets the broker message of another run of the same task id that ended without a Celery retry. Only a
+    retry would have sent a different message.
     """
     ends = (Outcome.SUCCEEDED, Outcome.FAILED, Outcome.GONE, Outcome.PUT_BACK)
     known = [run for run in runs if run.message is not None and run.ran and run.outcome in ends]
@@ -72,7 +75,7 @@ def recognise(runs: Sequence[Run]) -> None:
 
 
 def repeated(runs: Sequence[Run], *, now: float) -> list[Run]:
-    """Return the runs of a message that ran more than once. A Celery retry is a new message, so it does not count."""
+    """Return a Celery task's runs that repeat one broker message. Celery's retries are new messages, not repeats."""
     of_message: dict[int, list[Run]] = defaultdict(list)
     for run in runs:
         if run.message is not None and run.ran:
@@ -90,7 +93,11 @@ type Heard = Callable[[str], float | None]
 
 
 def is_undecided(runs: Sequence[Run], *, heard: Heard) -> bool:
-    """Return whether an unfinished run's worker has been silent since the next run began, so that it may have died."""
+    """Return whether it is too early to tell if two runs of a Celery task overlapped.
+
+    That is so while the earlier run is unfinished and its worker has sent no event since the later run began: the
+    worker may have died. `heard` returns the time of a worker's last event.
+    """
     for earlier, later in pairwise(runs):
         heard_at = heard(earlier.process)
         if earlier.outcome is None and heard_at is not None and heard_at <= _began(later):
@@ -99,7 +106,7 @@ def is_undecided(runs: Sequence[Run], *, heard: Heard) -> bool:
 
 
 def overlap(runs: Sequence[Run], *, heard: Heard) -> tuple[bool, bool]:
-    """Return whether two of the runs overlapped, and whether one finished after the next had started."""
+    """Return whether two runs of a Celery task overlapped, and whether one finished after the next had started."""
     overlapped = ended_late = False
     for earlier, later in pairwise(runs):
         ended = earlier.times[ENDED]
@@ -114,9 +121,10 @@ def overlap(runs: Sequence[Run], *, heard: Heard) -> tuple[bool, bool]:
 
 
 def lost(runs: Sequence[Run], *, acked_late: Collection[str]) -> list[Run]:
-    """Return the first run whose worker died mid-run and that will not be redelivered, as a list of at most one.
+    """Return a list with the first run of a Celery task that was lost, or an empty list.
 
-    `acked_late` names the tasks with acks_late, which the broker redelivers when their worker dies.
+    A run is lost if its worker died mid-run and no redelivery follows. `acked_late` names the tasks with acks_late,
+    which the broker redelivers when their worker dies.
     """
     for run in runs:
         if run.outcome is Outcome.GONE and run.times[BEGAN] is not None:

@@ -1,4 +1,4 @@
-"""Queries Celery workers with remote control commands. The only change is to enable task events until the end."""
+"""Queries Celery workers by remote control. It changes only one thing: task events are on while it runs."""
 
 import logging
 import re
@@ -27,7 +27,7 @@ type Answers = dict[str, Any]
 
 
 class WorkerPoller(Thread):
-    """A thread that polls the workers, whose replies can take a second. Results go into the queue `found`."""
+    """A thread that polls Celery workers, since their replies can take a second. Results go into the queue `found`."""
 
     def __init__(self, app: Celery, url: str) -> None:
         super().__init__(name="questions", daemon=True)
@@ -66,7 +66,7 @@ class WorkerPoller(Thread):
                 )
 
     def poll_now(self) -> None:
-        """Poll immediately, because a new worker may not be sending task events yet."""
+        """Poll the Celery workers now, so that a newly started one gets its task events enabled without delay."""
         self._wakes.set()
 
     def look_up(self, running: dict[str, list[str]]) -> None:
@@ -99,7 +99,7 @@ class WorkerPoller(Thread):
 
 
 def registered(inspect: Any) -> dict[str, dict[str, str]]:
-    """Return the relevant settings of each registered task, keyed by task name."""
+    """Return each registered Celery task's acks_late, reject_on_worker_lost and send_events, keyed by task name."""
     tasks = {}
     for listed in (inspect.registered("acks_late", "reject_on_worker_lost", "send_events") or {}).values():
         for match in filter(None, map(_TASK.fullmatch, listed)):
@@ -108,7 +108,7 @@ def registered(inspect: Any) -> dict[str, dict[str, str]]:
 
 
 def facts_of(url: str, settings: Answers, tasks: dict[str, dict[str, str]]) -> Facts | None:
-    """Extract the relevant values from the workers' settings, or return None if no worker replied."""
+    """Build `Facts` from the broker's URL and the Celery workers' and tasks' settings. None if no worker replied."""
     if not settings:
         return None
 

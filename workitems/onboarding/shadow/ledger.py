@@ -1,4 +1,4 @@
-"""The in-memory state of shadow mode: groups Celery events by task id, counts runs, and collects findings."""
+"""The in-memory state of `fencewatch shadow`: groups Celery events by task id, and finds repeated and lost runs."""
 
 import uuid
 from collections import OrderedDict
@@ -30,7 +30,7 @@ OTHERS = "(other tasks)"
 
 @dataclass(slots=True)
 class Count:
-    """The statistics of one task name since the last report."""
+    """The run counts and longest durations of one Celery task name, since they were last written to the database."""
 
     runs: int = 0
     ran_twice: int = 0
@@ -42,11 +42,11 @@ class Count:
 
 
 class Ledger:
-    """Tracks operations by Celery task id. `acked_late` and `put_back` hold task names, as in `Facts`."""
+    """Tracks the runs of each Celery task id, and collects those that ran twice or were lost."""
 
     def __init__(self) -> None:
-        self.acked_late: Collection[str] = ()
-        self.put_back: Collection[str] = ()
+        self.acked_late: Collection[str] = ()  # the names of the tasks with acks_late
+        self.put_back: Collection[str] = ()  # the names of the tasks with reject_on_worker_lost
         self._open: OrderedDict[str, Operation] = OrderedDict()
         self._short: OrderedDict[str, Operation] = OrderedDict()
         self._long: OrderedDict[str, Operation] = OrderedDict()
@@ -57,11 +57,11 @@ class Ledger:
 
     @property
     def under_way(self) -> int:
-        """The number of unfinished operations."""
+        """The number of Celery task ids that have not finished."""
         return len(self._open)
 
     def take(self, event: Mapping[str, Any], *, process: str, at: float) -> None:
-        """Process a task event. `at` is the event's time on the watcher's clock."""
+        """Record a Celery task event from the worker `process`. `at` is the event's time on this process's clock."""
         kind, task_id = event["type"], event.get("uuid")
         if not isinstance(task_id, str):
             return
@@ -75,7 +75,7 @@ class Ledger:
             self._of(task_id).sent.append(int(event.get("retries") or 0))
 
     def found_running(self, task_id: str, task: str, *, process: str, began_at: float) -> None:
-        """Add a run that started before its worker sent events, and whose message is therefore unknown."""
+        """Record a Celery task that was already running when its worker began to send events."""
         operation = self._of(task_id)
         if not any(run.process == process for run in operation.runs):
             run = Run(process=process, task=self._name(task))
@@ -83,11 +83,11 @@ class Ledger:
             operation.runs.append(run)
 
     def process_ended(self, process: str, *, at: float) -> None:
-        """Close the runs of a worker presumed dead. If it was only silent, its later events are still accepted."""
+        """End the task runs of a Celery worker presumed dead. If it was only silent, its later events still count."""
         self._close(((task_id, run) for task_id, run in self._running() if run.process == process), Outcome.GONE, at)
 
     def end_unseen(self, task_ids: Collection[str], *, process: str, at: float) -> None:
-        """Close runs that left their worker without a final event, as happens when a task raises Celery's Ignore."""
+        """End task runs that left their Celery worker without a final event, as when a task raises Ignore."""
         found = ((task_id, run) for task_id, run in self._running() if task_id in task_ids and run.process == process)
         self._close(found, Outcome.UNSEEN, at)
 
@@ -101,7 +101,7 @@ class Ledger:
         return found
 
     def settle(self, *, now: float, heard: Heard) -> None:
-        """Evaluate the suspect operations, and record a finding for each one that can be decided now."""
+        """Examine the Celery task ids that may have run twice or been lost, and record those that certainly did."""
         for task_id in list(self._suspects):
             operation = self._open.get(task_id) or self._long.get(task_id)
             if operation is None:
@@ -112,7 +112,7 @@ class Ledger:
                 self._suspects.discard(task_id)
 
     def collect(self) -> tuple[dict[str, Count], list[Finding]]:
-        """Return the counts and findings gathered since the last call, and reset them."""
+        """Return and reset the run counts per Celery task, and the repeated or lost runs found since the last call."""
         counts, findings = self._counts, list(self._findings.values())
         self._counts, self._findings = {}, {}
         return counts, findings
@@ -182,7 +182,7 @@ class Ledger:
         return operation
 
     def _retire(self, task_id: str, operation: Operation) -> None:
-        """Move an operation whose runs have all finished from the open operations to a bounded cache."""
+        """If all runs of a Celery task id have ended, move it to a bounded cache, kept to detect a later rerun."""
         if not all(run.has_ended for run in operation.runs):
             return
         del self._open[task_id]
@@ -258,9 +258,10 @@ class Ledger:
 
 
 def _message(event: Mapping[str, Any]) -> int:
-    """Return a hash of a message's content. The hash differs between processes, and is never stored.
+    """Return a hash that identifies the broker message in a Celery task-received event, and so its redeliveries.
 
-    `parent_id` is included because a task that replaces itself sends a new message with the same task id.
+    The hash differs between processes, and is never stored. It covers `parent_id` because a task that replaces itself
+    sends a new message with the same task id.
     """
     content = ("name", "retries", "root_id", "parent_id", "eta", "args", "kwargs")
     return hash(tuple(str(event.get(part)) for part in content))

@@ -1,4 +1,4 @@
-"""Terminal output of shadow mode: a line for each finding, and a periodic summary."""
+"""Terminal output of `fencewatch shadow`: a line for each Celery task that ran twice or was lost, and a summary."""
 
 import time
 from collections.abc import Callable, Sequence
@@ -16,7 +16,7 @@ MAX_LINES = 20  # per report; the dashboard shows the rest
 
 
 class Lines:
-    """Prints the watcher's reports."""
+    """Prints what `fencewatch shadow` observes in a Celery application."""
 
     def __init__(self, record: Record, *, say: Callable[[str], None]) -> None:
         self._record = record
@@ -27,7 +27,7 @@ class Lines:
         self._summary_at = 0.0
 
     def tell(self, counts: dict[str, Count], findings: list[Finding], facts: Facts) -> None:
-        """Print new findings and warnings, and a summary every SUMMARY_SECONDS."""
+        """Print the Celery tasks newly found to have run twice or been lost, warnings, and a periodic summary."""
         new = [finding for finding in findings if set(finding.what) - set(self._told.get(finding.finding_id, ()))]
         for finding in new[:MAX_LINES]:
             self._say(self._line(finding, facts))
@@ -59,7 +59,7 @@ class Lines:
 
 
 def what(finding: Finding) -> str:
-    """Describe a finding as the rest of a sentence that begins with the task's name."""
+    """Describe what went wrong with a Celery task, such as "ran twice, at the same time: …", to follow its name."""
     if finding.lost:
         return f"was lost: {_ran(finding.runs[0])}."
     how = "at the same time" if finding.overlapped else "one after the other"

@@ -1,4 +1,4 @@
-"""The data for the dashboard's shadow page: each Celery application, its tasks and their findings."""
+"""The dashboard's data from `fencewatch shadow`: each Celery application, its tasks, and repeated or lost runs."""
 
 import datetime
 from collections.abc import Iterator, Mapping, Sequence
@@ -26,7 +26,7 @@ ENDS = {
 
 @dataclass(frozen=True, kw_only=True)
 class Bar:
-    """One run in an operation's timeline. `start` and `width` are percentages of the timeline."""
+    """One run of a Celery task, drawn as a bar on a timeline. `start` and `width` are percentages of the timeline."""
 
     worker: str
     began_at: datetime.datetime
@@ -38,7 +38,7 @@ class Bar:
 
 @dataclass(frozen=True, kw_only=True)
 class ShownFinding:
-    """An operation that ran twice or was lost."""
+    """A Celery task id that ran twice or was lost, as the dashboard shows it."""
 
     label: str
     found_at: datetime.datetime
@@ -49,7 +49,11 @@ class ShownFinding:
 
 @dataclass(frozen=True, kw_only=True)
 class Task:
-    """A Celery task's statistics. `clean_since` is None if it is not watched or has not run since the last gap."""
+    """A Celery task's statistics, as the dashboard shows them.
+
+    `clean_since` is the time since which it has been observed without a repeated or lost run. It is None unless
+    `fencewatch shadow` is running and has seen the task since its last interruption.
+    """
 
     seen: ShadowTask
     clean_since: datetime.datetime | None
@@ -58,13 +62,13 @@ class Task:
 
     @property
     def went_wrong(self) -> int:
-        """The total number of operations that ran twice or were lost."""
+        """The number of this Celery task's ids that ran twice or were lost."""
         return self.seen.ran_twice + self.seen.lost
 
 
 @dataclass(frozen=True, kw_only=True)
 class Application:
-    """A Celery application. `watched_since` is None if no watcher is running; `gap` is the last unwatched period."""
+    """A Celery application. `watched_since` is None unless `fencewatch shadow` runs; `gap` is its last interruption."""
 
     name: str
     facts: Facts
@@ -75,12 +79,12 @@ class Application:
 
     @property
     def wrong(self) -> tuple[Task, ...]:
-        """The tasks that have findings."""
+        """The Celery tasks that have run twice or been lost."""
         return tuple(task for task in self.tasks if task.happened)
 
 
 def applications(*, at: datetime.datetime) -> tuple[Application, ...]:
-    """Return up to 20 applications, the currently watched ones first."""
+    """Return up to 20 Celery applications that `fencewatch shadow` has observed, those that it still observes first."""
     found = [_application(row, at=at) for row in ShadowApplication.objects.order_by("application")[:20]]
     return tuple(sorted(found, key=lambda application: application.watched_since is None))
 

@@ -1,4 +1,4 @@
-"""Writes the shadow watcher's observations to the database, and converts its timestamps to database time."""
+"""Stores what `fencewatch shadow` observes in a Celery application, with times converted to the database's clock."""
 
 import json
 import re
@@ -42,18 +42,22 @@ class Record:
         self._ahead = 0.0
 
     def begin(self) -> bool:
-        """Register as the application's watcher. Return False if another one reported in the last ten seconds."""
+        """Register as the only observer of this Celery application. Return False if another was active within 10 s."""
         key = self._call("begin_shadow")
         self._id_key = bytes(key or b"")
         return key is not None
 
     def end(self) -> None:
-        """Deregister, so that another watcher can start immediately."""
+        """Deregister, so that another `fencewatch shadow` for this Celery application can start immediately."""
         with suppress(DatabaseError):
             self._call("end_shadow")
 
     def report(self, facts: Facts, *, sees_all: bool, is_whole: bool) -> None:
-        """Store the watcher's heartbeat and statistics, and resynchronise with the database clock. Raises TakenOver."""
+        """Store a heartbeat of `fencewatch shadow` with its statistics, and resynchronise with the database clock.
+
+        `sees_all` is False while Celery's events arrive late, and `is_whole` if some were lost. Raises TakenOver if
+        another process now observes the application.
+        """
         asked_at = time.monotonic()
         clock = self._call("report_shadow", json.dumps(asdict(facts)), sees_all, is_whole)
         if clock is None:
@@ -61,7 +65,7 @@ class Record:
         self._ahead = clock.timestamp() - (asked_at + time.monotonic()) / 2
 
     def add(self, counts: Mapping[str, Count], findings: Sequence[Finding], facts: Facts) -> None:
-        """Store new counts and findings in one transaction."""
+        """Store run counts per Celery task, and the runs found to be repeated or lost, in one transaction."""
         with transaction.atomic(using="keeper"):
             if counts:
                 seen = [{"task": task} | asdict(count) for task, count in counts.items()]
@@ -70,7 +74,7 @@ class Record:
                 self._call("put_shadow_findings", json.dumps([self._row(finding, facts) for finding in findings]))
 
     def label(self, task_id: str) -> str:
-        """Return a task id for display. Any id but a random UUID is hashed, because it may identify a customer."""
+        """Return a Celery task id for display. Any id but a random UUID is hashed, as it may identify a customer."""
         with suppress(ValueError):
             if str(known := uuid.UUID(task_id)) == task_id and known.version == 4:
                 return task_id

@@ -1,4 +1,4 @@
-"""Matches Celery events to runs. A run is one delivery of a message to a worker."""
+"""Matches Celery events to task runs. A run is one delivery of a broker message to a Celery worker."""
 
 from dataclasses import dataclass, field
 from enum import StrEnum
@@ -9,7 +9,7 @@ RECEIVED, BEGAN, ENDED = range(3)
 
 
 class Outcome(StrEnum):
-    """The ways in which a run can end."""
+    """The ways in which a run of a Celery task can end."""
 
     SUCCEEDED = "succeeded"
     FAILED = "failed"
@@ -35,7 +35,7 @@ ENDS: Final = {
 
 @dataclass(slots=True, eq=False)
 class Run:
-    """One delivery of a message to the worker process `process`. Times are seconds on the watcher's clock.
+    """One delivery of a Celery task's message to the worker `process`. Times are seconds on this process's clock.
 
     `message` is a hash of the message, equal for redeliveries, or None if the task-received event was missed. `clocks`
     holds Celery's logical clock for each event, which matches late, duplicate or reordered events to their run.
@@ -55,7 +55,7 @@ class Run:
 
     @property
     def ran(self) -> bool:
-        """True if the task's code ran, and did not itself requeue the message."""
+        """True if the Celery task's code ran, and did not itself put its message back in the queue."""
         return self.times[BEGAN] is not None and self.outcome not in (Outcome.GIVEN_BACK, Outcome.SKIPPED)
 
     @property
@@ -71,11 +71,11 @@ class Run:
         return None if received is None or ended is None else max(0.0, ended - received)
 
     def knows(self, *, process: str, moment: int, clock: int) -> bool:
-        """Return whether this event is already recorded on this run."""
+        """Return whether this run already has the Celery event with this worker, kind (`moment`) and logical clock."""
         return self.clocks[moment] == clock and self.process == process
 
     def fits(self, *, process: str, moment: int, clock: int) -> bool:
-        """Return whether an event can belong to this run, given its worker process and logical clock."""
+        """Return whether a Celery event can belong to this run, by its worker, kind (`moment`) and logical clock."""
         if self.process != process or self.clocks[moment] is not None:
             return False
         if moment != ENDED and self.outcome in (Outcome.GONE, Outcome.UNSEEN):
@@ -86,15 +86,15 @@ class Run:
         )
 
     def note(self, *, moment: int, clock: int, at: float) -> None:
-        """Record an event's logical clock and time."""
+        """Record the logical clock and time of a Celery event. `moment` is RECEIVED, BEGAN or ENDED."""
         self.clocks[moment] = clock
         self.times[moment] = at
 
 
 def run_of(runs: list[Run], *, process: str, moment: int, clock: int, began_at: float | None = None) -> Run | None:
-    """Return the run that an event belongs to, creating one if none fits, or None if the event is a duplicate.
+    """Return the one of a task id's `runs` that a Celery event belongs to, or None if the event is a duplicate.
 
-    `began_at`, derived from a final event's runtime, selects among concurrent runs of one task id on one worker.
+    If no run fits, a new one is appended. If several fit, the one that started closest to `began_at` is chosen.
     """
     fitting = []
     for run in runs:

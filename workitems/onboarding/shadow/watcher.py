@@ -1,4 +1,4 @@
-"""The main loop of shadow mode: consumes a Celery application's events, and stores a report every two seconds."""
+"""The main loop of `fencewatch shadow`: consumes Celery's events, and stores the results every two seconds."""
 
 import time
 from collections.abc import Callable
@@ -47,7 +47,7 @@ class Receiver(EventReceiver):
 
 
 class Watcher:
-    """Watches one Celery application, and passes new counts and findings to `tell` every two seconds."""
+    """Observes one Celery application, and every two seconds passes run counts and repeated or lost runs to `tell`."""
 
     def __init__(self, url: str, *, record: Record, tell: Tell, say: Callable[[str], None]) -> None:
         self._app = Celery("fencewatch-shadow", broker=url, amqp=AMQP, set_as_current=False)
@@ -70,7 +70,7 @@ class Watcher:
         self._unwritten: tuple[dict[str, Count], list[Finding]] | None = None
 
     def run(self) -> None:
-        """Consume events until `end` is called. Raises TakenOver."""
+        """Consume Celery events until `end` is called. Raises TakenOver if another process replaces this one."""
         self._poller.start()
         try:
             while not self._ends:
@@ -125,7 +125,7 @@ class Watcher:
             self._tick()
 
     def _tick(self) -> None:
-        """Evaluate the ledger and store a report, at most once every REPORT_SECONDS."""
+        """Look for repeated and lost Celery task runs and store the results, at most once every REPORT_SECONDS."""
         now = time.monotonic()
         if now < self._report_at:
             return
@@ -152,7 +152,7 @@ class Watcher:
         self._write(sees_all=not is_behind)
 
     def _write(self, *, sees_all: bool) -> None:
-        """Store new counts and findings. After a database error, they are retried with the next report."""
+        """Store the new run counts and repeated or lost runs. After a database error, keep them for the next call."""
         try:
             self._record.report(self._facts, sees_all=sees_all, is_whole=not self._missing)
             if self._unwritten is None:

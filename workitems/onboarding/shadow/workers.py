@@ -18,9 +18,10 @@ MISSING_SECONDS = 10.0
 
 @dataclass(slots=True, eq=False)
 class Clock:
-    """Converts a worker's timestamps to the watcher's clock.
+    """Converts a Celery worker's timestamps to the clock of the `fencewatch shadow` process.
 
-    Latency is never negative, so the smallest difference between arrival time and timestamp best estimates the offset.
+    An event's arrival time minus its timestamp is the clock offset plus the latency. The smallest such difference has
+    the least latency, so it serves as the offset.
     """
 
     least: float = float("inf")
@@ -28,20 +29,20 @@ class Clock:
     measured_since: float = 0.0
 
     def ours(self, written_at: float, *, arrived_at: float) -> float:
-        """Update the offset estimate from an event, and return its timestamp `written_at` on the watcher's clock."""
+        """Refine the clock offset with a Celery event, and return its timestamp `written_at` in our own clock."""
         if arrived_at - self.measured_since > CLOCK_SECONDS:
             self.least_before, self.least, self.measured_since = self.least, float("inf"), arrived_at
         self.least = min(self.least, arrived_at - written_at)
         return self.convert(written_at)
 
     def convert(self, written_at: float) -> float:
-        """Convert a worker's timestamp to the watcher's clock."""
+        """Convert a Celery worker's timestamp to this process's clock."""
         return written_at + min(self.least, self.least_before)
 
 
 @dataclass(slots=True, eq=False)
 class Worker:
-    """A Celery worker process. `begun` counts its task-started events; `processed` is the count in its heartbeats."""
+    """A Celery worker process. `processed` is the task count in its heartbeats, and `begun` the task starts we saw."""
 
     name: str
     pid: int
@@ -56,7 +57,7 @@ class Worker:
 
 
 class Workers:
-    """An application's worker processes, keyed by host name and process id."""
+    """A Celery application's worker processes, keyed by host name and process id."""
 
     def __init__(self) -> None:
         self._workers: dict[tuple[str, int], Worker] = {}
@@ -85,14 +86,14 @@ class Workers:
         return worker
 
     def happened_at(self, worker: Worker, event: Mapping[str, Any], *, now: float) -> float:
-        """Return an event's time on the watcher's clock."""
+        """Return the time of a Celery worker's event, converted to this process's clock."""
         written_at = event.get("timestamp")
         if not isinstance(written_at, float):
             return now
         return min(now, worker.clock.ours(written_at, arrived_at=now))
 
     def count(self, worker: Worker, event: Mapping[str, Any], *, now: float) -> None:
-        """Count a worker's task-started events, for comparison with the task count in its heartbeats."""
+        """Detect lost events by comparing a Celery worker's task-started events with the count in its heartbeats."""
         if event["type"] == "task-started":
             worker.begun += 1
         elif isinstance(processed := event.get("processed"), int):
@@ -103,7 +104,7 @@ class Workers:
             worker.processed = processed
 
     def missing(self, *, now: float) -> int:
-        """Return the number of events found to be lost since the last call."""
+        """Return the number of Celery events found to be lost since the last call."""
         lost = 0
         for worker in self._workers.values():
             while worker.due and worker.due[0][0] <= now:
@@ -113,17 +114,17 @@ class Workers:
         return lost if self.counts_events else 0
 
     def start_counting(self) -> None:
-        """Reset the event counts, after events were enabled or the connection was lost."""
+        """Restart the detection of lost Celery events, after events were enabled or the broker connection broke."""
         for worker in self._workers.values():
             worker.processed = -1
             worker.due.clear()
 
     def heard_nothing(self, *, since: float) -> None:
-        """Ignore any worker silence before `since`, because the watcher itself was disconnected until then."""
+        """Ignore Celery workers' silence before `since`, because this process was not connected to the broker."""
         self._listens_since = since
 
     def ended(self, *, now: float) -> list[Worker]:
-        """Return the workers newly presumed dead. A worker that was only silent may reappear."""
+        """Return the Celery workers that have just been silent long enough to be presumed dead. They may reappear."""
         found = []
         for key, worker in list(self._workers.items()):
             silent = now - max(worker.heard_at, self._listens_since)

@@ -1,4 +1,4 @@
-"""Converts the tables of format 1. The caller provides the transaction, as fencewatch_owner on the alias `owner`."""
+"""Converts the tables of the first release (data format 1), in the caller's transaction as fencewatch_owner."""
 
 from importlib import import_module
 from typing import Any
@@ -22,7 +22,7 @@ KEPT_FOR_EVER = ("work", "payload", "history", "message", "conflict", "reason", 
 
 
 def obstacles(cursor: Any) -> list[str]:
-    """Return a message for each object that the conversion would lose or break."""
+    """Return a message for each database object that upgrading the first release's tables would lose or break."""
     cursor.execute("SET LOCAL search_path = pg_catalog")  # so that the messages name each schema
     cursor.execute(
         sql("onboarding/upgrades/obstacles.sql"),
@@ -32,7 +32,7 @@ def obstacles(cursor: Any) -> list[str]:
 
 
 def convert(cursor: Any) -> None:
-    """Convert the tables to those of migration 0001, then run the later migrations, which install the guard."""
+    """Convert the first release's tables to those of migration 0001, then run the later migrations."""
     cursor.execute("SELECT set_config('fencewatch.format_1_tables', %s::text[]::text, true)", [names.TABLES])
     cursor.execute("SET CONSTRAINTS ALL IMMEDIATE")  # a table with deferred checks cannot be altered
     execute_script(cursor, sql("onboarding/upgrades/clear.sql"))
@@ -60,9 +60,11 @@ def _permissions(cursor: Any, schema: str) -> set[tuple[str, str]]:
 
 
 def _settle_permissions(cursor: Any, *, had: set[tuple[str, str]], first: set[tuple[str, str]]) -> None:
-    """Keep the permissions that administrators chose, and grant those that are new since format 1, with audit entries.
+    """After an upgrade from the first release, restore the roles' earlier permissions (`had`), and add the new ones.
 
-    The install granted every default permission without audit entries, so they are revoked without entries too.
+    The migrations have granted every default permission, without audit entries. That is reverted, also without entries.
+    Then the defaults that the first release lacked, including those of migration 0001 (`first`), are granted with audit
+    entries.
     """
     given = _permissions(cursor, "fencewatch")
     cursor.execute("ALTER TABLE fencewatch.verb_right DISABLE TRIGGER enter_administration")

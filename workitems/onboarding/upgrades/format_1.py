@@ -1,4 +1,4 @@
-"""Upgrades a database from format 1 in one transaction, so that a failure changes nothing."""
+"""Upgrades a database of the first release (data format 1) in one transaction, so that a failure changes nothing."""
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
@@ -51,10 +51,11 @@ def upgrade(
     may_replace: bool,
     say: Callable[[str], None],
 ) -> None:
-    """Upgrade the database that the connection parameters `at` lead to, and write `variables` to fencewatch.env.
+    """Upgrade a database of the first release (data format 1), and write `variables` to fencewatch.env.
 
-    If `at` is not an administrator's connection, a DBA must have run `scripts`. `may_replace` permits a new context
-    key. Raises CannotSetUp, UnknownFormat or CommandError, leaving the database unchanged.
+    `at` holds the connection parameters. If they are an administrator's, this also runs `scripts`, which set up the
+    roles; otherwise a DBA must have run them. `may_replace` accepts a FENCEWATCH_CONTEXT_KEY other than the database's.
+    Raises CannotSetUp, UnknownFormat or CommandError, leaving the database unchanged.
     """
     try:
         with database_setup.administrator(at) as connection:
@@ -90,7 +91,7 @@ def upgrade(
 
 
 def about_script(new_passwords: Mapping[str, str]) -> str:
-    """Return a note on how the DBA's script affects running format 1 processes."""
+    """Return a note for `setup --print` on whether the first release's processes keep working after the script runs."""
     if not new_passwords:
         return " Format 1 goes on working until then."
     roles = ", ".join(f"fencewatch_{role}" for role in new_passwords)
@@ -103,9 +104,9 @@ def storable(variables: Mapping[str, str]) -> dict[str, str]:
 
 
 def forget_search_paths(variables: Mapping[str, str]) -> None:
-    """Reset the per-role search paths that format 1 set, by logging in as each role.
+    """Reset the search_path that the first release set for each database role, by logging in as that role.
 
-    The current code also works with those paths, so a role that cannot connect is left to the next set-up.
+    A role that cannot connect is skipped until the next `fencewatch setup`, since the old path does no harm.
     """
     for role, name in VARIABLES.items():
         if role in ("worker", "reconciler"):
@@ -118,7 +119,7 @@ def forget_search_paths(variables: Mapping[str, str]) -> None:
 
 @contextmanager
 def _transaction(at: Mapping[str, str]) -> Iterator[Any]:
-    """Open a transaction on `at`, and bind it to the alias `owner` so that migrations run inside it too."""
+    """Connect to `at` as Django's database alias `owner`, and open a transaction that migrations also run in."""
     options = {name: value for name, value in at.items() if name != "dbname"}
     database = {
         "ENGINE": "django.db.backends.postgresql",

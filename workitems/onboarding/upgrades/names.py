@@ -1,4 +1,4 @@
-"""The names of the database objects that format 1 created. Any other object belongs to the user."""
+"""The database objects that the first release (data format 1) created. The upgrade takes any other for the user's."""
 # ruff: noqa: SIM905 - as lists of strings, these would fill pages
 
 TABLES = """

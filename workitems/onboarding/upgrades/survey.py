@@ -1,4 +1,4 @@
-"""Detects each database's storage format, as the first step of a set-up."""
+"""Detects whether a database still has the first release's layout (data format 1), before `setup` changes it."""
 
 import os
 from collections.abc import Iterable, Mapping
@@ -28,9 +28,10 @@ $format$;
 
 
 def is_format_1(at: Mapping[str, str], *, owners: Iterable[str]) -> bool | None:
-    """Return whether the database has format 1, or None if no connection succeeds. Raises UnknownFormat.
+    """Return whether the database is of the first release (data format 1), or None if no connection succeeds.
 
-    If the role in `at` cannot become fencewatch_owner, the DSNs in `owners` for the same database are tried too.
+    `at` holds the connection parameters. If that role cannot become fencewatch_owner, the DSNs in `owners` for the same
+    database are tried too. Raises UnknownFormat.
     """
     result = None
     for dsn in (
@@ -45,12 +46,12 @@ def is_format_1(at: Mapping[str, str], *, owners: Iterable[str]) -> bool | None:
 
 
 def unless_format_1(script: str) -> str:
-    """Wrap a script for a database of unknown format, so that it fails without changes if the format is 1."""
+    """Wrap a set-up script so that it fails, changing nothing, on a database of the first release (data format 1)."""
     return f"BEGIN;\n{_REFUSE_FORMAT_1}\n{script}\nCOMMIT;"
 
 
 def require_others_known(variables: Mapping[str, str]) -> None:
-    """Raise CannotSetUp if another shard has format 1 or an unknown format. Unreachable shards are reported later."""
+    """Raise CannotSetUp if another reachable shard has the first release's data format or an unknown one."""
     if OTHERS in variables:
         os.environ[OTHERS] = variables[OTHERS]
     for name, place in databases.addresses(OTHERS, "").items():
@@ -64,7 +65,7 @@ def require_others_known(variables: Mapping[str, str]) -> None:
 
 
 def _detect(connection: psycopg.Connection[Any]) -> tuple[bool, bool]:
-    """Return whether the database has format 1, and whether that was determined as fencewatch_owner."""
+    """Return (the database is of the first release, the check could run as fencewatch_owner and so is reliable)."""
     with connection.transaction(force_rollback=True):
         try:
             with connection.transaction():

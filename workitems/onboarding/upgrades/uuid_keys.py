@@ -1,4 +1,4 @@
-"""Switches a job type from legacy idempotency keys to UUIDs. Upgraded installations keep legacy keys by default."""
+"""Switches a job type's idempotency keys to UUIDs. After an upgrade, job types keep the older key format until then."""
 
 from fencewatch.workitems.cluster.sharding import metadata_sync
 from fencewatch.workitems.db import shards
@@ -17,7 +17,7 @@ SELECT p.worker
 
 
 def has_uuid_keys(name: str) -> bool:
-    """Return whether new items of this job type get UUID keys."""
+    """Return whether new items of this job type get UUIDs as idempotency keys, rather than keys of the older format."""
     return bool(_column("SELECT for_all_types OR %s = ANY (for_types) FROM fencewatch.key_namespace", name)[0])
 
 
@@ -27,10 +27,11 @@ def is_registered(name: str) -> bool:
 
 
 def use_uuid_keys(name: str, *, reason: str) -> bool:
-    """Give UUID keys to a job type's future items. Return False if they already get them.
+    """Give a job type's future items UUIDs as idempotency keys. Return False if they already get them.
 
-    Raises FencewatchError while a worker of an earlier release is running. Such a worker replaces an unsent UUID with a
-    legacy key; if a failover then loses its claim, the next worker sends the UUID and the provider acts twice.
+    Raises FencewatchError while a worker of an earlier release is running, because one operation could then be sent
+    under two keys and take effect twice. The old worker would send a key of the older format; if a failover then lost
+    its claim, the next worker would send the UUID.
     """
     if not _is_name(name) or name in _RESERVED:
         raise FencewatchError("this cannot be the name of a job type. Write it as in billing.pay_back.")

@@ -1,4 +1,4 @@
-"""Collects the passwords, keys and settings of a format 1 installation, which had no fencewatch.env."""
+"""Collects the passwords, keys and settings of a first-release installation, which kept them in its environment."""
 
 import os
 import re
@@ -22,7 +22,7 @@ _LISTS = ("FENCEWATCH_ALLOWED_HOSTS", "FENCEWATCH_JOB_MODULES", "FENCEWATCH_PROX
 
 
 def of_environment(*, in_project: bool) -> dict[str, str]:
-    """Return format 1's environment variables under their current names, ignoring a host project's DATABASE_URL."""
+    """Return the first release's environment variables under today's names. `in_project` omits DATABASE_URL."""
     in_checkout = not in_project and CHECKOUT is not None
     renamed = {new: os.environ.get(old, "") for old, new in RENAMED.items() if in_checkout or old != "DATABASE_URL"}
     named = {name: value for name, value in os.environ.items() if _SETTING.fullmatch(name)}
@@ -36,11 +36,11 @@ def of_environment(*, in_project: bool) -> dict[str, str]:
 def inherit(
     environment: Mapping[str, str], file: Mapping[str, str], *, place: Mapping[str, str], may_replace: bool
 ) -> tuple[dict[str, str], dict[str, str]]:
-    """Return the variables to keep, and the new password of each role that needs one.
+    """Return the variables that an upgrade from the first release keeps, and a password for each role that needs one.
 
-    The environment takes precedence over the file, but a DSN is used only if it can log in. The file exists after
-    `setup --print`, or after a failed set-up that may have changed passwords. Raises CannotSetUp for a missing DSN or
-    key, unless `may_replace`.
+    `environment` takes precedence over `file`, the content of fencewatch.env, but a DSN is used only if it can log in
+    to the database `place`. (The file exists after `setup --print`, or after a failed set-up that may have changed
+    passwords.) A missing DSN or secret key raises CannotSetUp, unless `may_replace` allows new ones.
     """
     variables = {**file, **environment}
     sources = [

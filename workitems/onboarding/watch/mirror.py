@@ -1,6 +1,7 @@
-"""Copies scans of the watched table into the work table of an embedded database, which the dashboard reads.
+"""The mirror of `fencewatch watch`: a copy of the user's work table in an embedded database, for the dashboard.
 
-That database exists only while the command runs. Its guard is disabled, since its rows mirror another table.
+That database exists only while the command runs. The triggers that enforce Fencewatch's rules are disabled in it,
+because the copied rows need not obey them.
 """
 
 import base64
@@ -112,7 +113,7 @@ UNLISTED = "unlisted"  # the `flaw` of rows that exceed the listing limit of the
 
 
 class Mirror:
-    """The writer of the mirror. It needs a superuser's autocommit connection to a newly set-up database."""
+    """Writes the local copy of the watched table. Needs a superuser's autocommit connection to a new database."""
 
     def __init__(self, connection: psycopg.Connection[Any], *, longest_claim_seconds: int) -> None:
         self._connection = connection
@@ -124,7 +125,7 @@ class Mirror:
         connection.execute("UPDATE fencewatch.job_type SET progress_seconds = %s", [longest_claim_seconds])
 
     def add_tenants(self, tenants: Iterable[str]) -> None:
-        """Create the tenants that the mirror lacks, each with a random key."""
+        """Create the watched table's tenants in the local copy if they are new, each with a random key for digests."""
         new = set(tenants) - self._tenants
         with self._connection.cursor() as cursor:
             values = [(tenant, *pads(secrets.token_bytes(32))) for tenant in new]
@@ -132,7 +133,7 @@ class Mirror:
         self._tenants |= new
 
     def write(self, scan: Scan) -> None:
-        """Replace the previous scan with this one, writing only the rows that changed."""
+        """Update the local copy of the watched table to match `scan`, writing only the rows that changed."""
         changed = [row for key, row in scan.rows.items() if self._rows.get(key) != row]
         gone, counts, table = self._rows.keys() - scan.rows.keys(), _counts(scan), scan.table
         self.add_tenants(row.tenant_id for row in changed)
@@ -165,7 +166,7 @@ class Mirror:
 
 
 def _counts(scan: Scan) -> dict[Group, tuple[int, float | None]]:
-    """Return the counts of flawed rows, and of each tenant's rows beyond the listing limit of a state."""
+    """Count the watched rows that are malformed or too many to list, with the oldest time, by tenant and state."""
     found = {group: count for group, count in scan.counts.items() if group.flaw}
     listed = Counter((row.tenant_id, row.state) for row in scan.rows.values())
     more: dict[Group, tuple[int, float | None]] = {}
@@ -178,7 +179,7 @@ def _counts(scan: Scan) -> dict[Group, tuple[int, float | None]]:
 
 
 def _hash(text: str | None) -> bytes:
-    """Decode a hex or base64 hash, ignoring a prefix such as `sha256:`. Other text is returned as UTF-8."""
+    """Decode a payload hash from hex or base64, ignoring a prefix such as `sha256:`. Other text is encoded as UTF-8."""
     digits = (text or "").rpartition(":")[2]
     with contextlib.suppress(ValueError):
         return bytes.fromhex(digits)

@@ -1,4 +1,4 @@
-"""The polling loop that keeps the mirror up to date, and survives outages of the watched database."""
+"""The loop of `fencewatch watch` that keeps its copy of the watched table current, and survives database outages."""
 
 import contextlib
 import time
@@ -14,7 +14,7 @@ REST_SECONDS = 2.0  # the minimum time between two scans, and between two partia
 
 
 class Poller:
-    """Scans the watched table repeatedly, and writes each scan to the mirror."""
+    """Scans the watched work table repeatedly, and writes each scan to the local copy that the dashboard reads."""
 
     def __init__(self, source: Source, reader: Reader, mirror: Mirror, *, say: Callable[[str], None]) -> None:
         self._source, self._reader, self._mirror, self._say = source, reader, mirror, say
@@ -23,15 +23,16 @@ class Poller:
         self._error = ""
 
     def run(self) -> None:
-        """Poll until the source is stopped."""
+        """Scan the watched table again and again, until the command shuts down."""
         with contextlib.suppress(Stopped), contextlib.closing(self._source):
             while True:
                 self._source.rest(seconds=max(REST_SECONDS, pause_after(self.poll())))
 
     def poll(self) -> float:
-        """Scan the table once, and publish the result or the error. Return the seconds spent updating the mirror.
+        """Scan the watched table once, and write the result or the error to the local copy that the dashboard reads.
 
-        That time is throttled too, since this machine may also run the watched database or its workers.
+        Return the seconds spent writing. The caller pauses in proportion, so as not to starve the watched database or
+        its workers if they run on this machine too.
         """
         try:
             scan = self._reader.read(meanwhile=self._show_beginning)

@@ -1,7 +1,8 @@
-"""Scans a table's unfinished rows in small slices: along an index if one fits, or else by ranges of heap pages.
+"""Scans a watched table's unfinished rows in small slices: along an index if one fits, or else by heap page ranges.
 
-A scan has no single snapshot. It finds every row that has not changed since it began, so leases are evaluated at its
-start time. It does not rely on timestamps to find changes.
+Each slice is a separate transaction, so a row that changes during a scan may be missed or out of date. Leases are
+therefore compared with the scan's start time: a lease that was renewed during the scan must not look expired. Each scan
+reads all unfinished rows, without relying on timestamps to find changes.
 """
 
 import itertools
@@ -63,7 +64,7 @@ type Key = tuple[str, str]
 
 
 class Row(NamedTuple):
-    """A watched row under the standard column names. Times are Unix seconds; a missing column is None."""
+    """A row of the watched table, with Fencewatch's column names. Times are Unix seconds; a missing column is None."""
 
     tenant_id: str
     operation_id: str
@@ -91,7 +92,10 @@ class Row(NamedTuple):
 
 
 class Group(NamedTuple):
-    """The key by which rows are counted. If `flaw` is `unmapped`, `state` is the watched table's raw value."""
+    """A grouping key for counting the watched table's rows. `flaw` names a defect, such as `no_lease`, or is empty.
+
+    The flaw `unmapped` means a state that Fencewatch does not know; `state` then holds the table's own value.
+    """
 
     tenant_id: str | None
     state: str
@@ -133,7 +137,7 @@ class Reader:
         )  # listed rows that were stalled, unknown or quarantined in some reading
 
     def read(self, *, meanwhile: Callable[[Scan], None] = lambda _: None) -> Scan:
-        """Scan the table once, calling `meanwhile` with the partial result after each slice. Raises as Source.read."""
+        """Scan the watched table once, passing `meanwhile` each partial result. Raises what `Source.read` raises."""
         table = inspect(self._source, self._names)
         has_index = self._trusts_index and self._has_index(table)
         ((clock, replayed),) = self._source.read(_CLOCK)
@@ -152,12 +156,12 @@ class Reader:
         return scan
 
     def _is_sparse(self) -> bool:
-        """Return False if a backlog fills much of the table, so that an index scan would revisit each page often."""
+        """Return whether so few rows are unfinished that an index scan beats reading the table page by page."""
         rows = sum(items for items, _ in self._last.counts.values()) if self._last else 0
         return not self._last or rows <= max(self._last.table.pages, LARGEST) * ROWS_OF_PAGE
 
     def _lasting_bounds(self) -> dict[str, float]:
-        """Return the previous scan's cut-off for listing failed rows, which still applies if that list was full."""
+        """Return how old a failed row may be to get listed, if the last scan found more than can be listed."""
         failed = [row for row in self._last.rows.values() if row.state == State.FAILED_TERMINAL] if self._last else []
         is_full = len(failed) == self._limits[State.FAILED_TERMINAL]
         return {State.FAILED_TERMINAL: max(map(_rank, failed)) + 0.001} if is_full else {}
@@ -205,7 +209,10 @@ class Reader:
     def _slice(
         self, scan: Scan, of_size: Callable[[int], tuple[str, list[str]]], settings: Mapping[str, str]
     ) -> tuple[int, int, list[str] | None]:
-        """Add one slice to the scan. Return its size, its row count, and the key after which the next slice starts."""
+        """Read the next part of the watched table into `scan`, with the query that `of_size` builds for a slice size.
+
+        Return the size used, the number of rows read, and the primary key after which the next slice starts.
+        """
         for left in reversed(range(TRIES)):
             size = self._size
             try:
@@ -231,9 +238,10 @@ class Reader:
         return size, sum(group[-2] for group in counts or ()), last
 
     def _statement(self, scan: Scan, rest: str, *, is_dense: bool, last: str = "NULL") -> str:
-        """Return the query that counts a slice's unfinished rows, and fetches those that may be listed.
+        """Return the query that counts the unfinished rows in a slice of the watched table, and fetches those to list.
 
-        If `is_dense`, most rows are unfinished, and reading the slice twice is cheaper than materialising it.
+        `rest` is the SQL that selects the slice, and `last` a subquery for its last key. With `is_dense` (most rows are
+        unfinished), the slice is read twice, which is cheaper than materialising it.
         """
         table = scan.table
         ranks = {state: f"coalesce({order}, '-infinity')" for state, order in _ORDER.items()}
@@ -256,9 +264,10 @@ SELECT (SELECT json_agg(json_build_array(CASE WHEN octet_length(tenant_id) <= 12
 """
 
     def _follow_up(self, scan: Scan) -> None:
-        """Look up the rows that the previous scan listed and this one missed.
+        """Look up by key the watched table's rows that the previous scan listed and this one missed.
 
-        Such rows have succeeded, were deleted, exceed a limit, or have moved to a page that was already scanned.
+        Such a row has succeeded, was deleted, is beyond the number of rows listed for its state, or has moved to a heap
+        page that was already scanned.
         """
         known = self._last.rows if self._last else {}
         table, found = scan.table, list[Row]()
@@ -285,7 +294,7 @@ SELECT (SELECT json_agg(json_build_array(CASE WHEN octet_length(tenant_id) <= 12
         }
 
     def _add(self, scan: Scan, rows: Iterable[Row]) -> None:
-        """Add rows, and drop those that are now beyond the limit of their state."""
+        """Add rows to `scan`, then trim each state to the maximum number of rows that the dashboard lists for it."""
         new = {row.key: row for row in rows}
         scan.rows |= new
         for state in {row.state for row in new.values()}:

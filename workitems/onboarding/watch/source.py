@@ -61,12 +61,12 @@ def parse_url(url: str) -> dict[str, str]:
 
 
 def cause_of(error: Exception) -> str:
-    """Return the first line of an error's message. Later lines may quote a statement or a row."""
+    """Return only the first line of a database error's message, because later lines may quote SQL or row data."""
     return str(error).strip().partition("\n")[0].removeprefix("connection failed: ").rstrip(".")
 
 
 def pause_after(seconds: float) -> float:
-    """Return the pause after `seconds` of work. It is capped, in case this process was suspended meanwhile."""
+    """Return how long to pause after `seconds` of work, to limit the load. Capped, as a suspend inflates `seconds`."""
     return PAUSE_FACTOR * min(seconds, LONGEST_SECONDS + 1)
 
 
@@ -83,9 +83,10 @@ class Source:
     def read(
         self, statement: str | sql.Composable, values: Sequence[Any] = (), settings: Mapping[str, str] | None = None
     ) -> list[Any]:
-        """Wait out the previous pause, then run one statement with `$n` parameters and return its rows.
+        """Run one read-only statement with `$n` parameters on the watched database, and return its rows.
 
-        Raises psycopg.Error, CannotWatch or Stopped.
+        To limit the load, it first pauses in proportion to the previous statement's duration. `settings` are PostgreSQL
+        settings for this transaction. Raises psycopg.Error, CannotWatch or Stopped.
         """
         self.rest()
         connection = self._connection = self._connection or self._connect()
@@ -100,7 +101,7 @@ class Source:
             self._free_at = time.monotonic() + pause_after(self.last_seconds)
 
     def rest(self, *, seconds: float = 0.0) -> None:
-        """Wait out the previous pause, but at least `seconds`. Raises Stopped."""
+        """Sleep until the throttle allows the next statement, and at least `seconds`. Raises Stopped on shutdown."""
         if self._ends.wait(max(seconds, self._free_at - time.monotonic())):
             raise Stopped
 

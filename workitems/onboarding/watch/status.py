@@ -1,4 +1,4 @@
-"""The mirror's status for the dashboard: its age, and the rows that it does not list."""
+"""How current and complete the dashboard's copy of a watched table is: its age, and the rows that it omits."""
 
 import datetime
 from collections.abc import Sequence
@@ -29,7 +29,7 @@ _NEED_NO_OPERATOR = (State.QUEUED, State.FAILED_TERMINAL)
 
 @dataclass(frozen=True)
 class Count:
-    """The number of rows in one state that are either not listed, or listed with a flaw."""
+    """A count of watched rows in one state that are malformed, or too many to list. `flaw` says which."""
 
     state: str
     flaw: str
@@ -38,7 +38,7 @@ class Count:
 
     @property
     def may_hide_problems(self) -> bool:
-        """True if some of these rows may need an operator without any overview tile showing it."""
+        """True if some of these rows may need an operator, although the dashboard's overview does not flag them."""
         return self.flaw in (*NOT_LISTED, "no_attempts") or (
             self.flaw == UNLISTED and self.state not in _NEED_NO_OPERATOR
         )
@@ -46,7 +46,7 @@ class Count:
 
 @dataclass(frozen=True)
 class Status:
-    """The status of the latest scan, as visible to the current user. `at` is None before the first scan."""
+    """The status of the latest scan of the watched table, for the current user. `at` is None before the first scan."""
 
     table: str
     absent: Sequence[str]
@@ -74,12 +74,12 @@ class Status:
 
     @property
     def is_slow(self) -> bool:
-        """True if scans are slow because the index is missing."""
+        """True if scans are slow because the watched table has no index on its unfinished rows."""
         return not self.has_index and self.took_seconds > SLOW_SECONDS
 
     @property
     def is_uncertain(self) -> bool:
-        """True if the mirror is too stale or incomplete for the dashboard to report that nothing needs attention."""
+        """True if the copy of the watched table is too stale or incomplete for the dashboard to say all is well."""
         is_partial = self.hides_rows or any(count.may_hide_problems for count in self.counts)
         return self.is_stale or self.lags or not self.is_complete or is_partial
 
@@ -89,7 +89,7 @@ class Status:
         return repr((replace(self, age_seconds=0), self.is_stale))
 
     def corrected(self, overview: Overview) -> Overview:
-        """Return the overview with unlisted rows added to its counts, and without rates, which need a history."""
+        """Adjust the dashboard's overview for a watched table: count unlisted rows too, and omit rates (no history)."""
         unlisted = {count.state: count for count in self.counts if count.flaw == UNLISTED}
         cut = {*unlisted, *(("stalled", "without_progress") if State.CLAIMED in unlisted else ())}
 
@@ -107,6 +107,6 @@ class Status:
 
 
 def status() -> Status:
-    """Read the mirror's status. Call this inside the user's database context."""
+    """Return the status of the watched table's latest scan. Row-level security must already identify the user."""
     counts = [Count(*count) for count in fetch_all(_COUNTS, using=DASHBOARD)]
     return Status(*fetch_row(_STATUS, using=DASHBOARD), counts)  # type: ignore[call-arg]

@@ -59,7 +59,7 @@ _PART = r'(?:"(?:[^"]|"")+"|[^\s."]+)'
 
 @dataclass(frozen=True, kw_only=True)
 class Names:
-    """The naming options of a watched table. `columns` is keyed by standard name, `states` by the table's own value."""
+    """How a watched table's names map to Fencewatch's: `columns` from ours to the table's, `states` the other way."""
 
     table: str = "work_item"
     columns: Mapping[str, str] = field(default_factory=dict)
@@ -127,13 +127,13 @@ class Table:
 
     @property
     def index(self) -> str:
-        """The CREATE INDEX statement that makes scans cheap."""
+        """The CREATE INDEX statement, suggested to the user, that makes scanning the unfinished rows cheap."""
         key = ", ".join(column.quoted for column in self.key)
         return f"CREATE INDEX CONCURRENTLY ON {self.name} ({key}) WHERE {self.unfinished};"
 
     @property
     def selected(self) -> str:
-        """A select list with the standard column names. Times are Unix seconds; an unmapped `state` is null."""
+        """A SELECT list that renames the columns to Fencewatch's. Times are Unix seconds; an unknown state is NULL."""
         own = f"{self.columns['state'].quoted}::text"
         arms = " ".join(f"WHEN {_literal(yours)} THEN '{usual}'" for yours, usual in self.states.items())
         values = {name: self._value(name) for name in COLUMNS} | {"state": f"CASE {own} {arms} END", "own_state": own}
@@ -201,7 +201,7 @@ def _columns(table: str, present: Mapping[str, Column], given: Mapping[str, str]
 
 
 def _states(column: Column, given: Mapping[str, str]) -> dict[str, str]:
-    """Map the state column's values to standard states: as `given`, and otherwise by equal name."""
+    """Map the values of a watched table's state column to Fencewatch's states: as `given`, or else by equal name."""
     if column.labels and (wrong := [yours for yours in given if yours not in column.labels]):
         raise CannotWatch(f"--state names {wrong[0]}, but {column.name} can only be {', '.join(column.labels)}.")
     possible = list(State) if column.category == "S" else [state for state in State if state in column.labels]

@@ -1,4 +1,4 @@
-"""The doctor's check that some role can dump the whole database."""
+"""The `fencewatch doctor` check that some database role can dump the whole database."""
 
 import shlex
 
@@ -9,7 +9,7 @@ from fencewatch.workitems.readiness.doctor.findings import Finding, Findings, as
 
 
 def backups() -> Findings:
-    """Report the roles that can take a complete dump, or how to create one. It cannot see whether backups are taken."""
+    """Report the roles that can take a complete pg_dump, or how to create one. Does not check that dumps are taken."""
     with connections["owner"].cursor() as cursor:
         readers = backup.readers(cursor)
     for reader in readers:

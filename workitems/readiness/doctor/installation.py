@@ -1,6 +1,7 @@
-"""The doctor's list of checks, most of the checks themselves, and the loop that runs them.
+"""The list of checks of `fencewatch doctor`, most of the checks themselves, and the loop that runs them.
 
-A check yields its findings, or nothing if all is well. An exception that it raises is reported as a finding too.
+A check yields a `Finding` (a line of output) for each problem, or nothing if all is well. An exception that it raises
+is reported as a problem too.
 """
 
 import re
@@ -245,7 +246,7 @@ def _users() -> Findings:
 
 @dataclass(frozen=True)
 class Check:
-    """One check of the doctor. `ok` is its message if it finds nothing. A failed `is_needed` check ends the run."""
+    """A doctor check. `ok` is printed if it finds nothing. With `is_needed`, its failure skips the later checks."""
 
     name: str
     run: Callable[[], Findings]
@@ -284,7 +285,7 @@ CHECKS = (
 
 
 def run_checks(checks: Sequence[Check] = CHECKS) -> Iterator[tuple[str, Finding]]:
-    """Run the checks in order, and yield each finding with the name of its check. Never raises."""
+    """Run the doctor's checks in order, and yield (check name, result line) pairs. Never raises."""
     for number, check in enumerate(checks, start=1):
         try:
             found = list(check.run()) or [Finding("ok", check.ok)]

@@ -1,4 +1,4 @@
-"""The doctor's check of read replicas."""
+"""The `fencewatch doctor` check that the dashboard can use its read replicas."""
 
 import time
 from collections.abc import Iterator
@@ -21,7 +21,7 @@ NEXT_STEPS = {
 
 
 def check_replicas() -> Iterator[tuple[str, Finding]]:
-    """Yield a finding for each replica that this host's dashboard is configured to read."""
+    """Yield a name and a doctor result for each read replica that this host's dashboard is configured to use."""
     return ((REPLICA + name, _finding(name)) for name in with_replica())
 
 

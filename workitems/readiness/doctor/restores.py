@@ -1,4 +1,4 @@
-"""Checks for a restored, and therefore suspended, database."""
+"""Checks for a database that was restored from a backup, and so is suspended until an administrator resumes it."""
 
 import os
 
@@ -12,7 +12,11 @@ from fencewatch.workitems.readiness.doctor.findings import Finding, Findings
 
 
 def restore() -> Findings:
-    """Compare the high-water marks with the database, and check that this host can write the mark file."""
+    """Report whether the database is suspended after a restore, and whether this host could detect a restore.
+
+    Detection compares the database with its high-water marks: records of how far it had advanced, one of them in a file
+    that this host must be able to write.
+    """
     with transaction.atomic(using="owner"), connections["owner"].cursor() as cursor:
         cursor.execute("SET TRANSACTION READ ONLY")  # so that the doctor cannot suspend the database
         because = marks.check_in(using="owner", advance=False, force=True)
@@ -29,8 +33,8 @@ def restore() -> Findings:
 
 
 def _file_fault() -> str:
-    """Return why the mark file is unusable, or "". Never create it: workers might not be able to write our file."""
-    file = mark_file.path()
+    """Return why the file that detects restores is unusable, or "". Does not create the file."""
+    file = mark_file.path()  # if we created it, workers might not be allowed to write it
     if file is None or os.path.exists(file):
         return mark_file.MarkFile("", creates=False).error
     return "" if os.access(file.parent, os.W_OK) else f"{file} cannot be created."

@@ -17,7 +17,7 @@ ONLY_IN_MAIN = ("fencewatch.env", "broker", "project", "key records", "attestati
 
 
 def check_all_shards() -> Iterator[tuple[str, Finding]]:
-    """Run all checks on every selected shard, and yield each finding with the name of its check."""
+    """Run the doctor's checks on each shard (or only on that of `--in`), and yield (check name, result line) pairs."""
     if not shards.is_sharded() or "owner" not in connections.settings:
         found = []
         for about, finding in run_checks():

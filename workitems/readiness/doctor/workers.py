@@ -31,13 +31,13 @@ def workers() -> Findings:
 
 
 def double_effects() -> Findings:
-    """Report open double effects: items whose effect happened twice."""
+    """Report the items whose effect is known to have happened twice, and that no operator has resolved yet."""
     for doubles in open_doubles(None, using="owner"):
         yield Finding("WRONG", f"{doubles.title}. {doubles.next_step} The oldest is /work/{doubles.oldest[0]}/")
 
 
 def key_records() -> Findings:
-    """Report key records (a provider's idempotency guarantee) that have expired or expire soon."""
+    """Report job types whose record of how long the provider remembers idempotency keys has expired or expires soon."""
     (at,) = ask("SELECT clock_timestamp()")
     for facts in ending_facts(at=at, using="owner"):
         is_over = facts.key_is_over(at)
@@ -51,7 +51,7 @@ def key_records() -> Findings:
 
 
 def attestations() -> Findings:
-    """Report readiness attestations that expire soon."""
+    """Report attestations (facts that users declare about a job type, such as its owner) that expire soon."""
     if soon := expiring(at=ask("SELECT clock_timestamp()")[0], using="owner"):
         says = f"{soon.statements:,} to confirm again by {soon.first_on}."
         says += f" {', '.join(soon.owners)} can do so on the dashboard, or:"

@@ -45,7 +45,7 @@ def _timeline() -> int:
 
 
 def _await_promotion(before: int) -> None:
-    """Wait until the owner's DSN reaches a server whose timeline is newer than `before`."""
+    """Wait until a standby is promoted: the owner role's DSN then reaches a PostgreSQL timeline newer than `before`."""
     deadline = time.monotonic() + TIMEOUT_SECONDS
     while True:
         connections.close_all()

@@ -1,4 +1,4 @@
-"""Preparation of a drill: choosing its database, and finding the job type's sample."""
+"""Preparation of a drill: choosing its database, and finding the job type's `@drill` declaration."""
 
 from django.core.management.base import CommandError
 from django.db import connections
@@ -21,9 +21,10 @@ def use_test_database(test_database: str) -> None:
 
 
 def find_sample(name: str) -> Sample:
-    """Return a job type's drill sample, and register the job type if it is new.
+    """Return the `@drill` declaration of the job type `name`, and register the job type in the database if it is new.
 
-    Raise CommandError if it is unknown or has no `@drill`, and JobTypesDiffer if the database has another definition.
+    Raises CommandError if the job type is unknown or has no `@drill`, and JobTypesDiffer if the database has another
+    definition of it.
     """
     job = registry.load(job_modules()).get(name)
     if job is None:

@@ -1,6 +1,7 @@
 """Forked child processes for drills, which can be paused and killed like real workers.
 
-All code that touches the target runs in a child, so that the parent has no connection for its children to inherit.
+All code that calls the job's target system runs in a child. Otherwise the parent would open connections to it, and
+later children would inherit and share them.
 """
 
 import ctypes

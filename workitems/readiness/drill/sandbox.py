@@ -1,6 +1,7 @@
 """A drill's isolated data: a temporary copy of the job type, two tenants, and their items.
 
-No other worker knows the copy, so none claims its items. If the drill is killed, the keeper cleans up (drills.sql).
+Regular workers do not know the copied job type, so they never claim its items. If the drill is killed, the keeper
+deletes this data (drills.sql).
 """
 
 from collections.abc import Iterator
@@ -52,7 +53,7 @@ class Sandbox:
         sync({self.copy.name: self.copy}, reason="a drill")
 
     def operation(self, key: str, *, tenant: int = 0) -> Operation:
-        """Create an operation for `key`, with an id of the same form as in production."""
+        """Create a drill `Operation` for the business key `key`, with an id of the same form as in production."""
         self.made += 1
         key = f"drill-{self.run}-{key}"
         tenant_id, operation_id = self.tenants[tenant], f"{self.job.name}/{key}"
@@ -89,7 +90,7 @@ class Sandbox:
         return int(fetch_value(query, [self.copy.name], using="owner"))
 
     def sweep(self) -> None:
-        """Sweep the items that have no attempt left, as the keeper does every minute."""
+        """Requeue, fail or mark unknown the items with an expired lease and no attempts left, as the keeper does."""
         protocol.sweep(using="keeper")
 
 
@@ -128,6 +129,6 @@ def sandbox(job: JobType) -> Iterator[Sandbox]:
 
 
 def forget(copy: str) -> None:
-    """Delete all data of the drill whose job type copy has this name."""
+    """Delete all data of a drill. `copy` is the name of the temporary job type that it created."""
     while fetch_value("SELECT fencewatch.forget_drills(%s, %s)", [_ROWS, copy], using="keeper") >= _ROWS:
         pass

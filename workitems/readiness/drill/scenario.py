@@ -1,4 +1,4 @@
-"""The steps of a drill. The worker faults are injected concurrently, so that the drill waits for only one lease."""
+"""The steps of a drill. All workers are paused or killed at once, so that it waits for only one lease expiry."""
 
 import math
 import time
@@ -23,7 +23,7 @@ _OPEN = "(state = 'queued' AND pending_since IS NULL OR state = 'claimed' AND le
 
 @dataclass(kw_only=True)
 class Trial:
-    """The observations from one injected fault. `counted` is each operation's effect count, or None if uncounted."""
+    """What a drill observed for one injected fault. `counted` is each operation's number of effects, if counted."""
 
     operations: Sequence[Operation]
     bodies: Sequence[bytes] = ()
@@ -82,7 +82,7 @@ class Scenario:
         return self.trials[fault]
 
     def _same_key(self) -> float:
-        """Enqueue one operation four times, and run it. Return the handler's duration in seconds."""
+        """Test repeated enqueues of one operation, the last with another payload. Return the handler's run time."""
         self.enqueue("same_key")
         self.enqueue("same_key")
         with workers.work(self.sandbox.job, self.sandbox.copy) as process:
@@ -127,14 +127,14 @@ class Scenario:
         self._run_rest()
 
     def count(self, trials: Sequence[Trial]) -> None:
-        """Record the final state of each trial's items, and count their effects."""
+        """Record in each `Trial` (one injected fault) the final state of its items and the number of their effects."""
         for trial, counted in zip(trials, self._count(trials), strict=True):
             trial.outcomes = [self.sandbox.outcome(operation) for operation in trial.operations]
             trial.was_found = self.sandbox.was_found(trial.operations[0])
             trial.counted = counted
 
     def enqueue(self, fault: str) -> None:
-        """Enqueue a fault's operations with their current payloads."""
+        """Enqueue the operations that `prepare` created for this injected fault, and record the responses."""
         trial = self.trials[fault]
         for operation, body in zip(trial.operations, trial.bodies, strict=True):
             trial.answers.append(self.sandbox.enqueue(operation, body))
@@ -151,7 +151,7 @@ class Scenario:
             self.sandbox.sweep()
 
     def _count(self, trials: Sequence[Trial]) -> list[list[int] | None]:
-        """Return the effect counts of each trial's operations, or None for each if the drill has no counter."""
+        """Count the effects of each fault's operations at the target. Gives None per fault if `@drill` cannot count."""
         count = self.sample.count
         if count is None:
             return [None] * len(trials)

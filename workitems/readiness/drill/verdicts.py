@@ -43,7 +43,7 @@ _OF_TARGET = {
 
 @dataclass(frozen=True, kw_only=True)
 class Result:
-    """The verdict on one injected fault. `says` gives the counts, and the fix if the job type failed."""
+    """The verdict on one injected fault. `says` gives the number of effects, and the fix if the job type failed."""
 
     fault: str
     passed: bool
@@ -92,18 +92,18 @@ def _failure_in(fault: str, trial: Trial, job: JobType) -> str | None:
 
 
 def _right_states(fault: str, job: JobType) -> tuple[State, ...]:
-    """Return the acceptable final states. `unknown` is acceptable after a fault that may have hidden an effect."""
+    """Return the states in which a drill's item may end. `unknown` is one if the fault leaves the effect in doubt."""
     hides = fault in ("late", "kill", "failover") and job.target not in (Target.A, Target.E)
     return (State.SUCCEEDED, State.UNKNOWN) if hides else (State.SUCCEEDED,)
 
 
 def _was_overtaken(trial: Trial) -> bool:
-    """Return whether another worker produced the effect before the late write."""
+    """Return whether the worker that took an item over produced its effect before the paused worker resumed."""
     return bool(trial.counted_before) or (trial.counted_before is None and trial.outcomes[0][0] == State.SUCCEEDED)
 
 
 def _is_late(trial: Trial) -> bool:
-    """Return whether every operation had produced its effect once the late write was done."""
+    """Return whether every operation had an effect at the end of the drill, after the paused worker had resumed."""
     return trial.counted is not None and min(trial.counted) > 0
 
 

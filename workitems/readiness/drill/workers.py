@@ -38,9 +38,10 @@ class AttemptResult:
 
 
 def work(job: JobType, copy: JobType, *, until: Point | None = None, dies: bool = False) -> Process:
-    """Start a worker process for one item of `copy`. At the point `until`, it pauses, or is killed if `dies`.
+    """Start a worker process that runs one item of `copy`, the drill's temporary copy of the job type `job`.
 
-    The process's result is a `AttemptResult`, or None if no item was due.
+    At the point `until`, it pauses, or is killed if `dies`. The process's result is an `AttemptResult`, or None if no
+    item was due.
     """
 
     def run(process: Process) -> AttemptResult | None:
@@ -104,7 +105,7 @@ def _work(
 
 
 def _handler(job: JobType, reached: Callable[[Point], None], *, until: Point | None) -> Any:
-    """Wrap the job's handler. Targets A and E record no `begin`, so their pause points surround the handler."""
+    """Wrap a handler of target type A or E so that it calls `reached` wherever a drill may pause or kill the worker."""
     handler: Any = job.handler
 
     def in_transaction(work: Any) -> Any:
@@ -132,7 +133,7 @@ def _handler(job: JobType, reached: Callable[[Point], None], *, until: Point | N
 
 @dataclass(frozen=True)
 class _Store:
-    """A payload store wrapper that calls `reads` after each read, which is a worker's first step after its claim."""
+    """A payload store that calls `reads` after each read, so that a drill can pause a worker right after its claim."""
 
     store: PayloadStore
     reads: Callable[[], None]
