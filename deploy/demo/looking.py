@@ -46,7 +46,7 @@ def run_shadow(broker_url: str, *, folder: Path, port: int, say: Say) -> None:
             passwords = {PERSON: set_password(connection, PERSON, get_hasher())}
         programs = {
             "the watcher": Program((*FENCEWATCH, "shadow"), installed.environment),
-            "the pages": Program((*FENCEWATCH, "web"), installed.environment),
+            "the dashboard": Program((*FENCEWATCH, "web"), installed.environment),
         }
         serve(programs, url=f"http://127.0.0.1:{port}/shadow/", passwords=passwords, say=say)
 

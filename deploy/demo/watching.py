@@ -98,7 +98,7 @@ def watch(
             os.environ["FENCEWATCH_ENV_FILE"] = installed.environment["FENCEWATCH_ENV_FILE"]
             variables = environment_file.needed_by("pages", {**environment_file.read(), **installed.environment})
             with _polling(Poller(source, Reader(source, names), mirror, say=say), ends=ends):
-                pages = {"the pages": Program(PAGES, variables)}
+                pages = {"the dashboard": Program(PAGES, variables)}
                 looking.serve(pages, url=f"http://127.0.0.1:{port}/", passwords=passwords, say=say)
 
 

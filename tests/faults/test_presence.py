@@ -15,7 +15,7 @@ JOBS = {"FENCEWATCH_JOB_MODULES": "tests.faults.jobs"}
 
 
 def kinds() -> list[str]:
-    return [trouble.kind for trouble in common_problems()]
+    return [problem.kind for problem in common_problems()]
 
 
 def test_a_missing_worker_and_a_stopped_beat_are_reported(start_celery: StartProcess, superuser: Any) -> None:

@@ -62,12 +62,12 @@ def _suspensions(request: Any) -> dict[str, str]:
 
 
 def _banner(request: HttpRequest) -> str:
-    troubles = {
+    problems = {
         name: HealthProblem(kind=SUSPENDED, since=None, because=why) for name, why in _suspensions(request).items()
     }
-    if not troubles:
+    if not problems:
         return ""
-    return render_to_string("dashboard/_suspended.html", {"troubles": troubles, "is_update": is_htmx(request)})
+    return render_to_string("dashboard/_suspended.html", {"problems": problems, "is_update": is_htmx(request)})
 
 
 def _tag(request: PersonRequest, stamp: str) -> str:

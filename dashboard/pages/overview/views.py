@@ -119,7 +119,7 @@ def _read(scope: overview.Scope) -> _Read:
         )
         warnings: dict[str, Any] = {
             "database": shards.shown_name(),
-            "troubles": parts.read("whether workers run", problems_outside_work_table) if wrong is None else wrong,
+            "problems": parts.read("whether workers run", problems_outside_work_table) if wrong is None else wrong,
             "doubles": doubles or (),
             "silent": parts.read("failing notifications", _failing_channels) or [],
             "late": late,
@@ -127,8 +127,8 @@ def _read(scope: overview.Scope) -> _Read:
             "statements": parts.read("expiring attestations", lambda: expiring(at=seen.at)),
             "left_out": seen.left_out + parts.left_out,
         }
-    if is_suspended(warnings["troubles"] or ()):  # a banner reports it; other warnings would mislead
-        warnings |= {"is_suspended": True, "troubles": (), "silent": [], "late": None}
+    if is_suspended(warnings["problems"] or ()):  # a banner reports it; other warnings would mislead
+        warnings |= {"is_suspended": True, "problems": (), "silent": [], "late": None}
         seen = replace(seen, causes=())  # nobody can act on them now; the tiles still count their items
     names = names_of(person for cause in seen.causes for person in cause.people)
     stamp = stamp_of(seen.at, seen.stamp, warnings, bucket_seconds=60)
@@ -188,7 +188,7 @@ def _draw(found: _Read, causes: Sequence[Waiting], shows: dict[str, Any]) -> str
             render_to_string("dashboard/_warnings.html", one | {"at": found.overview.at}) for one in found.warnings
         ],
         "is_partial": shows["lacks"] or any(one["left_out"] or one.get("is_suspended") for one in found.warnings),
-        "has_troubles": any(one["troubles"] for one in found.warnings),
+        "has_problems": any(one["problems"] for one in found.warnings),
         "has_doubles": any(one["doubles"] for one in found.warnings),
         "has_ended_key": any(key.is_over for one in found.warnings for key in one["ending_keys"]),
         "take": VERBS["take"],

@@ -110,7 +110,7 @@ def _payload_shown(found: RevealedPayload | None) -> dict[str, Any]:
     """Return the template context for a revealed payload, truncated to `PAYLOAD_SHOWN` bytes."""
     if found is None:
         return {"revealed": None}
-    body, store = found.body, payload_store("default")
+    body, store = found.body, payload_store(DASHBOARD)
     if body is None and not isinstance(store, PostgresPayloads):
         try:
             body = store.get(tenant_id=found.tenant_id, payload_ref=found.payload_ref)

@@ -58,7 +58,7 @@ def test_an_open_page_gets_the_banner_and_loses_it(ada: Client, superuser: Any) 
     suspend(superuser)
     second = poll(first)
     assert TITLE in second.text
-    assert 'id="suspended" class="troubles" hx-swap-oob' in second.text
+    assert 'id="suspended" class="problems" hx-swap-oob' in second.text
     restore()
     assert '<div id="suspended" hx-swap-oob="outerMorph" hidden>' in poll(second).text
 
