@@ -46,7 +46,7 @@ def for_waiting(state: str, *, can_ask: bool = True) -> str:
 
 
 def for_refusal(because: str | None) -> str:
-    """Return the runbook name for a refused action's reason code, or "" if it needs none."""
+    """Return the name of the runbook for an operator action refused with the code `because`, or "" if it has none."""
     return _OF_REFUSAL.get(because or "", "")
 
 

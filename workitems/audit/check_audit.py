@@ -65,15 +65,15 @@ STRING = re.compile(r'"[^"]*"')
 
 
 class Wrong(Exception):
-    """Verification failed: the proof or export is inconsistent. The message says where."""
+    """An audit proof or export failed verification because it is inconsistent. The message says where."""
 
 
 class Unchecked(Exception):
-    """Verification could not be performed. The message says why."""
+    """An audit proof or export could not be checked at all, so its validity is unknown. The message says why."""
 
 
 class Chain:
-    """The audit log's seals (Merkle checkpoints) in order, packed into 88 bytes each as an export may have millions."""
+    """The audit log's seals, in order. Each is packed into 88 bytes, because an export may contain millions."""
 
     def __init__(self):
         self.numbers, self.counts, self.hashes = array.array("Q"), array.array("Q"), bytearray()
@@ -142,7 +142,7 @@ def json_of(text, name, first_line=1):
 
 
 def lines_of(archive, name):
-    """Yield the parsed lines of a JSON Lines file in the ZIP."""
+    """Yield each parsed line of the JSON Lines file `name` in the ZIP file `archive`."""
     with archive.open(name) as file:
         lines = io.BufferedReader(file, 1 << 16)
         for number, line in enumerate(iter(lambda: lines.readline(MAX_BYTES + 1), b""), 1):
@@ -216,7 +216,7 @@ def check_entry(line, seals):
 
 
 def chain_of(document, chain):
-    """Verify that each seal follows from the one before. Return the Chain, and a text about any database restores."""
+    """Verify that each seal follows from the previous one. Return them as a Chain, and a text about any restores."""
     seals, before, last = Chain(), bytes.fromhex(document["previous"]), None
     restores = document.get("restores", ())
     after_gap = {line["seal"] for line in restores if facts_of(line).get("last_seal") == line["seal"] - 1}
@@ -246,14 +246,14 @@ def check_restore(line, seals):
 
 
 def read_signed(text):
-    """Split a signed note into its body, the body's lines, and its signatures."""
+    """Split a signed note (a text followed by signature lines) into its body, the body's lines and its signatures."""
     body, _, signed = text.partition("\n\n")
     pairs = [line[len(DASH) :].partition(" ") for line in signed.splitlines() if line.startswith(DASH)]
     return body + "\n", body.split("\n"), [(name, base64.b64decode(encoded)) for name, _, encoded in pairs]
 
 
 def signed_by(note, key):
-    """Return True if `key` signed `note`, which is a result of read_signed."""
+    """Return True if a signed text, as parsed by `read_signed`, carries a valid signature of the public key `key`."""
     from cryptography.exceptions import InvalidSignature
     from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
 
@@ -282,7 +282,7 @@ def read_note(note):
 
 
 def check_note(text, keys):
-    """Return a checkpoint note's fields, after verifying that one of `keys` signed it (unless `keys` is None)."""
+    """Parse a signed audit checkpoint into its fields. Unless `keys` is None, verify that one of them signed it."""
     note = read_signed(text)
     fields = read_note(note)
     if keys is not None and not any(signed_by(note, key) for key in keys):
@@ -326,7 +326,10 @@ def keys_of(options):
 
 
 def with_successors(keys, rotations):
-    """Add to the trusted `keys` those that replaced them. Both keys must have signed each note in `rotations`."""
+    """Extend the trusted public `keys` with the keys that have replaced them, and return the list.
+
+    Each text in `rotations` announces one replacement, and must be signed by both the old key and the new one.
+    """
     unread = [read_signed(text) for text in rotations]
     while True:
         for note in unread:
@@ -357,7 +360,7 @@ def require_in_chain(fields, seals):
 
 
 def check_proof(document, keys):
-    """Verify a proof document, and return the result as a sentence."""
+    """Verify a JSON document that proves that an entry is in the audit log. Return the result as a sentence."""
     if document.get("format") != "fencewatch-proof 1":
         raise Wrong("this is no proof of format 1")
     seals, told = chain_of(document, document["chain"])
@@ -373,7 +376,7 @@ def check_proof(document, keys):
 
 
 def check_export(archive, keys):
-    """Verify an exported ZIP, and return the result as a sentence."""
+    """Verify a ZIP export of the audit log against the public `keys`, and return the result as a sentence."""
     if archive.getinfo("seals.jsonl").file_size > MAX_SEALS_BYTES:
         raise Unchecked("seals.jsonl is larger than 2 GiB")
     with archive.open("manifest.json") as file:
@@ -407,7 +410,7 @@ def check_export(archive, keys):
 
 
 def check_file(path, keys):
-    """Verify a proof or an export, and return the result as a sentence."""
+    """Verify a file that holds an audit entry's proof or an audit log export. Return the result as a sentence."""
     if not (os.path.isfile(path) and zipfile.is_zipfile(path)):
         return check_proof(json_of(read_file(path, MAX_DOCUMENT_BYTES), "the proof"), keys)
     with ZipInPieces(io.FileIO(path)) as file, zipfile.ZipFile(file) as archive:

@@ -53,7 +53,7 @@ class Seal:
 
     @property
     def checkpoint(self) -> Checkpoint:
-        """This seal as a `Checkpoint`: the fields that verification compares with the copy outside the database."""
+        """This seal's number, entry total, hash and time, for comparison with a checkpoint that was published."""
         return Checkpoint(
             seal_id=self.seal_id, entries_total=self.entries_total, chained=self.chained, sealed_at=self.sealed_at
         )
@@ -79,7 +79,7 @@ class Seal:
 
 @dataclass(frozen=True, kw_only=True)
 class Rotation:
-    """The replacement of a signing key, in a note signed by both keys. The old key is valid up to seal `after_seal`."""
+    """A note, signed by both keys, that audit signing key `new` replaces `old` after the seal number `after_seal`."""
 
     old: PublicKey
     new: PublicKey

@@ -140,12 +140,12 @@ class Entry:
 
     @property
     def item(self) -> str:
-        """The work item's full digest for its link, or ''."""
+        """The full digest of the work item that this audit entry is about, for a link to it. '' if there is none."""
         return full(bytes(self.op_digest)) if self.op_digest else ""
 
     @property
     def item_short(self) -> str:
-        """The work item's short digest for display, or ''."""
+        """The short digest of the work item that this audit entry is about, for display. '' if there is none."""
         return show(bytes(self.op_digest)) if self.op_digest else ""
 
     @property
@@ -155,14 +155,14 @@ class Entry:
 
     @property
     def has_change(self) -> bool:
-        """True if the entry records a work item's state or fence."""
+        """True if this audit entry includes the state or the fence of a work item."""
         return any(
             value is not None for value in (self.state_before, self.state_after, self.fence_before, self.fence_after)
         )
 
     @property
     def about(self) -> str:
-        """A short text for what the entry is about, such as a job type or a role. Empty if that is an item or user."""
+        """A short name for this audit entry's subject, such as a job type or role. Empty for an item or a user."""
         facts = self._facts
         if "erasure" in facts:
             number = (facts.get("found") or facts.get("erased") or {}).get("operations")
@@ -245,7 +245,10 @@ def keys(
     ascending: bool,
     up_to_seal: int | None = None,
 ) -> list[tuple[datetime.datetime, int]]:
-    """Return (time, id) of the next `take` matching entries after `position`, in seals up to `up_to_seal` if given."""
+    """Return the (time, id) sort keys of the next `take` audit entries in `scope` that match `filters`.
+
+    The listing continues after `position`. With `up_to_seal`, it has only entries sealed by that or an earlier seal.
+    """
     allowed = scope.only(filters.tenant)
     if allowed.is_empty:
         return []

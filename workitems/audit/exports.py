@@ -55,9 +55,10 @@ class ExportBroken(FencewatchError):
 
 @dataclass(frozen=True, kw_only=True)
 class Export:
-    """An audit log export as `begin` returns it. `outcome` is `applied`, or `refused` or `busy` with a reason code.
+    """The result of starting an export of the audit log.
 
-    The export contains the entries in `scope` that were sealed up to and including seal `up_to_seal`.
+    `outcome` is `applied`, or else `refused` or `busy` with a reason code in `because`. The export contains the entries
+    of the tenants in `scope` that were sealed up to and including seal number `up_to_seal`.
     """
 
     outcome: str
@@ -69,7 +70,10 @@ class Export:
 
 
 def begin(filters: EntryFilters, *, form: str, reason: str) -> Export:
-    """Audit the start of an export, which fixes the entries that it contains. Needs `operator_context(writes=True)`."""
+    """Start an export of the audit log in the file format `form`, and record that in an audit entry.
+
+    This determines which entries the export contains. Call it inside `operator_context(writes=True)`.
+    """
     sql = (
         "SELECT outcome, because, export_id, up_to_seal, every_tenant, tenants, clock_timestamp()"
         " FROM fencewatch.begin_export(%(form)s, %(filter)s::jsonb, %(tenant)s, %(reason)s)"
@@ -81,7 +85,10 @@ def begin(filters: EntryFilters, *, form: str, reason: str) -> Export:
 
 
 def end(export: Export, *, rows: int, sha256: bytes, whole: bool) -> bool:
-    """Audit the end of an export, or return False if that was already done. Needs `operator_context(writes=True)`."""
+    """Record in the audit log that an export has ended. Return False if that was already recorded.
+
+    `rows` and `sha256` describe the output, and `whole` says if it is complete. Needs `operator_context(writes=True)`.
+    """
     sql = "SELECT outcome FROM fencewatch.end_export(%(export)s, %(rows)s::bigint, %(sha256)s, %(whole)s)"
     params = {"export": export.export_id, "rows": rows, "sha256": sha256, "whole": whole}
     return bool(fetch_value(sql, params, using=DASHBOARD) == "applied")

@@ -8,7 +8,10 @@ from fencewatch.workitems.db import shards
 
 
 def rotate_key(path: Path, place: publication.Target) -> SigningKey:
-    """Replace the audit signing key in `path` with a new one, after publishing the change to `place` for each shard."""
+    """Replace the audit signing key in the file `path` with a new one, and return the new key.
+
+    First, each shard publishes a signed announcement of the change to `place`, the store of its published seals.
+    """
     following = path.with_name(path.name + ".next")
     old = read_key(path)
     for name in shards.names():

@@ -13,8 +13,8 @@ def step(*, using: str, epoch: Epoch) -> list[str]:
     """Update the audit log after a database restore, and return lines to print.
 
     It advances the entry id sequence, so that the ids of lost entries are not reused, and records which published seals
-    were lost. If those cannot be read now, the keeper records them later. Raises CommandError if a published seal is
-    missing although the restore was declared lossless.
+    were lost. If the published seals cannot be read now, the keeper records the lost ones later. Raises CommandError if
+    a published seal is missing although the restore was declared lossless.
     """
     if epoch.lost_since and epoch.lost_until:
         execute("SELECT fencewatch.skip_entry_numbers(%s - %s)", [epoch.lost_until, epoch.lost_since], using=using)

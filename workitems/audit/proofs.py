@@ -92,7 +92,7 @@ def sealed(entries: Sequence[int], *, using: str) -> list[dict[str, Any]]:
 
 
 def _paths(rows: Sequence[Sequence[Any]], *, using: str) -> dict[tuple[int, int], list[str]]:
-    """Return each entry's inclusion path, from leaf to root, keyed by (seal, leaf index)."""
+    """Return the Merkle inclusion path of each audit entry in `rows`, keyed by (seal number, leaf index)."""
     places = {int(row[6]): (int(row[0]), int(row[1])) for row in rows}
     found: dict[tuple[int, int], list[str]] = {}
     if using != "owner":

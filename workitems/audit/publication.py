@@ -188,10 +188,10 @@ def target_at(address: str) -> Target:
 
 
 def publish(target: Target, key: SigningKey, *, using: str = "keeper") -> Seal | None:
-    """Sign and publish the newest seal. Return it, or None if there is nothing new.
+    """Sign the audit log's newest seal and publish it to the store `target`. Return the seal, or None if not new.
 
-    Raises Unpublished if the target rejects the note, the database is suspended, or the log no longer matches the
-    newest published seal. A mismatch also suspends the database, unless a restore or failover explains it.
+    Raises Unpublished if the store rejects it, the database is suspended, or the log no longer matches the newest
+    published seal. A mismatch also suspends the database, unless a restore or failover explains it.
     """
     require_not_suspended(using=using)
     newest, earlier = numbered(using=using), newest_seals(target)
@@ -216,7 +216,7 @@ def publish(target: Target, key: SigningKey, *, using: str = "keeper") -> Seal |
 
 
 def hand_over(target: Target, old: SigningKey, new: SigningKey, *, using: str = "keeper") -> None:
-    """Publish the rotation from the old signing key to the new one, unless already published. Raises Unpublished."""
+    """Publish to `target`, only once, that the audit signing key `new` replaces `old`. Raises Unpublished."""
     require_not_suspended(using=using)
     before = published(target)
     if any(change.new == new.public for change in before.rotations):
@@ -235,7 +235,7 @@ def published(target: Target) -> Published:
 
 
 def name_of(seal: Seal) -> str:
-    """Return the name under which a seal's note is published: `<day>/seal-<number>.note`."""
+    """Return the file or object name under which a signed seal is published: `<day>/seal-<number>.note`."""
     return f"{seal.sealed_at.astimezone(datetime.UTC):%Y-%m-%d}/seal-{seal.seal_id:015d}.note"
 
 
@@ -257,7 +257,7 @@ def require_not_suspended(*, using: str) -> None:
 
 
 def _require_same(name: str, *, existing: str, text: str) -> None:
-    """Raise Unpublished unless two signed notes have the same text. Signatures may differ, after a key rotation."""
+    """Raise Unpublished if a checkpoint already stored as `name` differs from `text` in more than its signatures."""
     if existing.partition("\n\n")[0] != text.partition("\n\n")[0]:
         raise Unpublished(f"{name} is published already with another text: history was rewritten.")
 

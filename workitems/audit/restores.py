@@ -24,7 +24,10 @@ AS_JSON = (
 
 @dataclass(frozen=True, kw_only=True)
 class LostSeals:
-    """An audit entry for the range of published seals that a restore lost. `seal_id` is the seal covering the entry."""
+    """A range of published seals, numbered `first` to `last`, that a database restore removed from the audit log.
+
+    The loss is recorded in an audit entry. `seal_id` is the number of the later seal that includes that entry, if any.
+    """
 
     first: int
     last: int
@@ -51,7 +54,7 @@ class Restore:
 
     @property
     def since(self) -> datetime.datetime | None:
-        """The time from which this restore lost data: `lost_since`, or the time of a lost seal if that is earlier."""
+        """The start of the period that this restore lost: `lost_since`, or a lost seal's time if that is earlier."""
         return self.lost_since and min([self.lost_since, *(lost.since for lost in self.lost_seals)])
 
     def explains(self, missing: Checkpoint) -> bool:

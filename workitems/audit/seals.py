@@ -73,7 +73,7 @@ class Verified:
 
 @dataclass
 class _Discrepancies:
-    """A collector for the first MAX_FAULTS discrepancies."""
+    """A collector of the mismatches found while verifying the audit log. It keeps only the first MAX_FAULTS."""
 
     found: list[Discrepancy] = field(default_factory=list)
 
@@ -194,7 +194,10 @@ def _chain(using: str, checkpoints: Sequence[Checkpoint], losses: _Losses, fault
 
 
 def _note_loss(missing: Checkpoint, losses: _Losses) -> bool:
-    """Add a published checkpoint that the log lacks to the first restore that explains it. False if none does."""
+    """Attribute a published checkpoint that the audit log lacks to the first database restore that explains it.
+
+    `losses` pairs each restore with a list of its lost checkpoints. Return False if no restore explains this one.
+    """
     for restore, lost in losses:
         if restore.explains(missing):
             lost.append(missing)
@@ -256,7 +259,7 @@ def _check_leaf(
 
 
 def _text_fits(text_hash: str | None, salt: bytes, reason: str, evidence: str) -> bool:
-    """Return True if the reason and evidence match the entry's salted hash."""
+    """Return True if an audit entry's reason and evidence texts, hashed with `salt`, match its stored `text_hash`."""
     return hashlib.sha256(salt + f"{reason}\x01{evidence}".encode()).hexdigest() == text_hash
 
 

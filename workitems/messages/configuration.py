@@ -22,7 +22,7 @@ _QUEUE = re.compile(r"[A-Za-z0-9_.:{}-]{1,200}")
 
 
 class BadConfiguration(BadFile):
-    """The queue file is invalid. The message names the entry and the error, but never a URL."""
+    """The FENCEWATCH_MESSAGES file is invalid. The message names the entry and the error, but never a URL."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -46,13 +46,13 @@ class Source:
 
     @property
     def label(self) -> str:
-        """The name of this queue as it is stored with each message that was rejected from it."""
+        """The name `queue:<name>`, which is stored with each rejected message to show where it came from."""
         return f"queue:{self.name}"
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Destination:
-    """The broker queue for outcomes. With `identifiers`, messages also carry the plain tenant and operation ids."""
+    """The broker queue for work items' outcomes. With `identifiers`, messages add real tenant and operation ids."""
 
     url: str = field(repr=False)
     queue: str

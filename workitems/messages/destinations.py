@@ -34,7 +34,7 @@ class UntrustedCertificate(FencewatchError):
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Message:
-    """An outcome message. `message_id` identifies the outcome, so that consumers can deduplicate."""
+    """A broker message that reports a work item's outcome. Consumers can deduplicate it by `message_id`."""
 
     outbox_id: int
     message_id: str
@@ -64,7 +64,7 @@ class OpenDestination(Protocol):
 
 
 def open_destination(destination: Destination) -> OpenDestination:
-    """Connect to the destination and ensure that its queue exists. An exception's text may contain the secret URL."""
+    """Connect to the broker queue for outcomes, and ensure that it exists. An exception may quote its secret URL."""
     try:
         if destination.url.startswith("amqp"):
             return at_any_node(destination.url, lambda node: RabbitMQ(replace(destination, url=node)))

@@ -137,7 +137,7 @@ def read_ahead(message: Received, *, source: str, using: str = "intake") -> Mess
 
 
 def _forget_deliveries(digests: Sequence[bytes], *, source: str, using: str) -> None:
-    """Reset these messages' redelivery counts, so that retries during an outage do not get them rejected."""
+    """Reset the redelivery counts of these messages, so that retries in an outage do not use up their limit."""
     if digests:
         with suppress(DatabaseError, InterfaceError):
             execute("SELECT fencewatch.forget_deliveries(%s, %s)", [source, list(digests)], using=using)
@@ -221,7 +221,7 @@ def _commit(
 
 
 def _store_payloads_elsewhere(messages: Sequence[Message], *, using: str) -> bool:
-    """Write the payloads to the external store before their items commit. Return False if the database is the store."""
+    """Write these messages' payloads to an external payload store. Return False if payloads go in the database."""
     store: PayloadStore = payload_store(using)
     if isinstance(store, PostgresPayloads):
         return False

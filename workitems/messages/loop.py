@@ -52,7 +52,7 @@ class Backoff:
 
 
 def take_messages(source: Source, *, stop: Event, using: str = "intake") -> None:
-    """Consume a source until `stop` is set. Messages in flight are then either stored or left for redelivery."""
+    """Turn a broker queue's messages into items until `stop` is set. Any left unstored will be redelivered."""
     pause = Backoff()
     while _wait_for_database(source, stop=stop, using=using):
         try:
@@ -134,7 +134,7 @@ def _store(
     using: str,
     suspension: Callable[[], str | None],
 ) -> bool:
-    """Store a batch, retrying while the database is unreachable. Return False if it is suspended or `stop` is set."""
+    """Store broker messages as items, retrying during a database outage. Return False on suspension or `stop`."""
     received = [received_from(source, delivery) for delivery in batch]
     pause = Backoff()
     while True:

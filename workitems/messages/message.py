@@ -60,7 +60,7 @@ class Message:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Unidentified:
-    """A message without a valid identity: the rule that it broke, and its tenant and job type if readable."""
+    """An incoming message with no valid identity: why it is rejected, and its tenant and job type if readable."""
 
     reason: str
     tenant_id: str | None = None

@@ -26,10 +26,10 @@ LEASE_SECONDS = 60  # longer than connecting, sending one batch and awaiting its
 
 
 def relay(destination: Destination, *, seconds: float, stop: Callable[[], bool], using: str = "keeper") -> int:
-    """Send outcomes, oldest first, until none is left, `seconds` have passed or `stop` returns true. Return the count.
+    """Publish work items' outcomes from the outbox table to a broker, oldest first, and return how many were sent.
 
-    If the broker does not confirm a whole batch, the run logs a warning and ends, and the outbox backs off. Database
-    errors propagate.
+    It runs until none is left, `seconds` have passed or `stop` returns true. If the broker does not confirm a whole
+    batch, the run logs a warning and ends, and the outbox backs off. Database errors propagate.
     """
     if connections[using].in_atomic_block:
         raise RuntimeError("relay() was called inside a transaction; it needs its own commits.")
@@ -50,7 +50,10 @@ def relay(destination: Destination, *, seconds: float, stop: Callable[[], bool],
 
 
 def _send(batch: Sequence[Message], connection: Callable[[], OpenDestination]) -> tuple[set[int], str | None]:
-    """Send a batch. Return the confirmed outbox ids, and the type name of any error (its text may contain the URL)."""
+    """Publish a batch of outcome messages. Return the outbox ids that the broker confirmed, and any error's type.
+
+    The error's text is not returned, because it may contain the broker's secret URL.
+    """
     confirmed: set[int] = set()
     try:
         for message in connection().send(batch):

@@ -109,7 +109,7 @@ class ShardRouter:
         self._count, self._bytes = self._count - 1, self._bytes - len(gone.delivery.body)
 
     def _leave_to_broker(self) -> None:
-        """Forget held messages whose visibility timeout has passed, because Redis and SQS will redeliver them."""
+        """Stop holding messages that waited past their visibility timeout, since Redis and SQS redeliver them."""
         if not self._source.scheme.startswith("amqp"):
             before = time.monotonic() - self._source.redeliver_seconds
             for tenant, messages in self._waiting.items():

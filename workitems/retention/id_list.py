@@ -56,7 +56,7 @@ _REVEAL = "It looks like a digest. Reveal shows the operation id on the item's p
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Listed:
-    """One line of the id list, with the candidate operation ids that it may stand for."""
+    """One line of a user's list of operation ids to erase, with each id that the line's text could mean."""
 
     line: int
     forms: tuple[str, ...]  # the most literal one first
@@ -67,7 +67,7 @@ class Listed:
 
 @dataclass(frozen=True, slots=True)
 class Remark:
-    """A warning about one line of the id list. It contains a raw id, so show it only to the list's author."""
+    """A warning about a line in a list of operation ids to erase. It quotes the id, so only its author may see it."""
 
     line: int
     shown: str  # with control and invisible characters escaped
@@ -155,7 +155,7 @@ def _rows(lines: list[str]) -> Iterator[_Row]:
 
 
 def _single(lines: list[str]) -> Iterator[_Row]:
-    """Parse a list with one id per line. A line with several fields gets a warning, since its id column is unknown."""
+    """Parse a list with one operation id per line. A line with several fields gets a warning: any could be the id."""
     # If any line has several fields, a lone field next to a separator may belong to another column.
     open_quotes = [index for index, line in enumerate(lines) if line.count('"') % 2]
     if (opens := next((index for index in open_quotes[:-1] if _OPENS_FIELD.search(lines[index])), None)) is not None:

@@ -1,4 +1,4 @@
-"""The read model of the dashboard's data page: retention periods, their owners, and what is overdue."""
+"""The data for the dashboard's page on retention: how long data is kept, who decided that, and what is overdue."""
 
 import datetime
 from collections.abc import Mapping, Sequence
@@ -38,7 +38,7 @@ class OfJobType:
 
     @property
     def title(self) -> str:
-        """The job type's name for display, or "not registered"."""
+        """The job type's name for display, or "not registered" for the row that sums up unregistered job types."""
         return "not registered" if self.name == UNREGISTERED else self.name
 
 
@@ -108,7 +108,8 @@ def erasures_asked() -> tuple[Erasure, ...]:
 def rule_for(
     rules: Mapping[tuple[str, str, str], RetentionRule], kind: str, name: str, state: str
 ) -> RetentionRule | None:
-    """Return the most specific retention rule for a kind of data, job type `name` and state, as `kept_since` in SQL."""
+    """Return the most specific of `rules` for a kind of data, a job type `name` and a state, or None."""
+    # The same order of precedence as in the SQL function kept_since.
     looked_up = ((kind, name, state), (kind, name, ""), (kind, "", state), (kind, "", ""))
     return next((rules[key] for key in looked_up if key in rules), None)
 

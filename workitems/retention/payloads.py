@@ -28,7 +28,7 @@ def _bucket() -> "S3Payloads":
 
 
 def delete_tenant(tenant_id: str) -> int:
-    """Delete all of a tenant's payloads from the bucket, and return their number. Raises StoreUnreachable."""
+    """Delete all of a tenant's payloads from the S3 payload bucket. Return their number. Raises StoreUnreachable."""
     return _bucket().delete_tenant(tenant_id)
 
 

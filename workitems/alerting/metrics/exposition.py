@@ -155,7 +155,7 @@ def exposition() -> str:
 
 
 def _read() -> list[tuple[str, str, str, float]]:
-    """Read all values in one statement, so that they are consistent and a timeout yields none."""
+    """Query all metric values in one SQL statement, so that they are consistent and a timeout returns none."""
     with transaction.atomic(using=DASHBOARD, durable=True):
         execute("SELECT set_config('statement_timeout', %s, true)", [str(TIMEOUT_MILLISECONDS)], using=DASHBOARD)
         sql = "SELECT metric, job_type, label, number FROM fencewatch.metrics() ORDER BY job_type, label"

@@ -39,7 +39,7 @@ _KEYS = {"name", "urls", "states", "trouble", "job_types", "tenants", "remind_ho
 
 
 class BadNotices(BadFile):
-    """The channel file is invalid. The message names the entry and the error, but never a URL."""
+    """The TOML file of notification channels is invalid. The message names the entry and error, but never a URL."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -61,7 +61,7 @@ class Channel:
 
     @property
     def subscriptions(self) -> tuple[str, ...]:
-        """The topics that the channel is notified of: its item states, plus the extra ones that `trouble` enables."""
+        """The item states that this channel is notified of, plus renewals and ended batches if `trouble` is set."""
         return (*self.states, KEY_RECORD, ATTESTATION, BATCH) if self.trouble else self.states
 
     def covers(self, *, state: str, job_type: str) -> bool:
@@ -71,7 +71,7 @@ class Channel:
 
     @property
     def schemes(self) -> dict[str, int]:
-        """The number of the channel's URLs per scheme."""
+        """How many of this channel's delivery URLs use each scheme, such as `mailto` or `slack`."""
         kinds = [_scheme(url) for url in self.urls]
         return {kind: kinds.count(kind) for kind in sorted(set(kinds))}
 
@@ -99,7 +99,7 @@ class Sent:
 
 
 def read(path: Path) -> tuple[Channel, ...]:
-    """Read the channels from a TOML file that only its owner may read. Raise BadNotices if the file is invalid."""
+    """Read notification channels from a TOML file that only its owner may read. Raise BadNotices if it is invalid."""
     try:
         return _channels(read_toml(path))
     except BadFile as error:

@@ -108,7 +108,7 @@ class HealthProblem:
 
     @property
     def waiting_text(self) -> str:
-        """The number of due items, formatted as `1,234` or `10,000+`."""
+        """The number of due work items that this health problem affects, formatted as `1,234` or `10,000+`."""
         return f"{CAP:,}+" if self.waiting > CAP else f"{self.waiting:,}"
 
     @property
@@ -149,7 +149,7 @@ def health_problems(scope: Scope, *, using: str = DASHBOARD) -> tuple[HealthProb
 
 
 def problems_outside_work_table() -> tuple[HealthProblem, ...]:
-    """Return the health problems that can be found without the work table, for when querying that is too slow."""
+    """Return the health problems that need no query of the work table. Use it when such a query is too slow."""
     # An old snapshot is what can make the work table slow, so it is reported here.
     return _merged(common_problems(), _read("SELECT 'old_snapshot' AS kind, * FROM fencewatch.old_snapshot()", []))
 
@@ -169,7 +169,8 @@ def problems_to_notify(tenants: Sequence[bytes], *, using: str) -> tuple[HealthP
 def common_problems(*, using: str = DASHBOARD) -> tuple[HealthProblem, ...]:
     """Return the health problems that concern all tenants. This needs no signed-in user.
 
-    That is either the database's suspension, or any problems of workers, broker, Celery beat and audit log sealing.
+    If the database is suspended, that is the only problem returned. Otherwise the result has any problems with workers,
+    the broker, Celery beat and the sealing of the audit log.
     """
     return _read(_COMMON, [], using=using)
 

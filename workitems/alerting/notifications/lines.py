@@ -66,7 +66,7 @@ class Line:
 
     @property
     def facts(self) -> dict[str, Any]:
-        """The values that the database compares with the last notification to decide whether this line is news."""
+        """The item count and newest time, which the database compares with those last sent to detect a change."""
         return {
             "job_type": self.job_type,
             "state": self.state,
@@ -154,7 +154,7 @@ class ProblemLine:
 
     @property
     def facts(self) -> dict[str, Any]:
-        """The values that decide whether this line is news. They are constant, so a problem is reported once."""
+        """The values that are compared with the last notification. They are constant, so a problem is sent once."""
         waiting = int(self.problem is not None)
         return {"job_type": self.name, "state": PROBLEM, "waiting": waiting, "newest": "2000-01-01T00:00:00Z"}
 
@@ -202,7 +202,7 @@ class BatchLine:
 
     @property
     def facts(self) -> dict[str, Any]:
-        """The values that decide whether this line is news. They include the time: a resumed batch can stop again."""
+        """The values compared with the last notification. They include the time, since a batch can stop twice."""
         return {"job_type": self.key[0], "state": BATCH, "waiting": 1, "newest": self.at.isoformat()}
 
     @property
@@ -230,7 +230,7 @@ class DoubleLine:
 
     @property
     def key(self) -> tuple[str, str]:
-        """The deduplication key, distinct from that of the job type's health problems."""
+        """The key that identifies this notification line. It differs from the keys of health problem lines."""
         return f"{self.job_type} twice", PROBLEM
 
     @property

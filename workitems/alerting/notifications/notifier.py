@@ -53,7 +53,7 @@ _NO_OWNER = "On-call: this job type is not registered"
 
 
 def notify(channels: Sequence[Channel], *, using: str = "keeper", sending: Callable[..., list[Sent]] = send) -> int:
-    """Send each channel at most one message with its news. Return the number of messages that any URL accepted.
+    """Send each notification channel at most one message of news. Return how many reached at least one URL.
 
     A failed delivery is recorded, and retried by a later run. Database errors propagate.
     """
@@ -99,12 +99,12 @@ def _unreachable_shards() -> tuple[list[HealthProblem], list[str]]:
 
 
 def unreadable(*, using: str = "keeper") -> None:
-    """Record that the channel file is invalid, so that the overview shows that no notifications are sent."""
+    """Record that the file of notification channels is invalid, so that the dashboard warns that none are sent."""
     execute("SELECT fencewatch.keep_channels(NULL)", using=using)
 
 
 def waiting_work(states: Sequence[str], tenants: Sequence[bytes] = (), *, using: str = "keeper") -> list[Line]:
-    """Return a line per state and job type for the work waiting in these tenants (empty: all), most urgent first."""
+    """Return a notification line per state and job type for items waiting in `tenants` (empty: all), urgent first."""
     sql = "SELECT * FROM fencewatch.waiting_work(%s::text[], %s::bytea[])"
     rows = fetch_all(sql, [list(states), list(tenants) or None], using=using)
     lines = [
@@ -183,7 +183,10 @@ def _texts(line: AnyLine | AttestationsLine) -> Iterator[str]:
 def _open(
     channel: Channel, waiting: Sequence[AnyLine], *, at: datetime, solved: list[str], using: str
 ) -> tuple[int, list[AnyLine]]:
-    """Return a fencing token and the lines that are due on this channel. If any are, lease the channel for sending."""
+    """Return a fencing token, and the notification lines that are due to be sent to `channel`.
+
+    If any are due, this takes a lease on the channel, so that no other notifier sends them too.
+    """
     covered = {line.key: line for line in waiting if channel.covers(state=line.key[1], job_type=line.job_type)}
     # While one problem affects all work, it is not known whether the others are solved.
     is_well = channel.trouble and not any(name in EVERYWHERE for name, _ in covered)

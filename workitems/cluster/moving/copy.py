@@ -15,7 +15,10 @@ _TIMELINES = "SELECT ARRAY(SELECT unnest(safe_timelines()) ORDER BY 1)"
 
 
 class Copy:
-    """An incremental copy of one tenant from `reader` to `target`. `rows` has the number of copied rows per table."""
+    """An incremental copy of a moving tenant's rows, from its old shard (`reader`) to its new one (`target`).
+
+    The attribute `rows` has the number of copied rows per table.
+    """
 
     def __init__(self, *, reader: Session, target: Session) -> None:
         self.rows = {table.name: 0 for table in MOVED}
@@ -118,7 +121,7 @@ class Copy:
         self.rows[table.name] -= self._target.run(removal).rowcount
 
     def _remove_vanished(self, table: Table) -> None:
-        """Delete the rows from the copy that were deleted at the source, by comparing all remaining keys."""
+        """Delete a table's copied rows from the target shard if the source shard no longer has their keys."""
         key, kept = ", ".join(table.key), f"{_SCHEMA}.kept"
         self._target.run(f"CREATE UNLOGGED TABLE {kept} AS SELECT {key} FROM {table.name} LIMIT 0")
         self._reader.send(f"SELECT {key} FROM {table.name} WHERE {table.rows}", to=self._target, into=kept)

@@ -158,7 +158,7 @@ class Move:
             self.say(f"claims that did not end in time: {claims:,}. They are treated as if their worker had died")
 
     def _close_gate(self, source: Session, copy: Copy, business: Sequence[Table]) -> float:
-        """Block all writes for the tenant by opening a locking transaction on the source. Return when that began."""
+        """Block the moving tenant's writes with a transaction left open on its old shard. Return when that began."""
         until, waits = time.monotonic() + self.patience, LOCK_SECONDS
         silence = max(SILENT_SECONDS, self.patience)
         while True:
@@ -249,7 +249,7 @@ class Move:
             staged_rows.end(source)
 
     def _update_other_shards(self) -> None:
-        """Record the tenant's new home on the other shards. An unreachable one learns it at its next sync."""
+        """Tell the other shards that the moved tenant is now on `to`. An unreachable one learns at its next sync."""
         with self._session(self.to) as home:
             moves = home.value(f"SELECT moves FROM tenant WHERE {BY_ID} AND lives_in IS NULL")
         for name in set(shards.names()) - {self.to}:
@@ -276,7 +276,7 @@ def point(other: Session, *, at: str, moves: int) -> bool:
 
 
 def _pause_claims(source: Session) -> int:
-    """Keep workers from claiming the tenant's items a while longer, and return how many claims still run."""
+    """Start or extend a pause in which no worker claims a moving tenant's items. Return how many claims still run."""
     source.run(
         f"UPDATE tenant_move SET rests_until = clock_timestamp() + interval '{SILENT_SECONDS}s' WHERE {BY_DIGEST}"
     )

@@ -92,7 +92,7 @@ def require_same_tables(source: Session, target: Session, business: Sequence[Tab
 
 
 def require_no_obstacle(source: Session, target: Session) -> None:
-    """Raise NotMoved if the tenant has activity that cannot be moved, or the shards' configurations differ."""
+    """Raise NotMoved if a tenant has activity that prevents a move, or its old and new shard differ in settings."""
     for side in (source, target):
         require_not_suspended(side)
     for sentence, found in _OBSTACLES.items():
@@ -147,7 +147,10 @@ def business_tables(source: Session, target: Session, named: Sequence[str]) -> l
 
 
 def require_no_row_behind(source: Session, business: Sequence[Table]) -> None:
-    """Raise NotMoved if deleting the tenant's application rows would cascade to other rows. Call with them locked."""
+    """Raise NotMoved if deleting a moving tenant's rows from `source` would cascade to rows that do not move.
+
+    `business` lists the application's own tables whose rows move. Lock the tenant's rows in them before calling this.
+    """
     rows = {table.name: table.rows for table in business}
     for child, parent, refers in source.run(_CASCADES, list(rows)):
         if source.value(

@@ -56,7 +56,10 @@ def recover(*, tenant_id: str, to: str, reason: str, is_empty: bool) -> str:
 
 
 def _require_lost(sides: list[Session]) -> int:
-    """Raise NotMoved unless a restore has lost the tenant. Return the number of times that it has moved."""
+    """Raise NotMoved unless a database restore has left the tenant to be recovered without any shard.
+
+    `sides` has a session on each shard to check. Return how many times the tenant has moved between shards.
+    """
     known = {side.name: side.run(f"SELECT lives_in, moves FROM tenant WHERE {BY_ID}").fetchone() for side in sides}
     found = {name: row for name, row in known.items() if row}
     if homes := [name for name, (lives_in, _) in found.items() if lives_in is None]:

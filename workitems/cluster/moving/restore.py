@@ -36,7 +36,7 @@ _WAY_OUT = "If it is gone for good, or this is a copy for staging, add `--withou
 
 @dataclass(frozen=True)
 class Place:
-    """A tenant's home shard, as known to one shard."""
+    """One shard's record of a tenant: which shard it lives on, and how many times it has moved between shards."""
 
     tenant_id: str
     label: str
@@ -79,7 +79,10 @@ def learn(*, using: str, epoch: Epoch) -> list[str]:
 
 
 def _names(here: Session, without: set[str]) -> list[str]:
-    """Return the names of the other shards, except `without`. Raise NotMoved if the settings lack a known shard."""
+    """Return the names of all shards except `here` and those in `without`.
+
+    Raise NotMoved if `here` refers to another shard that is neither in the settings nor in `without`.
+    """
     # No shard may be overlooked, because tenants may have moved to it.
     named = here.run("SELECT DISTINCT unnest(has_left || lives_in || leaves_for) FROM tenant")
     if unknown := {name for (name,) in named if name} - {*shards.names(), *without, here.name}:
@@ -160,7 +163,7 @@ def _place_tenants(here: Session, others: list[Session]) -> list[str]:
 
 
 def _give_up(here: Session, *, to: str, moves: int) -> None:
-    """Mark the tenant as moved to the shard `to`, and take its rows out of this shard's live tables.
+    """Record on the restored shard `here` that a tenant has since moved to `to`, and take its rows out of use.
 
     The tenant counts as under a legal hold, which prevents erasure, until its new shard reports otherwise.
     """
@@ -180,8 +183,8 @@ def _give_up(here: Session, *, to: str, moves: int) -> None:
 
 
 def _erase(here: Session, *, with_pointer: str) -> None:
-    """Repeat a tenant's erasure that the restore undid. It is first marked as moved, which permits the deletes."""
-    _give_up(here, to=with_pointer, moves=0)
+    """Erase a tenant from the shard `here` again, after a database restore brought its erased data back."""
+    _give_up(here, to=with_pointer, moves=0)  # marking the tenant as moved permits the deletes
     staged_rows.remove_leftovers(here)
     while not here.value(f"SELECT erase_traces(NULL, {DIGEST}, '{{}}', true)"):
         pass

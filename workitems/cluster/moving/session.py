@@ -106,7 +106,7 @@ class Session:
         return writes.rowcount
 
     def enter(self, verb: str, **subject: Any) -> None:
-        """Write an audit entry about the tenant."""
+        """Write an audit entry for the action `verb` on the tenant being moved, with `subject` as its details."""
         self.run(
             f"SELECT enter(%s, 'applied', of_tenant => {DIGEST}, of_subject => %s, why => reason_given())",
             verb,
@@ -114,7 +114,7 @@ class Session:
         )
 
     def lock_out_other_movers(self) -> None:
-        """Take this shard's move lock until the session ends. Raise NotMoved if another move holds it."""
+        """Lock this shard against other tenant moves until the session ends. Raise NotMoved if one is under way."""
         try:
             self.run(f"SELECT pg_advisory_lock({LOCK})")
         except LockNotAvailable:

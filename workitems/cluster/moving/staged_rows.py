@@ -1,7 +1,8 @@
-"""Staging of a moving tenant's rows on the source shard: moving them to the table `set_aside`, and back or away.
+"""Staging of a moving tenant's rows: its old shard holds them in the table `set_aside` until the move ends.
 
-Staging stops all writers, at no cost outside a move. Every action on an item writes or locks the item's row, so the
-DELETE that stages the row waits for actions in progress, and later actions find no row.
+They are then deleted, or put back if the move failed. Staging stops all writers, at no cost outside a move. Every
+action on an item writes or locks the item's row, so the DELETE that stages the row waits for actions in progress, and
+later actions find no row.
 """
 
 import json
@@ -42,13 +43,13 @@ def _take_out(source: Session, tables: Sequence[Table]) -> None:
 
 
 def columns_aside(source: Session) -> Columns:
-    """Return the columns that each table had when the tenant's rows were staged. It may have more by now."""
+    """Return each table's columns as they were when a tenant move staged its rows. A table may have more by now."""
     found: Columns = json.loads(source.value(f"SELECT columns::text FROM tenant_move WHERE {BY_DIGEST}") or "{}")
     return found
 
 
 def put_back(here: Session, columns: Columns, *, kept_in: str = "set_aside") -> None:
-    """Insert the staged rows back into their tables, in one statement."""
+    """Insert a moving tenant's rows from the staging table `kept_in` into their own tables, in one statement."""
     additions = []
     for place, (table, names) in enumerate(columns.items()):
         types = here.columns(table)
@@ -61,7 +62,7 @@ def put_back(here: Session, columns: Columns, *, kept_in: str = "set_aside") -> 
 
 
 def send_business_rows(source: Session, target: Session) -> int:
-    """Copy the staged rows of the application's own tables to the target shard, and return their number."""
+    """Copy a moving tenant's staged rows of the application's own tables to its new shard. Return their number."""
     columns = {
         table: names for table, names in columns_aside(source).items() if "." in table
     }  # only these are schema-qualified

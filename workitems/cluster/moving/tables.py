@@ -17,11 +17,12 @@ BY_ITEM = (
 
 @dataclass(frozen=True)
 class Table:
-    """A table whose rows move with their tenant.
+    """A table whose rows move with their tenant to another shard.
 
-    `key` lists the columns that identify a row (none for an append-only table). `rows` is the SQL condition for the
-    tenant's rows, and `acts` for those that could still change, which the move takes out of the live table. `number` is
-    a serial column that the target renumbers. `anew` has SQL replacements for server-specific columns.
+    `key` lists the columns that identify a row (none for an append-only table). `rows` is an SQL condition that selects
+    the tenant's rows. `acts` selects those that could still change, which the move takes out of the live table.
+    `number` names a serial column that gets new values on the new shard. `anew` maps each column whose values are
+    specific to one server to an SQL expression for its new value.
     """
 
     name: str

@@ -53,7 +53,7 @@ class Monitor(threading.Thread):
         return next((replace(one, lsn=lsn) for one in passed), None)
 
     def _earliest(self, now: Position) -> Position:
-        """Return the primary's position `now`, lowered to the last sampled LSN if no transaction has ended since.
+        """Return the primary's current WAL position `now`, or its last sampled LSN if no transaction has ended since.
 
         The WAL in between changes nothing that a query can see, so a replica that lacks only that part is not lagging.
         """

@@ -100,7 +100,7 @@ def with_replica() -> list[str]:
 
 
 def query_primary(connection: Connection, database: str, *, user_id: int = 0) -> Primary:
-    """Return the primary's current state. Call it outside a transaction."""
+    """Return a primary's identity, WAL position and hash of a user's permissions. Call it outside a transaction."""
     origin, rights, timeline, lsn, snapshot, at, is_suspended = _row(connection, _OF_PRIMARY, user_id)
     position = Position(database=database, timeline=timeline, lsn=lsn, snapshot=snapshot, at=at)
     return Primary(origin=origin, rights=rights, position=position, is_suspended=is_suspended)
@@ -120,7 +120,7 @@ def _row(connection: Connection, sql: str, user_id: int) -> Any:
 
 @contextlib.contextmanager
 def limited(connection: Connection, seconds: float, *, or_until: Callable[[], bool] = bool) -> Iterator[None]:
-    """Abort the block's query after `seconds`, or once `or_until()` is true, by shutting down the socket.
+    """Limit a `with` block: shut down the socket of `connection` after `seconds`, or once `or_until()` is true.
 
     The timeout is enforced by the client because a hung server ignores statement_timeout.
     """

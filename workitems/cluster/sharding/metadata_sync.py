@@ -40,7 +40,7 @@ FAULTS = {
 
 @dataclass(frozen=True, slots=True)
 class State:
-    """A shard's name and the version of its synced metadata. It is empty if the database has no Fencewatch tables."""
+    """A shard's name and the version of its synced metadata. The defaults mean that it has no Fencewatch tables."""
 
     name: str = ""
     installation: str | None = None
@@ -58,7 +58,7 @@ class State:
 
 
 def state(role: str = "owner", *, with_news: bool = True) -> State:
-    """Return the current shard's sync state, queried as `role`."""
+    """Return the current shard's name and the version of its synced metadata, queried as the database role `role`."""
     if role != "accounts":
         with suppress(ProgrammingError):  # detect a restore before the shard sends anything
             marks.check_in(using=role, advance=False)
@@ -76,7 +76,7 @@ def survey(
     grace: float | None = None,
     with_news: bool = True,
 ) -> tuple[dict[str, State], dict[str, str]]:
-    """Query the shards' sync states. Return those of the usable shards, and an error code for each other shard."""
+    """Query each shard's metadata version. Return a State per usable shard, and an error code per other shard."""
     results = shards.query_each(lambda: state(role, with_news=with_news), seconds=seconds, among=among, grace=grace)
     first = next(iter(results.found.values()), State())
     ours = results.found.get(MAIN) or results.found.get(shards.current_shard()) or first
@@ -90,7 +90,7 @@ def survey(
 
 
 def differing(states: Mapping[str, State]) -> dict[str, str]:
-    """Return an error code (see FAULTS) for each shard that is suspended or differs from the first active one."""
+    """Return an error code per shard that is suspended, or whose metadata differs from the first active shard's."""
     first = next((found for found in states.values() if not found.is_suspended), State())
     faults = {name: "behind" for name, found in states.items() if not found.agrees_with(first)}
     return faults | {name: "suspended" for name, found in states.items() if found.is_suspended}
@@ -175,12 +175,12 @@ def _log_refusal(error: DatabaseError) -> None:
 
 
 def about(faults: Mapping[str, str]) -> str:
-    """Describe each unusable shard's problem and the next step, for the user."""
+    """Turn {shard name: error code of the metadata sync} into sentences that give each problem and its next step."""
     return " ".join(f"The database {name} {FAULTS[fault][0]}. {FAULTS[fault][1]}" for name, fault in faults.items())
 
 
 def not_yet(faults: Mapping[str, str]) -> str:
-    """Return a warning that a change has not reached these shards yet, or "" if there are none."""
+    """Return a warning that the metadata sync has not yet brought a change to the shards in `faults`, or ""."""
     if not faults:
         return ""
     if faults.get(MAIN) == "suspended":

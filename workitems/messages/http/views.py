@@ -243,7 +243,7 @@ def not_understood(request: HttpRequest, exception: Exception) -> JsonResponse:
 
 
 def not_here(request: HttpRequest, exception: Exception) -> JsonResponse:
-    """Respond with 404 at any other URL."""
+    """Respond with 404 to a request for a URL that the HTTP intake does not serve."""
     return _response(404, outcome="refused", reason="not_found", detail="Send messages to POST /intake/.")
 
 

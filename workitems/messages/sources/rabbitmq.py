@@ -75,7 +75,7 @@ class RabbitMQQueue:
             del self._unacknowledged[tag]
 
     def make_room(self, *, held: int) -> None:
-        """Adjust the prefetch capacity to `held` unacknowledged messages, by adding or cancelling a consumer."""
+        """Add or cancel a consumer, so that RabbitMQ keeps delivering while `held` messages are unacknowledged."""
         # The prefetch limit of an existing consumer cannot be changed.
         with self._translate_errors():
             if len(self._consumers) * PREFETCH - held < PREFETCH // 2:
@@ -122,7 +122,7 @@ class RabbitMQQueue:
         (self._near_limit if isinstance(count, int) and count >= REPUBLISH_AFTER else self._waiting).append(delivery)
 
     def _republish(self) -> None:
-        """Republish messages near RabbitMQ's delivery limit, to reset their count. On failure, use the originals."""
+        """Republish messages near RabbitMQ's delivery limit to reset their count. If that fails, use them as is."""
         due, self._near_limit = self._near_limit, []
         if not due:
             return

@@ -107,7 +107,7 @@ class RedisList:
             self._client.close()
 
     def _connect(self, url: str) -> None:
-        """Connect, and test the Lua script without taking a message."""
+        """Connect to Redis, and test the Lua script that takes messages from the list, without taking any."""
         self._client = _client_of(url)
         self._script = self._client.register_script(_TAKE)
         try:
