@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""An alias of workitems/audit/check_audit.py at its path in the first release. Both run with any Python 3."""
+"""The first release's path to the audit log checker, workitems/audit/check_audit.py. Both run with any Python 3."""
 
 import runpy
 import sys

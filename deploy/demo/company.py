@@ -9,7 +9,7 @@ TABLES = Path(__file__).with_name("company.sql")
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Tenant:
-    """A tenant's raw id, which the dashboard never shows, and the label that it shows instead."""
+    """A tenant of the demo: its raw id, which the dashboard never shows, and the label that is shown instead."""
 
     tenant_id: str
     label: str
@@ -17,7 +17,7 @@ class Tenant:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Person:
-    """A user and the tenants in which the role applies. An empty `tenants` means all of them."""
+    """A dashboard user of the demo, with a role and the tenants in which it applies. Empty `tenants` means all."""
 
     username: str
     role: str

@@ -49,11 +49,11 @@ class Console:
 
     @property
     def report_seconds(self) -> float:
-        """The seconds between two reports."""
+        """The number of seconds between two of the demo's status reports."""
         return 3.0 if self._is_terminal else 10.0
 
     def say(self, text: str = "") -> None:
-        """Print a line that no later report replaces."""
+        """Print a permanent line, which the demo's periodic status report does not overwrite."""
         self._last_report_lines = 0
         print(text, file=self._out, flush=True)
 
@@ -66,7 +66,7 @@ class Console:
         self.took(name, seconds=time.monotonic() - started)
 
     def begin(self, name: str) -> None:
-        """Print the name of the step that starts now, on a terminal only. `took` completes the line."""
+        """Print the name of a setup step as it starts, on a terminal only. `took` later adds its duration."""
         if self._is_terminal:
             print(f"  {name:<34}", end="", file=self._out, flush=True)
 

@@ -13,7 +13,7 @@ from fencewatch.workitems.db.statements import execute, fetch_value
 
 
 def recorded(server: str) -> Callable[[Operation], int]:
-    """Return a function that counts an operation's effects in the record file of an external service."""
+    """Return a function that counts an operation's effects in the file where the fake service `server` logs them."""
 
     def count(operation: Operation) -> int:
         path: Path = getattr(Records(folder=Path(os.environ["FENCEWATCH_DEMO_DIR"])), server)

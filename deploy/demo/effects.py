@@ -26,7 +26,7 @@ class Tally:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Effects:
-    """The effect counts for each of the four target types."""
+    """The counts of effects at the demo's four targets: refunds, ledger postings, payouts and text messages."""
 
     refunds: Tally  # A: rows of demo.refund
     postings: Tally  # B: writes that the ledger's store accepted
@@ -40,7 +40,7 @@ class Effects:
 
 
 class Record:
-    """An append-only file of JSON lines. Each call of `tally` reads only the new ones."""
+    """A reader of the file in which a fake service logs its effects as JSON lines. `tally` reads only new lines."""
 
     def __init__(self, *, path: Path) -> None:
         self._path = path
@@ -61,7 +61,7 @@ class Record:
 
 
 class EffectCounter:
-    """A counter of the effects at all targets."""
+    """Counts the refunds, ledger postings, payouts and text messages that the demo's jobs have really produced."""
 
     def __init__(self, *, records: Records) -> None:
         self._postings = Record(path=records.postings)

@@ -1,6 +1,6 @@
-"""Fault injection: pauses and kills workers at critical moments, and schedules outages of the external services.
+"""The demo's fault injection: pauses and kills workers at critical moments, and schedules outages of fake services.
 
-The driver reads the work table as a superuser to find which process holds which item. It signals only descendants of
+This program reads the work table as a superuser to find which process holds which item. It signals only descendants of
 the demo's own process.
 """
 
@@ -58,7 +58,7 @@ class RunningClaim:
 
 
 class FaultDriver:
-    """A driver that injects each kind of fault from its own thread, at its own interval."""
+    """Injects the demo's faults, such as paused workers and outages. Each kind has its own thread and interval."""
 
     def __init__(self, *, database_url: str, demo_pid: int, pids: Path) -> None:
         self._database_url = database_url

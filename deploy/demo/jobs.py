@@ -83,7 +83,7 @@ def find_posting(work: Work) -> Answer:
     schema=schema(account=TEXT, amount=MONEY, lines={"type": "integer", "minimum": 1, "maximum": 20}),
 )
 def post(work: Work) -> str:
-    """Write a ledger posting, conditional on the fence. First simulate work on each line, reporting progress."""
+    """Simulate work on each line of a posting, reporting progress. Then write it to the ledger, with a fence check."""
     for line in range(1, work.payload["lines"] + 1):
         time.sleep(work.payload["pace"] / 1000)
         work.heartbeat(line)
@@ -98,7 +98,7 @@ def post(work: Work) -> str:
 
 
 def send_text(work: Work) -> str:
-    """Sleep briefly to simulate work, then call the text gateway once."""
+    """Sleep briefly to simulate work, then send one text message through the demo's fake SMS gateway."""
     time.sleep(work.payload["pace"] / 1000)
     text = {"tenant": work.tenant_id, "operation": work.operation_id, "to": work.payload["number"]}
     with http(base_url=url_of("gateway"), timeout=20.0) as client:

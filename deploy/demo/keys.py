@@ -15,7 +15,7 @@ ROLES = ("migrator", "web", "accounts", "worker", "reconciler", "keeper", "intak
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Keys:
-    """The content of `keys.json`."""
+    """The demo's generated passwords (of database roles and dashboard users) and secret keys, from `keys.json`."""
 
     roles: Mapping[str, str]
     people: Mapping[str, str]

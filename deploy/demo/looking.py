@@ -1,6 +1,7 @@
 """An embedded PostgreSQL and a dashboard that run for the duration of `fencewatch shadow` or `fencewatch watch`.
 
-`shadow` observes a Celery application, and keeps its results for the next start. `watch` is in watching.py.
+`shadow` observes a Celery application, and keeps its results for the next start. The code specific to `watch` is in
+watching.py.
 """
 
 import contextlib
@@ -31,7 +32,7 @@ type Say = Callable[[str], None]
 
 @dataclass(frozen=True)
 class Installation:
-    """A database that is set up, and the environment for the programs that use it."""
+    """An embedded database that is set up: its admin URL, and the environment variables for programs using it."""
 
     admin_url: str
     environment: Mapping[str, str]
@@ -90,7 +91,7 @@ def set_password(connection: psycopg.Connection[Any], name: str, hasher: BasePas
 
 
 def serve(programs: Mapping[str, Program], *, url: str, passwords: Mapping[str, str], say: Say) -> None:
-    """Run the programs until Ctrl-C, and print how to sign in. Raises: ServerFailed."""
+    """Run `programs` until Ctrl-C, and print how to sign in to the dashboard at `url`. Raises: ServerFailed."""
     Thread(target=_welcome, args=(url, passwords, say), daemon=True).start()
     try:
         run(programs, tell=say)

@@ -44,7 +44,7 @@ WHERE tenant_id = %(tenant)s AND operation_id = %(operation)s AND fence = %(fenc
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Job:
-    """A claim that this worker holds, when its work ends, and whether it hangs."""
+    """An item that the demo's legacy worker has claimed, with the time its simulated work ends and whether it hangs."""
 
     tenant: str
     operation: str
@@ -84,7 +84,7 @@ def _claim(connection: psycopg.Connection, jobs: list[Job]) -> Job | None:
 
 
 def _continues(connection: psycopg.Connection, job: Job) -> bool:
-    """Renew or complete one job. If no row is updated, a newer claim exists and the job is dropped."""
+    """Complete a job if it is done, else renew its lease. Return False if it is done or was lost to a newer claim."""
     is_done = time.monotonic() >= job.ends_at
     changed = connection.execute(COMPLETE if is_done else HEARTBEAT, job.condition).rowcount
     return changed == 1 and not is_done

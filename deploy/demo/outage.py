@@ -39,7 +39,7 @@ def main() -> None:
 
 
 def send(payouts: int) -> None:
-    """Send payouts, and wait until their outcomes are unknown."""
+    """Enqueue this many payouts during a simulated outage, and wait, up to a time limit, until they are `unknown`."""
     producer, before, until = Producer(), unknown(), time.monotonic() + MAX_SECONDS
     for _ in range(payouts):
         producer.send(producer.order(series="payout"))

@@ -40,7 +40,7 @@ APP = "voucher.send"
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Order:
-    """An operation that a shop sends."""
+    """An operation that one of the demo's shops wants to enqueue: its tenant, operation id, job type and payload."""
 
     tenant_id: str
     operation_id: str
@@ -101,7 +101,7 @@ class Producer:
             time.sleep(self._random.expovariate(PER_SECOND_WHILE_FILLING if is_filling else PER_SECOND))
 
     def send_next(self) -> None:
-        """Send one valid operation, plus any special cases that are due."""
+        """Send one random valid operation, plus any special cases that are due, such as a replay or a conflict."""
         if self._count_interval.is_due():
             self._count_items()
         if self._is_full.get("queued"):
@@ -117,7 +117,7 @@ class Producer:
                 send()
 
     def _count_items(self) -> None:
-        """Record which states have so many items that the producer should add no more. On an error, all do."""
+        """Note which item states are too full for the producer to add more. If the query fails, all count as full."""
         self._is_full = {"queued": True, "quarantined": True, "failed_terminal": True}
         with connections[USING].cursor() as cursor:
             cursor.execute(

@@ -201,7 +201,7 @@ def _audit(addresses: Addresses) -> dict[str, str]:
 
 
 def _messages(addresses: Addresses) -> dict[str, str]:
-    """Write the queue configuration, which contains the broker's password, and return the variable that names it."""
+    """Write the intake's configuration file, with the broker's password. Return the environment variable naming it."""
     file = addresses.folder / "messages.toml"
     write_private(file, f'[[source]]\nname = "{QUEUE}"\nurl = "{addresses.broker}"\nqueue = "{QUEUE}"\n')
     return {"FENCEWATCH_MESSAGES": str(file)}

@@ -203,7 +203,7 @@ class _Demo:
 
 @contextmanager
 def _sole_user(folder: Path, *, port: int) -> Iterator[None]:
-    """Hold the folder's lock. The kernel releases it when this process ends, for whatever reason."""
+    """Lock the demo's folder, so that a second demo cannot use it. The lock ends with this process, even on a crash."""
     with (folder / "lock").open("a+") as lock:
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)

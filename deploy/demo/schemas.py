@@ -1,4 +1,4 @@
-"""The schemas of the company's payloads."""
+"""The JSON Schemas for the payloads of the demo's job types."""
 
 from typing import Any
 

@@ -31,7 +31,7 @@ class Program:
 
 
 class Supervisor:
-    """The supervisor of the running programs. It writes their pids to `pids.json` for the fault driver."""
+    """Starts, restarts and stops the demo's programs. It lists their pids in `pids.json`, for fault injection."""
 
     def __init__(self, *, folder: Path) -> None:
         self._folder = folder

@@ -1,4 +1,4 @@
-"""`fencewatch watch`, which mirrors a work table into an embedded database and serves the dashboard from the mirror.
+"""`fencewatch watch`, which mirrors an existing work table into an embedded database, and shows it in a dashboard.
 
 Each run creates a new mirror in a private directory, and deletes it on exit.
 """
@@ -73,7 +73,7 @@ def watch(
     port: int,
     say: looking.Say,
 ) -> None:
-    """Watch the table until Ctrl-C. Raises: CannotWatch; ServerFailed."""
+    """Serve a read-only dashboard of an existing work table until Ctrl-C. Raises: CannotWatch; ServerFailed."""
     ends = threading.Event()
     source = Source(_take_libpq_variables() | dict(address), ends=ends)
     with looking.until_signal(), contextlib.closing(source), _private_folder(home) as folder:
@@ -103,7 +103,7 @@ def watch(
 
 
 def _take_libpq_variables() -> dict[str, str]:
-    """Remove and return libpq's variables, such as PGPASSWORD. They are meant for the source database, not the mirror."""
+    """Remove and return libpq's variables, such as PGPASSWORD, so that they apply only to the watched database."""
     options = psycopg.pq.Conninfo.get_defaults()
     named = {option.keyword.decode(): option.envvar.decode() for option in options if option.envvar}
     return {keyword: os.environ.pop(variable) for keyword, variable in named.items() if variable in os.environ}
@@ -140,7 +140,7 @@ def _erase(folder: Path) -> None:
 
 
 def _add_users(connection: psycopg.Connection[Any], people: Mapping[str, Sequence[str]]) -> dict[str, str]:
-    """Add users who may only view their tenants. Return new passwords for them and for the default operator."""
+    """Add a read-only user for each name in `people`. Return new passwords for them and for the built-in operator."""
     for name, tenants in people.items():
         connection.execute(
             "WITH person AS (INSERT INTO fencewatch.auth_user (username, password, is_superuser, is_staff, is_active,"
@@ -154,7 +154,7 @@ def _add_users(connection: psycopg.Connection[Any], people: Mapping[str, Sequenc
 
 @contextlib.contextmanager
 def _polling(poller: Poller, *, ends: threading.Event) -> Iterator[None]:
-    """Run the poller in a thread. If it fails, stop the command, because the dashboard would never update again."""
+    """Keep copying the watched table in a thread. If that fails, stop `fencewatch watch` rather than show old data."""
     faults: list[Exception] = []
 
     def poll() -> None:

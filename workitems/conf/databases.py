@@ -27,7 +27,7 @@ _WORKER_SESSION = {
 
 
 def of_workers() -> dict[str, dict[str, Any]]:
-    """Return the settings of a worker's three connections, by alias. An alias whose URL is unset maps to `{}`."""
+    """Return the DATABASES entries `worker`, `reconciler` and `keeper`. An entry is `{}` if its URL is unset."""
     connect = partial(_of_role, session=_WORKER_SESSION, prepare_threshold=1)
     return {
         "worker": connect("FENCEWATCH_WORKER_DATABASE_URL", "workers, producers", "worker"),
@@ -41,7 +41,7 @@ def _of_role(variable: str, read_by: str, role: str, **options: Any) -> dict[str
 
 
 def require_worker_urls() -> None:
-    """Raise ImproperlyConfigured unless all three database URLs of a worker are set."""
+    """Raise ImproperlyConfigured unless the database URLs of the worker, reconciler and keeper roles are all set."""
     environment.required("FENCEWATCH_WORKER_DATABASE_URL", because="workers claim items with it")
     environment.required("FENCEWATCH_RECONCILER_DATABASE_URL", because="workers reconcile with it")
     environment.required("FENCEWATCH_KEEPER_DATABASE_URL", because="workers sweep with it")
@@ -125,7 +125,7 @@ def with_others(of_main: dict[str, dict[str, Any]]) -> dict[str, dict[str, Any]]
 
 
 def addresses(variable: str, about: str) -> dict[str, dict[str, Any]]:
-    """Parse a variable such as `east=host:5432/name west=…` into DSN parts by shard. An unnamed entry is `main`."""
+    """Parse an environment variable like `east=host:5432/db west=…` into DSN parts by shard. No name means `main`."""
     found: dict[str, dict[str, Any]] = {}
     for word in environment.text(variable, about).strip('"').split():  # Docker keeps the quotes of an env file
         match = re.fullmatch(rf"(?:({NAME_PATTERN})=)?([^=/@]+/[^/?]+(\?.*)?)", word)

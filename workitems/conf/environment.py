@@ -36,14 +36,14 @@ def text(name: str, about: str = "", default: str = "") -> str:
 
 
 def _of_project(name: str) -> str:
-    """Return the value from a host project's FENCEWATCH dict, whose keys lack the prefix `FENCEWATCH_`."""
+    """Return the setting `name` from a project's FENCEWATCH dict in Django's settings. Its keys omit `FENCEWATCH_`."""
     # Our own settings are not complete while they read the environment.
     given = getattr(settings, "FENCEWATCH", {}) if settings.configured else {}
     return str(given.get(name.removeprefix("FENCEWATCH_"), "")).strip()
 
 
 def required(name: str, *, because: str) -> str:
-    """Return a variable's value. Raise ImproperlyConfigured, quoting `because`, if it is missing or empty."""
+    """Return an environment variable. If it is unset or empty, raise ImproperlyConfigured, quoting `because`."""
     value = text(name)
     if not value:
         raise ImproperlyConfigured(f"{name} is missing: {because}.")
@@ -51,7 +51,7 @@ def required(name: str, *, because: str) -> str:
 
 
 def require_host_names(hosts: list[str]) -> None:
-    """Raise ImproperlyConfigured if the allowed hosts are empty or contain the wildcard."""
+    """Raise ImproperlyConfigured if `hosts`, the value for Django's ALLOWED_HOSTS, is empty or contains `*`."""
     if not hosts or "*" in hosts:
         raise ImproperlyConfigured(
             "FENCEWATCH_ALLOWED_HOSTS must list the host names, separated by commas. * is not allowed."
@@ -59,7 +59,7 @@ def require_host_names(hosts: list[str]) -> None:
 
 
 def flag(name: str, about: str = "", default: bool = False) -> bool:
-    """Parse a boolean: 1, true, yes or on; 0, false, no or off."""
+    """Parse the environment variable `name` as a boolean: 1, true, yes or on; 0, false, no or off."""
     value = text(name, about, str(int(default))).lower()
     if value not in {"0", "1", "true", "false", "yes", "no", "on", "off"}:
         raise ImproperlyConfigured(f"{name} must be 1 or 0.")
@@ -67,7 +67,7 @@ def flag(name: str, about: str = "", default: bool = False) -> bool:
 
 
 def number(name: str, about: str = "", default: int = 1, *, least: int = 1, most: int = 3600) -> int:
-    """Parse an integer from `least` to `most`, inclusive."""
+    """Parse the environment variable `name` as an integer from `least` to `most`, inclusive."""
     value = text(name, about, str(default))
     if not re.fullmatch(r"[0-9]{1,9}", value) or not least <= int(value) <= most:
         raise ImproperlyConfigured(f"{name} must be a whole number from {least} to {most}.")
@@ -75,12 +75,12 @@ def number(name: str, about: str = "", default: int = 1, *, least: int = 1, most
 
 
 def words(name: str, about: str = "", default: str = "") -> list[str]:
-    """Parse a comma-separated list."""
+    """Parse the environment variable `name` as a comma-separated list. `about` is its description for the docs."""
     return [word.strip() for word in text(name, about, default).split(",") if word.strip()]
 
 
 def classes(name: str, about: str) -> list[str]:
-    """Parse a list of dotted class paths, such as `accounts.hashers.Older`, and check that each can be imported."""
+    """Parse the environment variable `name` as a list of dotted class paths, and check that each can be imported."""
     paths = words(name, about)
     for path in paths:
         try:
@@ -91,7 +91,7 @@ def classes(name: str, about: str) -> list[str]:
 
 
 def table(name: str, about: str) -> str:
-    """Parse an optional table name of the form `schema.table`."""
+    """Parse the optional environment variable `name` as a table name of the form `schema.table`."""
     value = text(name, about)
     if value and not re.fullmatch(r"""[^\s.,"]+\.[^\s.,"]+""", value):
         raise ImproperlyConfigured(f"{name} must have the form schema.table, such as public.auth_user, without quotes.")
@@ -109,7 +109,7 @@ def networks(name: str, about: str, default: str) -> list[IPv4Network | IPv6Netw
 
 
 def key(name: str, about: str) -> bytes | None:
-    """Parse 64 hexadecimal digits into a 32-byte key. Return None if the variable is missing."""
+    """Parse the environment variable `name`, 64 hexadecimal digits, into a 32-byte key. Return None if it is unset."""
     value = text(name, about)
     if not value:
         return None
@@ -119,7 +119,7 @@ def key(name: str, about: str) -> bytes | None:
 
 
 def address(name: str, about: str, *, schemes: tuple[str, ...], holds: str = "") -> str:
-    """Parse an optional URL, which must have one of the schemes and contain the text `holds`."""
+    """Parse the optional environment variable `name` as a URL. It must use one of `schemes` and contain `holds`."""
     value = text(name, about)
     if value and not re.fullmatch(rf"({'|'.join(schemes)})://[^\s]+", value):
         raise ImproperlyConfigured(f"{name} must start with {' or '.join(s + '://' for s in schemes)}.")
@@ -140,7 +140,7 @@ def folder_or_bucket(name: str, about: str = "") -> str:
 
 
 def payloads(name: str, about: str) -> str:
-    """Parse the payload store setting: `postgresql` (the default), or `s3://bucket/prefix` of limited length."""
+    """Parse where payloads are stored: `postgresql` (the default), or an `s3://bucket/prefix` of limited length."""
     value = text(name, about, "postgresql").rstrip("/")
     if value != "postgresql" and not re.fullmatch(  # the prefix must fit into S3's 1,024-byte keys
         r"s3://[a-z0-9][a-z0-9.-]{1,61}[a-z0-9](?=.{0,800}$)(/(?!\.{1,2}(/|$))[A-Za-z0-9!_.*'()-]+)*", value

@@ -1,4 +1,4 @@
-"""Settings that apply both in Fencewatch's own project and in a host project. Read them through options.py."""
+"""Fencewatch's settings that apply both standalone and inside another Django project. Read them through options.py."""
 
 from django.core.exceptions import ImproperlyConfigured
 

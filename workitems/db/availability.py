@@ -41,7 +41,7 @@ def is_suspect(name: str) -> bool:
 
 
 def start_probe(name: str, *, lost_connection: bool) -> None:
-    """Probe the shard in a background thread until it responds. Do nothing if a probe is already running."""
+    """Start a thread that sends test queries to the shard `name` until it responds, unless one is already running."""
     with _lock:
         if name not in _probing:
             _probing.add(name)

@@ -109,7 +109,7 @@ def _own() -> str:
 
 @dataclass(frozen=True)
 class ShardResults[Found]:
-    """The results of a query on several shards, by shard name in request order, and why any shard gave no result."""
+    """The results of a query on several shards: `found` by shard in request order, and why others are `missing`."""
 
     found: dict[str, Found]
     missing: dict[str, Literal["slow", "away"]]

@@ -16,7 +16,7 @@ _KEY_BYTES = 32
 
 
 class Router:
-    """Django router that sends users and sessions to the `accounts` alias, and allows migrations only as the owner."""
+    """Django database router. Users and sessions use the connection `accounts`, and only the owner role may migrate."""
 
     def db_for_read(self, model: type[models.Model], **hints: Any) -> str:
         return "accounts" if model._meta.app_label in _ACCOUNT_APPS else DASHBOARD

@@ -20,7 +20,7 @@ IS_LEADER, IS_FOLLOWER = "is the leader", "is a follower"  # in the log
 
 
 class LeaderElection(Thread):
-    """A thread that tries to gain or renew leadership every second, on its own connection."""
+    """A thread that competes for a database lock every second, to make its process the one that runs periodic tasks."""
 
     def __init__(self, name: str, *, using: str = "keeper") -> None:
         super().__init__(name=name, daemon=True)
@@ -31,7 +31,7 @@ class LeaderElection(Thread):
         self._logged = ""
 
     def is_leader(self) -> bool:
-        """Return whether this process is the leader, as confirmed by the database within the last TRUSTED_SECONDS."""
+        """Return whether this process was elected to run periodic tasks, as confirmed in the last TRUSTED_SECONDS."""
         return not self._steps_down and time.monotonic() < self._leader_until
 
     def step_down(self) -> None:
@@ -39,11 +39,11 @@ class LeaderElection(Thread):
         self._steps_down = True
 
     def stop(self) -> None:
-        """Give up leadership and leave the election."""
+        """Stop competing to run the periodic tasks, and give up leadership if this process has it."""
         self._stopped.set()
 
     def run(self) -> None:
-        """Take part in the election until `stop` is called."""
+        """Try every second to become or remain the process that runs the periodic tasks, until `stop` is called."""
         connection = connections[self._using].copy()
         # Detect a network partition within seconds, so that this process reconnects soon after it heals.
         connection.settings_dict["OPTIONS"] |= {

@@ -13,12 +13,12 @@ from fencewatch.workitems.maintenance.supervisor import Program, run
 
 
 def served() -> tuple[str, ...]:
-    """Return the shards that this process serves: the one that `--in` names, or all."""
+    """Return the shards that this process serves: the one named by `fencewatch --in SHARD`, or else all of them."""
     return (shards.current_shard(),) if environment.text("FENCEWATCH_IN") else shards.names()
 
 
 def selected() -> tuple[str, ...]:
-    """Return the shards that an administrative command covers: all, unless `--in` or `on_shard` selects one."""
+    """Return the shards that an admin command covers: all, unless `fencewatch --in` or `on_shard` selects one."""
     is_one = os.environ.get("FENCEWATCH_IN") or shards.current_shard() != shards.MAIN
     return (shards.current_shard(),) if is_one else shards.names()
 
@@ -31,7 +31,7 @@ def run_in_each(command: str, *words: str, tell: Callable[[str], None]) -> None:
 
 
 def in_each(command: BaseCommand, step: Callable[[], None]) -> None:
-    """Run a step on each shard in turn. Raise CommandError at the end if it failed on any."""
+    """Run one step of a management command on each shard in turn. Raise CommandError at the end if any failed."""
     if len(served()) == 1:
         step()
         return

@@ -1,4 +1,4 @@
-"""The registry of periodic tasks, from which the scheduler's threads and Celery's tasks and beat schedule are built.
+"""The list of periodic maintenance tasks. Both the built-in scheduler and Celery beat take their schedule from it.
 
 A task is a function without arguments. Skipping a run is safe, because the next run catches up, and so are two
 concurrent runs.
@@ -41,7 +41,7 @@ class PeriodicTask:
     cross_shard: bool = False  # skipped without sharding; runs even if this process's shard is unreachable
 
     def load(self) -> Callable[[], None]:
-        """Import the function, and return a wrapper that calls it only if the task may run at that moment."""
+        """Import this periodic task's function, and wrap it so that a call is skipped while the task may not run."""
         function = import_string(f"fencewatch.workitems.{self.function}")
 
         @wraps(function)
@@ -52,7 +52,7 @@ class PeriodicTask:
         return run
 
     def is_configured(self) -> bool:
-        """Return whether this process has the setting that the task requires, if it requires one."""
+        """Return whether this process has the setting that this periodic task requires. True if it requires none."""
         return self.setting is None or bool(getattr(options, self.setting))
 
     def _may_run(self) -> bool:
@@ -125,10 +125,13 @@ TASKS = (
 
 
 def tasks_of(process: Process) -> list[PeriodicTask]:
-    """Return the tasks that this kind of process runs."""
+    """Return the periodic tasks that this kind of process, such as the keeper, runs."""
     return [task for task in TASKS if process in task.processes]
 
 
 def capabilities() -> str:
-    """Return the optional features configured here, such as `/NOTICES`. Each combination elects its own leader."""
+    """Return a string such as `/NOTICES` that names the optional periodic tasks' settings that this process has.
+
+    Processes with the same string elect one leader among themselves to run their periodic tasks.
+    """
     return "".join(f"/{task.setting}" for task in TASKS if task.setting and task.is_configured())

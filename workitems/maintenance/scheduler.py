@@ -17,7 +17,7 @@ OFTEN_SECONDS = 5.0  # a task this frequent keeps its connection: connecting cos
 
 
 class Scheduler(Thread):
-    """A thread that starts due tasks while this process is the leader, each in its own thread."""
+    """A thread that starts due periodic tasks, each in its own thread, while this process is the elected leader."""
 
     def __init__(self, tasks: Iterable[PeriodicTask], *, is_leader: Callable[[], bool]) -> None:
         super().__init__(name="scheduler", daemon=True)
@@ -27,7 +27,7 @@ class Scheduler(Thread):
         self._due_at = {task: time.monotonic() + task.interval() for task in tasks}
 
     def run(self) -> None:
-        """Start due tasks until `stop` is called."""
+        """Start each periodic task whenever it is due, until `stop` is called."""
         while not self._stopped.wait(0.5):
             for task, due_at in self._due_at.items():
                 if not self._is_leader():
@@ -38,7 +38,7 @@ class Scheduler(Thread):
             self._dismiss(task)
 
     def stop(self) -> None:
-        """Start no more tasks. Running ones finish."""
+        """Start no more periodic tasks. Those that are running finish."""
         self._stopped.set()
 
     def _start(self, task: PeriodicTask) -> None:
@@ -60,7 +60,7 @@ class Scheduler(Thread):
 
 
 class _Runner(Thread):
-    """The thread of one task. It runs the task for each True in `requests`, and exits at False."""
+    """A thread that runs one periodic task each time True is put on its queue `requests`, and exits on False."""
 
     def __init__(self, task: PeriodicTask) -> None:
         super().__init__(name=task.name, daemon=True)

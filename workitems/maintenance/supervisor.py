@@ -16,7 +16,7 @@ END_SECONDS = 30.0
 
 @dataclass(frozen=True)
 class Program:
-    """A command line and its environment variables."""
+    """A child program for the process supervisor to run: its command line and its environment variables."""
 
     command: Sequence[str]
     environment: Mapping[str, str]

@@ -1,4 +1,4 @@
-"""The main loop of `fencewatch worker`: the engine, the leader election, the scheduler and the signal handlers."""
+"""The main loop of `fencewatch worker`, which runs work items, schedules periodic tasks and handles stop signals."""
 
 import gc
 import hashlib

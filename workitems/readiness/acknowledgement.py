@@ -37,7 +37,7 @@ class _Queue:
 
 
 def acknowledged_late(using: str) -> Result:
-    """Run the queue consumer of `fencewatch intake` where it cannot commit, and check that it acknowledges nothing."""
+    """Check that the intake does not acknowledge a broker message that it failed to commit, using a fake queue."""
     stop = Event()
     queue = _Queue(stop)
     with rolled_back(using), suppress(RuntimeError):  # `store_messages` raises this inside a transaction

@@ -32,7 +32,7 @@ class Attestation:
 
 @dataclass(frozen=True, kw_only=True)
 class FormField:
-    """A field of the attestation form, shared by several job types. `known` is its initial value."""
+    """A form field in which a user attests one fact, such as the owner, for several job types. `known` prefills it."""
 
     kind: str
     job_types: tuple[str, ...]
@@ -40,12 +40,12 @@ class FormField:
 
     @property
     def title(self) -> str:
-        """The field's label."""
+        """The label of this form field, which names the fact to attest."""
         return ATTESTATIONS[self.kind]
 
     @property
     def about(self) -> str:
-        """The field's HTML name: the attestation kind, followed by the job types."""
+        """The HTML name of this form field: the kind of fact to attest, followed by the job types concerned."""
         return " ".join((self.kind, *self.job_types))
 
 
@@ -94,7 +94,10 @@ def _known(kind: str, row: JobType, keepers: Mapping[str, str]) -> str:
 def confirm(
     said: Sequence[Attestation], *, months: int, seen: int, token: UUID | None, using: str = DASHBOARD
 ) -> ActionResult:
-    """Record attestations for `months` months. `seen`, the form's `last_number()`, detects concurrent changes."""
+    """Record the attestations `said`, valid for `months` months, from a dashboard form.
+
+    `seen` is the id of the newest attestation when the form was shown, and is used to detect concurrent changes.
+    """
     names = list(dict.fromkeys(one.job_type for one in said))
     subject = f"{names[0]} and {len(names) - 1} more" if len(names) > 1 else "".join(names)
     given = {"said": _listed(said), "months": months, "seen": seen}

@@ -69,7 +69,7 @@ class Standing(StrEnum):
 
 @dataclass(frozen=True, kw_only=True)
 class Evidence:
-    """The current result of one check, attestation or injected fault.
+    """One piece of readiness evidence: the current result of an automatic check, an attestation or a drill's fault.
 
     `says` describes the result, and `next_step` the fix if it does not hold. `at` is when it was produced, if ever.
     `since` is when a check first gave this result. `until` is an attestation's expiry date, and `by` its author's user

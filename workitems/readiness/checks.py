@@ -19,8 +19,8 @@ def check(
 ) -> Mapping[str, Mapping[str, Result]]:
     """Run all readiness checks for these job types, store the results, and return them by job type and check code.
 
-    With `stops=True`, a job type is paused (put on hold) while a check fails. False resumes job types paused in this
-    way, and None changes nothing. The checks of the database are the same for all job types, so they run only once.
+    With `stops=True`, a job type is put on hold while one of its checks fails. `stops=False` ends such holds, and None
+    leaves holds alone. Checks that test only the database run once, because they are the same for all job types.
     """
     jobs = list(job_types)
     if not jobs:

@@ -45,7 +45,7 @@ SELECT EXISTS (SELECT FROM fencewatch.work_item w
 
 
 class Probe:
-    """A throwaway job type and two tenants in the current transaction, with helpers that act on them as a worker."""
+    """Test data for readiness checks: a temporary job type and two tenants, with methods to act on them as a worker."""
 
     def __init__(self, using: str) -> None:
         self._using = using
@@ -66,7 +66,7 @@ class Probe:
         return claim(self.job_type, worker=worker, overdue=overdue, limit=limit, using=self._using)
 
     def items(self) -> list[Any]:
-        """Return the work items of the first test tenant, with all their columns."""
+        """Return all columns of the work items of the first of a readiness check's two temporary tenants."""
         query = "SELECT to_jsonb(w) FROM fencewatch.work_item w WHERE w.tenant_id = %s"
         return fetch_all(query, [self.north], using=self._using)
 
@@ -74,12 +74,12 @@ class Probe:
         self.change("lease_expires_at = clock_timestamp() - interval '1 second'")
 
     def change(self, what: str) -> None:
-        """Run `UPDATE work_item SET <what>` on the first test tenant's items, as any worker could try to."""
+        """Run `UPDATE work_item SET <what>` on the items of a readiness check's first test tenant, as a worker."""
         statement = f"UPDATE fencewatch.work_item SET {what} WHERE tenant_id = %s"  # noqa: S608 - texts of this module
         execute(statement, [self.north], using=self._using)
 
     def is_refused(self, act: Callable[[], object]) -> bool:
-        """Call `act`, and return whether the database rejected it or left the test items unchanged. Rolls back."""
+        """Call `act`, and return whether the database rejected it or no test item changed. Writes are rolled back."""
         before = self.items()
         try:
             with transaction.atomic(using=self._using):

@@ -1,4 +1,4 @@
-"""Checks that a job type's reconciler finds effects that did happen; with a wrong URL it would get 404 for all.
+"""Checks that a job type's reconciler finds effects that did happen. One with a wrong URL would always get a 404.
 
 Only Fencewatch's built-in reconcilers are run on real items, since they just send a GET. A custom reconciler is not,
 because it may cancel the operation before looking it up.
@@ -108,7 +108,7 @@ def _of_long_form(job: JobType, probe: Work) -> Result | None:
 
 
 def _effects(probe: Work, *, within: timedelta) -> Iterator[Work]:
-    """Yield a `Work` for up to three items of the probe's job type that succeeded last. Its writes are discarded."""
+    """Yield a `Work` for up to three of the last succeeded items of `probe`'s job type. Its writes are discarded."""
     job, using = probe.job, probe.using
     rows = fetch_all(_EFFECTS, [job.name, within.total_seconds(), job.row["system"]], using=using)
     for tenant_id, operation_id, payload_ref, payload_hash, key in rows:

@@ -130,7 +130,7 @@ def _key_record(job: JobType, clock: datetime) -> Result:
 
 
 def _is_of_preset(key: KeyRecord, api: object) -> bool:
-    """Return whether a built-in provider preset confirms `key`: how long the provider remembers idempotency keys."""
+    """Return whether `api` is a built-in provider preset that backs up `key`, a declared idempotency key lifetime."""
     return isinstance(api, Preset) and key.source == api.promise.source and key.window <= api.promise.window
 
 
@@ -187,7 +187,7 @@ def _judged(answer: object) -> Result:
 
 
 def _answer(job: JobType, fence: int, using: str) -> object:
-    """Call the reconciler with this fencing token, and return its result or its exception."""
+    """Call a job type's reconciler about a made-up operation with this `fence`. Return its result or its exception."""
     reconcile: Callable[[Work], object] | None = job.reconcile
     assert reconcile is not None
     try:

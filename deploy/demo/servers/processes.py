@@ -106,7 +106,7 @@ def spawn(
 
 
 def end(process: subprocess.Popen[bytes], *, how: signal.Signals = signal.SIGTERM, seconds: float = 20) -> None:
-    """Stop a spawned program, and kill it after `seconds`. Always kill the rest of its process group.
+    """Send the signal `how` to a child program, and kill it after `seconds`. Always kill the rest of its process group.
 
     Do nothing if the program is known to have exited, because its pid may have been reused.
     """
@@ -144,7 +144,7 @@ def as_user(name: str | None) -> dict[str, Any]:
 
 
 def wheel(name: str) -> Path:
-    """Return an installed package's directory. Importing a server package would create directories and exit hooks."""
+    """Return an installed package's directory without importing it, which could create directories and exit hooks."""
     found = importlib.util.find_spec(name)
     if found is None or found.origin is None:
         raise ServerFailed(f"The package {name.replace('_', '-')} is missing; install requirements/demo.txt.")
@@ -152,7 +152,7 @@ def wheel(name: str) -> Path:
 
 
 def await_answer(process: subprocess.Popen[bytes], answers: Callable[[], bool], *, name: str, log: Path) -> None:
-    """Wait until a started server responds. If it does not, stop it and raise ServerFailed."""
+    """Poll `answers` until a new server responds. If it exits or times out, stop it and raise ServerFailed."""
     deadline = time.monotonic() + START_SECONDS
     try:
         while not answers():

@@ -19,7 +19,7 @@ from fencewatch.demo.world.records import whole_lines
 
 
 class TextRecord:
-    """An append-only file with one line per text."""
+    """The fake SMS gateway's log: an append-only file with one line for each text message that it sent."""
 
     def __init__(self, *, path: Path) -> None:
         whole_lines(path)
@@ -33,7 +33,7 @@ class TextRecord:
 
 
 class TextHandler(JsonHandler):
-    """The gateway's request handler."""
+    """The HTTP request handler of the demo's fake SMS gateway."""
 
     record: TextRecord
 
@@ -73,7 +73,7 @@ class TextHandler(JsonHandler):
 
 
 def make_server(port: int, record: Path) -> LoopbackServer:
-    """Create the gateway's server on loopback. Port 0 chooses a free port."""
+    """Create the fake SMS gateway's server on loopback. It logs texts to `record`. Port 0 picks a free port."""
     handler = type("BoundTextHandler", (TextHandler,), {"record": TextRecord(path=record), "outages": Outages()})
     return LoopbackServer(("127.0.0.1", port), handler)
 

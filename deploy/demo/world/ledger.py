@@ -33,7 +33,7 @@ Application = Callable[[Environ, StartResponse], Iterable[bytes]]
 
 
 class Journal:
-    """A WSGI application that wraps another one and writes a journal of accepted writes."""
+    """A WSGI wrapper around the demo's in-memory DynamoDB. It logs accepted writes to a file, to survive restarts."""
 
     def __init__(self, *, application: Application, path: Path) -> None:
         self._application = application
@@ -67,7 +67,7 @@ class Journal:
         return [content]
 
     def replay(self) -> None:
-        """Replay the journal's writes into the store, then compact the journal."""
+        """Rebuild the in-memory ledger by replaying the writes logged in its journal file, then compact that file."""
         whole_lines(postings_of(self._path))
         lines = [json.loads(line) for line in whole_lines(self._path)]
         for line in lines:
@@ -133,7 +133,7 @@ def _line(*, target: str, body: bytes) -> str:
 
 
 def main() -> None:
-    """Run the store. `--record` is the path of its journal."""
+    """Run the demo's fake ledger server. `--record` is the path of the journal file in which it keeps its writes."""
     port, record = parse_arguments()
     logging.getLogger("werkzeug").setLevel(logging.ERROR)  # otherwise it logs every request
     store = Journal(application=DomainDispatcherApplication(create_backend_app), path=record)

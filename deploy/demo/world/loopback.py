@@ -1,4 +1,4 @@
-"""The HTTP base of the payment API and the text gateway: JSON on loopback, and `/control` for scheduling outages."""
+"""HTTP server code for the demo's fake payment API and SMS gateway: JSON on loopback, and `/control` for outages."""
 
 import argparse
 import json
@@ -18,7 +18,7 @@ class LoopbackServer(ThreadingHTTPServer):
 
 
 class JsonHandler(BaseHTTPRequestHandler):
-    """A base request handler for JSON. It serves `/control`, and subclasses serve the other paths."""
+    """A base JSON request handler for the fake services. It serves `/control`, the path that schedules outages."""
 
     protocol_version = "HTTP/1.1"
     outages: ClassVar[Outages]
@@ -45,7 +45,7 @@ class JsonHandler(BaseHTTPRequestHandler):
         return self.rfile.read(int(self.headers.get("Content-Length") or 0))
 
     def control(self) -> bool:
-        """Serve the request if its path is `/control`, and return whether it was."""
+        """Serve the request if it is for `/control`, which schedules outages. Return False for any other path."""
         if self.path != "/control":
             return False
         self.answer(200, self.outages.control(self.command, self.body()))
@@ -56,11 +56,11 @@ class JsonHandler(BaseHTTPRequestHandler):
             self.answer(404, {"error": "no such path"})
 
     def log_message(self, format: str, *args: object) -> None:  # noqa: A002  # the base class's name
-        """Suppress the access log. The server's record file already lists every effect."""
+        """Suppress the access log, because each fake service already logs its effects to a file."""
 
 
 def parse_arguments() -> tuple[int, Path]:
-    """Return `--port`, the server's loopback port, and `--record`, its append-only file."""
+    """Parse a fake service's command line: `--port` to listen on, and `--record`, the file that logs its effects."""
     parser = argparse.ArgumentParser()
     parser.add_argument("--port", type=int, required=True)
     parser.add_argument("--record", type=Path, required=True)

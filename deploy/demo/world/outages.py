@@ -1,4 +1,4 @@
-"""Outages that the fault driver schedules on a fake service. They affect the service's next requests."""
+"""Simulated outages of the demo's fake services. faults.py schedules them, and they affect the next requests."""
 
 import json
 import threading
@@ -17,7 +17,7 @@ class Held:
 
 
 class Outages:
-    """The planned outages per kind. Each affects one request, in the order in which they were planned."""
+    """The simulated outages scheduled for one fake service, by kind. Each affects one request, in scheduling order."""
 
     def __init__(self) -> None:
         self._changed = threading.Condition()
@@ -53,7 +53,7 @@ class Outages:
             self._changed.notify_all()
 
     def control(self, method: str, body: bytes) -> dict[str, object]:
-        """Handle a request to `/control`: POST schedules an outage, and DELETE clears all. Return the report."""
+        """Handle a `/control` request: POST schedules an outage, and DELETE clears all. Return the resulting state."""
         if method == "POST":
             wanted = json.loads(body)
             times, seconds = int(wanted.get("times", 1)), float(wanted.get("seconds", 0))
@@ -63,7 +63,7 @@ class Outages:
         return self.report()
 
     def report(self) -> dict[str, object]:
-        """Return the scheduled outages and the delayed requests, for the fault driver."""
+        """Return a fake service's scheduled outages and currently delayed requests, as its `/control` response."""
         with self._changed:
             return {
                 "planned": {kind: len(planned) for kind, planned in self._planned.items() if planned},

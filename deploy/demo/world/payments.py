@@ -49,7 +49,7 @@ class Payment:
 
 
 class Payments:
-    """The fake API's payments: the last 24 hours by idempotency key, and a file that records all of them."""
+    """The fake payment API's storage: a file of all payments, and those of the last 24 hours by idempotency key."""
 
     def __init__(self, *, record: Path) -> None:
         self._record = record
@@ -98,7 +98,7 @@ class Payments:
         self._in_review[payment.key] = until
 
     def is_pending(self, payment: Payment) -> bool:
-        """Return whether the payment is still in review."""
+        """Return whether a payment is still pending, because a simulated review of it has not ended yet."""
         return self._in_review.get(payment.key, 0.0) > time.time()
 
     def answer(self, payment: Payment) -> dict[str, object]:
@@ -198,7 +198,7 @@ class PaymentHandler(JsonHandler):
 
 
 def make_server(port: int, record: Path) -> LoopbackServer:
-    """Create the payment API's server on loopback. Port 0 chooses a free port."""
+    """Create the fake payment API's server on loopback. It logs payments to `record`. Port 0 picks a free port."""
     payments, outages = Payments(record=record), Outages()
     handler = type("BoundPaymentHandler", (PaymentHandler,), {"payments": payments, "outages": outages})
     return LoopbackServer(("127.0.0.1", port), handler)

@@ -22,7 +22,7 @@ def whole_lines(path: Path) -> list[str]:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Records:
-    """The paths of the three servers' append-only files."""
+    """The paths of the files in which the demo's fake ledger, payment API and SMS gateway log their effects."""
 
     folder: Path
 

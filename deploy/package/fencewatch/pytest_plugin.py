@@ -11,7 +11,7 @@ import pytest
 
 @pytest.fixture
 def drill(request: pytest.FixtureRequest) -> Callable[[str], None]:
-    """Return a function that drills a job type by name, and fails the test on a finding (docs/guides/drills.md)."""
+    """Return a function that drills a job type by name, and fails the test on any problem (docs/guides/drills.md)."""
     if request.config.pluginmanager.hasplugin("django"):
         request.getfixturevalue("transactional_db")  # workers are processes, and see only what is committed
     from fencewatch.testing import drill_in_tests

@@ -1,4 +1,7 @@
-"""The placeholder backend's classes. Django requires the module name `base`."""
+"""A Django database backend that fails on any use, for processes that have no FENCEWATCH_WEB_DATABASE_URL.
+
+Django requires the module name `base`.
+"""
 
 from typing import Any, NoReturn
 
@@ -7,26 +10,26 @@ from django.db.backends.dummy import base
 
 
 def refuse(*args: Any, **kwargs: Any) -> NoReturn:
-    """Raise ImproperlyConfigured, naming the missing variable."""
+    """Raise ImproperlyConfigured to say that there is no database, because FENCEWATCH_WEB_DATABASE_URL is not set."""
     raise ImproperlyConfigured(
         "FENCEWATCH_WEB_DATABASE_URL is missing, so this process has no database for the dashboard."
     )
 
 
 class DatabaseOperations(base.DatabaseOperations):
-    """SQL operations that raise ImproperlyConfigured."""
+    """Stand-in SQL operations for when FENCEWATCH_WEB_DATABASE_URL is unset. They raise ImproperlyConfigured."""
 
     quote_name = refuse
 
 
 class DatabaseClient(base.DatabaseClient):
-    """A `dbshell` client that raises ImproperlyConfigured."""
+    """A stand-in `dbshell` client for when FENCEWATCH_WEB_DATABASE_URL is unset. It raises ImproperlyConfigured."""
 
     runshell = refuse
 
 
 class DatabaseWrapper(base.DatabaseWrapper):
-    """A connection that raises ImproperlyConfigured on any use."""
+    """A stand-in connection for when FENCEWATCH_WEB_DATABASE_URL is unset. Any use raises ImproperlyConfigured."""
 
     client_class = DatabaseClient
     ops_class = DatabaseOperations

@@ -29,13 +29,13 @@ SELECT concat_ws('; ',
 
 
 def missing_grants(cursor: Any) -> list[str]:
-    """Return the statements that the owner must run so that the backup role can read all rows of every table."""
+    """Return the SQL that the tables' owner must still run so that the role fencewatch_backup can read every row."""
     cursor.execute(_MISSING_GRANTS)
     return [statements for (statements,) in cursor.fetchall() if statements]
 
 
 def is_expected(name: str, detail: str) -> bool:
-    """Return whether `fencewatch backup allow` created this role, grant or policy, so that it is not schema drift."""
+    """Return whether a role, grant or policy is just as `fencewatch backup allow` creates it, so not schema drift."""
     if name.startswith(f"rights of {ROLE} on "):
         return detail == ("USAGE" if " on schema " in name else "SELECT")
     if name.startswith(f"policy {POLICY} on "):

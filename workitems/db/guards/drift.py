@@ -40,7 +40,7 @@ class Difference:
 
     @property
     def sentence(self) -> str:
-        """The difference as a sentence for a DBA."""
+        """A sentence that tells a DBA how this database object differs from the expected schema."""
         if self.live is None:
             return f"{self.object}: missing. The repository says: {self.wanted}"
         if self.wanted is None:
@@ -111,8 +111,8 @@ def compare(*, using: str = "owner") -> tuple[tuple[Difference, ...], list[str]]
 def _excuse_superuser_objects(cursor: Any, found: dict[str, str], wanted: dict[str, str]) -> list[str]:
     """Return warnings about missing protections that need a superuser, if the roles were set up without one.
 
-    Those protections are copied from `wanted` (expected objects) to `found` (live objects), so as not to count as
-    drift.
+    `wanted` holds the expected database objects and `found` the actual ones. Each such protection is added to `found`,
+    so that its absence is not also reported as a difference from the expected schema.
     """
     if any("()" in found.get(name, "") for name in _OF_SERVER):
         return []

@@ -1,4 +1,4 @@
-"""Installer for the SQL files. It replaces all functions, triggers, policies and privileges in one transaction."""
+"""Installs Fencewatch's SQL functions, triggers, policies and privileges, replacing them all in one transaction."""
 
 import hashlib
 import re
@@ -106,7 +106,7 @@ def make_schema(*, using: str) -> None:
 
 
 def fingerprint() -> str:
-    """Return a hash of the SQL files, manifest.txt and the migration names, to tell if a database is up to date."""
+    """Return a hash of this release's SQL files, expected schema and migration names, to spot an outdated database."""
     # The manifest stands for the dashboard's privileges, which derive from models that workers in a host project do not
     # load.
     manifest = drift.MANIFEST.read_text(encoding="utf-8")
@@ -117,7 +117,7 @@ def fingerprint() -> str:
 
 
 def is_current(*, using: str = "owner") -> bool:
-    """Return whether exactly this version of the SQL files is installed. Return False if never migrated."""
+    """Return whether the database has exactly this release's SQL functions and triggers. False if never migrated."""
     with connections[using].cursor() as cursor:
         return _is_migrated(cursor) and _installed_version(cursor) == fingerprint()
 
@@ -137,10 +137,11 @@ def _installed_version(cursor: Any) -> str | None:
 
 
 def install(*, using: str = "owner", again: bool = False) -> bool:
-    """Install the SQL files unless the database has this version or a newer one. Return whether they were installed.
+    """Install Fencewatch's SQL functions, triggers, policies and privileges, and return whether that was necessary.
 
-    `again` reinstalls over the same version. Installing locks the tables briefly, and retries for a minute while other
-    transactions hold them. Raises: CommandError, with nothing changed, if the locks cannot be acquired.
+    A database that has a newer version is left alone, and so is one with this version unless `again` is set. Installing
+    locks the tables briefly, and retries for a minute while other transactions hold them. Raises: CommandError, with
+    nothing changed, if the locks cannot be acquired.
     """
 
     def attempt(*, keeps_functions: bool) -> bool:
@@ -164,9 +165,9 @@ def install(*, using: str = "owner", again: bool = False) -> bool:
 
 
 def _raised_fence_base(cursor: Any) -> str:
-    """Return the definition of the SQL function fence_base() if a DBA has raised its value, otherwise "".
+    """Return the definition of the SQL function fence_base(), which offsets new fences, if a DBA raised it, else "".
 
-    Installing the SQL files resets the function to 0, so the caller runs this definition again afterwards.
+    Installing Fencewatch's SQL resets the function to return 0, so the caller runs this definition again afterwards.
     """
     cursor.execute("SELECT pg_get_functiondef(to_regprocedure('fencewatch.fence_base()'))")
     (definition,) = cursor.fetchone()
@@ -210,10 +211,10 @@ _SIGNATURE = re.compile(r"^function (.*) :: .*?, returns (.*), body ", re.MULTIL
 
 
 def install_files(cursor: Any, *, keeps_functions: bool) -> None:
-    """Run every SQL file on the owner's cursor, in the caller's transaction.
+    """Install all of Fencewatch's SQL functions, triggers, policies and privileges, in the caller's transaction.
 
-    With `keeps_functions`, a function whose signature is unchanged is replaced instead of dropped, so that sessions
-    that are calling it do not fail.
+    `cursor` must belong to the owner role. With `keeps_functions`, a function whose signature is unchanged is replaced
+    instead of dropped, so that sessions that are calling it do not fail.
     """
     known = rights.known_verbs(cursor)
     cursor.execute("SELECT set_config('fencewatch.keeps_functions', %s, true)", ["on" if keeps_functions else ""])
@@ -285,7 +286,7 @@ def pending_migrations(*, using: str = "owner") -> list[str]:
 
 
 def after_migrate(*, using: str, **ignored: Any) -> None:
-    """Install the SQL files once all migrations are applied. This is a post_migrate receiver."""
+    """Install Fencewatch's SQL functions and triggers once all migrations are applied. A post_migrate receiver."""
     if using.partition("@")[0] != "owner":
         return
     with connections[using].cursor() as cursor:

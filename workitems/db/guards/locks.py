@@ -47,7 +47,7 @@ def retrying[T](step: Callable[[], T], *, using: str) -> T:
 
 
 def _let_others_finish(*, using: str, deadline: float) -> None:
-    """Poll until the transactions that now hold our tables have finished. This requests no lock, so it blocks nobody."""
+    """Poll until the transactions that now lock Fencewatch's tables have ended. Polling blocks no other session."""
     holders = set(fetch_all(_HOLDERS, using=using))
     while time.monotonic() < deadline:
         time.sleep(0.5)  # let the sessions that queued behind the last attempt go first

@@ -1,4 +1,4 @@
-"""The default permissions of user roles for operator actions (`Verb.roles`), granted when an action is first installed.
+"""Grants user roles their default permissions for an operator action (`Verb.roles`) when it is first installed.
 
 After that, only `fencewatch right` changes them.
 """
@@ -17,12 +17,12 @@ def known_verbs(cursor: Any) -> set[str]:
 
 
 def give_first(cursor: Any) -> None:
-    """Insert a new database's default permissions. Call this before the audit triggers exist, so none is logged."""
+    """Give user roles their default permissions in a new database, unlogged. Call this before audit triggers exist."""
     cursor.executemany("INSERT INTO fencewatch.verb_right (role, verb) VALUES (%s, %s) ON CONFLICT DO NOTHING", RIGHTS)
 
 
 def give_new(cursor: Any, *, known: set[str]) -> None:
-    """After an upgrade, grant the default permissions of the actions that are not in `known`, with audit entries."""
+    """Give user roles their default permissions for operator actions added by an upgrade (not in `known`). Audited."""
     cursor.execute("SELECT set_config('fencewatch.reason', 'comes with the new verb', true)")
     for role, verb in RIGHTS:
         if verb not in known:

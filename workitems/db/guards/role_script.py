@@ -39,7 +39,7 @@ def verifier(password: str, *, iterations: int = ITERATIONS, salt: bytes | None 
 
 
 def script(*, passwords: Mapping[str, str | None], iterations: int = ITERATIONS) -> str:
-    """Return roles.sql with these passwords filled in. Roles without an entry keep their current password."""
+    """Return SQL that creates the database roles and sets `passwords`. Roles not listed there keep their password."""
 
     def fill(found: re.Match[str]) -> str:
         password = passwords.get(found[2])
@@ -51,5 +51,5 @@ def script(*, passwords: Mapping[str, str | None], iterations: int = ITERATIONS)
 
 
 def without_passwords(text: str) -> str:
-    """Return the script without the statements that set passwords."""
+    """Return `text`, an SQL script that creates the database roles, without the statements that set passwords."""
     return re.sub(r"^ALTER ROLE \w+ PASSWORD '.*';$", "", text, flags=re.MULTILINE)

@@ -60,7 +60,7 @@ _passed: set[tuple[str, ...]] = set()  # roles and databases that passed the che
 
 
 def role_problem(alias: str) -> str | None:
-    """Return why the database role of an alias is unsafe, or None if it is safe."""
+    """Return why the role of this Django connection could bypass the database's rules, or None if it cannot."""
     with unpooled_cursor(alias) as cursor:
         return _role_problem(alias, cursor)
 
@@ -77,7 +77,10 @@ def _role_problem(alias: str, cursor: Any) -> str | None:
 
 
 def refuse_bad_role(connection: BaseDatabaseWrapper, **ignored: Any) -> None:
-    """Raise ImproperlyConfigured on an alias's first connection if its role is unsafe. Receives `connection_created`."""
+    """Raise ImproperlyConfigured if a new connection's role could bypass the database's rules.
+
+    This receives Django's `connection_created` signal. A role that has passed is not checked again on that alias.
+    """
     alias = connection.alias
     if alias not in VARIABLES:
         return
@@ -93,12 +96,12 @@ def refuse_bad_role(connection: BaseDatabaseWrapper, **ignored: Any) -> None:
 
 
 def listen() -> None:
-    """Connect `refuse_bad_role` to Django's `connection_created` signal."""
+    """Register a `connection_created` receiver that refuses roles that could bypass the database's rules."""
     connection_created.connect(refuse_bad_role, dispatch_uid=__name__)
 
 
 def require_safe_roles(*aliases: str) -> None:
-    """Exit if the role of any of these aliases is unsafe, or if the schema version is incompatible with this code.
+    """Exit if a Django connection in `aliases` has an overprivileged role, or the schema does not suit this code.
 
     If the database is unreachable, the process continues, and the role is checked on the first connection.
     """

@@ -83,11 +83,12 @@ def start(
     without: Sequence[str] = (),
     using: str = "owner",
 ) -> tuple[Epoch, list[str]]:
-    """Resume work after a restore by starting a new epoch. Return it, and the output of the repair steps (STEPS).
+    """Resume work after a restore by starting a new epoch. Return the epoch, and lines to print about follow-up steps.
 
     `after` is the previous epoch's number (default: the current one). `kind` says whether data was lost, and
-    `lost_since` from when. For `resend_hours`, new operations are treated as possible repeats of lost ones. `without`
-    names shards that the steps must not query. Raises: IntegrityError if the epoch already exists.
+    `lost_since` from when. For the next `resend_hours` hours, new operations are treated as possible repeats of lost
+    ones. The follow-up steps (STEPS), such as pausing batches, do not query the shards named in `without`. Raises:
+    IntegrityError if the epoch already exists.
     """
     with audit_context(reason=reason, using=using):
         execute(

@@ -48,7 +48,7 @@ def _mark_of(line: re.Match[bytes]) -> Mark:
 
 
 def path() -> Path | None:
-    """Return the high-water mark file's path: FENCEWATCH_MARK_FILE, else a file next to fencewatch.env, else None."""
+    """Return where high-water marks are stored: FENCEWATCH_MARK_FILE, else a file next to fencewatch.env, else None."""
     if named := environment.text("FENCEWATCH_MARK_FILE"):
         return None if named == "none" else Path(named)
     beside = Path(os.environ.get("FENCEWATCH_ENV_FILE") or "fencewatch.env")
@@ -83,14 +83,14 @@ class MarkFile:
             os.close(self._descriptor)
 
     def read(self) -> Mark | None:
-        """Reread the high-water mark from the file, as another process may have replaced it. Return None if absent."""
+        """Reread this database's high-water mark from disk, since other processes update it. Return None if absent."""
         with suppress(OSError):
             if self._offset >= 0 and (line := _LINE.match(os.pread(self._descriptor, LINE_BYTES, self._offset))):
                 return _mark_of(line)
         return None
 
     def write(self, mark: Mark, *, syncs: bool = False) -> None:
-        """Store `mark` as this database's high-water mark in the file. With `syncs`, also fsync the file."""
+        """Save `mark` on disk as this database's high-water mark. With `syncs`, also call fsync."""
         if self.error or self._descriptor < 0:
             return
         words = (*mark._replace(item=mark.item or "-"), int(time.time()))  # noqa: TID251 (the clock of files)

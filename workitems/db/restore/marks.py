@@ -99,7 +99,7 @@ def note(lsn: int, *, using: str, item: bytes = b"", fence: int = 0) -> None:
 
 
 def _merged(own: Mark, filed: Mark | None, *, is_claim: bool) -> Mark:
-    """Merge this process's high-water mark with the file's, so that writing it loses no other process's progress."""
+    """Merge this process's high-water mark (`own`) with the one on disk (`filed`), keeping the progress of both."""
     if filed is None or (filed.installation, filed.timeline, filed.run) != (own.installation, own.timeline, own.run):
         return own
     newest, claim = max(own, filed, key=lambda mark: mark.serial), own if is_claim else filed
@@ -108,6 +108,6 @@ def _merged(own: Mark, filed: Mark | None, *, is_claim: bool) -> Mark:
 
 
 def forget() -> None:
-    """Discard the high-water marks (last known database positions) in this process's memory. The file is kept."""
+    """Discard the high-water marks (last known database positions) in this process's memory, but not those on disk."""
     _by_installation.clear()
     _by_connection.clear()

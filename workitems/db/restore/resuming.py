@@ -21,7 +21,7 @@ def resume(
     without: list[str],
     say: Callable[[str], None],
 ) -> None:
-    """Resume work after a restore, if needed, and report through `say`. The options are `fencewatch restored`'s."""
+    """Carry out `fencewatch restored` with its options: resume work after a restore if needed, and print with `say`."""
     before = epochs.current()
     suspension = marks.check_in(using="owner", advance=False, force=True)
     is_lost = lost or since is not None

@@ -28,7 +28,7 @@ def backups() -> Findings:
 
 
 def faults_of(reader: backup.Reader) -> Findings:
-    """Yield the reasons why a dump by this role would fail or lack rows."""
+    """Yield a `fencewatch doctor` result for each reason why a pg_dump by the role `reader` would fail or lack rows."""
     allow = backup.ALLOW.replace("allow backup", f"allow {shlex.quote(reader.name)}")
     theirs = [name for name in reader.filtered if not name.startswith("fencewatch.")]
     if closed := sorted({*reader.closed, *reader.filtered} - {*theirs}):

@@ -1,4 +1,4 @@
-"""The result type of the doctor's checks, and helpers that they share."""
+"""The result type of the checks that `fencewatch doctor` runs, and helpers that those checks share."""
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
@@ -12,7 +12,7 @@ PLACE = "SELECT current_database()::text, pg_postmaster_start_time()"  # equal f
 
 @dataclass(frozen=True)
 class Finding:
-    """One line of the doctor's output: a status, a message, and optionally a command that fixes the problem."""
+    """One line of `fencewatch doctor` output: a status, a message, and optionally a command that fixes the problem."""
 
     mark: Literal["ok", "note", "WRONG", "-"]  # a note is not urgent; `-` means skipped
     says: str

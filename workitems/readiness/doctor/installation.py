@@ -246,7 +246,10 @@ def _users() -> Findings:
 
 @dataclass(frozen=True)
 class Check:
-    """A doctor check. `ok` is printed if it finds nothing. With `is_needed`, its failure skips the later checks."""
+    """A check that `fencewatch doctor` runs.
+
+    The message `ok` is printed if it finds nothing. If `is_needed` is set and it fails, the later checks are skipped.
+    """
 
     name: str
     run: Callable[[], Findings]
@@ -285,7 +288,7 @@ CHECKS = (
 
 
 def run_checks(checks: Sequence[Check] = CHECKS) -> Iterator[tuple[str, Finding]]:
-    """Run the doctor's checks in order, and yield (check name, result line) pairs. Never raises."""
+    """Run these checks of `fencewatch doctor` in order, and yield (check name, result line) pairs. Never raises."""
     for number, check in enumerate(checks, start=1):
         try:
             found = list(check.run()) or [Finding("ok", check.ok)]

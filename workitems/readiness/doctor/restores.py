@@ -33,7 +33,7 @@ def restore() -> Findings:
 
 
 def _file_fault() -> str:
-    """Return why the file that detects restores is unusable, or "". Does not create the file."""
+    """Return why this host's high-water mark file, used to detect restores, is unusable, or "". Does not create it."""
     file = mark_file.path()  # if we created it, workers might not be allowed to write it
     if file is None or os.path.exists(file):
         return mark_file.MarkFile("", creates=False).error

@@ -1,4 +1,4 @@
-"""The doctor's cross-shard checks, and the loop that runs the other checks on each shard."""
+"""The checks of `fencewatch doctor` that span shards, and the loop that runs its remaining checks on each shard."""
 
 from collections.abc import Iterator
 
@@ -17,7 +17,7 @@ ONLY_IN_MAIN = ("fencewatch.env", "broker", "project", "key records", "attestati
 
 
 def check_all_shards() -> Iterator[tuple[str, Finding]]:
-    """Run the doctor's checks on each shard (or only on that of `--in`), and yield (check name, result line) pairs."""
+    """Run `fencewatch doctor`'s checks on every shard, or the one given by `--in`. Yield (check name, result) pairs."""
     if not shards.is_sharded() or "owner" not in connections.settings:
         found = []
         for about, finding in run_checks():

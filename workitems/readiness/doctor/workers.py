@@ -1,4 +1,4 @@
-"""The doctor's checks of workers and job types."""
+"""The checks of workers and job types that `fencewatch doctor` runs."""
 
 from fencewatch.workitems.alerting.notifications.descriptions import SUSPENDED
 from fencewatch.workitems.alerting.notifications.health import health_problems
@@ -37,7 +37,7 @@ def double_effects() -> Findings:
 
 
 def key_records() -> Findings:
-    """Report job types whose record of how long the provider remembers idempotency keys has expired or expires soon."""
+    """Report job types whose declaration of how long their provider keeps idempotency keys is expired or nearly so."""
     (at,) = ask("SELECT clock_timestamp()")
     for facts in ending_facts(at=at, using="owner"):
         is_over = facts.key_is_over(at)

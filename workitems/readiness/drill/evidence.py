@@ -1,4 +1,4 @@
-"""The evidence file, which transfers a drill's results from staging to production, and its import there."""
+"""Writes a drill's results to an evidence file in staging, and imports that file in production."""
 
 import hashlib
 import json
@@ -36,7 +36,7 @@ class BadEvidence(FencewatchError):
 
 @dataclass(frozen=True, kw_only=True)
 class Evidence:
-    """The results of one drill, with the same fields as the evidence file."""
+    """The results of one drill, in the form in which a file carries them from staging to production."""
 
     drill: str
     job_type: str
@@ -47,17 +47,17 @@ class Evidence:
 
     @property
     def fields(self) -> dict[str, Any]:
-        """The file's content, without the checksum."""
+        """The drill's results as a dict, as they are written to an evidence file, but without the checksum."""
         return {**self.__dict__, "results": [dict(result) for result in self.results]}
 
     @property
     def checksum(self) -> str:
-        """The SHA-256 of the fields. It is unkeyed, so it detects corruption but not forgery."""
+        """The SHA-256 of a drill's exported results. It is unkeyed, so it detects corruption but not forgery."""
         return hashlib.sha256(json.dumps(self.fields, sort_keys=True).encode()).hexdigest()
 
 
 def evidence_of(job: JobType, results: Sequence[Result], *, place: str) -> Evidence:
-    """Return the evidence of a drill that has just finished, timestamped with the database's clock."""
+    """Package a finished drill's results for export, with the database's time. `place` names where the drill ran."""
     ended_at: datetime = fetch_value("SELECT clock_timestamp()", using="owner")
     return Evidence(
         drill=str(uuid4()),
@@ -70,12 +70,12 @@ def evidence_of(job: JobType, results: Sequence[Result], *, place: str) -> Evide
 
 
 def write(evidence: Evidence, file: Path) -> None:
-    """Write an evidence file. It contains no tenant id, operation id or payload."""
+    """Write a drill's results to `file`, for import in production. It has no tenant id, operation id or payload."""
     file.write_text(json.dumps({**evidence.fields, "checksum": evidence.checksum}, indent=2) + "\n", encoding="utf-8")
 
 
 def read(file: Path) -> Evidence:
-    """Read and validate an evidence file. Raises BadEvidence."""
+    """Read and validate a file of drill results that was exported in staging. Raises BadEvidence."""
     try:
         text = read_path(file, most_bytes=_MAX_BYTES)
         if is_too_deep(text.encode()):
@@ -110,7 +110,7 @@ def read(file: Path) -> Evidence:
 
 
 def record(evidence: Evidence, *, reason: str) -> None:
-    """Store a drill's results, with an audit entry that contains the file's checksum. Raises BadEvidence."""
+    """Store a drill's results in the database, with an audit entry that contains their checksum. Raises BadEvidence."""
     entered = json.dumps({**evidence.fields, "checksum": evidence.checksum})
     with audit_context(reason=reason, using="owner"):
         outcome = fetch_value("SELECT fencewatch.record_drill(%s::jsonb)", [entered], using="owner")

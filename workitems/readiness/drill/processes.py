@@ -29,7 +29,7 @@ class CannotDrill(FencewatchError):
 
 
 class Process:
-    """A forked child that runs `task`, passing it this object so that it can call `pause` or `die`."""
+    """A forked child process of a drill. It passes itself to `task`, so that the task can call `pause` or `die`."""
 
     def __init__(self, task: Callable[["Process"], Any], *, quiet: bool = False) -> None:
         connections.close_all()  # connections must not be shared across a fork
@@ -48,7 +48,7 @@ class Process:
         self.end()
 
     def _run(self, task: Callable[["Process"], Any], *, command: int, quiet: bool) -> None:
-        """Run the task in the child, and exit."""
+        """Run `task` in the forked child, save its result for the parent (whose pid is `command`), and exit."""
         try:
             signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C stops the parent, which kills its children
             signal.signal(signal.SIGTERM, signal.SIG_DFL)

@@ -37,7 +37,7 @@ class Operation:
 
 @dataclass(kw_only=True)
 class Sample:
-    """A job type's drill declaration. Used as a decorator, it registers the function that counts effects."""
+    """What `@drill` declares for a job type: the arguments to test it with, and a function that counts its effects."""
 
     job: Job | JobType
     arguments: Arguments
@@ -49,11 +49,11 @@ class Sample:
 
     @property
     def definition(self) -> JobType:
-        """The job's `JobType`."""
+        """The `JobType` that this drill declaration is for."""
         return self.job.definition if isinstance(self.job, Job) else self.job
 
     def body(self, operation: Operation) -> bytes:
-        """Build an operation's payload. Raises BadItem, or whatever the `arguments` function raises."""
+        """Build the payload of a drill's operation. Raises BadItem, or any error of `@drill`'s `arguments` function."""
         given = self.arguments(operation) if callable(self.arguments) else self.arguments
         if isinstance(self.job, Job):
             return self.job.body(given)

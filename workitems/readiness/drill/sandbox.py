@@ -39,7 +39,7 @@ SELECT 1 FROM fencewatch.work_item w JOIN fencewatch.work_event e USING (item_id
 
 @dataclass(kw_only=True)
 class Sandbox:
-    """The temporary copy of a job type, with helpers to enqueue and inspect its items."""
+    """A temporary copy of a job type, on which a drill runs, with methods to enqueue and inspect the copy's items."""
 
     job: JobType
     copy: JobType
@@ -48,7 +48,7 @@ class Sandbox:
     made: int = 0
 
     def set_lease(self, seconds: int) -> None:
-        """Set the lease of future claims to `seconds`."""
+        """Set the lease duration of the drill's temporary job type to `seconds`, for future claims."""
         self.copy = replace(self.copy, lease=seconds, progress=seconds)
         sync({self.copy.name: self.copy}, reason="a drill")
 
@@ -65,7 +65,7 @@ class Sandbox:
         )
 
     def enqueue(self, operation: Operation, body: bytes) -> Answer:
-        """Enqueue an operation as a producer would, and return the outcome."""
+        """Enqueue a drill's operation with the payload `body`. Return the outcome, such as a replay or a conflict."""
         call = Call(operation_id=operation.operation_id, job_type=self.copy.name, body=body)
         try:
             (answer,) = submit([call], tenant=operation.tenant_id, using="worker")
@@ -96,7 +96,7 @@ class Sandbox:
 
 @contextmanager
 def sandbox(job: JobType) -> Iterator[Sandbox]:
-    """Create a job type's sandbox, and delete it on exit. Raises CannotDrill if its drill is already running."""
+    """Create a temporary copy of a job type for a drill, and delete it on exit. Raises CannotDrill if one is in use."""
     copy = replace(
         job,
         name=f"{job.name[:92]}{SUFFIX}",

@@ -1,4 +1,4 @@
-"""The steps of a drill. All workers are paused or killed at once, so that it waits for only one lease expiry."""
+"""The steps of a drill. It pauses or kills all its workers together, so that it waits for only one lease expiry."""
 
 import math
 import time
@@ -47,7 +47,7 @@ class Scenario:
     _paused: dict[str, Process] = field(default_factory=dict)
 
     def run(self) -> Mapping[str, Trial]:
-        """Inject every fault except failover. Raises CannotDrill if the job fails even without a fault."""
+        """Run the drill with every fault except failover. Raises CannotDrill if the job fails even without a fault."""
         for fault in ("same_key", "two_tenants", *_POINTS):
             self.prepare(fault, tenants=(0, 1) if fault == "two_tenants" else (0,))
         self.say("The job runs without a fault, and its key comes again.")
@@ -74,7 +74,7 @@ class Scenario:
         return self.trials
 
     def prepare(self, fault: str, *, tenants: Sequence[int] = (0,)) -> Trial:
-        """Create the operations and payloads for one fault."""
+        """Create the operations and payloads with which the drill tests `fault`, one per entry of `tenants`."""
         made = [self.sandbox.operation(fault, tenant=tenant) for tenant in tenants]
         bodies = in_child_process(lambda: [self.sample.body(operation) for operation in made])
         operations = [replace(one, payload=parse(body)) for one, body in zip(made, bodies, strict=True)]
@@ -82,7 +82,7 @@ class Scenario:
         return self.trials[fault]
 
     def _same_key(self) -> float:
-        """Test repeated enqueues of one operation, the last with another payload. Return the handler's run time."""
+        """Enqueue and run one operation, then test a replay and a conflict on it. Return the handler's run time."""
         self.enqueue("same_key")
         self.enqueue("same_key")
         with workers.work(self.sandbox.job, self.sandbox.copy) as process:
@@ -111,7 +111,7 @@ class Scenario:
             trial.came_to_point = fault == "kill" and trial.first is None
 
     def take_over(self) -> None:
-        """Wait for all leases to expire, then let a new worker take over."""
+        """Wait until the leases of the drill's paused and killed workers expire, then let a new worker take over."""
         deadline = time.monotonic() + self.sandbox.copy.lease + TIMEOUT_SECONDS
         while self.sandbox.count("state = 'claimed' AND lease_expires_at >= clock_timestamp()"):
             if time.monotonic() > deadline:
@@ -127,7 +127,7 @@ class Scenario:
         self._run_rest()
 
     def count(self, trials: Sequence[Trial]) -> None:
-        """Record in each `Trial` (one injected fault) the final state of its items and the number of their effects."""
+        """For each injected fault in `trials`, record the final states of its items and how many effects they had."""
         for trial, counted in zip(trials, self._count(trials), strict=True):
             trial.outcomes = [self.sandbox.outcome(operation) for operation in trial.operations]
             trial.was_found = self.sandbox.was_found(trial.operations[0])
@@ -140,7 +140,7 @@ class Scenario:
             trial.answers.append(self.sandbox.enqueue(operation, body))
 
     def _run_rest(self) -> None:
-        """Run new workers until no item is due."""
+        """Run the drill's remaining items in new worker processes, until none is due."""
         deadline = time.monotonic() + TIMEOUT_SECONDS
         self.sandbox.sweep()
         while self.sandbox.count(_OPEN):
@@ -151,7 +151,7 @@ class Scenario:
             self.sandbox.sweep()
 
     def _count(self, trials: Sequence[Trial]) -> list[list[int] | None]:
-        """Count the effects of each fault's operations at the target. Gives None per fault if `@drill` cannot count."""
+        """Count each operation's effects at the target, per trial. Each trial gets None if `@drill` has no counter."""
         count = self.sample.count
         if count is None:
             return [None] * len(trials)

@@ -43,7 +43,7 @@ _OF_TARGET = {
 
 @dataclass(frozen=True, kw_only=True)
 class Result:
-    """The verdict on one injected fault. `says` gives the number of effects, and the fix if the job type failed."""
+    """Whether a job type survived one fault of a drill. `says` gives the number of effects, and a fix if it failed."""
 
     fault: str
     passed: bool
@@ -51,13 +51,13 @@ class Result:
 
 
 def judge(fault: str, trial: Trial, job: JobType) -> Result:
-    """Return the verdict on one injected fault."""
+    """Decide whether the job type `job` survived one injected fault, from what the drill observed (`trial`)."""
     failure = _failure_in(fault, trial, job)
     return Result(fault=fault, passed=failure is None, says=failure or _summary(trial, job))
 
 
 def _failure_in(fault: str, trial: Trial, job: JobType) -> str | None:
-    """Return a description of what went wrong and its fix, or None if the trial passed."""
+    """Return how the job type mishandled one injected fault and how to fix that, or None if it handled it correctly."""
     expected = _ANSWERS.get(fault)
     if expected and tuple(trial.answers) != expected:
         return f"The enqueues were answered by {', '.join(trial.answers)} instead of {', '.join(expected)}."

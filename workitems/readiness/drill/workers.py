@@ -55,7 +55,7 @@ def work(job: JobType, copy: JobType, *, until: Point | None = None, dies: bool 
 
 
 def work_on_all(job: JobType, copy: JobType) -> Process:
-    """Start a worker process that runs every due item, including those with expired leases."""
+    """Start a worker process that runs all due or expired items of `copy`, a drill's temporary copy of `job`."""
 
     def run(_: Process) -> None:
         while _work(job, copy, reached=lambda _: None, takes_over=True) is not None:

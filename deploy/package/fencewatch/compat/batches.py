@@ -62,7 +62,7 @@ def take_turn(work: Work, *, in_batch: bool) -> None:
 
 
 def join_batch(work: Work, *, deadline: float | None, moved_on: Callable[[], None] | None) -> None:
-    """Attach `work` to a batch of claims: set its lease's `deadline`, and call `moved_on` after each heartbeat."""
+    """Make `work` part of a batch of claims: set its lease `deadline`, and have each heartbeat call `moved_on`."""
     extended = work.extended
 
     def extend_all(heartbeat: Write, *, since: float) -> None:
@@ -75,7 +75,7 @@ def join_batch(work: Work, *, deadline: float | None, moved_on: Callable[[], Non
 
 
 class Waiting:
-    """The claims of a batch whose handlers have not started yet."""
+    """The claims that a worker took together in one batch, and whose handlers have not started yet."""
 
     def __init__(self, claims: Iterable[Claim], *, using: str) -> None:
         self._using = using
@@ -85,12 +85,12 @@ class Waiting:
         return bool(self._deadlines)
 
     def next(self) -> tuple[Claim, float]:
-        """Remove and return the next claim, with its deadline."""
+        """Remove and return the next unstarted claim of a worker's batch, with the time at which its lease ends."""
         claim = next(iter(self._deadlines))
         return claim, self._deadlines.pop(claim)
 
     def extend(self) -> None:
-        """Extend all waiting claims' leases once a third of any has elapsed, and drop the claims that were lost."""
+        """Extend the leases of a batch's unstarted claims once any lease is a third used. Drop any lost claims."""
         now = time.monotonic()
         if all(deadline - now > claim.lease_seconds * 2 / 3 for claim, deadline in self._deadlines.items()):
             return
@@ -102,7 +102,7 @@ class Waiting:
         self._deadlines = {claim: now + claim.lease_seconds for claim in self._deadlines if claim in held}
 
     def give_back(self) -> list[Ran]:
-        """Release all claims. They do not count as attempts."""
+        """Release the claims of a worker's batch that have not started. They do not count as attempts."""
         claims, self._deadlines = list(self._deadlines), {}
         states = release_many(claims, waiting=True, using=self._using)
         return [

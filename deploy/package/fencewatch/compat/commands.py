@@ -29,13 +29,13 @@ class _OldFlag(Action):
 
 
 def add_flags(command: str, parser: ArgumentParser) -> None:
-    """Add a command's old flags, without showing them in its help."""
+    """Make a command accept the flags that it had in the first release, without showing them in its help."""
     for old, new in FLAGS[command].items():
         parser.add_argument(old, action=_OldFlag, nargs=0, const=new, default=SUPPRESS, help=SUPPRESS)
 
 
 def add_scope_verbs(parser: Any) -> None:
-    """Add the subcommands of `fencewatch worker_scope` to `fencewatch worker`, their old place, hidden from help."""
+    """Let `fencewatch worker` accept the subcommands that moved to `fencewatch worker_scope`, hidden from help."""
     load_command_class("fencewatch.workitems", "worker_scope").add_arguments(parser)
     verbs = parser._actions[-1]
     verbs.required, verbs.help = False, SUPPRESS
@@ -43,7 +43,7 @@ def add_scope_verbs(parser: Any) -> None:
 
 
 def run_scope_verb(options: dict[str, Any]) -> None:
-    """Run `worker allow`, `worker withdraw` or `worker list`."""
+    """Run the deprecated `worker allow`, `worker withdraw` or `worker list` as `worker_scope …`, with a warning."""
     warn(f"worker {options['what']}", f"worker_scope {options['what']}")
     load_command_class("fencewatch.workitems", "worker_scope").execute(**{**options, "skip_checks": True})
 

@@ -10,7 +10,7 @@ from types import ModuleType
 
 
 def table(old: str, new: str, same: str = "", **renamed: str) -> dict[str, str]:
-    """Map modules of the package `old` to those of `new`. `same` lists the ones that keep their name."""
+    """Return old-to-new paths of modules that moved from the package `old` to `new`. `same` lists unrenamed ones."""
     pairs = {name: name for name in same.split()} | renamed
     return {f"{old}.{name}": f"{new}.{now}" for name, now in pairs.items()}
 
@@ -61,7 +61,7 @@ def register(old: str, new: str) -> None:
 
 
 class AliasLoader(Loader):
-    """A loader that resolves an import to another module."""
+    """An import loader that makes a moved module's old path return the module at its new path."""
 
     def __init__(self, new: str) -> None:
         self._new = new
@@ -79,5 +79,5 @@ class _Finder(MetaPathFinder):
 
 
 def install() -> None:
-    """Install the hook ahead of Python's own finder, which would load a moved package's modules a second time."""
+    """Install the import hook for moved modules ahead of Python's own finder, which would load them a second time."""
     sys.meta_path.insert(0, _Finder())

@@ -72,7 +72,7 @@ def restore(module_name: str) -> None:
 
 
 def advice(module: str, name: str) -> str:
-    """Return the replacement that the warning about an old name recommends."""
+    """Return what to use instead of the deprecated attribute `name` of `module`, for its deprecation warning."""
     entry = NAMES[module][name]
     return _place(entry).replace(":", ".") if isinstance(entry, str) else entry[1]
 

@@ -40,7 +40,7 @@ RETURNING mine.place
 def claim_batch(
     *, job_type: str, worker: str, limit: int, fingerprint: str | None = None, using: str = "worker"
 ) -> list[Claim]:
-    """Claim items that will run sequentially. Items with an expired lease come first."""
+    """Claim up to `limit` items for one worker to run one after another. Items with an expired lease come first."""
     claims = protocol.claim(
         job_type=job_type, worker=worker, limit=limit, alone=True, fingerprint=fingerprint, using=using
     )
@@ -63,7 +63,7 @@ def _wait(claims: Sequence[Claim], *, is_new: bool, using: str) -> set[Claim]:
 
 
 def hold(claim: Claim, *, using: str = "worker") -> None:
-    """Lock the item in the caller's transaction. This is the old name of `protocol.lock`."""
+    """Lock a claim's item in the caller's transaction. This is the old name of `protocol.lock`."""
     protocol.lock(claim, using=using)
 
 
@@ -112,7 +112,7 @@ def _written(writes: Iterable[Write], *, using: str) -> list[bool]:
 
 @contextmanager
 def run(name: str, parameters: Mapping[str, Any], *, using: str) -> Iterator[CursorWrapper]:
-    """Execute a statement of jobs.sql, and yield its cursor."""
+    """Execute the SQL statement called `name` in the file jobs.sql, and yield its cursor."""
     with LivesElsewhere.if_told(), connections[using].cursor() as cursor:
         cursor.execute(SQL[name], parameters)
         yield cursor

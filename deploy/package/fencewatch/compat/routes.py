@@ -40,7 +40,7 @@ FILTERS = {"lying": "without_progress"}
 
 
 def with_old_filters(view: View) -> View:
-    """Wrap the work list view so that it accepts the old filter names."""
+    """Wrap the dashboard's list of work items, so that it also accepts the filter names of the first release."""
 
     @wraps(view)
     def inner(request: HttpRequest) -> HttpResponseBase:
@@ -55,7 +55,7 @@ def with_old_filters(view: View) -> View:
 
 
 def _ask(request: HttpRequest, digest: bytes, verb: str) -> HttpResponseBase:
-    """Submit a two-person approval request from an old form, whose token was signed for the action `ask`."""
+    """Request two-person approval from a first-release form, whose token was signed for the old action name `ask`."""
     user_id, subject = request.user.pk or 0, request_subject(digest.hex(), verb)
     seen = expected_state(request.POST, user_id=user_id, verb="ask", subject=subject)
     if seen.token is not None:
@@ -65,7 +65,7 @@ def _ask(request: HttpRequest, digest: bytes, verb: str) -> HttpResponseBase:
 
 
 def _decide(request: HttpRequest, decision: str) -> HttpResponseBase:
-    """Decide one approval request, or several that were selected in an old form."""
+    """Record a second approver's decision on one or several requests, submitted through a first-release form."""
     ticks = _ticks(request.POST, "[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}")
     form = _token(request, decision, request.POST.get("of", ""))
     if len(ticks) < 2 or form is None:
@@ -78,7 +78,7 @@ def _decide(request: HttpRequest, decision: str) -> HttpResponseBase:
 
 
 def _group(request: HttpRequest, verb: str) -> HttpResponseBase:
-    """Handle the old form that acts on selected quarantined items. If its token is invalid, preview a batch instead."""
+    """Act on quarantined items selected in a first-release form. If the form's token is invalid, preview a batch."""
     group, ticks = inbox.group_in(request.POST), _ticks(request.POST, "[0-9a-f]{64}")
     query = inbox._query(group)
     asks = _token(request, "ask", f"group/{query}/{verb}")
@@ -98,7 +98,7 @@ def _group(request: HttpRequest, verb: str) -> HttpResponseBase:
 
 
 def _each(request: Any, ticks: dict[str, int], act: Act, *, form: UUID, then: str) -> HttpResponseBase:
-    """Call `act` for each selected row in its own transaction. Per-row tokens make a resubmission harmless."""
+    """Call `act` for each row selected in a form (`ticks`), each in its own transaction. Resubmitting is harmless."""
     answers = []
     for key, fence in ticks.items():
         with operator_context(request.user.pk, username=request.user.get_username(), writes=True) as person:
@@ -159,7 +159,7 @@ def spelled(route: str) -> str:
 
 
 def patterns() -> Iterable[URLPattern]:
-    """Return the old URL patterns. List them before the new ones of the same name, as `reverse` uses the last."""
+    """Return the first release's URL patterns. They must precede the current ones, since `reverse` prefers the last."""
     return [path(old, _warns(view, old, new), name=name) for old, (view, name, new) in ROUTES.items()]
 
 

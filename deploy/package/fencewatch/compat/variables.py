@@ -29,7 +29,7 @@ used: set[str] = set()
 
 
 def adopt(started_with: Collection[str] = os.environ) -> None:
-    """Copy the old variables meant for Fencewatch to their new names, unless the new name already has a value.
+    """Copy Fencewatch's environment variables from their first-release names to their current names, where unset.
 
     `started_with` holds the names that were in the environment before fencewatch.env was loaded.
     """
@@ -45,14 +45,14 @@ def adopt(started_with: Collection[str] = os.environ) -> None:
 
 
 def drop(new: str) -> None:
-    """Remove a variable from the environment, under both of its names."""
+    """Remove the environment variable `new`, and also its equivalent under the first release's name."""
     for old in [old for old in RENAMED if RENAMED[old] == new and _is_ours(old)]:
         del os.environ[old]
     os.environ.pop(new, None)
 
 
 def without_old(variables: Mapping[str, str]) -> dict[str, str]:
-    """Return `variables` without the old names, so that a child process gets only the secrets that it needs."""
+    """Return environment `variables` without their first-release names, so that no secret leaks to a child process."""
     return {name: value for name, value in variables.items() if name not in RENAMED}
 
 
@@ -68,7 +68,7 @@ def rename_settings() -> None:
 
 
 def _is_ours(old: str) -> bool:
-    """Return whether this old variable is set and is meant for Fencewatch."""
+    """Return whether `old`, an environment variable of the first release, is set and meant for Fencewatch."""
     if not _value(old) or not _is_own_process():
         return False
     # These two are often set for some other program.
