@@ -10,7 +10,7 @@ class WorkitemsConfig(AppConfig):
     verbose_name = "Work items"
 
     def ready(self) -> None:
-        """Install the SQL files after each `migrate`. Raise ImproperlyConfigured if a host project lists this app."""
+        """Make `migrate` install Fencewatch's SQL. Raise ImproperlyConfigured if another project lists this app."""
         if not options.is_own_project():
             raise ImproperlyConfigured(
                 "write `fencewatch` in INSTALLED_APPS instead of `fencewatch.workitems`: its tables are not the project's,"

@@ -142,7 +142,7 @@ def task_digest(key: bytes, *, task_id: str) -> bytes:
 
 
 def show(digest: bytes, *, prefix: str = "op") -> str:
-    """Format a digest for display: `prefix`, `_` and 16 base32 characters (80 bits). Actions need the full digest."""
+    """Shorten a digest for display, as `prefix`, `_` and 16 base32 characters. Operator actions need the full one."""
     short = base64.b32encode(digest[:10]).decode()
     return f"{prefix}_" + "-".join(short[i : i + 4] for i in range(0, 16, 4))
 

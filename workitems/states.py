@@ -114,7 +114,7 @@ AWAY: dict[str, str] = {
 
 
 class Verdict(StrEnum):
-    """The target system's answer to whether an operation's effect happened."""
+    """The result of a reconcile: the target system's answer to whether an operation's effect happened."""
 
     HAPPENED = "happened"
     DID_NOT_HAPPEN = "did_not_happen"
@@ -142,7 +142,7 @@ DUPLICATE_RISK: dict[Target, str] = {
 
 
 def next_owner(state: State, *, owner: str, producer_team: str, system_owner: str) -> str:
-    """Return, for display, who must act next on an item in `state`. The other arguments are its job type's teams."""
+    """Return a label for who must act next on an item in `state`. The other arguments name its job type's teams."""
     match state:
         case State.QUEUED | State.CLAIMED:
             return "Workers, automatically"

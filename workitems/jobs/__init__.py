@@ -1,4 +1,4 @@
-"""The API for job authors: decorators, the handler's context, target adapters and payloads.
+"""The API for job authors: decorators, the `Work` object that handlers receive, target adapters and payloads.
 
 Start with function_job.py (`@job`) and work.py (`Work`). The package `worker` runs the jobs.
 """

@@ -1,4 +1,4 @@
-"""The base class of handler contexts, and the state of a handler's API call."""
+"""The base class of the `work` object that handlers receive, and the state of a handler's API call."""
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable
@@ -30,7 +30,7 @@ class ApiCall:
 
 
 class BaseWork(ABC):
-    """The part that `Work` and `AsyncWork` share: the item's identity, and the methods that call the job's API."""
+    """The base of the `work` object that handlers receive. It has the item's ids, and methods to call the job's API."""
 
     __slots__ = ()
 
@@ -38,12 +38,12 @@ class BaseWork(ABC):
 
     @property
     def tenant_id(self) -> str:
-        """Return the raw tenant id. Send it to the target if needed, but never log it."""
+        """Return the item's real tenant id, not its digest. Send it to the target if needed, but never log it."""
         return self.claim.tenant_id
 
     @property
     def operation_id(self) -> str:
-        """Return the raw operation id. Send it to the target if needed, but never log it."""
+        """Return the item's real operation id, not its digest. Send it to the target if needed, but never log it."""
         return self.claim.operation_id
 
     @property
@@ -87,4 +87,4 @@ class BaseWork(ABC):
 
     @abstractmethod
     def _call_api(self, way: str, /, *arguments: Any, **options: Any) -> Any:
-        """Call the method named `way` (`send` or `call_sdk`) on the job's Api, or its async variant."""
+        """Forward a handler's call to its job's `Api`: to the method `way` (`send` or `call_sdk`) or its async form."""

@@ -17,7 +17,7 @@ _SDK = "work.call_sdk(lambda key: ...)"
 
 
 def gaps(job: JobType) -> Iterator[checks.Warning]:
-    """Yield the warnings that follow from a job's definition and code alone, without a database or a provider."""
+    """Yield warnings about how a job calls its API, judging only by its definition and code, with no queries."""
     if job.api is None:
         return
     if not (job.api.drops_repeats or sends_no_key(job)):

@@ -42,7 +42,7 @@ class AsyncWork(BaseWork):
 
     @property
     def sync(self) -> Work:
-        """Return the underlying `Work`, for synchronous code that does not block."""
+        """Return the synchronous `Work` that this object wraps, for synchronous code that does not block."""
         return self._work
 
     def _call_api(self, way: str, /, *arguments: Any, **options: Any) -> Any:
@@ -51,7 +51,7 @@ class AsyncWork(BaseWork):
 
     @property
     def key(self) -> str:
-        """Return the `key` that was passed to `enqueue`. Each job has its own keys, so a follow-up job may reuse it."""
+        """Return the `key` that this job was enqueued with. Keys are per job type, so a follow-up job may reuse it."""
         return self._work.key
 
     @property
@@ -132,7 +132,7 @@ def event_loop() -> asyncio.AbstractEventLoop:
 
 
 class Effect:
-    """The async context manager that `AsyncWork.effect` returns."""
+    """The async context manager around a handler's external effect. `AsyncWork.effect` returns it."""
 
     __slots__ = ("_span", "_work")
 

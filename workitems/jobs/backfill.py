@@ -37,7 +37,7 @@ class NewWork:
 
 @dataclass(kw_only=True, slots=True)
 class Backfilled:
-    """The counts of new operations, replays and conflicts in a backfill.
+    """The result of a bulk enqueue (`backfill`): the counts of new operations, replays and conflicts.
 
     `conflicting` holds the tenant id and operation id of the first 1,000 conflicts.
     """
@@ -49,7 +49,7 @@ class Backfilled:
 
 
 def backfill(work: Iterable[NewWork], *, using: str = "worker") -> Backfilled:
-    """Store the payloads and enqueue the operations, in steps of up to 1,000.
+    """Enqueue all operations in `work` and store their payloads, in steps of up to 1,000 operations.
 
     `work` may be a generator of millions, because only a few steps are in memory. Each step commits on its own, or
     joins the caller's transaction if there is one. After an interruption, run the whole backfill again: operations that

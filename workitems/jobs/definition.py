@@ -92,12 +92,12 @@ class JobType:
 
     @cached_property
     def is_async(self) -> bool:
-        """Return whether the handler is `async def`."""
+        """Return whether this job type's handler is an `async def` function."""
         return iscoroutinefunction(self.handler)
 
     @cached_property
     def reach(self) -> Reach:
-        """Return which clients the handler's code uses besides `work`, by static analysis. Empty without an `api`."""
+        """Return the HTTP clients that static analysis finds in the handler. The result is empty without an `api`."""
         if self.api is None:
             return Reach()
         found = reach_of(getattr(self.handler, "function", self.handler))

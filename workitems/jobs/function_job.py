@@ -96,7 +96,7 @@ class Job:
         return await sync_to_async(self.settle)(result, **arguments)
 
     def body(self, given: Mapping[str, Any]) -> bytes:
-        """Return the canonical JSON payload for these arguments. Raise BadItem if they are invalid."""
+        """Return the canonical JSON payload for the job arguments `given`. Raise BadItem if they are invalid."""
         signature = inspect.signature(self._function)
         try:
             signature.bind(None, **given)
@@ -186,7 +186,7 @@ def _of_api(api: Api) -> dict[str, Any]:
 
 
 def _handler(function: Callable[..., Any], target: Target) -> Callable[[Any], Any]:
-    """Wrap the function as a job type's handler, which takes a `Work` and returns an outcome code."""
+    """Wrap a `@job` function as a job type's handler, which takes a `Work` and returns an outcome code."""
     begins = target == Target.D  # the whole function counts as the effect, since nobody can tell later what it did
 
     def handle(work: Any) -> str:
@@ -219,7 +219,7 @@ def _arguments(work: Any) -> dict[str, Any]:
 
 
 async def _whole(result: Any) -> Any:
-    """Await a result until it is a plain value, which covers `return work.post(...)` without `await`."""
+    """Await a job's return value until it is not awaitable, in case the job returned `work.post(...)` unawaited."""
     while inspect.isawaitable(result):
         result = await result
     return result
@@ -258,7 +258,7 @@ def _refuse_error_reply(work: Any, returned: object) -> None:
 
 
 def _schema_of(function: Callable[..., Any], name: str) -> dict[str, Any]:
-    """Build the JSON schema of the function's arguments: their names, and which are required."""
+    """Build the JSON schema of a `@job` function's arguments: their names, and which are required."""
     try:
         _, *parameters = inspect.signature(function).parameters.values()
     except ValueError:

@@ -45,7 +45,7 @@ class Raised:
 
 
 def keep(error: Exception, work: Work, code: object) -> None:
-    """Log an error that `code` (a handler or reconciler) raised, and store its text. A failed write is only logged."""
+    """Log an error raised by `code` (a handler or reconciler), and store its text in the database if possible."""
     item, chain = show(work.claim.op_digest), causes(error, file=_file_of(code))
     log.warning("%s of %s raised %s", item, work.job.name, escaped(_for_log(chain, work)), exc_info=error)
     try:
@@ -55,7 +55,7 @@ def keep(error: Exception, work: Work, code: object) -> None:
 
 
 def causes(error: BaseException, *, file: str = "") -> list[Raised]:
-    """Return the exception and its causes, each with the last traceback line in `file` if there is one."""
+    """Return `error` and its chain of causes, each with its last traceback line in the source file `file`, if any."""
     chain: list[BaseException] = []
     cause: BaseException | None = error
     while cause is not None and len(chain) < CAUSES and not any(cause is known for known in chain):
@@ -70,7 +70,7 @@ def text_of(chain: Sequence[Raised]) -> str:
 
 
 def masked(texts: Sequence[str], secrets: Iterable[str]) -> list[str]:
-    """Return the first TEXT characters of each text, with every occurrence of `secrets` masked. Takes linear time."""
+    """Return the first TEXT characters of each of `texts`, with all `secrets` masked for logging. Takes linear time."""
     lower = [_lower(text) for text in texts]
     shown = {
         text[at : at + size]

@@ -21,7 +21,7 @@ LONGEST_PAUSE = 3600.0  # seconds; the database has the same limit
 
 
 def request_of(client: httpx.Client | httpx.AsyncClient, method: str, url: str, **options: Any) -> httpx.Request:
-    """Build a request, merging the query string of `url` with `params`, which httpx would let replace it."""
+    """Build an httpx request that keeps both the query string of `url` and `params`. httpx would drop the former."""
     if (query := httpx.URL(url).params) and (client.params or options.get("params")):
         options["params"] = query.merge(options.get("params"))
     request = client.build_request(method, url, **options)
@@ -50,7 +50,7 @@ class Once:
             self._failed_to_connect = True
 
     async def of_async(self, event: str, info: Mapping[str, Any]) -> None:
-        """Handle a trace event of httpx.AsyncClient."""
+        """Check a trace event of httpx.AsyncClient for a resent request. That client needs an async hook."""
         self(event, info)
 
     @property
@@ -91,7 +91,7 @@ class Exchange:
 
     @contextmanager
     def noting_unsent(self, work: Work) -> Iterator[None]:
-        """Wrap the sending of the request. If it never connects, record that the provider has done nothing."""
+        """Wrap the block that sends this request. If connecting fails, note on `work` that the provider did nothing."""
         work.call.outcome = None
         try:
             yield
@@ -159,7 +159,7 @@ def is_plainly_no_success(reply: httpx.Response, outcome: Outcome) -> bool:
 
 
 def with_key(headers: Any, name: str, key: str) -> httpx.Headers:
-    """Return the headers with the idempotency key added. Raise BadHandler if they already carry a different key."""
+    """Return `headers` with the idempotency `key` as the header `name`. Raise BadHandler if that holds another key."""
     all_of_them = httpx.Headers(headers)
     if all_of_them.setdefault(name, key) != key:
         raise BadHandler(f"the header {name} is set by the worker, with the same key for every attempt; leave it out.")

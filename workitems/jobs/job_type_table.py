@@ -52,7 +52,7 @@ def difference(job_types: Mapping[str, JobType], *, using: str = "owner") -> Dif
 
 
 def sync(job_types: Mapping[str, JobType], *, reason: str = "", using: str = "owner") -> Difference:
-    """Write every changed definition to the table, with audit entries, and return the differences found.
+    """Write each changed job type definition to the job_type table, with audit entries, and return the differences.
 
     Operators' pauses (holds) are kept, and so are rows whose code is gone. Workers notice the change within seconds.
     Syncing never switches between a job and the Celery task that it replaces; only an operator's cut-over does.
@@ -93,7 +93,7 @@ def release_hold(name: str, *, reason: str = "", using: str = "owner") -> bool |
 
 
 def require(job: JobType, *, using: str = "worker") -> JobType:
-    """Return the job type's definition that matches the job_type table, which is cached for a few seconds.
+    """Return the definition of `job` that matches its row in the job_type table. Rows are cached for a few seconds.
 
     Raises: JobTypesDiffer if none matches, in which case nothing may be claimed.
     """
@@ -121,7 +121,7 @@ def matching(job_types: Mapping[str, JobType], *, using: str) -> dict[str, JobTy
 
 
 def forget() -> None:
-    """Clear the cache of the job_type table."""
+    """Clear this process's cache of the job_type table, so that the next check of a job type reads the database."""
     with _cache_lock:
         _cache.clear()
 

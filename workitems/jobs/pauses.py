@@ -24,7 +24,7 @@ class Paused(FencewatchError):
 
 
 def begin(claim: Claim, call: ApiCall, *, using: str) -> None:
-    """Pause the claim's job type, if the provider's response asked for that."""
+    """Pause the claim's job type for all workers, if the provider's response to the API `call` asked for a pause."""
     seconds, name = call.retry_after, claim.job_type
     if seconds is None:
         return

@@ -67,7 +67,7 @@ def submit(calls: Sequence[Call], *, tenant: str | None, using: str | None = Non
 
 
 def present_tenant(named: str | None) -> str | None:
-    """Return the named tenant, or else that of the running job, or else the one from the option TENANT."""
+    """Return the tenant to enqueue for: `named`, or else the running job's, or else the one from the option TENANT."""
     return named or _of_running_job.get() or _of_caller()
 
 
@@ -126,7 +126,7 @@ def tenant_is(tenant_id: str) -> AbstractContextManager[None]:
 
 
 def request_is(request: Any) -> AbstractContextManager[None]:
-    """Within the block, pass this HTTP request to the function that the option TENANT names to find the tenant."""
+    """Make `request` the current HTTP request in the block, for the option TENANT's function to find its tenant."""
     return _temporarily(_request, request)
 
 
@@ -153,7 +153,10 @@ def ask(statement: str, parameters: Sequence[Any], *, using: str) -> list[tuple[
 
 
 def _of_caller() -> str | None:
-    """Return the tenant from the option TENANT, which names a ContextVar or a function that may take the request."""
+    """Return the current tenant from the ContextVar or function that the option TENANT names.
+
+    Such a function may take the current HTTP request as its argument.
+    """
     found = _reader(options.TENANT)() if options.TENANT else None
     return None if found is None else str(found)
 

@@ -107,7 +107,7 @@ def answer_of(reconciler: Reconciler, work: Work) -> Answer:
 
 
 def clearance_holds(work: Work) -> bool:
-    """Return whether an earlier "did not happen" verdict, if there is one, still lets this claim act without a lookup.
+    """Return whether this claim may still act without a lookup, relying on any earlier "did not happen" verdict.
 
     At target C it does only while the provider remembers the idempotency key. That deadline is stored in
     `work.act_before`.
@@ -125,7 +125,7 @@ def clearance_holds(work: Work) -> bool:
 
 
 def may_send_again(work: Work) -> bool:
-    """Return whether the call may be resent without a lookup, because the provider would deduplicate it.
+    """Return whether a job's API call may be resent without a lookup, because the provider would deduplicate it.
 
     That is so while the provider remembers the idempotency key, if no earlier claim used another key or provider.
     """
@@ -178,7 +178,7 @@ def _seconds_since(moment: datetime, work: Work) -> float:
 
 
 def _fit_for_record(evidence: Evidence, work: Work) -> Mapping[str, Any]:
-    """Return the evidence, or a note that it was withheld because it is unstorable, too long or holds an identifier."""
+    """Return a reconciler's `evidence` for storing, or a note instead if it is unstorable, too long or holds an id."""
     try:
         text = json.dumps(dict(evidence), ensure_ascii=False, allow_nan=False)
         text.encode()

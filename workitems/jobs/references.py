@@ -22,7 +22,7 @@ class NoReference(FencewatchError):
 
 
 class References:
-    """The provider's own ids for an item's effects, as one claim records and reads them. Logs mask those in `known`."""
+    """One claim's access to the ids that a provider gave an item's effects. Logs mask the ids in `known`."""
 
     def __init__(self, claim: Claim) -> None:
         self._claim = claim
@@ -45,7 +45,7 @@ class References:
 
     @contextmanager
     def only_logged(self) -> Iterator[None]:
-        """Log and suppress errors in recording a provider's id, as raising would put a successful call in doubt."""
+        """Log and suppress errors while recording a provider's id, because raising would put a success in doubt."""
         try:
             yield
         except (NoReference, OwnershipLost, DatabaseError, InterfaceError) as error:

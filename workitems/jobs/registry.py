@@ -172,7 +172,7 @@ def load(modules: Iterable[str]) -> Mapping[str, JobType]:
 
 @contextmanager
 def isolated() -> Iterator[None]:
-    """Use an empty registry within the block, for tests of definitions."""
+    """Replace the registry of job types with an empty one within the block, so that tests can define their own."""
     former = dict(_registered)
     _registered.clear()
     try:

@@ -37,7 +37,7 @@ def routes(using: str) -> dict[str, str]:
 
 
 def of_transaction(using: str) -> str | None:
-    """Return the shard alias with an open transaction, or None. Raise TwoTransactions if there are several."""
+    """Return the Django alias of the shard on which a transaction is open, or None. Several raise TwoTransactions."""
     opened = {id(connections[alias]): alias for alias in routes(using).values() if _is_open(connections[alias])}
     if len(opened) > 1:
         raise TwoTransactions
@@ -51,7 +51,7 @@ def _is_open(connection: Any) -> bool:
 
 
 def send[Found](tenant: str | None, enqueue: Callable[[str], Found], *, using: str) -> Found:
-    """Call `enqueue` with the alias of the caller's transaction or, if none is open, of the tenant's shard."""
+    """Call `enqueue` with the Django database alias of the caller's open transaction, or else of the tenant's shard."""
     if not (aliases := routes(using)):
         return enqueue(using)
     if alias := of_transaction(using):
@@ -102,7 +102,10 @@ def follow[Found](tenant: str | None, call: Callable[[str], Found], *, aliases: 
 
 
 def _dead_end(errors: dict[str, Exception]) -> Exception | None:
-    """Return the error to raise after no shard accepted a tenant, or None if it is moving and a retry may work."""
+    """Return the error to raise when no shard accepted a tenant, or None if the tenant is moving and a retry may work.
+
+    `errors` holds the error of each shard that was tried, by shard name.
+    """
     pointers = [error for error in errors.values() if isinstance(error, LivesElsewhere)]
     for pointer in pointers:
         if not isinstance(errors.get(pointer.database), LivesElsewhere):

@@ -90,7 +90,7 @@ class S3Payloads:
         return self._read(tenant_id, payload_ref, LIMIT_BYTES + 1)
 
     def exists(self, *, tenant_id: str, payload_ref: str) -> bool:
-        """Return whether the object exists, without downloading it. See PayloadStore."""
+        """Return whether the bucket has this payload, without downloading it. See PayloadStore."""
         if payload_ref.startswith(REPLACEMENT):
             return PostgresPayloads(self.using).exists(tenant_id=tenant_id, payload_ref=payload_ref)
         return self._read(tenant_id, payload_ref, 0) is not None
@@ -188,14 +188,14 @@ def s3(*, endpoint: str | None = None, connect_timeout: float = 2.0, read_timeou
 
 
 def _refuse_redirect(response: Any, **_: Any) -> None:
-    """Raise on a redirect without a region, after which boto3 would recurse until the stack overflows."""
+    """Raise if S3 redirects without naming a region, because boto3 would then recurse until the stack overflows."""
     if response and response[0].status_code in (301, 302, 307) and "x-amz-bucket-region" not in response[0].headers:
         raise StoreUnreachable("the payload store answered with a redirect.")
 
 
 @cache
 def _client(endpoint: str | None, pid: int) -> Any:
-    """Return one client per process, because a forked child must not share its parent's connections."""
+    """Return a cached S3 client for the process `pid`. A forked child must not share its parent's connections."""
     return s3(endpoint=endpoint)
 
 

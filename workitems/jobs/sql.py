@@ -1,4 +1,4 @@
-"""The named statements of jobs.sql."""
+"""The SQL statements that the `jobs` package runs, loaded by name from the file jobs.sql."""
 
 from pathlib import Path
 

@@ -16,7 +16,7 @@ __all__ = ["PayloadStore", "PostgresPayloads", "StoreUnreachable", "checked", "d
 
 
 def payload_store(using: str = "worker") -> PayloadStore:
-    """Return the store that FENCEWATCH_PAYLOADS selects. `using` is the caller's database alias."""
+    """Return the payload store that the setting FENCEWATCH_PAYLOADS selects. `using` is the caller's database alias."""
     if options.PAYLOADS == "postgresql":
         return PostgresPayloads(using)
     # Imported lazily, because boto3 is optional and takes half a second to load.

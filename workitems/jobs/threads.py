@@ -23,7 +23,7 @@ class Threads[T]:
         self._threads: list[Thread] = []
 
     def add(self, things: Iterable[T]) -> None:
-        """Queue values to run as soon as threads are free."""
+        """Queue each of `things`, to be passed to this pool's `run` function as soon as a thread is free."""
         for thing in things:
             self._inbox.put(thing)
         while len(self._threads) < self._slots and self._inbox.qsize() > 0:
@@ -32,7 +32,7 @@ class Threads[T]:
             thread.start()
 
     def drain(self) -> list[T]:
-        """Remove and return the queued values that have not started."""
+        """Remove and return the values in this pool's queue that no thread has started on."""
         things: list[T] = []
         while True:
             try:
@@ -43,7 +43,7 @@ class Threads[T]:
                 things.append(thing)
 
     def close(self, *, waits: bool) -> None:
-        """Stop the threads after the queued values. With `waits`, block until they have exited."""
+        """Stop this pool's threads once its queue is empty. With `waits`, block until they have exited."""
         for _ in self._threads:
             self._inbox.put(None)
         for thread in self._threads if waits else ():

@@ -1,4 +1,4 @@
-"""The watchdog, which interrupts stalled work in a process's main thread, such as a reconciler.
+"""The watchdog, a timer that interrupts a stalled handler or reconciler running in a process's main thread.
 
 When the lease expires, it raises StoodStill in the handler. A handler may catch that, or hang in a library that ignores
 signals, so the process exits after a grace period. By then another worker may have the item.
@@ -30,12 +30,12 @@ class Watchdog:
         self._lease = 0.0
 
     def start(self) -> None:
-        """Activate the watchdog. Call this in the main thread, which receives the signals."""
+        """Activate this watchdog, so that it interrupts work whose lease expires. Call this in the main thread."""
         signal.signal(signal.SIGALRM, self._on_alarm)
         self._is_on = True
 
     def over[T](self, work: Callable[[], T], *, seconds_left: Callable[[], float], lease: float) -> T:
-        """Run `work`, and raise StoodStill inside it when its lease, including any extensions, expires."""
+        """Call `work`, and raise StoodStill inside it once `seconds_left()` shows that its lease has expired."""
         if not self._is_on or current_thread() is not main_thread():
             return work()
         try:

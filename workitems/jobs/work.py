@@ -1,4 +1,4 @@
-"""The context object of handlers, which tracks whether the claim still holds and whether the effect has begun."""
+"""The `Work` object that handlers receive. It tracks whether their claim still holds and their effect has begun."""
 
 import time
 from collections.abc import Callable, Iterator, Mapping
@@ -80,12 +80,12 @@ class Work(BaseWork):
 
     @property
     def key(self) -> str:
-        """Return the `key` that was passed to `enqueue`. Each job has its own keys, so a follow-up job may reuse it."""
+        """Return the `key` that this job was enqueued with. Keys are per job type, so a follow-up job may reuse it."""
         return self.claim.operation_id.removeprefix(f"{self.job.name}/")  # in a drill, `claim.job_type` is a copy
 
     @property
     def api(self) -> Any:
-        """Return the job's `Api`. Raise BadHandler if it has none."""
+        """Return the `Api` object of the provider that this job calls. Raise BadHandler if the job declares none."""
         if self.job.api is None:
             raise BadHandler("this job names no API; write @job(api=...) to call one with a key.")
         return self.job.api
@@ -144,7 +144,7 @@ class Work(BaseWork):
         self._own(self.next_stamp())
 
     def next_stamp(self) -> Write:
-        """Mark the effect as begun, and return the write that `begin` sends. Raise the errors of `begin`."""
+        """Mark this claim as begun in memory, and return its unsent `begin` write. Raise the errors of `begin`."""
         self.check_begin()
         # Set before the write: if its response is lost, the stamp may exist, and the outcome is in doubt.
         self.has_begun = True
@@ -157,7 +157,7 @@ class Work(BaseWork):
         return Write(Verb.BEGIN, self.claim, is_unseen=self.call.is_unseen)
 
     def check_begin(self) -> None:
-        """Check the preconditions of `begin` without writing anything, and raise its errors."""
+        """Raise the error that `begin` would raise if this claim may not start an effect now. Write nothing."""
         if self.job.target == Target.A:
             raise BadHandler(
                 "a type A handler has no outside effect to begin; write in this transaction, or change the target."
@@ -184,7 +184,7 @@ class Work(BaseWork):
         return True
 
     def next_heartbeat(self, progress: int) -> Write | None:
-        """Return the write that `heartbeat` sends, or None without progress. Raise the errors of `heartbeat`."""
+        """Return the unsent write for a heartbeat, or None if `progress` has not risen. Raises as `heartbeat` does."""
         if self.job.target == Target.A:
             raise BadHandler("a type A handler sends no heartbeat: its row lock prevents a takeover until it commits.")
         self._still_mine()
@@ -268,7 +268,7 @@ class Work(BaseWork):
 
 
 def meaning_of(error: Exception, work: Work) -> Exception:
-    """Return the exception that `Work.effect` raises for `error`: InDoubt, unless it already states an outcome."""
+    """Convert an `error` raised during a handler's external effect to InDoubt, unless it already states an outcome."""
     if isinstance(error, OwnershipLost):
         work.refused_by_target = not work.is_lost
         work.is_lost = True

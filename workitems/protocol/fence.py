@@ -56,7 +56,7 @@ def heartbeat(claim: Claim, *, progress: int, using: str = "worker") -> float:
 
 
 def lock(*claims: Claim, silence: float = 60, using: str = "worker") -> list[bool]:
-    """Lock items in the caller's transaction (target A), and return for each claim whether it still holds.
+    """Lock claimed items in the caller's transaction (target A), and return for each claim whether it still holds.
 
     The transaction's statement timeout becomes the lease, and its idle timeout `silence` seconds.
 
@@ -113,7 +113,7 @@ def release(claim: Claim, *, waiting: bool = False, away: str | None = None, usi
 
 
 def refer(claim: Claim, *, reference: str, using: str = "worker") -> None:
-    """Record the provider's id for the effect, such as `re_3PqX`: 1 to 200 printable characters.
+    """Record the provider's id for a claimed item's effect, such as `re_3PqX`: 1 to 200 printable characters.
 
     The call is idempotent, and also works after the claim is lost.
 
@@ -157,7 +157,7 @@ def _note(claim: Claim, *, verb: str, code: str, detail: Mapping[str, Any], usin
 
 
 def _report(function: str, claim: Claim, *details: str | None, using: str) -> bool:
-    """Call the SQL function `function` (notes.sql) to attach `details` to a claim. Return whether it stored them."""
+    """Attach `details`, such as an error, to a claim with a SQL `function` of notes.sql. Return whether it did."""
     sql = f"SELECT fencewatch.{function}(%s, %s, %s::bigint, %s{', %s' * len(details)})"
     return bool(
         fetch_value(sql, [claim.tenant_id, claim.operation_id, claim.fence, claim.worker, *details], using=using)

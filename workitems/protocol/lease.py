@@ -68,7 +68,7 @@ class Claim(NamedTuple):
 
     @property
     def acted_elsewhere(self) -> bool:
-        """Return whether the job type has changed providers since an earlier claim acted, making a lookup useless."""
+        """Return whether the job type has changed providers since an earlier claim acted. A lookup is then useless."""
         return self.effect_system not in ("", FOREIGN, self.system)
 
 
@@ -137,7 +137,7 @@ def claim(
 
 
 def take(parameters: Mapping[str, Any], *, using: str) -> list[Claim]:
-    """Run the claiming SQL without the checks of the function `claim`. Call it directly only if you will roll back."""
+    """Run the SQL that claims items, without the safety checks of `claim`. Call it directly only if you roll back."""
     before = time.monotonic()
     with watch_replication(using) as watch, _one_trip(using):
         if parameters["limit"] > 1:

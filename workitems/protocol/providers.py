@@ -10,7 +10,7 @@ def pause(job_type: str, *, seconds: float, using: str = "worker") -> None:
 
 
 def known_effects(job_type: str, *, using: str = "worker") -> list[str]:
-    """Return the idempotency keys of the latest successes at the job type's provider, to test its lookup with."""
+    """Return the idempotency keys of a job type's latest successes at its provider, for testing its lookup."""
     return [key for (key,) in fetch_all("SELECT fencewatch.known_effects(%s)", [job_type], using=using)]
 
 
@@ -22,5 +22,5 @@ def was_redriven(claim: Claim, *, using: str = "worker") -> bool:
 
 
 def apply_early_webhook(claim: Claim, *, using: str = "worker") -> None:
-    """Finish the item from a stored webhook that could not be matched until the provider's id was recorded."""
+    """Finish a claimed item from a stored webhook that arrived before the provider's id for the item was recorded."""
     execute("SELECT fencewatch.apply_early_webhook(%s, %s)", [claim.tenant_id, claim.operation_id], using=using)

@@ -16,7 +16,7 @@ from fencewatch.workitems.states import State
 
 
 class Verb(StrEnum):
-    """The kind of a worker's write to a claimed item. fence.py and providers.sql describe each one."""
+    """The kind of a worker's write to a claimed item, such as `begin` or `complete`. See fence.py and providers.sql."""
 
     BEGIN = "begin"
     HEARTBEAT = "heartbeat"
@@ -104,7 +104,7 @@ def _text(name: str, *, waits: bool) -> str:
 
 
 def keys_of(claims: Sequence[Claim]) -> dict[str, list[Any]]:
-    """Return the array parameters that identify these claims in a batch statement."""
+    """Return the tenants, operation ids, fences and workers of these claims, as array parameters for one SQL query."""
     return {
         "tenants": [claim.tenant_id for claim in claims],
         "operations": [claim.operation_id for claim in claims],

@@ -1,4 +1,4 @@
-"""Export of spans to the collector that the standard OTEL_* variables name.
+"""Export of OpenTelemetry spans to the collector that the standard OTEL_* environment variables name.
 
 Without these variables, OpenTelemetry is not imported. See docs/operate/traces.md.
 """
@@ -52,7 +52,7 @@ def start(process: str) -> None:
 
 
 def is_wanted() -> bool:
-    """Return whether the environment configures a trace exporter that is supported here."""
+    """Return whether the OTEL_* environment variables configure a trace exporter that Fencewatch supports."""
     if os.environ.get("OTEL_SDK_DISABLED", "").strip().lower() == "true" or not _first(_ADDRESSES):
         return False
     if os.environ.get("OTEL_TRACES_EXPORTER", "").strip() not in ("", "otlp"):
@@ -70,7 +70,7 @@ def _first(names: tuple[str, ...]) -> str:
 
 
 def end() -> None:
-    """Flush the remaining spans, waiting at most END_SECONDS for the collector."""
+    """Send this process's remaining OpenTelemetry spans to their collector, waiting at most END_SECONDS."""
     global _provider
     provider, _provider = _provider, None
     if provider is not None:

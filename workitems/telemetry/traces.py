@@ -24,7 +24,7 @@ _next_id: ContextVar[int | None] = ContextVar("fencewatch_span_id", default=None
 
 
 class Attempt(Protocol):
-    """The part of `Work` that spans use."""
+    """What tracing needs from a handler's `Work` object: its claim, and the OpenTelemetry span of its attempt."""
 
     claim: Any
     span: Any
@@ -51,7 +51,7 @@ def _tracer_of(provider: Any) -> "Tracer":
 
 
 class _Ids:
-    """An OpenTelemetry id generator that gives attempt spans a deterministic id, and other spans the usual one."""
+    """An OpenTelemetry id generator. The span of an item's attempt gets a predictable id; others get a usual one."""
 
     def __init__(self, others: Any) -> None:
         self._others = others
@@ -74,7 +74,7 @@ def _id_of(trace_id: int, op_digest: bytes, attempt: int) -> int:
 
 
 def enqueue(job_types: Collection[str]) -> AbstractContextManager["Span | None"]:
-    """Return a context manager for the span of one enqueue call. The new items store its `traceparent`."""
+    """Return a context manager that traces one enqueue call. The new items store its span's `traceparent` header."""
     ours = tracer()
     if ours is None:
         return _NOTHING
@@ -96,7 +96,7 @@ def traceparent(span: "Span | None") -> str | None:
 
 
 def answered(span: "Span | None", rows: list[tuple[Any, ...]]) -> list[tuple[Any, ...]]:
-    """Record on the span the result of an enqueue, if it had just one item. Return the result `rows` unchanged."""
+    """Note on an enqueue's `span` its result (such as `replay`), if `rows` has just one. Return `rows` unchanged."""
     if span is not None and len(rows) == 1:
         answer, *more = rows[0]
         span.set_attribute("fencewatch.answer", answer)
@@ -106,7 +106,7 @@ def answered(span: "Span | None", rows: list[tuple[Any, ...]]) -> list[tuple[Any
 
 
 def start(work: Attempt) -> None:
-    """Start the span of an attempt. `end` closes it, possibly in another thread."""
+    """Start the tracing span for one attempt at an item. The function `end` closes it, possibly in another thread."""
     ours = tracer()
     if ours is None or work.span is not None:
         return
@@ -126,19 +126,19 @@ def start(work: Attempt) -> None:
 
 
 def attempt(work: Attempt) -> AbstractContextManager[Any]:
-    """Return a context manager that makes the attempt's span current, starting it if needed."""
+    """Return a context manager that makes the tracing span of the attempt `work` current, starting it if needed."""
     start(work)
     return _NOTHING if work.span is None else _within(work.span)
 
 
 def outcome(work: Attempt, code: str | None) -> None:
-    """Add the attempt's outcome code to its span."""
+    """Add an item's outcome `code` to the tracing span of the attempt `work`."""
     if work.span is not None and code and work.span.is_recording():
         work.span.set_attribute("fencewatch.outcome_code", str(code))
 
 
 def end(work: Attempt, ended: str) -> None:
-    """Record how an attempt ended, and close its span."""
+    """Close the tracing span of the attempt `work`, and note on it how the attempt `ended`, such as `completed`."""
     span, work.span = work.span, None
     if span is None or not span.is_recording():  # an abandoned handler may return later
         return
@@ -165,7 +165,7 @@ def note(span: "Span | None", **facts: str | None) -> None:
 
 
 def _step(name: str, work: Attempt) -> AbstractContextManager["Span | None"]:
-    """Return a span called `name` under the attempt's span or, outside an attempt, under the span of the enqueue."""
+    """Return a span for the step `name`, such as a reconcile, under its item's attempt span or else enqueue span."""
     ours = tracer()
     if ours is None:
         return _NOTHING
@@ -219,7 +219,7 @@ def _api() -> Any:
 
 
 def _origin(given: str | None) -> "SpanContext | None":
-    """Parse a `traceparent` into the producer's span context."""
+    """Parse an item's `traceparent` header into the context of the span that enqueued it. Return None if invalid."""
     parts = _TRACEPARENT.fullmatch(given or "")
     if parts is None:
         return None
@@ -229,14 +229,14 @@ def _origin(given: str | None) -> "SpanContext | None":
 
 
 def _under(origin: "SpanContext | None") -> Any:
-    """Return a context whose parent is the producer's span, or an empty one that starts a new trace."""
+    """Return a tracing context under `origin`, the span that enqueued an item. With None, it starts a new trace."""
     from opentelemetry.context import Context
 
     return Context() if origin is None else _api().set_span_in_context(_api().NonRecordingSpan(origin), Context())
 
 
 def _links(origin: "SpanContext | None", op_digest: bytes = b"", last_attempt: int = 0) -> "list[Link]":
-    """Return links to the producer's span and to that of the previous attempt."""
+    """Return tracing links to `origin`, the span that enqueued an item, and to the span of its previous attempt."""
     if origin is None:
         return []
     api = _api()
@@ -249,7 +249,7 @@ def _links(origin: "SpanContext | None", op_digest: bytes = b"", last_attempt: i
 
 
 def _message(name: str, kind: str) -> dict[str, Any]:
-    """Return the attributes that OpenTelemetry's messaging conventions require."""
+    """Return the span attributes that OpenTelemetry's messaging conventions require for the operation `name`."""
     return {"messaging.system": "fencewatch", "messaging.operation.name": name, "messaging.operation.type": kind}
 
 

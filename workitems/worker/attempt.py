@@ -1,4 +1,4 @@
-"""One attempt: reconcile if needed, validate the payload, run the handler, and write the outcome."""
+"""One attempt at a claimed item: reconcile if needed, validate its payload, run its handler, and write its outcome."""
 
 import logging
 from collections.abc import Sequence
@@ -106,7 +106,7 @@ def _is_readable(work: Work) -> bool:
 
 
 def _in_transaction(works: Sequence[Work]) -> list[Work]:
-    """Run a same-database handler and complete its items in one commit. Skip lost claims, and return the others."""
+    """Run a same-database handler and complete its items in one commit. Return the items whose claims still held."""
     with fenced_transaction(works) as held:
         for work in held:
             work.start()
@@ -248,7 +248,7 @@ def _run_to_the_end(work: Work) -> ClaimOutcome:
 
 
 def _reset_connection(using: str) -> None:
-    """Close the connection if it is broken, or still busy with a statement that the watchdog interrupted."""
+    """Close the database connection `using` if it is broken, or still busy with a statement of a timed-out handler."""
     connection = connections[using].connection
     status = TransactionStatus.IDLE if connection is None else connection.info.transaction_status
     if status == TransactionStatus.ACTIVE:
@@ -259,7 +259,7 @@ def _reset_connection(using: str) -> None:
 
 
 def _outage(error: Exception, work: Work) -> str | None:
-    """Return which worker dependency `error` shows to be unavailable: code, broker, payloads or database. Else None."""
+    """Return what `error` shows this worker to lack: "code" (a module), "broker", "payloads", "database" or None."""
     if isinstance(error, ImportError):  # a module is missing in this release
         return "code"
     if isinstance(error, BrokerAway):

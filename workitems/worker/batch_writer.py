@@ -41,7 +41,7 @@ class BatchWriter:
             thread.start()
 
     def send(self, write: Write) -> State:
-        """Queue a write, wait for it, and return the item's new state. Raise the errors of `protocol.write`."""
+        """Queue a write to an item, wait for it, and return the item's state. Raise the errors of `protocol.write`."""
         answers: list[State | Exception] = []
         waits = Lock()
         waits.acquire()
@@ -57,7 +57,7 @@ class BatchWriter:
         return answers[0]
 
     def ask(self, write: Write, reply: Reply) -> None:
-        """Queue a write without waiting. Another thread calls `reply` with the new state or the exception."""
+        """Queue a write to an item and return. Another thread calls `reply` with the item's new state or an error."""
         # A quarantine adds a history entry in the same transaction, and the other two cannot skip locked rows.
         if write.verb in (Verb.QUARANTINE, Verb.WITHDRAW, Verb.DEFER):
             self._single.add([(write, reply)])
@@ -67,7 +67,7 @@ class BatchWriter:
             self._endings.put((write, reply))
 
     def close(self) -> None:
-        """Flush the queued writes, and stop the threads."""
+        """Send all queued writes to the database, and stop this batch writer's threads."""
         for inbox, thread in zip((self._urgent, self._endings), self._threads, strict=True):
             inbox.put(None)
             thread.join()

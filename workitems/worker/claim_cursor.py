@@ -28,11 +28,11 @@ class Throttle:
     _ended_at: float = 0.0
 
     def took(self, seconds: float) -> None:
-        """Record the duration of a query that has just finished."""
+        """Record that a throttled query has just finished after `seconds`, which sets the wait before the next one."""
         self.seconds, self._last, self._ended_at = min(seconds, self._last), seconds, time.monotonic()
 
     def is_throttled(self) -> bool:
-        """Return whether it is too early for the next query."""
+        """Return whether it is too early to repeat the query that this object throttles."""
         return time.monotonic() < self._ended_at + min(self.seconds / SHARE, LONGEST_REST_SECONDS)
 
 
@@ -45,7 +45,7 @@ class ClaimCursor:
     recent: Throttle = field(default_factory=Throttle)
 
     def poll(self, names: Iterable[str], *, is_idle: bool, seconds_ago: float, using: str) -> dict[str, protocol.Due]:
-        """Return the due work of the job types in `names`, searching from the cursor or, periodically, further back.
+        """Return the due work of the job types `names`, from this worker's queue position or, at times, further back.
 
         With `is_idle`, the search always starts further back. `seconds_ago` is passed to `protocol.due`.
         """

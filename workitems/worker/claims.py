@@ -58,7 +58,7 @@ class Claims:
             lane.held += len(works)
 
     def end(self, work: Work, ended: ClaimOutcome) -> None:
-        """Record how a claim ended. Later calls for the same claim are not counted."""
+        """Stop tracking the claim `work`, and count how it `ended`. Later calls for the same claim are not counted."""
         traces.end(work, ended)
         if ended != ClaimOutcome.COMPLETED:
             item, fence = show(work.claim.op_digest), work.claim.fence
@@ -114,7 +114,7 @@ class Claims:
             self._unwritten.popleft()
 
     def give_back(self, work: Work) -> None:
-        """Release an item whose handler has not started."""
+        """Return a claimed item to the queue, when its handler has not started."""
         work.is_lost, work.slot = True, RETURNED
         self._writer.ask(Write(Verb.RELEASE, work.claim, waiting=True), partial(self._released, work))
 

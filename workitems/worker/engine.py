@@ -124,7 +124,7 @@ class Engine:
             self._finish()
 
     def wake(self) -> None:
-        """Interrupt the main loop's sleep, so that it notices a stop request. Safe in any thread or signal handler."""
+        """Wake the worker's main loop, so that it notices a stop request. Safe in any thread or signal handler."""
         self._wakeup.notify()
 
     def _claim(self) -> bool:
@@ -155,7 +155,7 @@ class Engine:
         return False
 
     def _free(self, lane: Lane) -> int:
-        """Return how many more handlers this job type may start. One slot is always left for the other job types."""
+        """Return how many more handlers the job type of `lane` may start. One slot is always left for other types."""
         others = len(self._claims.held) - lane.held
         if self.slots > 1:
             others = min(others, self.slots - 1)  # some of them are only waiting for a slot
@@ -194,7 +194,7 @@ class Engine:
                 self._claims.end(work, how)
 
     def _waiting(self) -> list[Lane]:
-        """Return the lanes (one per job type) that have due items and are not paused."""
+        """Return this worker's state object (`Lane`) for each job type that has due items and is not paused."""
         now = time.monotonic()
         return [lane for lane in self.lanes.values() if lane.is_due and lane.paused_until <= now]
 

@@ -24,7 +24,7 @@ log = logging.getLogger(__name__)
 
 
 class Loop:
-    """A scheduler that runs up to `slots` async handlers at once, and passes each outcome to `ended`, in any thread."""
+    """A scheduler that runs up to `slots` async handlers at once. It calls `ended` with each outcome, in any thread."""
 
     def __init__(self, *, slots: int, writer: BatchWriter, ended: Callable[[Work, ClaimOutcome], None]) -> None:
         self._loop = event_loop()
@@ -61,7 +61,7 @@ class Loop:
         return works
 
     def cancel(self, work: Work) -> None:
-        """Raise CancelledError in a handler, once."""
+        """Cancel the async handler that is running the item `work`, by raising CancelledError in it once."""
         self._loop.call_soon_threadsafe(self._cancel, work)
 
     def _cancel(self, work: Work) -> None:
@@ -70,7 +70,7 @@ class Loop:
             task.cancel()
 
     def close(self, *, waits: bool) -> None:
-        """Stop the helper threads. With `waits`, block until they have exited."""
+        """Stop the threads that do blocking work for this event loop. With `waits`, block until they have exited."""
         self._blocking.close(waits=waits)
 
     def _fill(self) -> None:
@@ -98,7 +98,7 @@ class Loop:
                 self._ended(work, ended)
 
     async def _carry_out(self, work: Work) -> ClaimOutcome | None:
-        """Run the async form of `attempt.carry_out`. Return None if the outcome was queued for the batch writer."""
+        """Process one claimed item with an async handler. Return how it ended, or None if its last write is queued."""
         claim = work.claim
         try:
             if claim.must_reconcile or claim.cleared:

@@ -22,7 +22,7 @@ _PAUSES = (0, 1, 2, 4, *[8] * 30)  # seconds between tries to write an outcome
 
 
 class ClaimOutcome(StrEnum):
-    """The way in which a worker's claim ended."""
+    """The way in which a worker's claim on an item ended, such as `completed`."""
 
     COMPLETED = "completed"
     FAILED = "failed"
@@ -82,7 +82,7 @@ def write_late(work: Work) -> None:
 
 
 def ends_as(last: Write) -> ClaimOutcome:
-    """Return the claim outcome that corresponds to a final write."""
+    """Return how a claim ends, such as `completed`, if its final database write `last` succeeds."""
     return ClaimOutcome.AWAY if last.away else _ENDS[last.verb]
 
 

@@ -16,7 +16,7 @@ REST_SECONDS = 10.0  # the length of that pause
 
 @dataclass(eq=False, slots=True)
 class Lane:
-    """One worker process's state for one job type: claims held, throughput and backoff. Times are monotonic."""
+    """A worker process's counters for one job type: claims held, throughput and backoff. Its clock is monotonic."""
 
     job: JobType
     claims_ahead: bool  # prefetch items; off if only one handler runs at once
@@ -31,13 +31,16 @@ class Lane:
     _rated: tuple[float, int] = (0.0, 0)  # the time of the last measurement, and the total of ended claims then
 
     def limit(self, free: int) -> int:
-        """Return how many items to claim now. `free` counts free handler slots, and is negative after prefetching."""
+        """Return how many items to claim now. `free` counts idle handler slots, and is negative if items await one."""
         if self.missing(free) > 0:
             return 0
         return 1 if self._misses or self.job.target == Target.D else min(free + self._ahead(), MAX_BATCH)
 
     def missing(self, free: int) -> int:
-        """Return how many held items must finish before the worker claims more, so that it claims in large batches."""
+        """Return how many claimed items must finish before this job type claims more, given `free` idle handler slots.
+
+        Waiting for them lets the worker claim in large batches.
+        """
         if self._misses:
             return max(self.held, 1 - free)
         if self.job.target == Target.D:
@@ -48,14 +51,14 @@ class Lane:
         return int(self.rate() * AHEAD_SECONDS) if self.claims_ahead else 0
 
     def rate(self) -> float:
-        """Return the throughput in items per second."""
+        """Return how many items of this job type the worker has recently finished per second."""
         now, total = time.monotonic(), self.ended.total()
         if now - self._rated[0] >= AHEAD_SECONDS:
             self._rate, self._rated = (total - self._rated[1]) / (now - self._rated[0]), (now, total)
         return self._rate
 
     def count(self, ended: ClaimOutcome) -> None:
-        """Count a finished claim. Pause the job type after MISSES items in a row found a dependency unavailable."""
+        """Count how a claim `ended`. Pause this job type if MISSES items in a row hit, say, a database outage."""
         self.held -= 1
         self.ended[ended] += 1
         self._misses = self._misses + 1 if ended == ClaimOutcome.AWAY else 0

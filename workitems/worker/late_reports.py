@@ -12,7 +12,7 @@ log = logging.getLogger(__name__)
 
 
 def keep_loss(work: Work) -> None:
-    """Record in the database how this worker lost its claim: a write of its own, or the target, hit a newer fence."""
+    """Record in the database how a worker lost its claim: its write was rejected, or the target saw a newer fence."""
     if work.lost_at:
         keep(work, work.lost_at)
     elif work.refused_by_target:
@@ -29,7 +29,7 @@ def keep_write(work: Work, last: protocol.Write) -> None:
 
 
 def keep(work: Work, tried: str, code: object = None) -> None:
-    """Record that a stale worker's write (`tried`, with outcome `code`) was rejected. Only log a database error."""
+    """Record that a stale worker's write (`tried`, with outcome `code`) was rejected. Never raise database errors."""
     if not tried:
         return
     try:

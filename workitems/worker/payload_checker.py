@@ -35,7 +35,7 @@ _TAKE = f"SELECT {', '.join(_COLUMNS)} FROM fencewatch.take_check(%s, %s)"  # no
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class TakenCheck:
-    """A payload check that this process has claimed, with the payload's location."""
+    """A request to validate one item's payload, which this process has claimed. It says where the payload is stored."""
 
     check_id: int
     owner: str
@@ -61,24 +61,24 @@ class Checked:
 
     @classmethod
     def unanswered(cls, cause: str) -> Self:
-        """Return the result of a check that could not reach the payload store. `cause` is shown, and it is retried."""
+        """Return the result for a payload check that could not reach its store and will be retried. `cause` is why."""
         return cls(reason=QuarantineReason.PAYLOAD_MISSING, findings={"not_read": cause, "try_again": True})
 
 
 def schedule(job_types: Mapping[str, JobType] | None = None, *, limit: int = 20, using: str = "reconciler") -> int:
-    """Create up to `limit` automatic payload checks that are due, for these job types or all. Return their number."""
+    """Queue up to `limit` due automatic validations of payloads, for `job_types` or all. Return their number."""
     names = None if job_types is None else list(job_type_table.matching(job_types, using=using))
     return int(fetch_value("SELECT fencewatch.schedule_checks(%s, %s)", [limit, names], using=using))
 
 
 def take(job_types: Collection[str], *, owner: str, using: str = "reconciler") -> TakenCheck | None:
-    """Claim the next waiting payload check of these job types for the process named `owner`, or return None."""
+    """Claim the next request to validate a payload of these job types, for the process `owner`. Return None if none."""
     row = fetch_row(_TAKE, [list(job_types), owner], using=using)
     return None if row is None else TakenCheck(owner=owner, **dict(zip(_COLUMNS, row, strict=True)))
 
 
 def carry_out(taken: TakenCheck, job: JobType, *, store: PayloadStore | None = None, using: str = "reconciler") -> bool:
-    """Check the payload and record the result. Return False if the item has changed meanwhile.
+    """Validate the payload of the claimed check `taken`, and record the result. Return False if its item has changed.
 
     Raises: django.db.Error or the store's error if either is unreachable. The check then expires.
     """
@@ -131,7 +131,7 @@ def findings_of(body: bytes | None, found: Mapping[str, Any] | NotUnderstood, jo
 def check_waiting(
     job_types: Mapping[str, JobType], *, seconds: float, stop: Callable[[], bool] = never, using: str = "reconciler"
 ) -> int:
-    """Run waiting checks until none is left, `seconds` have passed or `stop` returns true. Return their number.
+    """Run queued payload checks until none is left, `seconds` have passed or `stop` returns true. Return their number.
 
     Job types that differ from the job_type table are skipped, because their schema may be outdated.
     """

@@ -24,7 +24,7 @@ def report_end(worker: str, *, using: str) -> None:
 
 
 class Presence:
-    """One worker's registration in the database. Use it only from the thread that claims."""
+    """A worker's liveness record in the database. Use this object only from the thread that claims items."""
 
     def __init__(self, worker: str, job_types: Iterable[JobType], *, slots: int, using: str = "worker") -> None:
         self.sleeps = False
@@ -36,7 +36,10 @@ class Presence:
         self._listens: Any = None
 
     def report(self, *, held: int, rate: float, sleeps: bool) -> None:
-        """Report the claims held and items per second, every REPORT_SECONDS and whenever `sleeps` (is idle) changes."""
+        """Tell the database how many claims this worker holds, its items per second, and whether it `sleeps` (is idle).
+
+        A report is sent only every REPORT_SECONDS, and whenever `sleeps` changes.
+        """
         now = time.monotonic()
         if sleeps == self.sleeps and now - self._reported_at < REPORT_SECONDS:
             return
@@ -45,7 +48,7 @@ class Presence:
         self.sleeps, self._reported_at = sleeps, now
 
     def listen(self) -> Any:
-        """Run LISTEN on this worker's channel if needed, and return the psycopg connection."""
+        """Make sure that this worker LISTENs for notifications of new items, and return the psycopg connection."""
         connections[self._using].ensure_connection()
         connection = connections[self._using].connection
         if self._listens is not connection:
@@ -55,5 +58,5 @@ class Presence:
         return connection
 
     def leave(self) -> None:
-        """Report that this worker is exiting."""
+        """Record in the database that this worker is exiting."""
         report_end(self._worker, using=self._using)

@@ -94,12 +94,12 @@ def _after_terminal(error: Terminal, work: Work) -> Write | None:
 
 
 def contested(error: Terminal, work: Work) -> Write:
-    """Return the write that makes an item unknown: its handler raised Terminal, but its API call may have acted."""
+    """Return the write that marks an item unknown when its handler raised Terminal but its API call may have acted."""
     return Write(Verb.PARK, work.claim, f"contested:{error.outcome_code if is_code(error.outcome_code) else ''}"[:100])
 
 
 def asks_by_repeat(work: Work) -> bool:
-    """Return whether a job without a lookup may resend its call to learn the operation's status."""
+    """Return whether a job that has no status lookup may resend its API call to learn the operation's status."""
     age = work.claim.pending_seconds
     return (age is None or (age < REPEAT_PENDING_SECONDS and work.job.reach.is_only_work)) and may_send_again(work)
 
@@ -136,7 +136,10 @@ def rate_limited(work: Work) -> Write:
 
 
 def apply_early_webhook(last: Write, work: Work) -> None:
-    """If `last` left the item pending or unknown, apply any webhook that arrived before its provider id was known."""
+    """Apply any webhook that came before an item's provider id was known, if the write `last` left it unsettled.
+
+    An item is unsettled if it is pending or unknown.
+    """
     if work.job.api is None and not work.noted.known:
         return
     if last.verb == Verb.PARK or last.outcome_code == PENDING:

@@ -36,7 +36,7 @@ log = logging.getLogger(__name__)
 
 
 class Landed(StrEnum):
-    """The effect of a recorded verdict on its item."""
+    """What became of an unknown item when a reconcile's verdict was recorded, such as `succeeded` or `redriven`."""
 
     SUCCEEDED = "succeeded"
     FAILED = "failed"  # the provider refused it permanently
@@ -63,13 +63,13 @@ class Run:
 
 
 def schedule(job_types: Mapping[str, JobType] | None = None, *, limit: int = 10, using: str = "reconciler") -> int:
-    """Create up to `limit` scheduled reconcile runs that are due, for these job types or all. Return their number."""
+    """Queue up to `limit` due automatic lookups of unknown items, for `job_types` or all. Return their number."""
     names = None if job_types is None else list(_reconcilable(job_types, using=using))
     return int(fetch_value("SELECT fencewatch.schedule_reconciles(%s, %s)", [limit, names], using=using))
 
 
 def take(job_types: Collection[str], *, owner: str, using: str = "reconciler") -> Run | None:
-    """Claim the next reconcile run for these job types. Return None if none waits, or the database is suspended.
+    """Claim the next queued reconcile for these job types. Return None if none waits, or the database is suspended.
 
     Raises: RuntimeError inside a transaction, because the claim must commit before the target is queried.
     """
@@ -99,7 +99,7 @@ def take(job_types: Collection[str], *, owner: str, using: str = "reconciler") -
 
 
 def carry_out(run: Run, job: JobType, *, store: PayloadStore | None = None, using: str = "reconciler") -> Landed:
-    """Call the job type's reconciler under the run's fence, and record the verdict.
+    """Carry out the claimed reconcile `run`: call the job type's reconciler under its fence, and record the verdict.
 
     If the target has seen a higher fence, the verdict is "cannot tell". Raises: django.db.Error if the database is
     unreachable; the run then expires.

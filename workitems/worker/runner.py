@@ -42,12 +42,12 @@ class Ran:
 
 
 def worker_name() -> str:
-    """Return this process's lease owner name, `<hostname>/<pid>/<8 hex>`. Forked children share the last part."""
+    """Return the name under which this process holds leases: `<hostname>/<pid>/<8 hex>`. Forks keep the last part."""
     return f"{socket.gethostname()[:150]}/{os.getpid()}/{_of_this_start}"
 
 
 def never() -> bool:
-    """Return False. This is the default `stop` callback."""
+    """Return False. This is the default `stop` callback of the worker's loops, and never asks them to stop."""
     return False
 
 
@@ -127,7 +127,10 @@ def rescue(
 
 
 def start_rescuer() -> None:
-    """Start a subprocess (two at most) that runs items with expired leases singly, in case one crashes its process."""
+    """Start a subprocess that takes over items with an expired lease, unless two are running or one has just started.
+
+    It runs the items one at a time, because such an item may crash its process.
+    """
     global _rescued_at
     _rescuers[:] = [process for process in _rescuers if process.poll() is None]
     if len(_rescuers) < 2 and time.monotonic() - _rescued_at >= _RESCUE_SECONDS:
@@ -139,7 +142,7 @@ def start_rescuer() -> None:
 
 
 def end_rescuers() -> None:
-    """Ask the subprocesses of `start_rescuer` to exit after their current item, and wait for them."""
+    """Ask the subprocesses that run items with expired leases to exit after their current item, and wait for them."""
     for process in _rescuers:
         process.terminate()
     for process in _rescuers:

@@ -37,7 +37,7 @@ count_ended: Callable[[int], None] | None = None
 
 
 class Publisher:
-    """A callable that sends the Celery task named `task` to wake a worker. `unsent` counts those not sent."""
+    """A callable that sends the Celery task `task` to wake a worker. `unsent` counts the wakeups that were not sent."""
 
     def __init__(self, task: str) -> None:
         self.unsent = 0
@@ -79,7 +79,7 @@ def ask_on_commit(*, using: str = "default") -> None:
 
 
 def check_on_commit(*, using: str = "default") -> None:
-    """Wake a payload checker when the transaction on `using` commits, instead of waiting for Celery beat to do so."""
+    """Wake a worker to validate payloads when the transaction on `using` commits, without waiting for Celery beat."""
     transaction.on_commit(publish_check, using=using, robust=True)
 
 
@@ -91,7 +91,7 @@ def _shuffled() -> dict[str, JobType]:
 
 
 def wake() -> None:
-    """Run due items until none is left, the time budget is spent or the process shuts down.
+    """Run due items, as a Celery task, until none is left, WAKE_BUDGET_SECONDS have passed or the process shuts down.
 
     The Celery task needs no time limit, because the engine enforces each claim's lease.
     """
@@ -136,7 +136,7 @@ def sweep() -> None:
 
 
 def reconcile() -> None:
-    """Schedule the due reconciles of unknown items, and run the waiting ones. One that a crash interrupts expires."""
+    """Schedule the due reconciles of unknown items, and run those that wait. After a crash, a started one expires."""
     connections["reconciler"].close_if_unusable_or_obsolete()
     try:
         reconciler.schedule(registry.job_types())
@@ -151,7 +151,7 @@ def reconcile() -> None:
 
 
 def check() -> None:
-    """Schedule the due payload checks, and run the waiting ones. One that a crash interrupts expires."""
+    """Schedule the due validations of payloads, and run those that wait. After a crash, a started one expires."""
     connections["reconciler"].close_if_unusable_or_obsolete()
     try:
         payload_checker.schedule(registry.job_types())

@@ -1,4 +1,4 @@
-"""The wakeup on which a worker's main thread sleeps until a handler or the database signals it."""
+"""An event on which a worker's main thread sleeps until a handler or the database signals it."""
 
 import select
 import socket
@@ -7,7 +7,7 @@ from typing import Any
 
 
 class Wakeup:
-    """An event that any thread may signal, built on a socket pair so that it can be polled with a connection."""
+    """An event that any thread may signal. It uses a socket pair, so one wait can also watch a database connection."""
 
     def __init__(self) -> None:
         self._sender, self._receiver = socket.socketpair()
@@ -37,6 +37,6 @@ class Wakeup:
                 pass
 
     def close(self) -> None:
-        """Close the sockets."""
+        """Close the socket pair through which this event is signalled."""
         self._sender.close()
         self._receiver.close()

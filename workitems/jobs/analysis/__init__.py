@@ -1,1 +1,1 @@
-"""Static analysis of handlers, which finds provider calls that bypass `work`. Start with call_graph.py."""
+"""Static analysis that finds provider calls which bypass a handler's `work` argument. Start with call_graph.py."""

@@ -1,4 +1,4 @@
-"""Bytecode helpers for call_graph.py, which find a function's calls of `work` and its imports."""
+"""Bytecode helpers for call_graph.py. They find a handler's imports, and its calls such as `work.post(...)`."""
 
 import dis
 from collections.abc import Iterator, Mapping
@@ -14,7 +14,10 @@ def names_in(argument: object) -> tuple[object, ...]:
 
 
 def calls_of_work(steps: list[dis.Instruction], *, first: tuple[str, ...]) -> Iterator[tuple[int, int]]:
-    """Yield, for each call such as `work.post(…)`, the indexes of the method lookup and of the call instruction."""
+    """Find each call such as `work.post(…)` in the bytecode `steps`, and yield its start and end index.
+
+    `first` lists further names, besides `work`, that the handler's context argument may have.
+    """
     for start, step in enumerate(steps):
         is_of_work = steps[start - 1].opname.startswith(("LOAD_FAST", "LOAD_DEREF", "STORE_FAST_LOAD"))
         if step.opname != "LOAD_ATTR" or step.argval not in _CALLS or not is_of_work:
@@ -33,7 +36,10 @@ def calls_of_work(steps: list[dis.Instruction], *, first: tuple[str, ...]) -> It
 
 
 def given_to_sdk(steps: list[dis.Instruction], calls: Mapping[int, int]) -> set[int]:
-    """Return the indexes of the instructions that build the argument of `work.call_sdk`, inner functions included."""
+    """Return the indexes of the bytecode `steps` that build the argument of `work.call_sdk`, inner functions included.
+
+    `calls` maps the start index of each call such as `work.call_sdk(…)` to its end index.
+    """
     given = {at for start, end in calls.items() if steps[start].argval == "call_sdk" for at in range(start + 1, end)}
     names = {steps[at].argval for at in given if isinstance(steps[at].argval, str)}
     inner = {at for at, step in enumerate(steps) if isinstance(step.argval, CodeType) and step.argval.co_name in names}
@@ -41,20 +47,20 @@ def given_to_sdk(steps: list[dis.Instruction], calls: Mapping[int, int]) -> set[
 
 
 def uses_result(following: list[dis.Instruction]) -> bool:
-    """Return whether the bytecode after a call uses its result, with or without `await`."""
+    """Return whether a call's result is used, with or without `await`. `following` is the bytecode after the call."""
     if following[0].opname == "GET_AWAITABLE":
         following = list(dropwhile(lambda step: step.opname != "END_SEND", following))[1:]
     return following[0].opname != "POP_TOP"
 
 
 def is_for_closure(steps: list[dis.Instruction]) -> bool:
-    """Return whether the first instruction only passes a variable into a closure."""
+    """Return whether the first of the bytecode instructions `steps` only passes a variable into a closure."""
     rest = list(dropwhile(lambda step: step.opname.startswith(("LOAD_FAST", "LOAD_CLOSURE")), steps))
     return len(rest) > 1 and rest[0].opname == "BUILD_TUPLE" and isinstance(rest[1].argval, CodeType)
 
 
 def imports(steps: list[dis.Instruction]) -> Iterator[tuple[str, str, str | None]]:
-    """Yield (variable, module, attribute) for each import. The attribute is None if the module itself is imported."""
+    """Yield (variable, module, attribute) for each import in the bytecode `steps`. A module has the attribute None."""
     module = ""
     for at, step in enumerate(steps[:-1]):
         if step.opname == "IMPORT_NAME":

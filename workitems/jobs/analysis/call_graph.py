@@ -1,4 +1,4 @@
-"""Static analysis of whether a job can call its provider without going through `work`.
+"""Static analysis of whether a handler can call its provider directly, bypassing its `work` argument.
 
 The analysis reads bytecode and follows the project's own functions and classes. Only allow-listed code counts as
 harmless.
@@ -61,7 +61,7 @@ _MAX_VALUES = 10_000
 
 @dataclass(kw_only=True, slots=True)
 class Reach:
-    """The result of a handler's static analysis: the HTTP clients and unanalysable code that it uses besides `work`."""
+    """The result of a handler's static analysis: the HTTP clients and unanalysable code that it uses directly."""
 
     clients: set[str] = field(default_factory=set)  # HTTP clients and SDKs, outside the function of `call_sdk`
     unknown: set[str] = field(default_factory=set)  # code that cannot be analysed
@@ -73,7 +73,7 @@ class Reach:
 
     @property
     def is_only_work(self) -> bool:
-        """Return whether the function can have external effects only through `work`."""
+        """Return whether the analysed handler can have external effects only through its `work` argument."""
         return not (self.clients or self.unknown)
 
 
@@ -110,7 +110,7 @@ def _within(path: str, modules: Any) -> str | None:
 
 
 class _Walk:
-    """One pass over a handler's bytecode and all that it references, which collects the clients used in `found`."""
+    """One pass over a handler's bytecode and all that it references. It collects the HTTP clients in `found`."""
 
     def __init__(self, *, package: str, attributes: set[str]) -> None:
         self.found = Reach()
@@ -157,7 +157,7 @@ class _Walk:
             self.found.unknown.add(name)
 
     def _parts(self, value: Any, kind: type) -> list[Any] | None:
-        """Return the values inside a container, a wrapper or a project object; None for anything else."""
+        """Return the values to analyse inside a container, a wrapper or an object of a project's class, else None."""
         if isinstance(value, Mapping | list | tuple | set | frozenset | deque) and not self._is_of_project(kind):
             return [*(value.values() if isinstance(value, Mapping) else value), getattr(value, "default_factory", None)]
         if isinstance(value, functional.cached_property):
@@ -223,7 +223,7 @@ class _Walk:
         self._is_after_call = before  # it is not known whether or when the caller runs this code
 
     def _imports(self, steps: list[dis.Instruction], function: FunctionType) -> Iterator[tuple[str, Any]]:
-        """Yield the name and value of each variable that an import inside the function binds."""
+        """Yield the name and value of each variable that an import in `steps`, the bytecode of `function`, binds."""
         for variable, module, attribute in imports(steps):
             try:
                 found = import_module(module, function.__globals__.get("__package__"))
@@ -234,7 +234,10 @@ class _Walk:
                 self.found.unknown.add(module)
 
     def _chain(self, name: str, value: Any, following: list[dis.Instruction]) -> None:
-        """Analyse the object that the bytecode loads as `name`, or only the attribute read if it is a module."""
+        """Analyse `value`, which a handler loads as `name`. Of a module, analyse only the attribute that is read.
+
+        `following` holds the bytecode instructions after the load.
+        """
         while following[0].opname == "LOAD_ATTR":  # Django's settings are treated like a module
             attribute, is_ours = following[0].argval, type(value).__module__.startswith("fencewatch.")
             if is_ours and attribute in ("enqueue", "aenqueue"):
@@ -254,7 +257,7 @@ class _Walk:
         self.value(value, name)
 
     def _models(self) -> None:
-        """Analyse each method of any Django model or manager whose name occurs in the handler's code."""
+        """Analyse those methods of all Django models and managers whose names occur in the handler being analysed."""
         self.found.unknown |= {f"{name}()" for name in self._attributes if name.removeprefix("a") in _SENDS_SIGNALS}
         for model in apps.get_models():
             for owner in (model, *(type(manager) for manager in model._meta.managers)):

@@ -130,7 +130,7 @@ def _of_body(response: httpx.Response, body: _Object, words: Mapping[str, str]) 
 
 
 def _has_nested_failure(value: Any, depth: int = 4) -> bool:
-    """Return whether a nested object has a pending or refused status."""
+    """Return whether a provider's JSON `value` contains, within `depth` levels, a pending or refused status."""
     parts = value.values() if isinstance(value, Mapping) else _list(value)
     inner = [part for part in parts if isinstance(part, Mapping | list)] if depth else []
     is_said = any(status in _NOT_DONE for part in inner if isinstance(part, Mapping) for status in _statuses_in(part))
@@ -138,7 +138,7 @@ def _has_nested_failure(value: Any, depth: int = 4) -> bool:
 
 
 def _resource_in(body: _Object) -> _Object:
-    """Return the object that the response describes. Some providers wrap it, as in {"refund": {...}}."""
+    """Return the object that a provider's JSON response describes, unwrapped if it comes as in {"refund": {...}}."""
     inner = {name: value for name, value in body.items() if isinstance(value, Mapping)}
     if reference_in(body) is None:
         with_id = [value for value in inner.values() if reference_in(value)]
@@ -151,7 +151,7 @@ def _resource_in(body: _Object) -> _Object:
 
 
 def _statuses_in(layer: _Object) -> list[str]:
-    """Return the values of a JSON object's status fields: the first field's always, the others' only if recognised."""
+    """Return the statuses in one JSON object of a provider's response: the first, and any others that are known."""
     found = [layer[name] for name in _STATUS_FIELDS if isinstance(layer.get(name), str)]
     words = [_word(value) for value in found or [layer[name] for name in layer if _is_status(name, layer[name])]]
     if _word(layer.get("response")).endswith("-received]"):  # Adyen's classic API: "[refund-received]"
@@ -160,7 +160,7 @@ def _statuses_in(layer: _Object) -> list[str]:
 
 
 def _is_status(name: str, value: Any) -> bool:
-    """Return whether a non-standard field holds a status, such as `payment_status` or a numeric `status`."""
+    """Return whether a field of a provider's response is an unusual status, such as `payment_status` or a number."""
     if name != "status":
         is_known = name.lower().endswith(("state", "result_code")) and _word(value) in _NOT_DONE
         return is_known or (name[-6:].lower() == "status" and isinstance(value, str))

@@ -58,7 +58,7 @@ class NotUnderstood:
 
 @dataclass(frozen=True, kw_only=True, slots=True, order=True)
 class Fault:
-    """One schema violation: its path (`*` for undeclared keys), the rule, and what the schema expected.
+    """One way in which a payload violates its schema: the path (`*` for undeclared keys), rule and expected value.
 
     `detail` quotes the schema, never the payload. It is empty if the rule's name says enough.
     """
@@ -69,7 +69,7 @@ class Fault:
 
 
 class Unparseable(ValueError):
-    """The bytes are not strict JSON. `rule` names the broken rule, and `offset` the first invalid byte, if known."""
+    """A payload is not strict JSON. `rule` names the broken rule, and `offset` the first invalid byte, if known."""
 
     def __init__(self, rule: str, offset: int | None = None) -> None:
         super().__init__(rule)
@@ -115,7 +115,10 @@ def version_of(value: Mapping[str, Any], schemas: Mapping[int, JsonSchema]) -> i
 
 
 def _found_version(value: Mapping[str, Any]) -> Mapping[str, Any]:
-    """Return `{"found": version}` if the payload's version is a small integer, else `{}`, as it may be sensitive."""
+    """Return `{"found": version}` for an error report if a payload's version is a small integer, or else `{}`.
+
+    Any other value is left out because it may be sensitive.
+    """
     version = value.get("version")
     return {"found": version} if type(version) is int and 0 <= version <= _LARGEST_SHOWN_VERSION else {}
 
@@ -194,7 +197,7 @@ def _why_not_canonical(error: Exception) -> str:
 
 
 def _too_deep(body: bytes) -> bool:
-    """Return whether brackets nest deeper than LIMIT_DEPTH, stopping at the first that does."""
+    """Return whether the brackets in the JSON bytes `body` nest deeper than LIMIT_DEPTH, stopping once they do."""
     if body.count(b"[") + body.count(b"{") <= LIMIT_DEPTH:
         return False
     depth = 0
@@ -221,7 +224,7 @@ def _no_constant(_: str) -> NoReturn:
 
 
 def _exact(text: str) -> float:
-    """Parse a number as a double. Raise Unparseable if it does not round-trip to the written digits."""
+    """Parse a JSON number as a float. Raise Unparseable if the float does not convert back to the same digits."""
     number = float(text)
     if repr(number) == text:
         return number
@@ -287,7 +290,7 @@ def _rule(error: ValidationError) -> str:
 
 
 def _path(error: ValidationError, keys: AbstractSet[str]) -> str:
-    """Return the JSON pointer of a violation. Undeclared keys may be sensitive data, and become `*`."""
+    """Return the JSON pointer of a schema violation, with `*` for undeclared keys, which may be sensitive."""
     return "/" + "/".join(_step(step, keys) for step in error.absolute_path)
 
 
@@ -298,7 +301,7 @@ def _step(step: str | int, keys: AbstractSet[str]) -> str:
 
 
 def masked(pointer: str, value: Any, schema: JsonSchema) -> str:
-    """Return a JSON pointer (RFC 6901) with undeclared keys replaced by `*`. Array indexes and declared keys stay."""
+    """Return a JSON pointer (RFC 6901) into `value`, with `*` for each key that `schema` omits. Array indexes stay."""
     keys, shown = declared(schema), []
     for step in pointer.removeprefix("/").split("/") if pointer else []:
         name = step.replace("~1", "/").replace("~0", "~")

@@ -14,7 +14,7 @@ _SURELY_VALID = re.compile(rb'"[^\\]*+|-?[0-9]{1,99}|true|false|null')
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """A position in a text, counted from 1 and in characters."""
+    """The line and column of an error in a payload's JSON text. Both count from 1, and columns count characters."""
 
     line: int
     column: int
@@ -24,7 +24,7 @@ class Place:
 
 
 def place_of(body: bytes, refused: Unparseable) -> Place | None:
-    """Return the position of the error that `parse` raised for these bytes, or None if it cannot be found."""
+    """Return the line and column in the payload `body` of the parse error `refused`, or None if it cannot be found."""
     offset = _offset_of(body, refused.rule) if refused.offset is None else refused.offset
     if offset is None:
         return None
@@ -39,7 +39,7 @@ def why_unparseable(body: bytes, refused: Unparseable) -> str:
 
 
 def first_fault(body: bytes) -> Place | None:
-    """Return the position of the first violation of strict JSON, or None."""
+    """Return the line and column at which the payload `body` first breaks a rule of strict JSON, or None."""
     try:
         parse(body)
     except Unparseable as refused:
@@ -48,7 +48,7 @@ def first_fault(body: bytes) -> Place | None:
 
 
 def is_too_deep(body: bytes) -> bool:
-    """Return whether objects and arrays nest deeper than LIMIT_DEPTH."""
+    """Return whether the JSON objects and arrays in the payload `body` nest deeper than LIMIT_DEPTH."""
     return _offset_of(body, "depth") is not None
 
 

@@ -1,4 +1,4 @@
-"""The interface of a payload store, and the PostgreSQL store. The public path of these names is `jobs.stores`."""
+"""The interface of a payload store, and its PostgreSQL implementation. Import both from `jobs.stores`."""
 
 import hashlib
 from dataclasses import dataclass

@@ -127,7 +127,10 @@ def _why_not(value: Any, version: int | None, found: tuple[Fault, ...]) -> tuple
 
 
 def region_of(offset: int | None, size: int) -> tuple[int, int] | None:
-    """Return the first and last offset of the REGION-byte block around a parse error, to locate it only roughly."""
+    """Return the first and last offset of the REGION-byte block that holds a payload's parse error at `offset`.
+
+    The block locates the error only roughly. `size` is the payload's length in bytes.
+    """
     if offset is None or not size:
         return None
     first = min(offset, size - 1) // REGION * REGION

@@ -66,7 +66,7 @@ def broken_rules(value: Any, schema: Mapping[str, Any]) -> list[ValidationError]
 
 
 def _surely_follows(value: Any, schema: Mapping[str, Any]) -> bool:
-    """Return True if the fast validator accepts the value. False only means that the full validator must decide."""
+    """Return True if a fast check (jsonschema_rs) shows that `value` fits `schema`. After False, validate it fully."""
     known = _quick.get(id(schema))
     if known is None:
         is_valid = jsonschema_rs.Draft202012Validator(dict(schema)).is_valid if _is_plain(schema) else _never

@@ -46,7 +46,7 @@ class Adyen(Preset):
 
 
 def classify_adyen(response: httpx.Response, *, final: Collection[int] = REFUSALS) -> Outcome:
-    """Classify a response with Adyen's error codes. An `active` payment link is a success."""
+    """Classify a response from Adyen, taking its error codes into account. An `active` payment link is a success."""
     outcome = classify(response, final=final, succeeded=("active",))
     code = at(json_of(response), "errorCode")
     return with_code(outcome, f"adyen_{code}" if isinstance(code, str) else None)  # some look like an HTTP status

@@ -86,7 +86,7 @@ class Api:
         return async_http(**self._of_client)
 
     def prepare(self, options: dict[str, Any], key: str) -> dict[str, Any]:
-        """Return the httpx options to send for a call. Presets override this to encode the body."""
+        """Return the httpx `options` of a call unchanged. A provider's subclass overrides this to encode the body."""
         return options
 
     def get(self, url: str) -> httpx.Response:
@@ -95,7 +95,7 @@ class Api:
         return Exchange(request_of(self.client, "GET", url), limit=self._limit).send(self.client)
 
     def send(self, work: Work, method: str, url: str, json: Any, **options: Any) -> httpx.Response:
-        """Send the request of `work.post`, and return the successful response.
+        """Send the HTTP request that a handler made with `work.post`, and return the successful response.
 
         If a lookup has already found the effect, send nothing and return the lookup's response, so that the handler can
         finish.
@@ -130,7 +130,7 @@ class Api:
         return await _once_async(work, call)
 
     def call_sdk(self, work: Work, function: Callable[[str], Any]) -> httpx.Response:
-        """Run the function of `work.call_sdk`, and return the provider's response. See `send`."""
+        """Run the `function` that a handler gave to `work.call_sdk`, and return the provider's response. See `send`."""
 
         def call() -> _Got:
             self._refuse_keyless(function)
@@ -144,7 +144,7 @@ class Api:
         return _once(work, call)
 
     async def call_sdk_async(self, work: Any, function: Callable[[str], Any]) -> httpx.Response:
-        """Run the function of `work.call_sdk` for an `async def` handler. See `call_sdk`."""
+        """Run the `function` that an `async def` handler gave to `work.call_sdk`. See `call_sdk`."""
 
         async def call() -> _Got:
             self._refuse_keyless(function)
@@ -159,7 +159,7 @@ class Api:
         return await _once_async(work, call)
 
     def _exchange(self, work: Work, client: Any, method: str, url: str, options: dict[str, Any]) -> Exchange:
-        """Build and validate the request, so that any mistake in it is raised before `begin`."""
+        """Build and validate a handler's HTTP request without sending it, so that mistakes surface before `begin`."""
         refuse_repeats(client)
         refuse_final(self._final)
         key = work.identity_key
@@ -211,7 +211,7 @@ class Api:
 
 
 def _once(work: Work, call: Callable[[], _Got]) -> httpx.Response:
-    """Send the job's API request through `call`, unless a lookup found it done. Return the successful response."""
+    """Send a job's API request by running `call`, unless a lookup found its effect. Return the successful response."""
     with _only_call(work) as reply:
         if reply is None:
             reply, cause = call()

@@ -26,18 +26,18 @@ type Reader = Callable[[httpx.Response], Answer]
 
 
 class Provider(Protocol):
-    """The part of `Api` that a lookup uses."""
+    """The interface that a status lookup needs from a provider's `Api` object: a classifier and GET requests."""
 
     classify: Classifier
     drops_repeats: bool
 
     def get(self, url: str) -> httpx.Response:
-        """Send one GET request."""
+        """Send one GET request to the provider, and return its response."""
 
 
 @dataclass(frozen=True)
 class LookUp:
-    """The reconciler for jobs that use an `Api`."""
+    """The reconciler for jobs that call an `Api`. It asks the provider for an operation's status with a GET request."""
 
     api: Provider
     path: Path
@@ -65,7 +65,7 @@ class LookUp:
         return isinstance(self.path, str) and "{reference}" not in self.path
 
     def works(self, work: Work) -> bool | None:
-        """Test the lookup on recent operations that succeeded. Return whether it finds one; None if untestable."""
+        """Return whether this lookup finds one of the job type's recent successes, or None if that cannot be tested."""
         keys = known_effects(work.job.name, using=work.using) if self.is_by_key else ()
         for key in keys:
             reply = self.api.get(str(self.path).replace("{key}", key))
@@ -127,7 +127,7 @@ def reference_of(reply: httpx.Response) -> str | None:
 
 
 def _own(reply: httpx.Response, names: set[str]) -> httpx.Response | None:
-    """Extract this operation's entry from a lookup response that is a JSON list. Return other responses unchanged.
+    """Extract one operation's entry from a lookup response that is a JSON list. Return other responses unchanged.
 
     The entry is the one that contains an id in `names`. Return None unless exactly one does.
     """

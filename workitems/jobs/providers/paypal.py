@@ -43,7 +43,7 @@ class PayPal(Preset):
         super().__init__(base_url, classify_paypal, **{**own, **options})
 
     def prepare(self, options: dict[str, Any], key: str) -> dict[str, Any]:
-        """Add `Prefer: return=representation` to the request, as PayPal's short response hides declined payments."""
+        """Add the header `Prefer: return=representation`, because PayPal's default response hides declined payments."""
         headers = httpx.Headers(options.get("headers"))
         headers.setdefault("Prefer", "return=representation")
         prepared = {**options, "headers": headers}
@@ -54,7 +54,7 @@ class PayPal(Preset):
 
 
 def classify_paypal(response: httpx.Response, *, final: Collection[int] = REFUSALS) -> Outcome:
-    """Classify a response with PayPal's error codes. A CREATED authorization is a success."""
+    """Classify a response from PayPal, taking its error codes into account. A CREATED authorization is a success."""
     body = json_of(response)
     links = at(body, "links") if isinstance(at(body, "links"), list) else []
     is_authorization = any(at(link, "rel") == "void" for link in links)
@@ -103,7 +103,10 @@ class _Token(httpx.Auth):
         return token if time.monotonic() < ends else ""
 
     def _asking(self, request: httpx.Request, trace: Callable[..., Any]) -> httpx.Request:
-        """Build the OAuth token request. `trace` reports a failed connection, which proves `request` was not sent."""
+        """Build the request for the OAuth token that the API call `request` needs.
+
+        `trace` is an httpx hook that reports a failed connection, which proves that `request` was not sent.
+        """
         return httpx.Request(
             "POST",
             self._url,

@@ -1,4 +1,4 @@
-"""The base class and helpers of provider presets."""
+"""The base class and helpers of presets, which are `Api` classes preconfigured for one provider, such as Stripe."""
 
 from collections.abc import Callable, Generator
 from dataclasses import replace
@@ -32,7 +32,7 @@ class Preset(Api):
         self.system = next(kind.__name__ for kind in type(self).__mro__ if Preset in kind.__bases__)
 
     def _secret(self, name: str, given: object) -> str:
-        """Return a credential, stripped. Raise BadJobType if it is no valid header, before httpx's error quotes it."""
+        """Strip and return the credential `given`. Raise BadJobType if it is no valid header: httpx would quote it."""
         secret = given.strip() if isinstance(given, str) else None
         if secret is None or not (secret.isascii() and secret.isprintable()):
             raise BadJobType(f"{type(self).__name__}: {name} must be one line of ASCII text.")

@@ -39,7 +39,7 @@ _MADE = ("active", "draft", "issued", "past_due", "paused", "trialing", "uncolle
 
 
 class Stripe(Preset):
-    """The `Api` preset for Stripe. The other options are those of `Api`. See docs/guides/providers.md, "Presets"."""
+    """An `Api` preconfigured for Stripe. It also takes `Api`'s options. See docs/guides/providers.md, "Presets"."""
 
     promise = KeyRecord(
         window=timedelta(hours=24),
@@ -67,7 +67,7 @@ class Stripe(Preset):
 
 
 def classify_stripe(response: httpx.Response, *, final: Collection[int] = REFUSALS) -> Outcome:
-    """Classify a response with Stripe's error codes and its invoice and subscription statuses."""
+    """Classify a response from Stripe, considering its error codes and its invoice and subscription statuses."""
     body = json_of(response)
     is_offer = at(body, "object") in ("checkout.session", "invoice")  # creating it is the effect; payment comes later
     outcome = classify(

@@ -126,7 +126,7 @@ def _signature(task: Any) -> Any:
 
 
 class _ProducerPool:
-    """A pool of kombu producers for one Celery application's broker. Failed connections are closed, not reused."""
+    """A pool of message publishers (kombu producers) for one Celery broker. Failed connections are not reused."""
 
     def __init__(self, app: Any) -> None:
         self._app = app
@@ -134,7 +134,7 @@ class _ProducerPool:
 
     @contextmanager
     def producer(self) -> Iterator[Any]:
-        """Lend a producer whose broker is accepting messages. Raise BrokerAway if there is none."""
+        """Lend a kombu producer from this pool, to send a Celery task. Raise BrokerAway if the broker is not ready."""
         try:
             producer = self._checkout()
         except Exception as error:
@@ -168,7 +168,7 @@ class _ProducerPool:
 
 
 def _probe(channel: Any) -> None:
-    """Probe the broker with a write that fails if it is full or down, as the real message would."""
+    """Test a Celery broker with a write that, like a real task message, fails if the broker is full or down."""
     client: Any = getattr(channel, "client", None)
     if hasattr(client, "lpushx"):  # Redis
         from redis.exceptions import NoPermissionError

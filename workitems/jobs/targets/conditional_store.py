@@ -140,7 +140,7 @@ def fence_then_look(
 
 
 def _refuse_retries(client: "DynamoDBClient") -> None:
-    """Raise BadHandler if the client may retry requests, as boto3 does by default.
+    """Raise BadHandler if a DynamoDB client may retry requests, as boto3 does by default.
 
     The check covers AWS_MAX_ATTEMPTS and a profile's max_attempts, but not custom handlers of `needs-retry` events.
     """

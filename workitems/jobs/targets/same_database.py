@@ -55,7 +55,7 @@ def fenced_transaction(works: Sequence[Work]) -> Iterator[list[Work]]:
 
 @contextmanager
 def _session_ends_if_changed(connection: BaseDatabaseWrapper) -> Iterator[None]:
-    """Close the connection afterwards if the handler changed a session setting, such as the time zone."""
+    """Close `connection` after the block if a handler changed a session setting in it, such as the time zone."""
     changed: list[bool] = []
 
     def note(execute: Callable[..., Any], sql: object, *rest: Any) -> Any:
@@ -73,7 +73,7 @@ def _session_ends_if_changed(connection: BaseDatabaseWrapper) -> Iterator[None]:
 
 @contextmanager
 def _moves_on_with_statements(works: Sequence[Work]) -> Iterator[None]:
-    """Treat each SQL statement in the block as progress, restarting the items' local lease timers for the watchdog."""
+    """Count each SQL statement in the block as progress on the items `works`, so that their handler is not stopped."""
 
     def send(execute: Callable[..., Any], *statement: Any) -> Any:
         try:
@@ -90,7 +90,10 @@ def _moves_on_with_statements(works: Sequence[Work]) -> Iterator[None]:
 
 @contextmanager
 def _all_aliases_mean(fenced: BaseDatabaseWrapper) -> Iterator[None]:
-    """Route all of this thread's Django aliases for this database through `fenced`, and make the others read-only."""
+    """Within the block, make this thread's Django aliases for the job's database use the connection `fenced`.
+
+    `fenced` holds the job's transaction. Connections to other databases become read-only.
+    """
     with ExitStack() as until_the_end:
         for alias in connections:
             other = connections[alias]
