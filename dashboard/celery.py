@@ -157,7 +157,7 @@ def send_last_traces(**_: Any) -> None:
 
 @signals.task_postrun.connect
 def reconcile_after_work(task: Any = None, **_: Any) -> None:
-    """After a wake-up task, reconcile unknown items if that is due. A busy worker might otherwise never do so."""
+    """After a Celery task that woke this worker, reconcile unknown items if due, so that busy workers do it too."""
     from fencewatch.workitems.worker import tasks
 
     if task is not None and task.name == "fencewatch.wake":
@@ -166,5 +166,5 @@ def reconcile_after_work(task: Any = None, **_: Any) -> None:
 
 @signals.worker_shutting_down.connect
 def stop_children(**_: Any) -> None:
-    """Let the child processes stop after their current item."""
+    """When the Celery worker shuts down, tell its pool's processes to stop after their current work item."""
     _shutting_down.value = 1

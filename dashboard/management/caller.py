@@ -52,7 +52,7 @@ class Caller:
             raise CommandError(metadata_sync.about({shards.current_shard(): "expired"})) from error
 
     def query_each[Found](self, reads: Callable[[Person], Found]) -> dict[str, Found]:
-        """Call `reads` as the user on each reachable shard, and return the results by shard."""
+        """Call the function `reads` on each reachable shard as the command's user, and return the results by shard."""
 
         def read() -> list[Found]:
             try:
@@ -73,7 +73,7 @@ class Caller:
         return {name: one[0] for name, one in results.found.items() if one}
 
     def require_all(self, otherwise: str) -> None:
-        """Raise CommandError if any shard could not be queried. The error message starts with `otherwise`."""
+        """Raise CommandError, with a message that starts with `otherwise`, if a shard was unavailable to a query."""
         if self._faults:
             raise CommandError(f"{otherwise} {metadata_sync.about(self._faults)}")
 
@@ -118,18 +118,18 @@ def tenant_digest(person: Person, name: str) -> bytes:
 
 
 def has_tenant(digest: bytes) -> bool:
-    """Return whether the tenant lives on the current shard."""
+    """Return whether the tenant with this digest lives on the current shard."""
     return Tenant.objects.for_tenants([digest]).filter(lives_in=None).exists()
 
 
 def has_item(person: Person, digest: bytes) -> bool:
-    """Return whether the item's tenant lives on the current shard, ignoring rows left there by a tenant move."""
+    """Return whether the item with this digest is on the current shard. Rows that a moved tenant left do not count."""
     keys = ItemKey.objects.for_all().filter(op_digest=find.current(person.scope, digest) or digest)
     return any(has_tenant(bytes(key.tenant_digest)) for key in keys)
 
 
 def _token_owner(file: Path | None) -> Any:
-    """Return the user whose token is in the file or in FENCEWATCH_TOKEN. Raise CommandError if it is not valid."""
+    """Return the user whose access token is in `file`, or else in FENCEWATCH_TOKEN. Raise CommandError if invalid."""
     try:
         token = plain(os.environ.get("FENCEWATCH_TOKEN", "") if file is None else _text_of(file))
     except OSError as error:

@@ -69,7 +69,7 @@ def _field(request: HttpRequest, sources: dict[str, Source]) -> bytes:
 
 
 def _submitted_positions(request: HttpRequest) -> dict[str, dict[str, Any]] | None:
-    """Return the WAL position, by shard, at which the page of the submitted form was read.
+    """Return, for each shard, the WAL position at which the dashboard read the page whose form this request submits.
 
     The result is empty if the positions are missing or forged, and None if the page read no database with a replica.
     """

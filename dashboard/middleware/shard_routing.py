@@ -148,7 +148,10 @@ def _stream_from(database: str, content: Iterator[bytes]) -> Iterator[bytes]:
 
 
 def _choose(request: HttpRequest, sharding: ShardState, match: ResolverMatch, named: str) -> str:
-    """Return the shard for this request, or "" if the object may be on a shard that is unavailable."""
+    """Return the shard that should handle this request: usually the one that holds the object that it refers to.
+
+    Return "" if that object, such as an item or a tenant, may be on a shard that is unavailable.
+    """
     tenant = request.POST.get("tenant", "") if match.url_name in _ABOUT_A_TENANT else ""
     decided = request.POST.get("of", "") if match.url_name == "decide" else ""
 
@@ -176,7 +179,7 @@ def _choose(request: HttpRequest, sharding: ShardState, match: ResolverMatch, na
 
 
 def _tabs(request: HttpRequest, match: ResolverMatch) -> list[tuple[str, str]]:
-    """Return this page's URL on each shard, if it is a page that every shard has."""
+    """Return (shard, URL) pairs for the tabs that show the requested page on each shard, or [] if it has no tabs."""
     name = match.url_name or ""
     is_form = name in PAGE_OF_FORM and name != "reports"
     if match.kwargs or is_form or name in UNSHARDED_ROUTES | {"find", "batch-new", "metrics"}:

@@ -133,7 +133,7 @@ class Person:
 
     @functools.cached_property
     def scope(self) -> Scope:
-        """The tenant filter for this user's queries."""
+        """The set of tenants that this user may see, as a `Scope` for filtering queries."""
         if self.sees_all:
             return Scope(sees_all=True)
         return Scope(tenants=tuple(sorted({one.tenant_digest for one in self.memberships if one.tenant_digest})))
@@ -141,7 +141,7 @@ class Person:
     def find_tenant(self, named: str) -> Tenant | None:
         """Return the visible tenant with this name or digest, or None unless exactly one matches.
 
-        The search is not limited to `TENANTS_LISTED`. Call this and `labels` inside `operator_context`.
+        It searches all of the user's tenants, not only those that `tenants` lists. Call it inside `operator_context`.
         """
         is_cut = len(self.tenants) == TENANTS_LISTED
         seen = [_tenant(bytes(row.tenant_digest), row.label) for row in self._tenant_rows()] if is_cut else self.tenants
@@ -151,7 +151,7 @@ class Person:
         return found[0] if len(found) == 1 else None
 
     def labels(self, digests: Iterable[Buffer]) -> dict[bytes, str]:
-        """Return the display names of these tenants, by digest. Erased tenants are omitted."""
+        """Return these tenants' display names by digest, omitting erased ones. Call it inside `operator_context`."""
         rows = self._tenant_rows().filter(tenant_digest__in={bytes(digest) for digest in digests})
         return {bytes(row.tenant_digest): str(row) for row in rows}
 

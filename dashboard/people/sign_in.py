@@ -170,7 +170,10 @@ def _too_many(wait: int) -> RetryLater:
 
 @contextmanager
 def _slot(*, known: bool) -> Iterator[None]:
-    """Limit concurrent password hashing, separately for `known` browsers. Raise RetryLater if at the limit."""
+    """Limit how many sign-in attempts hash a password at the same time. Raise RetryLater if the limit is reached.
+
+    `known` means that the user has signed in with this browser before. Such attempts have a separate limit.
+    """
     if not _slots[known].acquire(blocking=False):
         raise RetryLater(
             "Too many users are signing in now. Try again in a few seconds.", status=503, seconds=BUSY_SECONDS

@@ -73,7 +73,7 @@ def using_policy(policy: ReadPolicy) -> Iterator[None]:
 
 
 def allows_lag() -> bool:
-    """Return False while a replica may not have replayed the user's last action yet."""
+    """Return whether this request may read from a lagging replica. It may not just after the user has acted."""
     policy = _policy.get()
     return policy is None or policy.allows_lag
 
@@ -105,7 +105,7 @@ def reading[Found](request: HttpRequest, reads: Callable[[], Found]) -> Found:
 
 
 def note(sources: dict[str, Source], source: Source) -> None:
-    """Record that part of a page was read from `source`. The oldest source of each database is kept."""
+    """Record in `sources` that part of a page was read from `source`. Each shard keeps its oldest read."""
     name = source.position.database
     sources[name] = min(sources.get(name, source), source, key=lambda one: one.position.at)
 
@@ -146,7 +146,7 @@ def chosen(user_id: int, *, writes: bool) -> Iterator[Source | None]:
 
 
 def _replica(primary: Primary, policy: ReadPolicy, user_id: int) -> Source | Unfit:
-    """Return the replica as a source, or the reason why this user must not read from it now."""
+    """Return the read replica as a `Source` for a page, or the reason why this user must not read from it now."""
     if primary.is_suspended:
         return Unfit.SUSPENDED  # the replica may not know yet, or may follow the database from before a restore
     now = primary.position
@@ -171,9 +171,10 @@ def _replica(primary: Primary, policy: ReadPolicy, user_id: int) -> Source | Unf
 
 
 def follow(shown_by: str, *, to: str) -> None:
-    """Let a form that was rendered from the shard `shown_by` be checked on `to`, where its tenant has moved.
+    """Let a submitted form pass its freshness check on the shard `to`, although its page was read from `shown_by`.
 
-    WAL positions of different shards are not comparable, so only the time at which the page was read is carried over.
+    This is needed when the form's tenant has moved between the two shards. Their WAL positions are not comparable, so
+    only the time at which the page was read is carried over.
     """
     policy = _policy.get()
     if policy and policy.seen and shown_by != to and shown_by in policy.seen:

@@ -17,7 +17,7 @@ class WakeUpConsumer(Consumer):
     """
 
     class Blueprint(Consumer.Blueprint):  # type: ignore[valid-type, misc]  # its types call it a variable
-        """The boot steps that run at start-up and at each reconnect."""
+        """The steps that Celery's consumer runs at start-up and at each reconnect, except delayed delivery."""
 
         default_steps = [step for step in Consumer.Blueprint.default_steps if step != _DELAYED]
 

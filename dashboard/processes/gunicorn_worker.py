@@ -217,7 +217,10 @@ def _body_seconds(conn: Connection) -> int:
 
 
 def _count_as_full(connection: socket.socket, *, above: int) -> None:
-    """Make the socket poll as writable only below `above` unsent bytes (TCP_NOTSENT_LOWAT). 0 is the default."""
+    """Make a socket poll as writable only while it has fewer than `above` unsent bytes (TCP_NOTSENT_LOWAT).
+
+    A value of 0 restores the system's default.
+    """
     if _NOTSENT_LOWAT is None:
         return
     with suppress(OSError):  # Unix sockets have no such limit, and their client is a proxy

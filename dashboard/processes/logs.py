@@ -51,7 +51,7 @@ def request_without_raw_text(logger: WrappedLogger, method: str, event: EventDic
 
 
 def without_idle_polls(logger: WrappedLogger, method: str, event: EventDict) -> EventDict:
-    """Drop the log lines of successful `/alive/` probes, of the start of a poll, and of 304 responses."""
+    """Drop routine log lines: successful `/alive/` probes, the start of automatic page refreshes, and 304 responses."""
     if event.get("code") == 200 and str(event.get("request")).endswith("/alive/"):
         raise structlog.DropEvent
     if event.pop("is_poll", False) or (event.get("event") == "request_finished" and event.get("code") == 304):

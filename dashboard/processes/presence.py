@@ -63,7 +63,7 @@ class CeleryWorkerReporter(threading.Thread):
         self._busy = threading.Lock()
 
     def start(self) -> None:
-        """Start the thread. Forks will wait for a report in progress, so that no child inherits a held lock."""
+        """Start the reporting thread. Forks then wait for any report in progress, so no child inherits a held lock."""
         signals.task_received.connect(self._on_task_received)
         signals.worker_shutdown.connect(self.leave)
         os.register_at_fork(before=self._pause, after_in_parent=self._resume, after_in_child=self._reset_in_child)
@@ -81,7 +81,7 @@ class CeleryWorkerReporter(threading.Thread):
                 report_end(self._worker, using="keeper")
 
     def run(self) -> None:
-        """Report until the process ends."""
+        """Report this Celery worker to the database as alive every few seconds, until the process ends."""
         while True:
             with self._busy:
                 try:
@@ -91,7 +91,7 @@ class CeleryWorkerReporter(threading.Thread):
             time.sleep(REPORT_SECONDS)  # the pause between two reports
 
     def report(self) -> None:
-        """Send one report. Database errors propagate."""
+        """Report once to the database that this Celery worker is alive. Database errors propagate."""
         if len(state.reserved_requests) > len(state.active_requests):
             self._woken = time.monotonic()  # a wake-up arrived and waits for a free process
         silent = time.monotonic() - self._woken

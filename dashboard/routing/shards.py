@@ -28,7 +28,7 @@ def shard_url(database: str, name: str, *args: object) -> str:
 
 
 def shard_urlconf(database: str, *, also: str = "") -> str:
-    """Return the URLconf for one shard. `also` names a cross-shard route that gets the shard prefix too."""
+    """Return a URLconf that adds the prefix `/in/<database>/` to all per-shard routes and to the route named `also`."""
     return _shard_urlconf(database, also if also in CROSS_SHARD_ROUTES else "")  # type: ignore[return-value]  # Django takes modules too
 
 

@@ -78,10 +78,11 @@ def query_shards[Found](
     grace: float | None = None,
     suffices: Callable[[Found], bool] = lambda _: True,
 ) -> Parts[Found]:
-    """Call `reads` on every shard as the signed-in user, and return the results by shard.
+    """Call the function `reads` on every shard as the signed-in user, and return the results by shard.
 
-    Unavailable shards, suspensions and counts of pending approvals are recorded in `sharding`. Only with `is_for_page`
-    may a GET use a replica and a POST write.
+    Unavailable shards, suspensions and counts of pending approvals are recorded in `sharding`. With `is_for_page`, a
+    GET may use a replica and a POST may write. Once one result satisfies `suffices`, the other shards get `grace` more
+    seconds to respond. With `seconds`, every shard gets that long instead.
     """
     user_id, username, prefix = cast(int, request.user.pk), request.user.get_username(), get_script_prefix()
     writes = is_for_page and request.method == "POST"
@@ -143,7 +144,7 @@ def _catch_up(sharding: ShardState) -> None:
 
 
 def verified_state(sharding: ShardState) -> metadata_sync.State:
-    """Return the current shard's name and metadata version. Raise OperationalError if it is the wrong database."""
+    """Return the current shard's metadata sync state. Raise OperationalError if its URL leads to another database."""
     here, newest = shards.current_shard(), sharding.states[sharding.newest]
     own = sharding.states.get(here) or metadata_sync.state("accounts", with_news=False)
     if (own.name, own.installation) != (here, newest.installation):

@@ -76,7 +76,7 @@ _SENTENCES = {
 
 @register.filter
 def kind_word(kind: str) -> str:
-    """Return the label of a result category, such as `Under way`."""
+    """Return the label, such as `Under way`, of one of the categories in which a batch counts its items' results."""
     return KINDS.get(kind, kind)
 
 
@@ -100,7 +100,7 @@ def stage_word(stage: str) -> str:
 
 @register.simple_tag
 def batch_bar(progress: Progress) -> SafeString:
-    """Render a progress bar with one segment per result category."""
+    """Render a batch's progress bar, with one segment for each kind of result, such as done or failed."""
     pieces, at = [], 0.0
     for part in progress.kinds:
         width = 100 * part.count / max(progress.batch.items, 1)
@@ -114,7 +114,7 @@ def batch_bar(progress: Progress) -> SafeString:
 
 @register.simple_tag
 def became(part: Part | Any, batch: Batch) -> str:
-    """Describe the result of a batch for one item or a group of items."""
+    """Describe what a batch did to `part`, which is one of its items or a group of its items with the same result."""
     if part.result == "waiting" and part.because is None:
         return (
             "Not processed before the batch ended, so nothing was done"

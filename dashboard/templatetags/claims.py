@@ -84,5 +84,5 @@ def claim_bar(claim: ClaimEpisode, item: Item) -> SafeString:
 
 @register.filter
 def evidence(detail: object) -> str:
-    """Format evidence as indented JSON, which the template escapes."""
+    """Format the evidence recorded in an item's history as indented JSON. The result is not yet HTML-escaped."""
     return json.dumps(detail, indent=2, ensure_ascii=False, sort_keys=True)

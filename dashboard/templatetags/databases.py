@@ -1,4 +1,4 @@
-"""Tags for rows that belong to one shard."""
+"""Template tags for sharded installations: one renders a label such as `in east`, the other a page's URL on a shard."""
 
 from django import template
 from django.utils.html import format_html

@@ -82,14 +82,14 @@ def value(content: Any) -> str:
 
 @register.filter
 def final_state(entry: Entry) -> str:
-    """Return the item's state after an entry. An item that a user ended is shown as `closed`, not as failed."""
+    """Return the state in which an audit entry left its item. An item that a user ended is `closed`, not failed."""
     is_closed = entry.state_after == State.FAILED_TERMINAL and entry.verb not in ("reconcile", "webhook")
     return "closed" if is_closed else entry.state_after or ""
 
 
 @register.filter
 def refused_because(entry: Entry) -> str:
-    """Describe why an entry's action was not applied."""
+    """Describe why the operator action that an audit entry records was not applied."""
     return (_WEBHOOK_REFUSALS.get(entry.outcome_reason or "") if entry.verb == "webhook" else "") or word(
         entry.outcome_reason
     )

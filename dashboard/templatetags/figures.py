@@ -24,7 +24,7 @@ TILE_QUERIES = {
 
 @register.filter
 def tile_query(key: str) -> str:
-    """Return the query string that lists the items counted by an overview tile."""
+    """Return the work list's query string for the items that the overview page counts in its tile named `key`."""
     return urlencode(TILE_QUERIES.get(key, {"state": key}))
 
 

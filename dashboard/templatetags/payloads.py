@@ -28,7 +28,7 @@ def fault_words(fault: Mapping[str, str]) -> str:
 
 @register.filter
 def group_query(group: Group) -> str:
-    """Return the query string of an inbox group's page."""
+    """Return the query string of the inbox page for a group of quarantined items that have the same payload error."""
     parts = {
         "type": group.facts.name,
         "because": group.reason,

@@ -16,7 +16,7 @@ register = template.Library()
 
 @register.filter
 def named(number: int | None, names: Mapping[int, str]) -> str:
-    """Return a username, `user 12` if the account was deleted, or `the schedule` for None."""
+    """Return the username of the user id `number`: `user 12` if the account was deleted, or `the schedule` for None."""
     return "the schedule" if number is None else names.get(number, f"user {number}")
 
 

@@ -40,7 +40,7 @@ COSTS = {
 
 @register.filter
 def cost_of_duplicate(side_effect: str) -> str:
-    """Describe the consequence of a duplicate for this kind of side effect."""
+    """Return the text that tells users what harm a duplicate would do, for a job type with this kind of side effect."""
     return COSTS[SideEffect(side_effect)]
 
 

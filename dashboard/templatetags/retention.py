@@ -37,7 +37,7 @@ def operations_found(erasure: Erasure) -> str:
 
 @register.filter
 def lift_of(hold: LegalHold) -> str:
-    """Return the name of the form that lifts this legal hold."""
+    """Return the name, such as `lift-7`, by which the retention page identifies the form that ends this legal hold."""
     return f"lift-{hold.hold_id}"
 
 

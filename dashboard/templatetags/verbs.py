@@ -29,7 +29,10 @@ WRONG_FIELD = mark_safe(' autofocus aria-describedby="fault" aria-invalid="true"
 
 @register.simple_tag(takes_context=True)
 def wrong(context: dict[str, Any], field: str = "") -> str:
-    """Return the HTML attributes that focus `field` if it caused the form's refusal. "" means the submit button."""
+    """Return the HTML attributes that focus the form field named `field`, if that field caused the form's refusal.
+
+    An empty `field` stands for the submit button.
+    """
     form = context.get("form") or context.get("refusal")
     if not form or not form.fault or form.wrong != field:
         return ""
@@ -38,7 +41,7 @@ def wrong(context: dict[str, Any], field: str = "") -> str:
 
 @register.filter
 def value_of(texts: Mapping[str, str], name: str) -> str:
-    """Return the text that was submitted in a field."""
+    """Return the text that the user submitted in the form field `name`, or "" if `texts` has none."""
     return texts.get(name, "")
 
 
@@ -50,7 +53,7 @@ def verb_name(verb: str) -> str:
 
 @register.filter
 def effect_of(request: Request) -> str:
-    """Describe what happens to the item if the request is approved."""
+    """Describe what will happen to a work item if a second approver agrees to this approval request."""
     if request.verb == "verdict":
         return VERDICT_DOES.get(request.shown.get("verdict", ""), "")
     does = VERBS[request.verb].does

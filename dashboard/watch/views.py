@@ -46,7 +46,7 @@ def overview_page(request: PersonRequest) -> HttpResponse:
 
 @require_safe
 def group(request: HttpRequest) -> HttpResponse:
-    """Redirect the page of an inbox group, which is a form for actions, to a read-only list of its items."""
+    """Redirect the inbox's page for acting on a group of quarantined items to a read-only list of quarantined items."""
     query = urlencode({"state": "quarantined", "because": request.GET.get("because") or NO_CODE, "order": "oldest"})
     return redirect(f"{reverse('work')}?{query}")
 

@@ -140,7 +140,7 @@ def any_password_hash() -> str:
 
 
 def _read(column: int, values: list[str]) -> list[HostUser]:
-    """Return the host accounts that have one of `values` in the column PEOPLE_COLUMNS[column]."""
+    """Return the host project's users that have one of `values` in the column settings.PEOPLE_COLUMNS[column]."""
     columns = [sql.Identifier(name) for name in settings.PEOPLE_COLUMNS]
     is_active = sql.SQL("{} IS TRUE").format(columns[3]) if len(columns) > 3 else sql.SQL("true")
     query = sql.SQL("SELECT {}::text, coalesce({}::text, ''), coalesce({}::text, ''), {} FROM {} WHERE {} = ANY (%s)")

@@ -73,7 +73,7 @@ def main(arguments: Sequence[str] | None = None) -> None:
 
 
 def _without_database(words: list[str]) -> list[str]:
-    """Remove a leading `--in SHARD` from the arguments, and export it as FENCEWATCH_IN for settings and children."""
+    """Return the command line without a leading `--in SHARD`, and put that shard in the variable FENCEWATCH_IN."""
     if not words or words[0].partition("=")[0] != "--in":
         return words
     _, *rest = *words[0].split("=", 1), *words[1:]

@@ -15,7 +15,7 @@ from fencewatch.workitems.management.terminal import PlainCommand
 
 @contextlib.contextmanager
 def decided(warn: Callable[[str], Any], *, role: str = "owner", where: str = shards.MAIN) -> Iterator[None]:
-    """Run the block on the shard `where`, then sync metadata to the other shards. `warn` reports any that fail."""
+    """Run a `with` block on the shard `where`, then sync metadata to the other shards. Call `warn` if any misses it."""
     with shards.on_shard(where):
         yield
         if role in connections.settings and (faults := metadata_sync.sync(role=role)):
@@ -35,7 +35,7 @@ class MainShardCommand(PlainCommand):
             return super().execute(*args, **options)
 
     def database_for(self, options: dict[str, Any]) -> str:
-        """Return the shard on which the change is made."""
+        """Return the shard on which this command makes its change. That is `main`, unless a subclass overrides this."""
         return shards.MAIN
 
     def _warn(self, text: str) -> None:

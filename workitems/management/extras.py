@@ -34,7 +34,7 @@ _FOR_UV = re.compile(
 
 
 def has(extra: str) -> bool:
-    """Return whether the packages of an extra are installed, with a Django that is new enough."""
+    """Return whether the packages of a pip extra, such as `web`, are installed, and Django is new enough for them."""
     return django.VERSION >= OLDEST_DJANGO_OF_PAGES and all(
         package in sys.modules or find_spec(package) for package in PACKAGES[extra]
     )

@@ -28,7 +28,7 @@ def plain(text: str) -> str:
 
 
 def hidden_in(text: str) -> str:
-    """Return a phrase such as "an invisible character, U+200B …" for the text's first one, or "" if there is none."""
+    """Describe the first invisible character in `text`, as in "an invisible character, U+200B …", or return ""."""
     found = _HIDDEN.search(text)
     return f"an invisible character, {_named(found)}" if found else ""
 

@@ -1,4 +1,7 @@
-"""`fencewatch batch`: act on many items at once, as the token's user. Exit codes are those of `fencewatch work`."""
+"""`fencewatch batch`: apply one operator action to many items, as the user whose access token is given.
+
+The exit codes are those of `fencewatch work`.
+"""
 
 import json
 import sys

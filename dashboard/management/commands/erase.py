@@ -1,4 +1,7 @@
-"""`fencewatch erase`: erase chosen operations, such as one customer's, or a whole tenant, as the token's user."""
+"""`fencewatch erase`: erase chosen operations, such as one customer's, or a whole tenant.
+
+The command acts as the user whose access token is given.
+"""
 
 import io
 import sys

@@ -71,7 +71,7 @@ class Command(PlainCommand):
                 ) from None
 
     def _collect(self, folder: Path) -> None:
-        """Run `collectstatic` into this directory, unless STATIC_ROOT has been filled already."""
+        """Run Django's `collectstatic` into `folder`, unless STATIC_ROOT already contains the collected files."""
         if (settings.STATIC_ROOT / "staticfiles.json").exists():
             return
         settings.STATIC_ROOT = folder

@@ -1,4 +1,4 @@
-"""`fencewatch work`: list, show and act on items, as the token's user.
+"""`fencewatch work`: list, show and act on work items, as the user whose access token is given.
 
 Exit codes: 0 done; 1 error; 2 invalid command; 3 the item changed; 4 refused; 5 busy; 6 not found.
 """
@@ -211,7 +211,7 @@ def _is_here(options: dict[str, Any], person: Person) -> bool:
 
 
 def _add_options(parser: ArgumentParser, verb: Verb) -> None:
-    """Add an action's arguments to its subcommand."""
+    """Add the command-line arguments of the operator action `verb` to its `fencewatch work` subcommand."""
     states = [str(state) for state in (*verb.states, *([State.QUEUED] if verb.before_first_run else []))]
     parser.add_argument("digest", help="all 64 digits of the digest, as `list` prints them")
     parser.add_argument("--fence", type=int, required=True, help="the expected fencing token; must still match")
@@ -239,7 +239,7 @@ def _add_options(parser: ArgumentParser, verb: Verb) -> None:
 
 
 def _given(verb: Verb, options: dict[str, Any]) -> Given:
-    """Return the inputs of an operator action. Payloads and ids are read from files, since `ps` shows arguments."""
+    """Return an operator action's inputs from `options`. Payloads and ids come from files, as `ps` shows arguments."""
     return {field.name: _read(field, options[field.name]) for field in verb.inputs}
 
 

@@ -43,7 +43,7 @@ from fencewatch.workitems.worker.tasks import ask_on_commit, wake_on_commit
 
 @dataclass(frozen=True, kw_only=True)
 class Card:
-    """An approval request with the forms that the user can decide it with."""
+    """A two-person approval request as the Requests page shows it, with the forms in which the user can decide it."""
 
     request: Request
     item: Row | None

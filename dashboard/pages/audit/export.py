@@ -44,7 +44,7 @@ def take_slot() -> Slot | None:
 
 
 class ExportFile:
-    """A single-use iterable over the bytes of one export. Closing it early is recorded in the audit log too."""
+    """The bytes of an audit log export's ZIP file, iterable once. An aborted download is recorded in the audit log."""
 
     def __init__(
         self, export: Export, filters: EntryFilters, *, form: str, reason: str, person: Person, slot: Slot
@@ -66,12 +66,12 @@ class ExportFile:
         return self._stream
 
     def close(self) -> None:
-        """End the export. The WSGI server always calls this, even if nothing was sent."""
+        """End this audit log export. The WSGI server always calls this method, even if no bytes were sent."""
         self._stream.close()
         self._end(whole=False)
 
     def _bytes(self) -> Generator[bytes]:
-        """Yield the ZIP file in chunks, then record in the audit log whether the client consumed all of it."""
+        """Yield the export's ZIP file in chunks, then record in the audit log whether the client received it all."""
         whole = False
         try:
             with closing(self._zip):

@@ -64,7 +64,7 @@ class MomentField(forms.CharField):
 
 
 class EntryFilterForm(forms.Form):
-    """The query string of the audit log."""
+    """The form that parses the audit log page's filters from the query string."""
 
     since = MomentField(label="From (UTC)", max_length=40, required=False)
     until = MomentField(label="To (UTC)", max_length=40, required=False)
@@ -92,7 +92,7 @@ class EntryFilterForm(forms.Form):
         self.many_tenants = len(tenants) > 1
 
     def add_prefix(self, field_name: str) -> str:
-        """Return a field's name in the query string."""
+        """Return the name of the query parameter that carries this form field."""
         return QUERY_NAMES.get(field_name, field_name)
 
     def filters(self) -> EntryFilters:
@@ -115,17 +115,17 @@ class EntryFilterForm(forms.Form):
 
     @property
     def shown(self) -> list[forms.BoundField]:
-        """The fields of the filter bar."""
+        """The fields to show in the audit log's filter bar. The tenant field appears only if there are several."""
         return [self[name] for name in self.fields if name != "tenant" or self.many_tenants]
 
 
 def query(data: QueryDict, *, cursor: str = "") -> str:
-    """Return the query string for the same filters, at the first page or at `cursor`."""
+    """Return a query string with the audit log filters in `data`, for the first page or for the page at `cursor`."""
     return urlencode([*kept(data), *([("cursor", cursor)] if cursor else [])])
 
 
 def kept(data: QueryDict) -> list[tuple[str, str]]:
-    """Return the active filters as name-value pairs, for the export form."""
+    """Return the audit log filters that are set in `data` as name-value pairs, for the export form to resend."""
     return [(name, str(data[name])) for name in FIELDS if data.get(name)]
 
 

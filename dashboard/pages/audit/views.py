@@ -46,7 +46,7 @@ NOT_EXPORTED = {
 
 @dataclass(frozen=True, kw_only=True)
 class _Read:
-    """One shard's part of the audit log page."""
+    """The data that the audit log page reads from one shard: its matching entries and the status of its seals."""
 
     scope: Scope
     form: EntryFilterForm
@@ -143,7 +143,7 @@ def proof(request: PersonRequest, entry_id: int) -> HttpResponse:
 
 @post_only
 def export(request: HttpRequest) -> HttpResponseBase:
-    """Send the filtered entries as a ZIP file. The export is logged before the first byte is sent."""
+    """Send the audit entries that match the POSTed filters as a ZIP file, after auditing the export itself."""
     if not request.user.is_authenticated:
         return signed_out(request)
     with request_context(request, writes=True) as person:
@@ -198,7 +198,7 @@ def _refused(request: HttpRequest, status: int, sentence: str, *, back: str, **m
 
 
 def _not_exported(request: HttpRequest, because: str, asked: dict[str, str]) -> HttpResponse:
-    """Explain why the export was refused, and show its form again with the submitted reason."""
+    """Explain why an audit log export was refused (the code `because`), and refill the export form from `asked`."""
     status, sentence = NOT_EXPORTED[because]
     again = {"kept": kept(request.POST), "filtered": bool(query(request.POST)), "asked_export": asked}
     return _refused(request, status, sentence, back=f"?{query(request.POST)}", **again)

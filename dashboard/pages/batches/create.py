@@ -30,7 +30,7 @@ from fencewatch.workitems.verbs import FOR_MANY
 
 @dataclass(frozen=True, kw_only=True)
 class _Frozen:
-    """The batch that one shard created, or the reason why it created none."""
+    """The result of creating a batch on one shard: the new batch's id, or the reason why none was created."""
 
     batch: UUID | None = None
     because: str = ""
@@ -58,7 +58,7 @@ def _freeze(request: PersonRequest) -> _Frozen:
 @post_only
 @fans_out(_freeze, seconds=CONTEXT_SECONDS)
 def new(request: PersonRequest, parts: Parts[_Frozen]) -> HttpResponse:
-    """Create a batch per shard from the selected items, and show its preview. No item changes until it is started."""
+    """Create a batch on each shard from the items that the user selected, and show a preview. No item changes yet."""
     made, sharding = {name: part.batch for name, part in parts.items() if part.batch}, shard_state_of(request)
     first, reasons = next(iter(parts.values())), {part.because for part in parts.values()}
     if first.error:

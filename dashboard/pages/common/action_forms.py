@@ -57,7 +57,7 @@ def wrong_field(because: str | None) -> str:
 
 @dataclass(frozen=True, kw_only=True)
 class ActionForm:
-    """The form for one action, with any text submitted before, or the reason why the action is unavailable."""
+    """One operator action's form, ready to render. It holds any earlier input, or why the action is unavailable."""
 
     verb: Verb
     why_not: str = ""
@@ -135,7 +135,7 @@ def forms_of(
 def closing_form(
     item: Item, *, user_id: int, tried: str, fault: str, wrong: str, given: Mapping[str, str] | None
 ) -> ActionForm | None:
-    """Build the form that marks an item's duplicate effect as dealt with, or return None if it has no open one."""
+    """Build the form that marks an item's duplicate effect as dealt with, or return None if no duplicate is open."""
     if item.double is None or not item.double.is_open:
         return None
     verb, is_tried = CLOSE_DOUBLE, tried == CLOSE_DOUBLE.code
@@ -156,7 +156,7 @@ def closing_form(
 
 
 def _why_not(because: str | None, item: Item) -> str:
-    """Explain why an action is unavailable, suggesting only next steps that this item's page offers."""
+    """Turn the refusal code `because` into a message that suggests only next steps which this item's page offers."""
     if because == "no_fresh_verdict" and item.facts.is_reconciled_by_hand:
         return refusal_message("no_fresh_answer")
     if because == "not_understood" and item.facts.is_foreign:
@@ -173,7 +173,7 @@ def inapplicable_actions(item: Item, offers: Sequence[Offer]) -> tuple[tuple[str
 
 
 def request_subject(digest: str, verb: str) -> str:
-    """Return the string that the form token signs when a user requests a second approver for an item's action."""
+    """Return the subject to sign in the token of a form that requests a second approver for `verb` on an item."""
     return f"{digest}/{verb}"
 
 
@@ -198,13 +198,13 @@ def read_token(text: str, *, user_id: int, verb: str, subject: str, state: str, 
 
 
 def posted_token(request: PersonRequest, verb: str, subject: str, state: str = "") -> UUID | None:
-    """Return the UUID of the POSTed form token, or None if it is invalid. For forms that carry no fence."""
+    """Verify the single-use token of a POSTed form that carries no fence. Return its UUID, or None if it is invalid."""
     text, user_id = request.POST.get("token", ""), request.person.user_id
     return read_token(text, user_id=user_id, verb=verb, subject=subject, state=state, fence=None)
 
 
 def posted_text(data: QueryDict, name: str) -> str:
-    """Return a form field with NUL replaced, because PostgreSQL cannot store that character."""
+    """Return a submitted form field's text with NUL characters replaced, because PostgreSQL cannot store them."""
     return data.get(name, "").replace("\x00", "\ufffd")
 
 
@@ -218,12 +218,12 @@ def texts_of(data: QueryDict) -> dict[str, str]:
 
 
 def given_to(verb: Verb, texts: Mapping[str, str]) -> Given:
-    """Parse the submitted texts into the input values of an action."""
+    """Parse `texts`, a submitted form's fields by name, into the input values of the operator action `verb`."""
     return {field.name: field.read(texts[field.name]) for field in verb.inputs}
 
 
 def form_done(request: HttpRequest, **about: Any) -> ActionToken | None:
-    """Return the record of the user's just-applied action, which the URL parameter `did` names, or else None."""
+    """Return the applied operator action whose form token is in the URL parameter `did`, or None if there is none."""
     try:
         token = UUID(request.GET.get("did", ""))
     except ValueError:
@@ -232,7 +232,7 @@ def form_done(request: HttpRequest, **about: Any) -> ActionToken | None:
 
 
 def orphaned_texts(texts: Mapping[str, str], forms: Iterable[ActionForm]) -> tuple[str, ...]:
-    """Return the submitted texts if their form is no longer on the page, so that the user can copy them."""
+    """Return what the user typed into a submitted form, for copying, if that form is no longer open among `forms`."""
     if any(form.is_open for form in forms):
         return ()
     names = ("reason", *(name for name, field in INPUTS.items() if field.kind in ("text", "long_text", "payload")))
@@ -250,7 +250,7 @@ def expected_state(data: QueryDict, *, user_id: int, verb: str, subject: str) ->
 
 @dataclass(frozen=True, kw_only=True)
 class JobTypeSubmission:
-    """A submitted form for an action on a job type."""
+    """The parsed fields of a submitted form that acts on a job type, for example to pause it."""
 
     name: str
     texts: Mapping[str, str]

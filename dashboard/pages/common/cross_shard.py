@@ -17,7 +17,7 @@ View = Callable[[HttpRequest], HttpResponseBase]
 
 
 def synced(view: View) -> View:
-    """Sync the view's change to the other shards after it commits, and warn about shards that did not receive it."""
+    """Decorate a view to sync its committed change to the other shards, and to warn the user if a shard missed it."""
 
     @functools.wraps(view)
     def inner(request: HttpRequest) -> HttpResponseBase:
@@ -30,7 +30,7 @@ def synced(view: View) -> View:
 
 
 def decided_in_main(view: View) -> View:
-    """Run the view on the shard `main`, then copy its change to the other shards, as `synced` does."""
+    """Decorate a view so that it runs on the shard `main`, and its change is then synced to the other shards."""
 
     @functools.wraps(view)
     def inner(request: HttpRequest) -> HttpResponseBase:

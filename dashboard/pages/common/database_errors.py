@@ -84,7 +84,7 @@ def _is_refusal(error: Error) -> bool:
 
 
 def _only_accounts() -> bool:
-    """Return whether the failed database server is a separate one that holds only the user accounts."""
+    """Return whether a database error came from a separate server that holds only the user accounts, not the work."""
     accounts, work = (connections[alias].settings_dict for alias in ("accounts", DASHBOARD))
     if all(accounts[part] == work[part] for part in ("HOST", "PORT")):
         return False

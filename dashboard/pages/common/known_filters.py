@@ -14,7 +14,10 @@ type View[**P] = Callable[Concatenate[PersonRequest, P], HttpResponse]
 
 
 def accepts_filters[**P](*names: str) -> Callable[[View[P]], View[P]]:
-    """Allow only these query parameters. Any other gives a 400 page that links to the list without it."""
+    """Decorate a list view to accept only the given query parameters.
+
+    Any other parameter gives a 400 page that links to the same list without that parameter.
+    """
 
     def decorate(view: View[P]) -> View[P]:
         @functools.wraps(view)

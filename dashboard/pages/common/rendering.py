@@ -55,7 +55,7 @@ def live(request: PersonRequest, name: str, context: dict[str, Any], *, stamp: s
 
 
 def _suspensions(request: Any) -> dict[str, str]:
-    """Return why each suspended shard is suspended, by shard name. Anonymous users get an empty result."""
+    """Return the reason for each shard's suspension (as after a restore), by shard name. It is empty before sign-in."""
     sharding, person = shard_state_of(request), getattr(request, "person", None)
     own = {shards.shown_name(): person.suspension} if person and person.suspension else {}
     return (sharding.suspensions if sharding else {}) | own
@@ -87,7 +87,7 @@ def _age(request: PersonRequest) -> str:
 
 
 def watch_status(request: Any) -> mirror.Status | None:
-    """Return the status of the table copy that `fencewatch watch` shows; None in other modes or before sign-in."""
+    """Return the status of `fencewatch watch`'s local copy of a work table; None in other modes or before sign-in."""
     if not getattr(settings, "WATCHES", False) or not hasattr(request, "person"):
         return None
     if not hasattr(request, "watch"):

@@ -66,7 +66,7 @@ def inbox_context(request: PersonRequest, found: Inbox) -> dict[str, Any]:
 
 
 def _form(request: PersonRequest, line: Refused[Any]) -> dict[str, str]:
-    """Return the hidden fields of an inbox row's "seen" form: the values that the row showed, and a signed token."""
+    """Return the hidden fields of the form that acknowledges a row of the inbox page: its values and a signed token."""
     shown = (line.tenant, line.job_type, line.source, line.reason, str(line.count), line.newest_at.isoformat())
     named = dict(zip(FIELDS, shown, strict=True))
     token = token_for(request.person.user_id, "see_to", urlencode(named))

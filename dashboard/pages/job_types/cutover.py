@@ -27,7 +27,7 @@ from fencewatch.workitems.verbs import VERBS
 
 @dataclass(frozen=True, kw_only=True)
 class Entry:
-    """A job on the cutover page, with its form."""
+    """A job that replaces a Celery task, as the cutover page lists it, with the form that switches between the two."""
 
     job: CutOverStatus
     form: ActionForm
@@ -44,7 +44,7 @@ def cut_overs(request: PersonRequest) -> HttpResponse:
 @decided_in_main
 @operator_view
 def cut_over(request: PersonRequest) -> HttpResponse:
-    """Switch from the Celery task to the job that replaces it."""
+    """Handle the form that switches a Celery task over to the Fencewatch job that replaces it."""
     return _act(request, "cut_over")
 
 
@@ -52,7 +52,7 @@ def cut_over(request: PersonRequest) -> HttpResponse:
 @decided_in_main
 @operator_view
 def switch_back(request: PersonRequest) -> HttpResponse:
-    """Switch from the job back to its Celery task."""
+    """Handle the form that reverses a cut-over, so that the original Celery task runs instead of the Fencewatch job."""
     return _act(request, "switch_back")
 
 

@@ -113,7 +113,7 @@ def _number(data: QueryDict, name: str) -> int:
 
 
 def _page(request: PersonRequest, name: str, *, because: str = "", status: int = 200) -> HttpResponse:
-    """Render the board or one job type. `because` is the error message of a refused form."""
+    """Render the readiness page of the job type `name`, or of all if it is "". `because` is a refused form's error."""
     listed = board.board(job_type=name or None)
     if name and not listed:
         return missing(request)
@@ -145,7 +145,10 @@ def _permissions() -> frozenset[str]:
 
 
 def _form(request: PersonRequest, name: str, at: datetime.datetime, permissions: frozenset[str]) -> ConfirmForm | None:
-    """Build the attestation form, or return None if the user may not attest or nothing is missing."""
+    """Build the form for the attestations that the job type `name` lacks, or that any job type lacks if `name` is "".
+
+    Return None if no attestation is missing, or if the user may not attest.
+    """
     if "confirm" not in permissions:
         return None
     state = str(attestations.last_number())

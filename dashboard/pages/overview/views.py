@@ -100,7 +100,7 @@ def _mark(request: PersonRequest, verb: str) -> HttpResponse:
 
 
 def _named(request: PersonRequest) -> Cause | None:
-    """Parse the form fields that identify a group of items with the same failure. They match the list's filters."""
+    """Return the cause (a group of items with the same failure) that a POSTed form identifies, or None if invalid."""
     try:
         return cause_of(FilterForm(request.POST).filters())
     except overview.BadFilter:

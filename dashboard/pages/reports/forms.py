@@ -91,9 +91,10 @@ class ColumnsForm(forms.Form):
         typed: Mapping[str, Any] | None = None,
         is_guess: bool = False,
     ) -> None:
-        """Build the form for the file `described`, prefilled with the column mapping `columns`.
+        """Build the form that asks what the columns of a provider's report mean, prefilled with the mapping `columns`.
 
-        `typed` holds earlier input for the other fields. `is_guess` means that no user has confirmed `columns` yet.
+        `described` holds the uploaded file's headings and values, and `typed` holds earlier input for the other fields.
+        `is_guess` means that no user has confirmed `columns` yet.
         """
         self.described, self.columns = described, columns
         first = {name: getattr(columns, name) for name in (*NUMBERED, "sign", "date_order")}
@@ -115,22 +116,22 @@ class ColumnsForm(forms.Form):
 
     @property
     def status_name(self) -> str:
-        """The heading of the status column."""
+        """The heading of the column that holds each line's status in the provider's report."""
         return "" if self.columns.status is None else self.described.headings[self.columns.status]
 
     @property
     def kind_name(self) -> str:
-        """The heading of the type column."""
+        """The heading of the column that holds each line's type in the provider's report."""
         return "" if self.columns.kind is None else self.described.headings[self.columns.kind]
 
     @property
     def meanings(self) -> list[forms.BoundField]:
-        """One field for each distinct value in the status column."""
+        """The form fields that ask what each distinct value in the status column of a provider's report means."""
         return [self[name] for name in self._statuses]
 
     @property
     def kinds(self) -> list[forms.BoundField]:
-        """One field for each distinct value in the type column."""
+        """The form fields that ask what each distinct value in the type column of a provider's report means."""
         return [self[name] for name in self._kinds]
 
     @property
@@ -143,7 +144,7 @@ class ColumnsForm(forms.Form):
         )
 
     def clean(self) -> dict[str, Any]:
-        """Validate the status column, the type column and the covered period."""
+        """Validate the user's choice of status and type columns for a provider's report, and the period it covers."""
         found = super().clean() or {}
         if self.data.get("status", NOT_CHOSEN) == NOT_CHOSEN:
             raise forms.ValidationError(
@@ -161,7 +162,7 @@ class ColumnsForm(forms.Form):
 
     @property
     def chosen(self) -> Columns:
-        """The column mapping of a valid form."""
+        """The meaning that the user chose for each column of a provider's report. The form must be valid."""
         found, guess = self.cleaned_data, guessed(self.described)
         return Columns(
             **{name: found[name] for name in (*NUMBERED, "sign", "date_order")},
@@ -185,7 +186,7 @@ class ColumnsForm(forms.Form):
         return self._values(self.columns.kind, f"kind-{self.columns.kind}")
 
     def _values(self, column: int | None, prefix: str) -> dict[str, str]:
-        """Return a column's distinct values by field name, ignoring case."""
+        """Return the distinct values in a column of a provider's report, ignoring case, keyed by form field name."""
         values = () if column is None else self.described.values[column] or ()
         once = {hash_of_value(value): value for value in values}
         return {f"{prefix}-{place}": value for place, value in enumerate(once.values())}
@@ -195,7 +196,7 @@ class ColumnsForm(forms.Form):
 
 
 def sent_form(described: Described, data: QueryDict) -> ColumnsForm:
-    """Return the column-mapping form, bound to the submitted `data`.
+    """Return the form that maps the columns of a provider's report (`described`), bound to the submitted `data`.
 
     If the user picked another status or type column, return it unbound, to ask what that column's values mean.
     """

@@ -43,7 +43,10 @@ class FirstLine:
 
 
 def reading_of(report: Report, described: Described) -> str:
-    """Describe the column mapping, so that users can check one that was remembered from an earlier file."""
+    """Describe how the columns of a provider's report were interpreted.
+
+    This lets users check a column mapping that was remembered from an earlier file.
+    """
     columns = Columns(**(report.chosen or {}))
     says = [f"Items are found by “{described.headings[columns.key]}”."]
     if columns.status is None:
@@ -93,7 +96,7 @@ def first_lines(report: Report, described: Described) -> list[FirstLine]:
 
 
 def skipped_of(described: Described) -> str:
-    """Describe the lines that were skipped because they are not payments."""
+    """Return a sentence that lists the lines of a provider's report that were skipped because they are not payments."""
     if not described.skipped_count:
         return "No line was skipped."
     by_reason: dict[str, list[str]] = {}

@@ -60,13 +60,13 @@ def is_too_large(request: HttpRequest) -> bool:
 
 
 def refuse_large(request: HttpRequest) -> HttpResponseBase:
-    """Respond with 413 and the upload form."""
+    """Respond to an oversized upload of a provider's report with status 413, and show the upload form again."""
     return _files(request, fault=TOO_LARGE, status=413)
 
 
 @require_http_methods(["GET", "HEAD", "POST"])
 def files(request: HttpRequest) -> HttpResponseBase:
-    """Show the upload form and the user's files of the last day, or receive an upload."""
+    """Show the upload form for a provider's report, and the user's uploads of the last day. A POST uploads a file."""
     return _send(request) if request.method == "POST" else _files(request)
 
 
@@ -216,7 +216,7 @@ def _context(request: HttpRequest, *, writes: bool = False) -> AbstractContextMa
 
 @contextmanager
 def _one_at_a_time() -> Iterator[bool]:
-    """Acquire this process's lock for parsing files. Yield False on timeout."""
+    """Hold a lock so that this process parses one uploaded report at a time. Yield False if the wait timed out."""
     acquired = _parse_lock.acquire(timeout=WAIT_SECONDS)
     try:
         yield acquired

@@ -83,9 +83,9 @@ def lift_hold(request: PersonRequest, hold: int) -> HttpResponse:
 @require_http_methods(["GET", "HEAD", "POST"])
 @operator_view
 def erasure(request: PersonRequest, erasure_id: uuid.UUID) -> HttpResponse:
-    """Show an erasure's scope, its progress and the form for its next step.
+    """Show one erasure of a tenant's or some operations' data: its scope, its progress and the form for its next step.
 
-    A POST changes nothing. It only sends the operation ids to erase again, so that the page can list those not found.
+    A POST changes nothing. It resubmits the ids of the operations to erase, so that the page can list those not found.
     """
     return _erasure(request, erasure_id, {})
 

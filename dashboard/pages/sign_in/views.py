@@ -39,7 +39,7 @@ class SignInForm(AuthenticationForm):
         self.fields["username"].widget.attrs["autocapitalize"] = "off"
 
     def get_invalid_login_error(self) -> forms.ValidationError:
-        """Point out invisible characters in the username. That reveals nothing about accounts."""
+        """Return the error for a failed sign-in. It names any invisible character typed, but reveals no account."""
         if hidden := hidden_in(self.cleaned_data.get("username", "")):
             return forms.ValidationError(f"Wrong name or password. The name has {hidden}.", code="invalid_login")
         return super().get_invalid_login_error()

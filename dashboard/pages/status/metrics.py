@@ -25,7 +25,7 @@ class _Cache:
         self._last: dict[str, tuple[int, str, float]] = {}
 
     def answer(self) -> tuple[int, str]:
-        """Return the HTTP status and body. Concurrent callers wait for one query."""
+        """Return the HTTP status and body of the current shard's metrics. Concurrent callers share one query."""
         name = shards.current_shard()
         with self._locks.setdefault(name, Lock()):
             status, body, until = self._last.get(name, (0, "", 0.0))

@@ -34,7 +34,7 @@ PAYLOAD_SHOWN = 100_000  # bytes
 
 @post_only
 def act(request: HttpRequest, digest: bytes, verb: str) -> HttpResponseBase:
-    """Perform an action on an item."""
+    """Handle the form for the operator action `verb` on an item: either reveal a hidden value or change the item."""
     return reveal(request, digest) if verb == "reveal" else decide(request, digest, verb)
 
 

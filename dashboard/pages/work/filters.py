@@ -24,7 +24,10 @@ CHIPS = (
 
 
 class FilterForm(forms.Form):
-    """The query string of the work list. An invalid value is an error, so it never widens the list."""
+    """The form that parses the work list's filters from the query string.
+
+    An invalid value is an error, because ignoring it would list more items than the user asked for.
+    """
 
     state = forms.MultipleChoiceField(choices=[(state.value, state.value) for state in State], required=False)
     stalled = forms.ChoiceField(choices=[("yes", "yes")], required=False)
@@ -84,7 +87,10 @@ class FilterForm(forms.Form):
 
 
 class FilterBar:
-    """The drop-down filters above the list, rendered directly: Django's widgets run two templates per option."""
+    """The drop-down filters above the work list.
+
+    This class builds their HTML itself, because Django's widgets would render two templates for each option.
+    """
 
     def __init__(self, query: QueryDict, *, person: Person, job_types: tuple[JobFacts, ...]) -> None:
         self.query, self.job_types = query, job_types
@@ -148,7 +154,7 @@ def chips(data: QueryDict) -> list[Chip]:
 
 
 def with_cursor(data: QueryDict, cursor: str) -> str:
-    """Return the query string for another page of the same list."""
+    """Return the query string for the page of the work list that starts at `cursor`, keeping the filters in `data`."""
     return urlencode(_first_page(data) | {"cursor": [cursor]}, doseq=True)
 
 

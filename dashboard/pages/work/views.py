@@ -69,7 +69,7 @@ def work(request: PersonRequest, parts: Parts[overview.Page | Exception | None])
 
 
 def _listed(request: PersonRequest) -> overview.Page | None:
-    """Query the requested page of the list. Return None on timeout."""
+    """Return the page of work items that the request's filters and cursor select, or None if the query times out."""
     filters, cursor = FilterForm(request.GET).filters(), request.GET.get("cursor") or None
     with in_parts(STATEMENT_MILLISECONDS) as parts:
         return parts.read("the items", lambda: overview.items(request.person.scope, filters, cursor))

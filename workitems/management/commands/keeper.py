@@ -92,10 +92,10 @@ class Command(PlainCommand):
             lookups.join(END_SECONDS)
 
     def _prepare(self, file: str, declared: Sequence[job_types.Declared]) -> None:
-        """Bring the database in line with the TOML file of job types, before the keeper starts.
+        """Update the database with the job types that the keeper's `--job-types` TOML file declares, at start-up.
 
-        This stores the job types if they differ, closes the owner role's connection, and assigns each open row to the
-        job type whose prefixes it matches.
+        This stores the job types if the database's differ, and closes the owner role's connection. It then assigns each
+        unfinished work item to the job type whose declared prefixes the item matches.
         """
         if job_types.fingerprints() != {job.name: job.row["fingerprint"] for job in declared}:
             if "owner" not in connections.settings:

@@ -15,7 +15,7 @@ from fencewatch.workitems.management.terminal import PlainCommand
 
 
 class Command(PlainCommand, migrate.Command):
-    """Django's `migrate`, run as the owner role on every shard, after a check of the preconditions."""
+    """Django's `migrate`, run on every shard as the schema's owner role, after checking that each can be migrated."""
 
     def add_arguments(self, parser: CommandParser) -> None:
         super().add_arguments(parser)

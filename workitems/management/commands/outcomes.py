@@ -1,4 +1,4 @@
-"""`fencewatch outcomes`: show how many outcomes of work items wait in the outbox to be published."""
+"""`fencewatch outcomes`: show how many messages about work items' outcomes have not been sent to a broker yet."""
 
 import json
 from argparse import ArgumentParser

@@ -85,7 +85,10 @@ class Command(PlainCommand):
         run_worker(jobs, concurrency=concurrency, say=self.stdout.write)
 
     def _warn(self, jobs: Collection[JobType]) -> None:
-        """Print the job types' `manage.py check` warnings, since Fencewatch may not be in INSTALLED_APPS."""
+        """Print Django's system check warnings about these job types when a worker starts.
+
+        `manage.py check` may not show them, because Fencewatch need not be in the project's INSTALLED_APPS.
+        """
         found = [gap for job in jobs for gap in gaps(job)]
         with suppress(DatabaseError, NotSetUp):  # a worker also starts while its database is unreachable
             found += unproven_look_ups(jobs, using="worker")
@@ -94,7 +97,7 @@ class Command(PlainCommand):
                 self.stderr.write(f"{gap.obj}: ({gap.id}) {gap.msg} {gap.hint or ''}".strip())
 
     def _sync(self, job_types: Mapping[str, JobType]) -> None:
-        """Register new and changed job types in the database, and then drop the owner role."""
+        """Store new and changed job types in the database, and then give up the schema owner's database role."""
         if not shards.is_sharded():
             self._write(job_types)
         elif job_types:
