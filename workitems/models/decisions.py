@@ -34,7 +34,7 @@ class ReconcileRun(ReadOnlyModel):
 
 
 class ActionToken(ReadOnlyModel):
-    """The idempotency token of a submitted operator action, with the stored result. Only its sender can see it."""
+    """A submitted operator action and its result, stored under an idempotency token. Only its submitter can see it."""
 
     token = models.UUIDField(primary_key=True)
     user_id = models.BigIntegerField()
@@ -85,7 +85,7 @@ class PayloadCheck(ReadOnlyModel):
 
 
 class Replacement(ReadOnlyModel):
-    """The link from an operation to the new one, with a new payload, that a user enqueued to replace it."""
+    """A record that a user replaced an item by enqueueing a new operation with a new payload. It links the two."""
 
     replaced_digest = models.BinaryField(primary_key=True)
     new_digest = models.BinaryField()
@@ -129,7 +129,7 @@ class SecondPersonRequest(ReadOnlyModel):
 
 
 class TeamMember(ReadOnlyModel):
-    """The current user's membership of a producer team."""
+    """The signed-in user's membership of a producer team, a team that decides about its job types' invalid payloads."""
 
     pk = models.CompositePrimaryKey("user_id", "team")
     user_id = models.BigIntegerField()
@@ -201,7 +201,7 @@ class IntakeRejected(ReadOnlyModel):
 
 
 class NoticeChannel(ReadOnlyModel):
-    """The delivery status of a notification channel. Its URLs and recipients are in a file, not in the database."""
+    """The delivery status of a notification channel. Its URLs and recipients are kept in a file, not in this table."""
 
     channel = models.TextField(primary_key=True)
     tried_at = models.DateTimeField(null=True)

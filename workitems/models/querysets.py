@@ -12,14 +12,14 @@ from fencewatch.workitems.states import State
 
 
 class SafeTimeline(Func):
-    """SQL condition: two users have confirmed every failover since the given timeline as lossless."""
+    """An SQL condition: two users have confirmed that no failover since a given PostgreSQL timeline lost commits."""
 
     template = "(%(expressions)s = ANY ((SELECT fencewatch.safe_timelines())::bigint[]))"
     output_field = models.BooleanField()
 
 
 class NothingLost(Func):
-    """SQL condition: two users have confirmed every failover between two timelines as lossless."""
+    """An SQL condition: two users have confirmed that no failover between two PostgreSQL timelines lost commits."""
 
     function = "fencewatch.nothing_lost"
     output_field = models.BooleanField()
@@ -48,7 +48,7 @@ def refuse(*args: object, **kwargs: object) -> NoReturn:
 
 
 class WithDigest(Func):
-    """SQL condition: the item has one of these digests. The work table lacks a digest index, so it matches by ctid."""
+    """An SQL condition: an item has one of these digests. It matches by ctid, as `work_item` has no digest index."""
 
     template = '"fencewatch"."work_item".ctid = ANY ((SELECT fencewatch.places_of(%(expressions)s::bytea[]))::tid[])'
     output_field = models.BooleanField()
@@ -63,7 +63,7 @@ class ReadOnlyQuerySet[Row: models.Model](models.QuerySet[Row]):
 
 
 class TenantQuerySet[Row: models.Model](ReadOnlyQuerySet[Row]):
-    """A queryset of tenant-owned rows. Its filters repeat row-level security, for speed and as a second defence."""
+    """A queryset of tenants' rows. It filters by tenant on top of row-level security, for speed and as a backstop."""
 
     def for_tenants(self, digests: Iterable[bytes]) -> Self:
         """Filter to the rows of these tenants."""
@@ -129,7 +129,7 @@ class WorkItemQuerySet[Row: models.Model](TenantQuerySet[Row]):
         return self.filter(job_type__in=names)
 
     def of_target(self, *targets: str) -> Self:
-        """Filter to items whose job type has one of these targets."""
+        """Filter to items whose job type has one of these target types (`A` to `F`)."""
         return self.filter(registered__target__in=targets)
 
 
@@ -146,14 +146,14 @@ def _without_progress(at: datetime.datetime | None) -> Q:
 
 
 def _started() -> Q:
-    """Return the filter for claimed type D items whose handler has started, like the SQL in `queries.scope.STARTED`."""
+    """Return an ORM filter for claimed items of target type D whose handler has started (in SQL: `scope.STARTED`)."""
     return Q(
         state=State.CLAIMED.value, waiting_in_worker=False, registered__target__isnull=False, registered__target="D"
     )
 
 
 def _failed_over() -> Q:
-    """Return the filter for items of which a failover may have lost a claim, like `queries.scope.FAILED_OVER`."""
+    """Return an ORM filter for items with a claim that a failover may have erased (in SQL: `scope.FAILED_OVER`)."""
     # An unregistered job type may have had any target, so it is not exempt.
     open_states = (State.QUEUED.value, State.CLAIMED.value)
     claimed_under = F("fence").bitrightshift(32) - F("timeline_shift")

@@ -1,4 +1,7 @@
-"""Read-only models for uploaded provider reports. Users see only their own uploads, and no payment ids from them."""
+"""Read-only models for uploaded provider reports: exports of payments, used to resolve unknown items.
+
+Users see only their own uploads, and none of the payment ids in them.
+"""
 
 from django.db import models
 
@@ -7,7 +10,7 @@ from fencewatch.workitems.models.work import ReadOnlyModel
 
 
 class Report(ReadOnlyModel):
-    """An uploaded provider report, and the period that it covers."""
+    """A payment provider's export that a user uploaded to resolve unknown items, and the period that it covers."""
 
     report_id = models.UUIDField(primary_key=True)
     job_type = models.TextField()
@@ -62,7 +65,7 @@ class ReportItem(ReadOnlyModel):
 
 
 class ReportColumns(ReadOnlyModel):
-    """The saved meaning of each column (id, status, amount…) in a job type's provider reports with these headings."""
+    """A saved choice of which columns hold id, status and so on, for one layout of a job type's provider reports."""
 
     pk = models.CompositePrimaryKey("job_type", "headings")
     job_type = models.TextField()

@@ -23,7 +23,7 @@ class RetentionRule(ReadOnlyModel):
 
 
 class RetentionRound(ReadOnlyModel):
-    """The single row that records when retention last scanned the whole work table."""
+    """A single row that records when the retention task, which deletes old data, last scanned the whole work table."""
 
     only_row = models.BooleanField(primary_key=True)
     counted_at = models.DateTimeField(null=True)
@@ -35,7 +35,7 @@ class RetentionRound(ReadOnlyModel):
 
 
 class RetentionCount(ReadOnlyModel):
-    """The number of finished items of one job type and state at retention's last scan. Needs access to all tenants."""
+    """A count of finished items by job type and state, from the last retention scan. It needs access to all tenants."""
 
     pk = models.CompositePrimaryKey("under_way", "job_type", "state")
     under_way = models.BooleanField()
@@ -102,5 +102,5 @@ class Erasure(ReadOnlyModel):
 
     @property
     def standing(self) -> str:
-        """The erasure's stage, or `owed` if it has ended here but one of the tenant's former shards is not done."""
+        """The erasure's stage, such as `running`, or `owed` if it has ended except on a former shard of the tenant."""
         return "owed" if self.stage == "ended" and not all(self.elsewhere.values()) else self.stage

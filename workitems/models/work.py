@@ -122,10 +122,10 @@ class JobType(ReadOnlyModel):
         return max(self.answer_valid_seconds, 14_400 if self.name == LEGACY else 0)
 
     def outdates(self, *, job_type: str, asked_at: datetime.datetime) -> bool:
-        """Return whether a reconcile or payload check is obsolete because the item's job type has changed since.
+        """Return whether an earlier reconcile or payload check is obsolete because the item's job type has changed.
 
-        That is so if it ran under another `job_type` name, or (at `asked_at`) before a file last declared this job
-        type.
+        `job_type` and `asked_at` say under which job type name and when it ran. It is obsolete if that name is not this
+        job type's, or if this job type has since been declared again from a file.
         """
         return job_type != self.name or (self.declared_at is not None and asked_at < self.declared_at)
 

@@ -61,12 +61,12 @@ class ExpectedState:
 
 
 def reveal(op_digest: bytes, *, field: str, reason: str, token: UUID | None, using: str = DASHBOARD) -> ActionResult:
-    """Request audited access to a hidden field of an item. After commit, `revealed(token)` returns it for a minute."""
+    """Request audited access to an item's hidden `field`. After commit, `revealed(token)` returns it for a minute."""
     return submit_action("reveal", item=op_digest, subject=field, reason=reason, token=token, using=using)
 
 
 def revealed(token: UUID, *, using: str = DASHBOARD) -> str | None:
-    """Return the hidden field that this user unlocked by `reveal` with `token`, or None a minute after that."""
+    """Return the hidden item field that this user unlocked by calling `reveal` with `token`. None after a minute."""
     value = fetch_value("SELECT fencewatch.revealed(%s)", [token], using=using)
     return None if value is None else str(value)
 
@@ -81,7 +81,7 @@ class RevealedPayload:
 
 
 def revealed_payload(token: UUID, *, using: str = DASHBOARD) -> RevealedPayload | None:
-    """Return the payload that this user unlocked by `reveal` with `token`, or None a minute after that."""
+    """Return the item payload that this user unlocked by calling `reveal` with `token`. None after a minute."""
     row = fetch_row("SELECT tenant_id, payload_ref, body FROM fencewatch.revealed_payload(%s)", [token], using=using)
     if row is None:
         return None
@@ -102,7 +102,7 @@ def hold(
 def release_hold(
     job_type: str, *, seen_until: datetime | None, reason: str, token: UUID | None, using: str = DASHBOARD
 ) -> ActionResult:
-    """Let workers claim a job type's items again, if its hold (pause) still ends at `seen_until`, as the user saw."""
+    """End a job type's hold so that workers claim its items again, unless the hold no longer ends at `seen_until`."""
     given = {"seen_until": seen_until}
     return submit_action("release_hold", subject=job_type, given=given, reason=reason, token=token, using=using)
 
@@ -114,7 +114,7 @@ def offers(op_digest: bytes, *, using: str = DASHBOARD) -> tuple[Offer, ...]:
 
 
 def submit_item_action(verb: str, op_digest: bytes, seen: ExpectedState, **more: Any) -> ActionResult:
-    """Perform an action on an item if its state and fence still match `seen`. `more` is passed to `submit_action`."""
+    """Perform the action `verb` on an item, if the item still has the state and fence that the user saw (`seen`)."""
     return submit_action(
         verb, item=op_digest, state=seen.state, fence=seen.fence, reason=seen.reason, token=seen.token, **more
     )
@@ -134,7 +134,7 @@ def submit_action(
     token: UUID | None,
     using: str,
 ) -> ActionResult:
-    """Perform an action through the SQL function `fencewatch.act`. act.sql documents the arguments."""
+    """Perform the operator action `verb` through the SQL function `fencewatch.act`. act.sql explains the arguments."""
     inputs = [None if text is None else str(text) for pair in (given or {}).items() for text in pair]
     values = [verb, item, state, fence, subject, inputs, body, reason, evidence, token]
     # Bind parameters on the server. Django interpolates them into the SQL text, where pg_stat_activity would expose a
@@ -152,7 +152,7 @@ def submit_action(
 
 
 def _span(verb: str, item: bytes | None, *, using: str) -> AbstractContextManager[Any]:
-    """Return the tracing span for an action. The item's trace context is queried only if tracing is enabled."""
+    """Return a tracing span for an operator action. It queries the item's trace context only if tracing is enabled."""
     found = None
     if item is not None and traces.tracer() is not None:
         found = WorkItem.objects.using(using).for_all().by_digest(item).values_list("job_type", "traceparent").first()

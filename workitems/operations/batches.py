@@ -44,14 +44,14 @@ def add(
 
 
 def fill(batch: UUID, steps: Iterable[Sequence[bytes]], *, using: str = DASHBOARD) -> int:
-    """Add each chunk of digests in `steps` to a batch, start its dry run (`examine`), and return the number added."""
+    """Add items to a batch, forecast their results, and return the number added. `steps` yields chunks of digests."""
     added = sum(add(batch, digests, using=using) for digests in steps)
     examine(batch, using=using)
     return added
 
 
 def examine(batch: UUID, *, using: str = DASHBOARD) -> None:
-    """Dry-run the batch's action on its first items, to forecast their results. The keeper does the other items."""
+    """Forecast the results of a batch's first items by a dry run of its action. The keeper forecasts the rest later."""
     execute("SELECT fencewatch.examine_batch(%s, %s)", [batch, EXAMINED_AT_ONCE], using=using)
 
 

@@ -64,7 +64,7 @@ def confirm(failover_id: int, *, reason: str, using: str = DASHBOARD) -> Failove
 
 
 def withdraw(failover_id: int, *, reason: str, using: str = DASHBOARD) -> FailoverResult:
-    """Withdraw the record that a failover lost no commits. Items from before it then need a reconcile to run."""
+    """Withdraw a record that a failover lost no commits. Items from before that failover then need a reconcile."""
     return _decide("withdraw_lossless", failover_id, reason, using)
 
 
@@ -75,7 +75,7 @@ def _decide(verb: str, failover_id: int, reason: str, using: str) -> FailoverRes
 
 
 def list_records(*, using: str = DASHBOARD) -> list[Failover]:
-    """Return the newest 200 lossless-failover records, newest first. Empty unless the user sees all tenants."""
+    """Return the newest 200 records that a failover lost no commits. Empty unless the user may see all tenants."""
     sql = (
         "SELECT f.failover_id, f.from_timeline, f.to_timeline, f.proposed_at,"
         " CASE WHEN f.withdrawn_at IS NOT NULL THEN 'withdrawn' WHEN f.confirmed_at IS NOT NULL THEN 'confirmed'"

@@ -76,7 +76,7 @@ def locked_by_worker(*, is_stalled: bool) -> str:
 
 
 def unfit(faults: Sequence[str]) -> str:
-    """Return the message for a rejected replacement payload, listing its first validation errors."""
+    """Return a message that tells a user why a replacement payload was rejected, listing its first few `faults`."""
     if not faults:
         return refusal_message("payload_unfit")
     shown = "; ".join(faults[:_FAULTS_SHOWN])

@@ -21,7 +21,7 @@ NOTHING: Given = {}
 def perform_action(
     verb: str, op_digest: bytes, seen: ExpectedState, given: Given = NOTHING, *, using: str = DASHBOARD
 ) -> ActionResult:
-    """Perform an action on an item, provided that its state and fence still match `seen`."""
+    """Perform the action `verb` on an item, with form inputs `given`, if its state and fence are still as `seen`."""
     parts = _parts(op_digest, given, using=using)
     return submit_item_action(verb, op_digest, seen, **parts, using=using)
 
@@ -29,13 +29,13 @@ def perform_action(
 def request_agreement(
     verb: str, op_digest: bytes, seen: ExpectedState, given: Given = NOTHING, *, using: str = DASHBOARD
 ) -> ActionResult:
-    """Request a second user's approval for an action. The request lapses if the item's state or fence leaves `seen`."""
+    """Ask a second user to approve an action. The request lapses if the item's state or fence changes from `seen`."""
     parts = _parts(op_digest, given, using=using)
     return submit_item_action("request", op_digest, seen, subject=verb, **parts, using=using)
 
 
 def wake_for(verb: str) -> None:
-    """Once the transaction commits, wake the workers, reconcilers or payload checkers that follow up on `verb`."""
+    """After the transaction commits, wake the processes, such as workers, that follow up on the action `verb`."""
     wakes = VERBS[verb].wakes
     if wakes is Process.RECONCILERS:
         ask_on_commit()
@@ -46,7 +46,7 @@ def wake_for(verb: str) -> None:
 
 
 def because_of(answer: ActionResult, op_digest: bytes, given: Given) -> str:
-    """Return the message that says why an action was refused, naming any errors in the submitted payload or id."""
+    """Return a message saying why an action was refused, with any errors in its submitted payload or operation id."""
     body = given.get("payload")
     if answer.because == "payload_unfit" and isinstance(body, bytes) and len(body) <= LIMIT_BYTES:
         return unfit(payload_faults(op_digest, body))

@@ -82,7 +82,7 @@ def rows_left(*, tenant_id: str, using: str = "owner") -> bool:
 
 
 def retire_tenant_key(*, tenant_id: str, version: int, reason: str = "", using: str = "owner") -> Retired | None:
-    """Destroy a version of a tenant's digest key, unless an item or tombstone needs it. None if it does not exist."""
+    """Destroy a version of a tenant's digest key unless an item or tombstone needs it. None for an unknown version."""
     # The database audits refusals too.
     sql = "SELECT retired, is_newest, rows_left, tombstones_left FROM fencewatch.retire_tenant_key(%s, %s)"
     with audit_context(reason=reason, using=using):

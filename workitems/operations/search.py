@@ -20,9 +20,10 @@ _NONCE = 16
 
 @dataclass(frozen=True, kw_only=True)
 class Searched:
-    """The result of a search: `applied`, `refused` or `busy`, a reason code, and up to `MOST` item digests.
+    """The result of a search for items by operation id, with the digests of up to `MOST` matches.
 
-    `ended_state` and `ended_at` are set if the item was found but retention has already removed it.
+    `outcome` is `applied`, `refused` or `busy`, and `because` is a reason code. `ended_state` and `ended_at` are set if
+    the item was found but retention has already removed it.
     """
 
     outcome: str

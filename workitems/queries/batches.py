@@ -80,13 +80,13 @@ class Progress:
 
     @property
     def waits_for_first(self) -> bool:
-        """True while the batch waits for the results of its first (canary) items before processing the rest."""
+        """True while a batch waits for the results of its first few items, a trial, before it processes the rest."""
         begun = sum(part.count for part in self.kinds if part.key != "waiting")
         return self.batch.stage == "running" and begun <= self.batch.first_items < self.batch.items
 
     @property
     def left(self) -> int:
-        """The number of items that a new batch could retry: those still waiting, changed since, refused or failed."""
+        """The number of this batch's items that a new batch could retry: those waiting, changed, refused or failed."""
         return sum(part.count for part in self.kinds if part.key in _NOT_DONE)
 
     @property
@@ -142,7 +142,7 @@ def progress(batch_id: UUID) -> Progress | None:
 
 
 def kind_of(result: str) -> str:
-    """Return the category in `KINDS` to which a batch item's result belongs."""
+    """Return the display category of a batch item's result, such as `under_way` for `asking` and `running`."""
     return next((kind for kind, results in _RESULTS.items() if result in results), result)
 
 

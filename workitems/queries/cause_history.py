@@ -31,7 +31,7 @@ class Assignment:
 
 @dataclass(frozen=True, kw_only=True)
 class LastBatch:
-    """The last finished batch on a filtered list of items. `done` counts successes, or is None for a huge batch."""
+    """The last finished batch that was started from an item list. `done` counts its successes; None if it was huge."""
 
     batch_id: UUID
     verb: str
@@ -42,7 +42,7 @@ class LastBatch:
 
 @dataclass(frozen=True, kw_only=True)
 class OpenBatch:
-    """A started, unfinished batch that acts on a filtered list of items."""
+    """An unfinished batch that was started from one of the dashboard's filtered item lists."""
 
     batch_id: UUID
     made_by: int
@@ -62,10 +62,11 @@ def marks() -> Mapping[Key, list[Assignment]]:
 def active_assignments(
     found: Iterable[Assignment], *, since: datetime.datetime, at: datetime.datetime
 ) -> tuple[tuple[Assignment, ...], bool]:
-    """Return who still handles a cause (a group of items with the same problem), and whether it is snoozed at `at`.
+    """Return the assignments of users to a cause that still apply at time `at`, and whether the cause is snoozed.
 
-    An assignment made before `since`, the time of the cause's oldest item, has lapsed unless its snooze is running. One
-    that covers all of the viewer's tenants replaces older ones, which are then returned only if they have a note.
+    A cause is a group of items with the same problem, and `since` is the time of its oldest item. An assignment made
+    before then has lapsed, unless its snooze is still running. An assignment that covers all of the viewer's tenants
+    replaces older ones, which are then returned only if they have a note.
     """
     shown: list[Assignment] = []
     stands_later = is_replaced = False

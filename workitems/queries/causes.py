@@ -97,14 +97,14 @@ class Cause:
 
 @dataclass(frozen=True, kw_only=True)
 class Kind(Cause):
-    """A subgroup of the items with one problem: those with the same outcome code and payload error, counted."""
+    """A count of the items within a cause (a group with one problem) that share an outcome code and payload error."""
 
     count: int
 
 
 @dataclass(frozen=True, kw_only=True)
 class Waiting(Cause):
-    """A group of items with the same problem, as the overview shows it: counts, next reconcile, assignees, batches."""
+    """A cause (a group of items with one problem) with the overview's data on it, such as counts and assignees."""
 
     count: int
     is_cut: bool
@@ -190,7 +190,7 @@ def for_person(found: Sequence[Waiting]) -> tuple[Waiting, ...]:
     """Flag the overview's item groups on which this user may act, and sort them first. Snoozed groups stay last."""
 
     def right(cause: Cause) -> tuple[str, str]:
-        """Return the permission to check: the suggested action, and the job type if only its team may perform it."""
+        """Return the (action, job type) to check permission for. The job type is empty unless teams restrict it."""
         return cause.verb, cause.facts.name if VERBS[cause.verb].by_team else ""
 
     asked = sorted({right(cause) for cause in found if cause.verb})

@@ -22,7 +22,7 @@ _SQL = Path(__file__).with_name("duplicates.sql")
 
 @dataclass(frozen=True, kw_only=True)
 class Producer:
-    """The number of suspected duplicates enqueued for one job type in the last week."""
+    """A job type and the number of its suspected duplicates (same payload, different operation id) in the last week."""
 
     facts: JobFacts
     count: int

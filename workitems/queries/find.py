@@ -21,7 +21,7 @@ _FULL = re.compile(r"[0-9a-fA-F]{64}")
 
 @dataclass(frozen=True, kw_only=True)
 class DigestQuery:
-    """A parsed digest: either the full hex form, or a short base32 prefix."""
+    """A digest that a user pasted into the search box, parsed as either the full hex form or a short base32 prefix."""
 
     full: str = ""
     short: str = ""
@@ -29,7 +29,7 @@ class DigestQuery:
 
     @property
     def range(self) -> tuple[bytes, bytes]:
-        """The lowest and highest digest that start with the short prefix."""
+        """The lowest and highest full digest that start with the short digest that the user searched for."""
         bare = self.short.removeprefix("op_").replace("-", "")
         value = 0
         for character in bare:
@@ -61,7 +61,7 @@ def read(text: str) -> DigestQuery | None:
 
 
 def current(scope: Scope, digest: bytes) -> bytes | None:
-    """Resolve a digest, even one from before a recent key rotation, to the item's current one. None outside `scope`."""
+    """Return an item's current digest, given that or one from before a recent key rotation. None if not in `scope`."""
     if _whose(scope).filter(op_digest=digest).exists():
         return digest
     moved = FormerDigest.objects.filter(former=digest).values_list("op_digest", flat=True).first()
@@ -77,7 +77,7 @@ def listed(digests: Sequence[bytes], *, more: bool) -> Found:
 
 
 def find(scope: Scope, wanted: DigestQuery) -> Found:
-    """Return the items in `scope` whose digest starts with the prefix, in digest order.
+    """Return the items in `scope` whose digest starts with the short digest in `wanted`, in digest order.
 
     This uses a range condition, because LIKE cannot use the index under row-level security.
     """

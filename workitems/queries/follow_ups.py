@@ -26,7 +26,10 @@ class Line:
 
 
 def marked(claims: Sequence[ClaimEpisode], events: Sequence[Event], item: Any) -> list[ClaimEpisode]:
-    """Flag the claims that only polled a pending item, or withdrew their `begin` stamp. Inputs are newest first."""
+    """Return an item's claims, flagging those that only polled the provider or whose worker withdrew its `begin` stamp.
+
+    `claims` and `events` must be sorted newest first.
+    """
     fences = _follow_ups(events, item.pending_since)
     return [replace(one, follow_ups=int(one.fence in fences), is_withdrawn=_is_withdrawn(one, item)) for one in claims]
 
@@ -41,7 +44,7 @@ def folded(claims: Sequence[ClaimEpisode]) -> tuple[ClaimEpisode, ...]:
 
 
 def lines_of(events: Sequence[Event], claims: Sequence[ClaimEpisode], *, folds: bool) -> list[Line]:
-    """Build an item's history lines, newest first like the inputs. `folds` merges repeated polls of a pending item."""
+    """Turn an item's events into history lines, both newest first. With `folds`, repeated polls share one line."""
     # `claims` must come from `marked`.
     quiet = {claim.fence for claim in claims if folds and _changed_nothing(claim)}
     withdrawn = {claim.fence for claim in claims if claim.is_withdrawn}
@@ -81,8 +84,8 @@ def _changed_nothing(claim: ClaimEpisode) -> bool:
 def _is_withdrawn(claim: ClaimEpisode, item: Any) -> bool:
     """Infer whether a worker withdrew this claim's `begin` stamp, being certain that it had not acted.
 
-    No event records that. It shows in the item's current stamp, or in the claim ending in a way that the database
-    allows only without a stamp.
+    No event records a withdrawal. It is inferred from the item's current `begin` stamp, or from the claim having ended
+    in a way that the database allows only without a stamp.
     """
     if claim.begun_at is None:
         return False

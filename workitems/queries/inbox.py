@@ -29,7 +29,10 @@ _SQL = Path(__file__).with_name("inbox.sql")
 
 @dataclass(frozen=True, kw_only=True)
 class Group:
-    """An inbox line: a job type's items with the same payload error or, if `first_run`, that need approval to run."""
+    """A line of the producer teams' inbox page, which counts similar items of one job type.
+
+    They are either quarantined with the same payload error or, if `first_run` is true, need approval before they run.
+    """
 
     facts: JobFacts
     reason: str
@@ -59,7 +62,7 @@ class GroupName:
 
 @dataclass(frozen=True, kw_only=True)
 class Inbox:
-    """The inbox of the given producer teams (of all, if `teams` is empty), as of database time `at`."""
+    """The data of the inbox page, which lists what the producer `teams` (all if empty) must decide, as of time `at`."""
 
     at: datetime.datetime
     teams: tuple[str, ...]
@@ -89,20 +92,20 @@ class Inbox:
 
 @dataclass(frozen=True, kw_only=True)
 class Member:
-    """One item of an inbox group, with its latest payload check."""
+    """One item in a group on the producer teams' inbox page, with the latest validation of its payload."""
 
     row: Row
     payload_check: CheckRun | None
 
     @property
     def seen(self) -> str:
-        """The value of the item's checkbox: its digest and the fence that the user saw."""
+        """The value of this item's checkbox on the inbox page: `digest:fence`, with the fence that the user saw."""
         return f"{self.row.full}:{self.row.fence}"
 
 
 @dataclass(frozen=True, kw_only=True)
 class Members:
-    """The oldest items of an inbox group. `more` is true if the group has further items."""
+    """The oldest items of a group on the producer teams' inbox page. `more` is true if the group has further items."""
 
     at: datetime.datetime
     facts: JobFacts
@@ -114,7 +117,7 @@ class Members:
 
     @property
     def understood(self) -> int:
-        """The number of these items whose payload passed a check recently enough for a user to approve them."""
+        """The number of items in this inbox group whose payload passed a check recently enough to allow approval."""
         return sum(
             1
             for member in self.members
@@ -148,7 +151,7 @@ def inbox(scope: Scope, teams: tuple[str, ...] = ()) -> Inbox:
 
 
 def _quarantined(scope: Scope) -> list[tuple[Any, ...]]:
-    """Return one row per group of quarantined items with the same error, shaped like the SQL query `first_runs`."""
+    """Count quarantined items by job type and error, as rows with the same columns as the SQL query `first_runs`."""
     found, _ = tallies(scope, [State.QUARANTINED], most=HOPS)
     reasons = {NO_CODE: ""}
     return [
@@ -157,7 +160,7 @@ def _quarantined(scope: Scope) -> list[tuple[Any, ...]]:
 
 
 def digests(scope: Scope, group: GroupName, *, take: int) -> list[bytes]:
-    """Return the digests of an inbox group's oldest items."""
+    """Return the digests of the oldest `take` items of a group on the producer teams' inbox page."""
     params = {"tenants": tenants_of(scope), "take": take, "because": group.reason or NO_CODE, **asdict(group)}
     return [bytes(digest) for (digest,) in _query("first_run_members" if group.first_run else "members", params)]
 
@@ -180,7 +183,7 @@ def members(scope: Scope, group: GroupName) -> Members:
 
 
 def refusals(verbs: Sequence[str], *, job_type: str) -> Mapping[str, str | None]:
-    """Map each action to the code for why this user may not use it on a job type, or None if any tenant allows it."""
+    """Map each action in `verbs` to the reason code that bars this user from it, or None if some tenant allows it."""
     asked = "SELECT v, fencewatch.refused_everywhere(v, %(job_type)s) FROM unnest(%(verbs)s::text[]) v"
     return dict(fetch_all(asked, {"verbs": list(verbs), "job_type": job_type}, using=DASHBOARD))
 
@@ -191,7 +194,7 @@ def may_see_to() -> bool:
 
 
 class _Facts:
-    """The job types, loaded once, with a filter for those that belong to the given producer teams."""
+    """A cache of all job types for the inbox page, which also tells whether one belongs to the given producer teams."""
 
     def __init__(self, teams: Sequence[str]) -> None:
         self._teams = set(teams)

@@ -135,7 +135,7 @@ class Item(Row):
 
     @property
     def key_is_over(self) -> bool:
-        """True if the provider's idempotency guarantee is overdue for rechecking, so workers do not claim the item."""
+        """True if workers do not claim this item because its provider's idempotency terms are overdue for review."""
         return self.facts.key_is_over(self.at)
 
     @functools.cached_property
@@ -234,7 +234,7 @@ def item(scope: Scope, digest: bytes, *, before_event: int | None = None) -> Ite
 
 
 def _bearing(late: Event | None, row: Row, events: Sequence[Event]) -> Event | None:
-    """Return `late`, the outcome reported by a worker that had lost its claim, if it is worth showing; else None."""
+    """Return `late`, an outcome reported by a worker that had lost its claim, if the item's page should show it."""
     # It is not if that worker could do no harm, or if the outcome agrees with how the item ended.
     if late is None or not row.facts.may_act_late:
         return None

@@ -143,11 +143,11 @@ class JobFacts:
 
     @property
     def held_from(self) -> str:
-        """A phrase for what paused this job type, if no dashboard user did: `by a check` or `from the command line`."""
+        """How this job type was put on hold, if not in the dashboard: `by a check` or `from the command line`."""
         return "by a check" if self.held_reason.startswith("A check failed: ") else "from the command line"
 
     def key_is_over(self, at: datetime.datetime) -> bool:
-        """Return whether the provider's idempotency guarantee is overdue for rechecking at `at`, which stops claims."""
+        """Return whether the provider's idempotency terms are overdue for review at `at`, which stops all claims."""
         return self.key_expires_on is not None and self.key_expires_on <= at.date()
 
     def next_owner(self, state: State) -> str:

@@ -1,4 +1,7 @@
-"""The outbox backlog: outcomes that have waited too long for delivery. Visible only to users who see all tenants."""
+"""Queries for finished items' outcomes that have waited too long in the outbox, the queue for delivering them.
+
+Only users who may see all tenants can see this backlog.
+"""
 
 import datetime
 from collections.abc import Sequence
@@ -12,7 +15,7 @@ from fencewatch.workitems.queries.scope import CAP
 
 @dataclass(frozen=True, kw_only=True)
 class LateOutcomes:
-    """The number of undelivered outcomes in the outbox, and the time of the oldest."""
+    """The number of item outcomes that still await delivery from the outbox table, and the time of the oldest."""
 
     count: int
     since: datetime.datetime
@@ -24,7 +27,10 @@ class LateOutcomes:
 
 
 def with_open_doubles(tenants: Sequence[bytes] | None) -> tuple[LateOutcomes | None, tuple[OpenDoubles, ...]]:
-    """Return, from one query, the overdue outbox backlog (or None) and the unresolved items that took effect twice."""
+    """Return two overview warnings from one query: outcomes overdue for delivery, and items that took effect twice.
+
+    The first is None if no outcome is overdue. The second summarises only unresolved items, by job type.
+    """
     rows = fetch_all(
         "SELECT l.waiting, l.waits_since, d.* FROM fencewatch.outcomes_late() l"
         " LEFT JOIN fencewatch.open_doubles(%(tenants)s::bytea[]) d ON true ORDER BY d.since",

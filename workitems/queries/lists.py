@@ -166,7 +166,7 @@ def _keys(
     position: Position | None,
     take: int,
 ) -> list[tuple[datetime.datetime, bytes]]:
-    """Return up to `take` sort keys after `position` in list order, or before it when paging backwards."""
+    """Return the (time, digest) sort keys of up to `take` list items after `position`, or before it if paging back."""
     descending = (filters.order == "newest") != (position is not None and position.back)
     arms = []
     for index_range, conditions in ranges:
@@ -209,7 +209,7 @@ def _count(
 
 
 def count_arm(index_range: IndexRange, conditions: Sequence[str]) -> str:
-    """Return SQL that selects up to `CAP` + 1 items from each index range, so that they can be counted cheaply."""
+    """Return SQL that selects at most `CAP` + 1 items per scan of `index_range`, so that counting them stays cheap."""
     # The ORDER BY and a LIMIT hidden in a subquery make the planner use an index scan that stops early.
     return index_range.each("1 AS one", conditions, f"ORDER BY {index_range.since} LIMIT (SELECT {CAP + 1})")
 

@@ -30,12 +30,12 @@ def silent_workers(claims: Sequence[ClaimEpisode], events: Sequence[Event]) -> t
 
 
 def start_of(worker: str) -> str:
-    """Return the last part of a worker's name (`host/pid/start id`), which its forks share. Empty if it is foreign."""
+    """Return the start id in a worker's name, `host/pid/start id`, which its forks share. Empty for other names."""
     return found["start"] if (found := _OUR_NAME.fullmatch(worker)) else ""
 
 
 def earlier_worker(name: str, *, running: Collection[str]) -> EarlierWorker:
-    """Describe a worker that lost its claim, from its name `host/pid/start id`. `running` has the live start ids."""
+    """Describe the worker `name`, which lost its claim. `running` holds the last name part of each live worker."""
     found = _OUR_NAME.fullmatch(name)
     host, pid = (found["host"], found["pid"]) if found else ("", "")
     return EarlierWorker(name=name, host=host, pid=pid, reports=bool(found) and start_of(name) in running)

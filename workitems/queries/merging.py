@@ -17,7 +17,7 @@ from fencewatch.workitems.queries.rates import Rate, Rates
 
 
 def overviews(found: Sequence[Overview]) -> Overview:
-    """Merge the shards' overviews. Tile counts are summed; item groups stay separate, as a batch cannot span shards."""
+    """Merge the shards' overview pages. Counts are summed; causes stay separate because a batch cannot span shards."""
     tiles = [[tile for one in found for tile in one.tiles if tile.key == key] for key in THRESHOLDS]
     rates = [one.rates for one in found if one.rates]
     return Overview(
@@ -30,7 +30,7 @@ def overviews(found: Sequence[Overview]) -> Overview:
 
 
 def inboxes(found: Sequence[Inbox]) -> Inbox:
-    """Merge the shards' inboxes by combining their lines."""
+    """Merge each shard's data for the producer teams' inbox page into one inbox that has the lines of all of them."""
     if len(found) == 1:
         return found[0]
     lines = ("groups", "first_runs", "conflicts", "rejected")

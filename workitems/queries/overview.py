@@ -94,7 +94,7 @@ class Tile:
 
     @property
     def over_threshold(self) -> bool:
-        """True if the oldest item is older than the tile's threshold."""
+        """True if the oldest item that this overview tile counts is older than the tile's `threshold_seconds`."""
         return self.threshold_seconds is not None and (self.oldest_seconds or 0.0) > self.threshold_seconds
 
     @property
@@ -119,7 +119,7 @@ class Overview:
 
     @property
     def pending(self) -> Tile | None:
-        """The tile of items pending at their provider, or None if there are none or the query timed out."""
+        """The overview tile that counts items pending at their provider. None if it is zero or its query timed out."""
         return next((tile for tile in self.tiles if tile.key == "pending" and tile.count), None)
 
     @property

@@ -51,7 +51,7 @@ class CheckRun:
 
     @property
     def fault(self) -> str:
-        """The check's validation error as "path rule value", like an item's `fault` column: `/version known 7`."""
+        """The payload's validation error as "path rule value", such as `/version known 7`, as in an item's `fault`."""
         return " ".join(str(self.findings[part]) for part in ("path", "rule", "found") if part in self.findings)
 
     @property

@@ -29,22 +29,22 @@ class Rate:
 
     @property
     def lately(self) -> float | None:
-        """The ratio over the last five minutes."""
+        """The rate, such as takeovers per claim, over the last five minutes."""
         return _share(self.part_lately, self.whole_lately)
 
     @property
     def before(self) -> float | None:
-        """The ratio over the hour before the last."""
+        """The rate, such as takeovers per claim, between two hours and one hour ago."""
         return _share(self.part_before, self.whole_before)
 
     @property
     def share(self) -> float | None:
-        """The ratio over the last hour, from 0 to 1, or None if there was nothing to count."""
+        """The rate, such as takeovers per claim, over the last hour: 0 to 1, or None if there was nothing to count."""
         return _share(self.part, self.whole)
 
     @property
     def over_threshold(self) -> bool:
-        """True if the last hour's ratio exceeds the threshold."""
+        """True if the last hour's rate, such as takeovers per claim, exceeds `threshold`."""
         return self.share is not None and self.share > self.threshold
 
 

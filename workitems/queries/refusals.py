@@ -31,7 +31,7 @@ class Conflict:
 
     @classmethod
     def of(cls, digest: bytes, kept: bytes, offered: bytes, times: int, last_at: datetime.datetime) -> Self:
-        """Build a conflict from the columns of the query `conflicts`."""
+        """Build an enqueue conflict from a row. `kept` and `offered` are the stored and refused payloads' hashes."""
         hashes = {"kept_hash": bytes(kept).hex(), "offered_hash": bytes(offered).hex()}
         return cls(full=full(digest), short=show(digest), **hashes, times=times, last_at=last_at)
 
@@ -77,14 +77,14 @@ class Refused[Kind]:
 
     @property
     def unnamed(self) -> int:
-        """The number of refusals that are counted but not listed."""
+        """The number of rejected messages or enqueue conflicts that this inbox line counts but does not list."""
         return self.count - len(self.newest)
 
 
 def refused[Kind: _Named](
     kind: type[Kind], rows: Sequence[tuple[Any, ...]], *, ours: Callable[[str], bool]
 ) -> tuple[Refused[Kind], ...]:
-    """Build inbox lines from query rows of conflicts or rejected messages, for the job types that `ours` accepts."""
+    """Build the inbox page's lines for enqueue conflicts or rejected messages. `ours` says which job types to keep."""
     # Lines without a job type go to every team.
     return tuple(
         Refused(

@@ -85,7 +85,7 @@ class Scope:
 
     @property
     def params(self) -> dict[str, Any]:
-        """The query parameters that `condition` and this scope's index ranges need."""
+        """The SQL parameters for a query that is restricted to this scope: `tenants`, the list of tenant digests."""
         return {"tenants": list(self.tenants)}
 
 
@@ -222,7 +222,7 @@ def range_of(state: State, scope: Scope, *, closed: bool = False) -> IndexRange:
 
 
 def pending_range(state: State, scope: Scope) -> IndexRange:
-    """Return the SQL builder that scans queued or claimed items pending at their provider, by `pending_since`."""
+    """Return an SQL builder that scans the items in `state` that are pending at their provider, by `pending_since`."""
     if state is State.CLAIMED:
         claimed = range_of(state, scope)
         return replace(claimed, within=f"{claimed.within} AND {_PENDING}", since="i.pending_since")
@@ -242,7 +242,7 @@ def pending_range(state: State, scope: Scope) -> IndexRange:
 
 
 def ranges_of(state: State, scope: Scope, *, closed: bool, pending: bool = False) -> tuple[IndexRange, ...]:
-    """Return the SQL builders that scan the items in `state`: in the work table and, if any go there, the archive."""
+    """Return SQL builders that scan the items in `state`: one for the work table, and one for the archive if needed."""
     if pending:
         return (pending_range(state, scope),)
     found = range_of(state, scope, closed=closed)

@@ -18,9 +18,10 @@ _SQL = Path(__file__).with_name("waiting.sql")
 
 @dataclass(frozen=True, slots=True)
 class Tally:
-    """The number of items with the same job type, state or kind of stall (`condition`), outcome code and payload error.
+    """A count of the items that share a job type, a `condition`, an outcome code and a payload error.
 
-    `begun` counts those that may have acted. For unknown items, `oldest` holds the digests of the oldest few.
+    `condition` is an item state or a kind of stall. `begun` counts the items that may have had an effect. For unknown
+    items, `oldest` holds the digests of the oldest few.
     """
 
     condition: str

@@ -122,6 +122,6 @@ def _claims(scope: Scope) -> list[tuple[Any, ...]]:
 
 
 def _start_of(worker: str) -> tuple[str, str]:
-    """Return the host and start id from a worker's name, `host/pid/start id`. Forked children share both with it."""
+    """Return the first and last part of a worker's name, `host/pid/start id`. A worker's forks have the same two."""
     parts = worker.split("/")
     return parts[0], parts[-1]

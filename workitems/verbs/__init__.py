@@ -47,7 +47,7 @@ __all__ = [
 
 
 def documented() -> str:
-    """Return the manual's table of actions as Markdown."""
+    """Return a Markdown table of all operator actions, with their effects and conditions, for the documentation."""
     rows = [f"| `{verb.code}` | {verb.button} | {verb.effect} | {verb.condition} |" for verb in VERBS.values()]
     head = "| action | button | effect | condition, besides the state and fence that the user saw |"
     return "\n".join([head, "|---|---|---|---|", *rows])

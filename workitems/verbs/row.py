@@ -9,7 +9,7 @@ from fencewatch.workitems.states import State
 
 
 class Process(StrEnum):
-    """The kind of process to wake after an action, so that the follow-up work starts at once."""
+    """A kind of process, such as workers, that an operator action wakes so that its follow-up work starts at once."""
 
     WORKERS = "workers"
     RECONCILERS = "reconcilers"
@@ -31,7 +31,7 @@ class Input:
     refusals: Mapping[str, str] = field(default_factory=dict)  # messages for this input's refusal codes
 
     def read(self, typed: str) -> str | int | bytes:
-        """Convert the typed text to the value that is sent to the database."""
+        """Convert the text that a user typed into this form input to the value that is sent to the database."""
         return typed.strip()
 
 

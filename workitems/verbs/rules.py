@@ -31,7 +31,7 @@ def verbs_function() -> str:
 
 
 def verb_functions_rights() -> str:
-    """Return the GRANT that lets the dispatcher `fencewatch.act` call each action's SQL function."""
+    """Return the GRANT statement that lets the SQL function `fencewatch.act` call each operator action's function."""
     functions = ", ".join(f"fencewatch.{code}(fencewatch.press)" for code in VERBS)
     return f"GRANT EXECUTE ON FUNCTION {functions} TO fencewatch_actions;"
 

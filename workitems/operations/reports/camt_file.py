@@ -81,7 +81,7 @@ def table_of(file: IO[bytes], encoding: str) -> Table:
 
 
 def _tree(part: str, namespace: str) -> _Node:
-    """Build a lookup tree of the XML paths to read. `part` is the statement element's name, such as `Stmt`."""
+    """Build a tree of the XML paths to read in a camt bank statement. `part` is its main element, such as `Stmt`."""
     entry, transaction = f"{part}/Ntry", f"{part}/Ntry/NtryDtls/TxDtls"
     fields = {
         part: "<statement>",
@@ -194,7 +194,7 @@ class _Reader:
             self._record[_CURRENCIES[field]] = attributes.get("Ccy", "")
 
     def _envelope(self, name: str) -> _Node:
-        """Handle an XML element around the statement data, such as `Document`. Raise BadFile for other formats."""
+        """Handle an outer XML element of a camt bank statement, such as `Document`. Raise BadFile for other XML."""
         local = name.rpartition("}")[2]
         if local in _MESSAGES:
             self.format, part = _MESSAGES[local]
@@ -262,7 +262,7 @@ def _sum(numbers: str) -> int:
 
 
 def _fields(entry: dict[str, str], transaction: dict[str, str], *, is_alone: bool) -> list[str]:
-    """Build the row of one transaction in a statement entry (a booking, which may bundle several transactions)."""
+    """Build a row for one transaction of a bank statement `entry`. `is_alone` means that the entry has no others."""
     # A transaction without an amount inherits the entry's only if it is the entry's sole transaction.
     get = (entry | transaction).get
     amount = currency = ""

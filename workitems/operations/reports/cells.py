@@ -1,4 +1,4 @@
-"""Classification of cell texts, and the patterns that mark headings, totals and notes in a report.
+"""Classification of a provider report's cells, and regular expressions that recognise headings, totals and notes.
 
 This only tells kinds of lines apart; it does not parse dates or amounts.
 """
@@ -98,7 +98,7 @@ def says(words: re.Pattern[str], text: str) -> bool:
 
 
 def may_name_a_total(fields: list[str]) -> bool:
-    """Return False if no cell of a line can be a label such as "Total". This is a cheap pre-filter for `TOTAL`."""
+    """Return whether any cell of a report line might be a label such as "Total". It is a cheap, rough first check."""
     return _OF_TOTALS.search("\n".join(fields).lower()) is not None
 
 

@@ -70,7 +70,7 @@ class Columns:
 
 
 def read(file: IO[bytes], described: Described, columns: Columns) -> Lines:
-    """Read a whole file and apply the column mapping. Raise BadFile if it cannot be read."""
+    """Read a provider report's file, and interpret each line by the mapping `columns`. Raise BadFile if unreadable."""
     return lines_of(open_table(file, encoding=described.encoding).rows, described, columns)
 
 
@@ -116,12 +116,12 @@ def hash_of_value(text: str) -> str:
 
 
 def guessed(described: Described) -> Columns:
-    """Guess a report's column mapping from its summary. If no status column is found, the user must choose one."""
+    """Guess which of a report's columns hold id, status and so on. If none holds a status, the user must choose one."""
     every = range(len(described.headings))
     texts = [[fields[number] for _, fields in described.first_rows if fields[number].strip()] for number in every]
 
     def having(fits: Callable[[str], object], among: Iterable[int] = every) -> list[int]:
-        """Return the columns in which most sample values satisfy `fits`, fullest first."""
+        """Return the report columns in which most sample values satisfy `fits`, those with the most values first."""
         found = [number for number in among if 2 * sum(bool(fits(text)) for text in texts[number]) > len(texts[number])]
         return sorted(found, key=lambda number: -len(texts[number]))
 
@@ -208,7 +208,7 @@ def _cells(lines: Sequence[Sequence[str]], column: int | None, otherwise: str = 
 
 
 def _sided(sign: int, side: str) -> int:
-    """Return an amount's sign, corrected by the debit/credit cell `side`: a word such as `DR`, or a debit amount."""
+    """Return an amount's `sign`, adjusted for its line's debit/credit cell (`side`): a word like `DR`, or an amount."""
     if (named := side_of(side)) != NO_AMOUNT:
         return named if sign == PLUS else sign
     if side and sign_of(side) != ZERO:
@@ -217,7 +217,7 @@ def _sided(sign: int, side: str) -> int:
 
 
 def _headed(described: Described, name: str, numbers: Sequence[int], patterns: int | None = None) -> int | None:
-    """Return the column among `numbers` whose heading best fits a purpose (`name`), such as "status", or None."""
+    """Return which of the report columns `numbers` has the heading that best fits `name`, such as "status", or None."""
     # `patterns` limits the search to that many of the purpose's heading patterns, which are sorted best first.
     for pattern in _HEADINGS[name][:patterns]:
         for number in numbers:

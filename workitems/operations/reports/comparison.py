@@ -150,7 +150,7 @@ def findings(report: UUID) -> dict[str, int]:
 
 
 def items(report: UUID, finding: str, *, after: bytes = b"", take: int) -> list[ReportItem]:
-    """Return a page of the items about which a report says `finding`, such as `absent`: `take` items after `after`."""
+    """Return up to `take` items for which a provider report gave `finding`, such as `absent`, after digest `after`."""
     found = ReportItem.objects.filter(report_id=report, finding=finding, op_digest__gt=after)
     return list(found.order_by("op_digest")[:take])
 
@@ -185,7 +185,7 @@ def make_batch(report: Report) -> UUID:
 
 
 def _unchanged(found: Sequence[ReportItem]) -> list[ReportItem]:
-    """Return the items that no worker has claimed since the comparison. A reconcile does not count as a change."""
+    """Return the items that no worker has claimed since their comparison with a report. A reconcile is not a claim."""
     now = WorkItem.objects.by_digest(*(bytes(item.op_digest) for item in found)).filter(state=State.UNKNOWN.value)
     since = {bytes(digest): at for digest, at in now.values_list("op_digest", "updated_at")}
     return [item for item in found if since.get(bytes(item.op_digest)) == item.unknown_since]
@@ -212,7 +212,7 @@ def evidence_of(report: Report) -> str:
 
 
 def _kind_of_file(described: Described) -> bytes:
-    """Return the hash of a report's headings under which its column mapping is saved."""
+    """Return a hash of a provider report's headings. It is the key under which the report's column mapping is saved."""
     # The prefix separates it from mappings of schema version 5 and earlier, which use the bare hash.
     return hashlib.sha256(b"2" + described.headings_hash).digest()
 

@@ -113,7 +113,7 @@ def _parts(file: IO[bytes], encoding: str) -> Generator[list[str]]:
 
 
 def _separator(lines: Sequence[str]) -> tuple[str, int]:
-    """Detect the CSV separator, by which one gives the most plausible header row. Return it and the column count."""
+    """Return a CSV file's separator and column count, choosing the separator that gives the likeliest header row."""
     named = _NAMED_SEPARATOR.match("".join(lines[:1]))
     separators = named[1] if named and named[1] in "".join(lines[1:]) else SEPARATORS
     ranks = {separator: _rank(lines, separator) for separator in separators}

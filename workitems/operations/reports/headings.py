@@ -14,7 +14,7 @@ _TOTAL, _TIME = re.compile(r"total|summe"), re.compile(r"dat[eua]|day|time|creat
 
 
 def header_score(fields: Sequence[str]) -> int:
-    """Score how much a line looks like a header row, by its cell count and common headings. 0: it cannot be one."""
+    """Score how much a report line looks like a header row, by cell count and common headings; 0 means not at all."""
     names = list(filter(None, fields))
     odd = 0
     for name in names:

@@ -137,7 +137,7 @@ class _Reader:
                 self._count_page_field()
 
     def partial(self) -> str:
-        """Return a warning if the API's pagination fields show that the export is incomplete, or an empty string."""
+        """Return a warning if a JSON report's pagination fields show that it is incomplete, or else an empty string."""
         if self._has_error:
             return "One of the provider's answers in the file reports an error."
         first, last = self._first, self._last
@@ -191,7 +191,7 @@ class _Reader:
         self._pages += 1
 
     def _lists(self, above: str, beside: list[tuple[str, Value]], depth: int) -> Iterator[_Rows]:
-        """Yield the rows in the next JSON object's list. Append its other fields, such as paging data, to `beside`."""
+        """Yield report rows from the list in the next JSON object; append the object's other fields to `beside`."""
         values = self._values
         if depth > MAX_DEPTH:
             raise too_deep(values.line())

@@ -61,7 +61,7 @@ class Values:
         return value
 
     def take_some(self, *, in_list: bool) -> list[Value]:
-        """Consume and return the next JSON value, plus any following objects that can be decoded in the same call."""
+        """Consume and return the next JSON value and, for speed, any following objects that can be decoded with it."""
         # For speed. It applies to objects that share a line or take one line each.
         text, start = self._text, self._at
         if start >= self._singly_until:

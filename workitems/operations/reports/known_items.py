@@ -41,7 +41,7 @@ def key_column(rows: Sequence[Row], described: Described, *, job_type: str, tena
 
 
 def hits_among_payments(report: Report, lines: Lines) -> list[Hit]:
-    """Match a sample of a report's successful payments to items, skipping ids listed as both debit and credit."""
+    """Match a sample of a report's successful payments to items. Ids listed as both debit and credit are skipped."""
     places = _payments(lines)
     tenant = None if report.tenant_digest is None else bytes(report.tenant_digest)
     hits = _hits([lines.keys[place] for place in places], lines, places, job_type=report.job_type, tenant=tenant)
@@ -51,9 +51,9 @@ def hits_among_payments(report: Report, lines: Lines) -> list[Hit]:
 def sign_of_payments(lines: Lines, hits: Sequence[Hit], columns: Columns, *, is_camt: bool) -> int:
     """Return whether a report writes payments as PLUS or MINUS amounts, so that they can be told from refunds.
 
-    Most lines that match succeeded items decide; failing that, the user's choice, and then PLUS. Return ZERO (unknown,
-    so the report proves no verdict) if those lines contradict the choice, or if most amounts are negative and neither
-    an item nor the user confirms that payments are.
+    The majority of the lines that match succeeded items decides. Without one, the sign that the user chose applies, or
+    else PLUS. Return ZERO (unknown, so the report proves no verdict) if those lines contradict the user's choice, or if
+    most amounts are negative and neither an item nor the user confirms that payments are written that way.
     """
     chosen = SIGNS.get(columns.sign)
     voters = [hit.place for hit in hits if hit.has_succeeded]
@@ -95,7 +95,11 @@ def _payments(lines: Lines) -> list[int]:
 
 
 def _hits(keys: list[bytes], lines: Lines, places: Sequence[int], *, job_type: str, tenant: bytes | None) -> list[Hit]:
-    """Match hashed ids to items from the period of the report lines at `places`, or the last week if undated."""
+    """Find the items that match a provider report's hashed ids (`keys`).
+
+    Only items from around the dates of the report lines at the indexes `places` are searched, or from the last week if
+    those lines have no dates.
+    """
     if len(lines.date_orders) == 1:
         times = [lines.times[place] for place in places]
     else:

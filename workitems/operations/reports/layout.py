@@ -76,7 +76,7 @@ def tidied(number: int, fields: list[str]) -> list[str]:
 
 
 class _Layout:
-    """A table's column layout, inferred from its first lines."""
+    """The column layout of a provider report, inferred from its first lines and used to pick out its data rows."""
 
     def __init__(self, first: Sequence[Row], place: int, notes: Notes, *, is_text: bool) -> None:
         self._notes, self._parts, self._is_text = notes, Parts(), is_text
@@ -248,6 +248,6 @@ class _Layout:
 
 
 def _label(fields: Sequence[str]) -> str:
-    """Return a title's fingerprint, ignoring numbers, so that its repeats on later pages are recognised."""
+    """Return a fingerprint of a report's title line that ignores numbers, to recognise the title on later pages."""
     first = next(filter(None, fields))
     return f"{sum(map(bool, fields))} {_DIGITS.sub('0', first)}" if kind_of(first) == "text" else "\0".join(fields)

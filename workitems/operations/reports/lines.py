@@ -22,13 +22,13 @@ _NO_PAYMENT = ("did_not_happen", "fee", "reversal")
 
 @dataclass(frozen=True, kw_only=True)
 class Lines:
-    """A provider report's interpreted lines, as parallel sequences with one entry per line (four in `moments`)."""
+    """A provider report's interpreted lines, as parallel sequences: line numbers, hashed ids, meanings and so on."""
 
     numbers: Sequence[int]
     keys: list[bytes]  # hashes; empty if the line has no key
     meanings: list[str]  # from the status, or from the type (reversal, fee, not_known)
     signs: Sequence[int]
-    moments: "array[float]"
+    moments: "array[float]"  # four numbers per line: its `Moment`
     sign: int = PLUS  # the sign of payments; ZERO if unknown
     chosen_order: str = ""
 
@@ -44,7 +44,7 @@ class Lines:
 
     @cached_property
     def date_orders(self) -> tuple[str, ...]:
-        """The orders (day-first, month-first) in which all dates parse. If both do, the user must choose one."""
+        """The date orders (day-first, month-first) that fit all of a report's dates. If both do, a user must pick."""
         one, other = self.moments[0::4], self.moments[1::4]
         if one.tobytes() == other.tobytes():
             return (self.chosen_order or DATE_ORDERS[0],)
@@ -58,7 +58,7 @@ class Lines:
 
     @cached_property
     def times(self) -> Sequence[float]:
-        """Each line's time as written, in Unix seconds, or NaN if unknown."""
+        """The time of each report line as written there, in Unix seconds, or NaN if unknown."""
         if len(self.date_orders) != 1:
             return [math.nan] * len(self.keys)
         return self.moments[DATE_ORDERS.index(self.date_orders[0]) :: 4]

@@ -61,7 +61,7 @@ class TableProfile:
         )
 
     def is_title(self, fields: Sequence[str], *, is_in_table: bool = False) -> bool:
-        """Return whether a report line is a title, not a payment. `is_in_table`: it is below another table's header."""
+        """Return whether a report line is a title, not a payment. Set `is_in_table` if it is in a second table."""
         texts = list(filter(None, fields))
         kinds = list(map(kind_of, texts))
         if self._is_alike(fields) and not (texts[0].endswith(":") or self.total(fields)):
@@ -122,7 +122,7 @@ class TableProfile:
         return len(cells) == 2 and usual == "date" and bool(fields[1]) and cells[1][0] != "key" and len(self.filled) > 3
 
     def may_be_a_sum(self, fields: Sequence[str]) -> bool:
-        """Return whether a line is unlike the payments, so that it may belong to a separate table of totals."""
+        """Return whether a report line is unlike the payment rows, so it may belong to a separate table of totals."""
         in_place = {kind for usual, kind, _ in self._cells(fields) if kind == usual != "text"}
         return not self._is_alike(fields) and "key" not in in_place and not ("date" in in_place and len(in_place) > 1)
 
@@ -138,7 +138,7 @@ class TableProfile:
         return "key" in [kind_of(fields[column]) for column in self._keys if column < len(fields)]
 
     def is_plain(self, fields: list[str]) -> bool:
-        """Return True if cheap checks show that a full-width line is certainly a data row."""
+        """Return True if cheap checks show that a report line with one field per column is certainly a data row."""
         if self.has_key(fields):
             return True
         is_filled = len(fields) - fields.count("") >= min(3, len(self.filled))

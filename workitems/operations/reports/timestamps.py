@@ -53,7 +53,7 @@ def moment_of(text: str, in_utc: bool = False) -> Moment:
 
 
 def moments_in(texts: Sequence[str], in_utc: bool) -> list[float]:
-    """Parse these texts and return their `Moment` tuples as one flat list."""
+    """Parse date or time texts, and return one flat list with the four numbers of each text's `Moment` tuple."""
     is_iso = all(len(text) > 14 and text[4] == "-" for text in texts)
     found = _all_iso(texts, in_utc) if is_iso else None
     if found is None:
@@ -75,7 +75,7 @@ def in_time(seconds: float) -> datetime.datetime:
 
 
 def _all_iso(texts: Sequence[str], in_utc: bool) -> list[float] | None:
-    """Parse ISO 8601 texts quickly into a flat list of `Moment` values. None for other formats, or mixed zone use."""
+    """Parse ISO 8601 times quickly, as `moments_in` does. Return None if any is not ISO, or only some have a zone."""
     try:
         times = list(map(datetime.datetime.fromisoformat, texts))
         has_zone = times[0].tzinfo is not None
@@ -116,7 +116,7 @@ def _counted(whole: str, fraction: str | None, in_utc: bool) -> Moment:
 
 @lru_cache(maxsize=4096)
 def _days_of(text: str) -> tuple[float, float]:
-    """Return a date's UTC midnight in Unix seconds twice: with `1/2` read as day/month, and as month/day."""
+    """Parse a date both day-first and month-first, and return both UTC midnights in Unix seconds (NaN if invalid)."""
     plain = unicodedata.normalize("NFKD", text.partition("(")[0].lower()).encode("ascii", "replace").decode()
     numbers = re.findall(r"\d+", plain)
     words = re.findall("[a-z]{3,}", plain.replace("?", ""))

@@ -43,5 +43,5 @@ def meaning_of(value: str, heading: str = "") -> str:
 
 
 def kind_of(value: str, otherwise: str = "payment") -> str:
-    """Classify a value of a report's type column as payment, refund, fee or not_known; `otherwise` if no word fits."""
+    """Classify a report's transaction type as payment, refund, fee or not_known. Return `otherwise` if unrecognised."""
     return next((kind for kind, words in _KINDS.items() if re.search(words, plain(value))), otherwise)

@@ -1,4 +1,4 @@
-"""The xlsx reader. It joins the main data sheet and all other sheets with the same headings into one table."""
+"""The reader for xlsx provider reports. Sheets with the same headings as the main one are joined into one table."""
 
 import marshal
 import re
@@ -106,7 +106,7 @@ def _quoted(name: str) -> str:
 
 
 def _messages(file: IO[bytes]) -> Generator[Any]:
-    """Parse the workbook in a subprocess, and yield its sheet list, then batches of rows. Closing kills the process."""
+    """Parse a workbook in a subprocess; yield its sheet list, then chunks of rows. Closing the generator kills it."""
     command = [sys.executable, "-P", xlsx_cells.__file__, str(MAX_MEMORY_BYTES)]
     with _archive(file) as archive, subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as program:
         assert program.stdin
