@@ -1,4 +1,4 @@
-"""Backfills, which fill a new column in small transactions and bypass the installed release's guard triggers."""
+"""Backfills fill a new column in small transactions, bypassing the triggers that enforce Fencewatch's rules."""
 
 import re
 import time
@@ -94,7 +94,7 @@ class Backfill(OnlineOperation):
 
 
 def drop_triggers(cursor: Any) -> None:
-    """Drop the temporary triggers left by backfills. Adoption calls this; other installs drop them in clear.sql."""
+    """Drop the temporary triggers that fill backfilled columns. Adoption calls this; other installs use clear.sql."""
     cursor.execute(
         "SELECT oid::regprocedure::text FROM pg_proc"
         " WHERE pronamespace = 'fencewatch'::regnamespace AND proname ~ '^backfill_.*_[0-9]+$'"

@@ -32,12 +32,12 @@ class OnlineOperation(Operation):
         self.run(using=schema_editor.connection.alias)
 
     def run(self, *, using: str) -> None:
-        """Apply the change, or finish it after an interrupted run."""
+        """Apply this operation's schema change to the database `using`, or finish it after an interrupted run."""
         raise NotImplementedError
 
 
 class AlterTable(OnlineOperation):
-    """Run idempotent DDL that scans no rows, in one short transaction.
+    """Migration operation that runs idempotent DDL in one short transaction. The DDL must not scan any rows.
 
     Functions, policies and triggers that block a change to a column are removed and then recreated.
     """
@@ -112,7 +112,7 @@ def create_index(name: str, statement: str, *, using: str) -> bool:
 
 
 def with_archive(table: str) -> tuple[str, ...]:
-    """Return a table's qualified name. For `work_item`, also return the name of the archive table."""
+    """Return a tuple with a table's qualified name. For `work_item`, it also names the table of archived items."""
     return tuple(f"fencewatch.{name}" for name in ((table, "archived_item") if table == "work_item" else (table,)))
 
 

@@ -21,7 +21,7 @@ OTHERS = "FENCEWATCH_OTHER_DATABASES"
 
 
 def role_scripts(name: str) -> list[str]:
-    """Return the SQL scripts that create the roles on the new shard. Raise FencewatchError for an invalid name."""
+    """Return the SQL that creates Fencewatch's roles on a new shard. Raise FencewatchError if `name` is invalid."""
     if name == MAIN or not re.fullmatch(databases.NAME_PATTERN, name):
         raise FencewatchError(
             "a name has up to 30 small letters, digits and hyphens, begins with a letter, and is not main."
@@ -36,7 +36,7 @@ def role_scripts(name: str) -> list[str]:
 def add_shard(
     name: str, *, at: str | None, admin_url: str | None, new_passwords: bool, say: Callable[[str], None]
 ) -> None:
-    """Create the roles and tables in an empty database, and register it as a shard. It is safe to repeat."""
+    """Create Fencewatch's roles and tables in an empty database, and register it as the shard `name`. Idempotent."""
     scripts = role_scripts(name)
     address = _register(name, at, admin_url)
     _create_roles(address, scripts, admin_url=admin_url, new_passwords=new_passwords, say=say)
@@ -97,7 +97,7 @@ def _create_roles(
 
 
 def _register(name: str, at: str | None, admin_url: str | None) -> dict[str, Any]:
-    """Add the shard to this process's environment and Django connections, and return its connection parameters."""
+    """Add a shard at the address `at` to this process's environment and Django connections. Return its parameters."""
     known = dict(word.split("=", 1) for word in os.environ.get(OTHERS, "").strip('"').split())
     if at and known.get(name, at) != at:
         raise FencewatchError(f"{name} is at {known[name]}. Take another name, or change the address in {OTHERS}.")
@@ -109,7 +109,7 @@ def _register(name: str, at: str | None, admin_url: str | None) -> dict[str, Any
 
 
 def _address_in(admin_url: str | None) -> str:
-    """Return `host:port/database` from the administrator's URL, without its credentials and parameters."""
+    """Return `host:port/database` from the URL given as --admin-url, without its credentials and parameters."""
     match = re.fullmatch(r"postgres(?:ql)?://(?:[^/]*@)?([^/@?]+/([^/@?]+))(\?.*)?", admin_url or "")
     if not match or match[2] == "postgres":
         raise FencewatchError("name the new database, as in --admin-url postgresql://postgres:...@db2:5432/fencewatch.")

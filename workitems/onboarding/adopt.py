@@ -35,7 +35,10 @@ class Adopt(SetupSteps):
     new_passwords: bool
 
     def run(self, workers: list[str]) -> None:
-        """Check the work table, create the roles, convert the table and add users. `workers` are its workers' roles."""
+        """Check the existing work table, create Fencewatch's roles, adopt the table, and add dashboard users.
+
+        `workers` are the database roles with which the table's existing workers log in.
+        """
         people = list(dict.fromkeys(unicodedata.normalize("NFKC", name) for name in self.person))
         _check_arguments(workers, people)
         at = place_of(self.admin_url, takes_postgres=True)
@@ -80,7 +83,7 @@ class Adopt(SetupSteps):
         )
 
     def _inspect(self, connection: psycopg.Connection[Any], workers: list[str]) -> bool:
-        """Check that the table can be adopted, and print the plan. Return False if adoption has already begun."""
+        """Check that the work table can be adopted, and print the planned changes. Return False if already begun."""
         try:
             with hand_over.with_owner_privileges(connection, keep=False), connection.cursor() as cursor:
                 stage = inspection.stage(cursor)
@@ -113,7 +116,7 @@ class Adopt(SetupSteps):
 
 
 def print_report(found: adoption.Report, *, say: Callable[[str], None]) -> None:
-    """Print what the adoption converted, and how the table still differs from a new one."""
+    """Print what an adoption converted, and how the adopted work table still differs from a newly created one."""
     say(f"{found.rows:,} rows converted; workers: {', '.join(found.workers)}")
     for what, count in sorted(found.normalised.items()):
         say(f"{count:>12,}  {what}")

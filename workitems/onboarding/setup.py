@@ -55,7 +55,7 @@ class Setup(SetupSteps):
     new_passwords: bool
 
     def run(self) -> dict[str, str] | None:
-        """Check the database, then create or upgrade whatever is missing. Raise FencewatchError on a refusal.
+        """Check the database, then create or upgrade Fencewatch's roles, tables and keys. Raises FencewatchError.
 
         Return the variables of fencewatch.env, or None if the run only printed a script or only migrated.
         """
@@ -146,7 +146,7 @@ class Setup(SetupSteps):
         return variables
 
     def _place(self, admin_url: str | None, project: Project | None, owners: list[str]) -> dict[str, str]:
-        """Return the administrator's libpq parameters, from `admin_url`, the project, or the first DSN in `owners`."""
+        """Return set-up's connection parameters: from `admin_url`, `project`, or else the first DSN in `owners`."""
         if admin_url is None:
             if project is not None:
                 return project.connection
@@ -157,7 +157,7 @@ class Setup(SetupSteps):
         return place_of(admin_url, database=project.connection["dbname"] if project else None, takes_postgres=is_there)
 
     def _first_tenant(self, tenant: str) -> bool:
-        """Add the tenant if there is none yet, and return whether it was added."""
+        """Create a tenant with the id `tenant` if no tenant exists yet, and return whether it was created."""
         if fetch_value("SELECT count(*) FROM fencewatch.tenant", using="owner"):
             return False
         add_tenant(tenant_id=tenant)
@@ -165,7 +165,7 @@ class Setup(SetupSteps):
         return True
 
     def _ask_about_tables(self, project: Project | None, answer: str) -> str:
-        """Ask whether workers may use the project's tables, if `answer` is "ask" and there is a terminal to ask on."""
+        """Ask whether workers may use the Django project's tables, if `answer` is "ask" and there is a terminal."""
         if project is None or answer != "ask":
             return answer
         self.say(
@@ -178,7 +178,7 @@ class Setup(SetupSteps):
             raise FencewatchError("no answer. It is safe to run `fencewatch setup` again.") from None
 
     def _grant_tables(self, project: Project, answer: str) -> None:
-        """Grant workers access to the project's tables, connecting as the project's role, unless the answer is no."""
+        """Grant workers access to the Django project's tables, connecting as its role, unless `answer` is "no"."""
         grants = table_grants.of_workers(project)
         if answer in ("n", "no"):
             self.say("Workers got no new privileges on them. `fencewatch setup --tables yes` grants them later.")
@@ -195,7 +195,7 @@ class Setup(SetupSteps):
         self.say("Workers may use the tables of the project.")
 
     def _enable_host_users(self, project: Project, name: str) -> None:
-        """Enable sign-in with the project's user table, and give the named user all roles."""
+        """Let the Django project's own users sign in to the dashboard, and give the user `name` all dashboard roles."""
         grants = grant_statements(settings.PEOPLE_TABLE, settings.PEOPLE_COLUMNS)
         with psycopg.connect(make_conninfo(**project.connection), connect_timeout=5) as connection:
             connection.execute(grants.encode())

@@ -55,7 +55,7 @@ def with_defaults(known: Mapping[str, str]) -> dict[str, str]:
 
 @dataclass(frozen=True, kw_only=True)
 class SetupSteps:
-    """The base of `Setup` and `Adopt`. `say` writes a line to standard output, and `warn` to standard error."""
+    """The steps that `fencewatch setup` and `adopt` share. `say` prints to stdout, and `warn` to stderr."""
 
     say: Callable[[str], None]
     warn: Callable[[str], None]
@@ -100,7 +100,10 @@ class SetupSteps:
             ) from None
 
     def _add_person(self, name: str | None) -> bool:
-        """Create a user with all roles, unless `name` is taken, or is None and users exist. Return True if created."""
+        """Create a dashboard user with all roles, and return whether one was created.
+
+        Nothing happens if `name` is taken, or if `name` is None and a user exists already.
+        """
         people: Any = get_user_model()
         if name is None and people.objects.using("owner").exists():
             return False

@@ -1,4 +1,4 @@
-"""The adoption steps that need an administrator: transfer the table to fencewatch_owner and grant the worker role."""
+"""The adoption steps that need an administrator: giving the work table to fencewatch_owner, and its workers access."""
 
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
@@ -19,7 +19,7 @@ IS_MOVED = (
 
 
 def script(*, workers: Iterable[str]) -> str:
-    """Return the SQL with which a DBA gives the table to fencewatch_owner, and grants the roles `workers` access.
+    """Return SQL with which a DBA makes fencewatch_owner own the work table, and lets the roles in `workers` use it.
 
     Run it after the `fencewatch roles` script, preferably in the same transaction. The SQL fails before any change if
     the table cannot be adopted. Raises CannotAdopt for invalid role names.
@@ -49,7 +49,7 @@ RESET lock_timeout;
 
 
 def roles_of(workers: Sequence[str]) -> str:
-    """Return the worker roles as a list of SQL identifiers. Raises CannotAdopt if there are none, or one is invalid."""
+    """Return the role names in `workers` quoted for a GRANT. Raises CannotAdopt if there are none or one is invalid."""
     if not workers:
         raise CannotAdopt(NAME_WORKERS)
     if any(not role or "\x00" in role or "$" in role or role.startswith("fencewatch_") for role in workers):
@@ -103,7 +103,10 @@ SELECT r.rolname, pg_has_role(r.oid, 'USAGE WITH ADMIN OPTION')
 
 
 def require_other_administrator(connection: psycopg.Connection[Any], *, workers: Sequence[str]) -> None:
-    """Raise CannotAdopt if a worker's role is a member of the administrator's, and so could act as table owner."""
+    """Raise CannotAdopt if a role in `workers` is a member of the connected administrator's role.
+
+    Such a worker could act as the work table's owner, and disable the triggers that enforce Fencewatch's rules.
+    """
     found = connection.execute(
         "SELECT rolname FROM pg_roles"
         " WHERE rolname = ANY (%s) AND NOT rolsuper AND pg_has_role(oid, current_user, 'MEMBER')",
@@ -117,7 +120,10 @@ def require_other_administrator(connection: psycopg.Connection[Any], *, workers:
 
 
 def require_schema(cursor: Any) -> None:
-    """Raise CannotAdopt unless fencewatch_owner can be allowed to create the view that replaces public.work_item."""
+    """Raise CannotAdopt if fencewatch_owner lacks CREATE on the schema public, and the current role cannot grant it.
+
+    Adoption needs that privilege to create the view that replaces the table public.work_item.
+    """
     cursor.execute(
         "SELECT has_schema_privilege('public', 'CREATE WITH GRANT OPTION')"
         " OR has_schema_privilege('public', 'public', 'CREATE')"
@@ -158,7 +164,7 @@ def with_owner_privileges(
 
 
 def hand_over(connection: psycopg.Connection[Any], *, workers: Sequence[str], say: locks.Say) -> None:
-    """Give the work table to fencewatch_owner, and the roles `workers` access to it. Raises CannotAdopt."""
+    """Make fencewatch_owner the work table's owner, and let the roles in `workers` use it. Raises CannotAdopt."""
     # The same changes as `script`, without its checks.
     body = f"IF NOT {IS_MOVED} THEN {_table(workers)} END IF; {_memberships(roles_of(workers))}"
 

@@ -1,4 +1,4 @@
-"""Read-only queries about a table to be adopted, and the checks that it must pass."""
+"""Read-only queries about an existing work table, and the checks that it must pass before it can be adopted."""
 
 import json
 import re
@@ -84,7 +84,7 @@ def names_of_ours(kind: str) -> dict[str, str]:
 
 
 def added_columns() -> list[str]:
-    """Return the names of the columns that an adoption adds."""
+    """Return the names of the columns that an adoption adds to an existing work table."""
     ours = [name.removeprefix("work_item.") for name in names_of_ours("column") if name.startswith("work_item.")]
     return [name for name in ours if name not in COLUMNS]
 
@@ -105,7 +105,7 @@ def our_constraints() -> dict[str, str]:
 
 
 def stage(cursor: Any) -> str:
-    """Return the adoption's stage: `untouched`, `begun`, `adopted`, or `own` if Fencewatch created the work table."""
+    """Return the work table's adoption stage: `untouched`, `begun`, `adopted`, or `own` if Fencewatch created it."""
     cursor.execute("SELECT to_regclass('fencewatch.work_item') IS NOT NULL")
     if not cursor.fetchone()[0] or placeholder.exists(cursor):
         return "untouched"
@@ -116,10 +116,11 @@ def stage(cursor: Any) -> str:
 
 
 def checks(workers: Iterable[str], *, only_roles: bool = False) -> str:
-    """Return a read-only SQL statement that raises an error listing every reason why the table cannot be adopted.
+    """Return read-only SQL that raises an error listing every reason why the work table cannot be adopted.
 
-    The checks are SQL so that the DBA's script rejects the same tables as the command. They cover the roles `workers`
-    and, unless `only_roles` is set, the table's definition. If those pass, every row is scanned too.
+    The checks are SQL so that `fencewatch adopt` and the script that it prints for a DBA reject the same tables. They
+    cover the database roles in `workers` and, unless `only_roles` is set, the table's definition. If those pass, every
+    row is scanned too.
     """
     given = {
         "workers": list(workers),
@@ -144,7 +145,7 @@ def checks(workers: Iterable[str], *, only_roles: bool = False) -> str:
 
 
 def inspect(cursor: Any, *, workers: Iterable[str], only_roles: bool = False) -> None:
-    """Run the adoption checks, and raise CannotAdopt with every obstacle, one per line."""
+    """Check that the work table can be adopted, and raise CannotAdopt with every obstacle, one per line."""
     try:
         with cursor.connection.transaction():
             cursor.connection.execute(checks(workers, only_roles=only_roles).encode())
@@ -153,7 +154,7 @@ def inspect(cursor: Any, *, workers: Iterable[str], only_roles: bool = False) ->
 
 
 def require_handed_over(cursor: Any, *, workers: Iterable[str]) -> None:
-    """Raise CannotAdopt unless fencewatch_owner owns the table and the workers are members of fencewatch_worker."""
+    """Raise CannotAdopt unless fencewatch_owner owns the work table and all `workers` belong to fencewatch_worker."""
     cursor.execute(
         "SELECT format('public.work_item belongs to %%s', pg_get_userbyid(relowner)) FROM pg_class"
         " WHERE oid = to_regclass('public.work_item') AND relowner <> 'fencewatch_owner'::regrole"
@@ -167,7 +168,7 @@ def require_handed_over(cursor: Any, *, workers: Iterable[str]) -> None:
 
 
 def readers(cursor: Any, *, workers: Iterable[str]) -> tuple[str, ...]:
-    """Return the roles with privileges on the table, except Fencewatch's roles and `workers`."""
+    """Return the roles with privileges on public.work_item, other than Fencewatch's own and those in `workers`."""
     cursor.execute(
         "SELECT DISTINCT CASE a.grantee WHEN 0 THEN 'PUBLIC' ELSE pg_get_userbyid(a.grantee) END"
         "  FROM (SELECT relacl AS acl FROM pg_class WHERE oid = 'public.work_item'::regclass"

@@ -52,9 +52,10 @@ def with_table_lock(
     before: Callable[[Any], None] = lambda cursor: None,
     table: str = "fencewatch.work_item",
 ) -> None:
-    """Run `step` in a transaction that locks the table exclusively, retrying on lock timeouts.
+    """Run `step` in a transaction that holds an exclusive lock on `table`, retrying after each lock timeout.
 
-    `before` runs in the same transaction, before the lock is taken. Raises CannotAdopt as `retry_locking` does.
+    `before` runs in the same transaction, before the lock is taken. Raises CannotAdopt, naming the blocking sessions,
+    if the lock is not obtained within TIMEOUT_SECONDS.
     """
 
     def attempt(milliseconds: int) -> None:

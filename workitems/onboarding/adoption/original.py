@@ -12,7 +12,7 @@ OUR_SETTINGS = ("fillfactor", "autovacuum_vacuum_scale_factor", "autovacuum_anal
 
 
 class Column(TypedDict):
-    """The attributes of a column that an adoption may change."""
+    """A work table column's attributes that an adoption may change, and that `adopt --undo` restores."""
 
     name: str
     not_null: bool
@@ -21,7 +21,7 @@ class Column(TypedDict):
 
 
 class Constraint(TypedDict):
-    """A CHECK or PRIMARY KEY constraint."""
+    """A CHECK or PRIMARY KEY constraint of the work table, recorded so that `adopt --undo` can restore it."""
 
     name: str
     kind: str  # as in pg_constraint.contype
@@ -30,7 +30,7 @@ class Constraint(TypedDict):
 
 
 class Grant(TypedDict):
-    """One privilege granted to one role."""
+    """One role's privilege on the work table or one of its sequences, recorded for `adopt --undo` to restore."""
 
     relation: str  # the table, or one of its sequences
     column: str | None
@@ -55,14 +55,14 @@ class Definition(TypedDict):
 
 
 class Original(Definition):
-    """The table's definition before adoption, which an undo restores. `assumed` describes each guessed part."""
+    """A work table's definition before adoption, for `adopt --undo` to restore. `assumed` lists any guesses made."""
 
     workers: list[str]
     assumed: list[str]
 
 
 def record() -> str:
-    """Return SQL that saves the table's definition for an undo. Run it after `fencewatch roles`, before any change."""
+    """Return SQL that saves the work table's definition for `adopt --undo`. Run it right after `fencewatch roles`."""
     query = textwrap.indent(sql("onboarding/adoption/original_definition.sql").rstrip(), " " * 8)
     return sql("onboarding/adoption/original.sql").replace(" {{definition}}", f"\n{query}")
 
@@ -84,12 +84,12 @@ def definition(cursor: Any, relation: str) -> Definition:
 
 
 def is_recorded(cursor: Any) -> bool:
-    """Return whether the table's pre-adoption definition is saved. It is deleted in the last step of an undo."""
+    """Return whether the work table's pre-adoption definition is saved. The last step of `adopt --undo` deletes it."""
     return bool(cursor.execute("SELECT to_regnamespace('fencewatch_original') IS NOT NULL").fetchone()[0])
 
 
 def read(cursor: Any, *, table: str) -> Original:
-    """Return the table's pre-adoption definition, saved or inferred, omitting grants whose role or object is gone."""
+    """Return the work table's pre-adoption definition, saved or inferred, less grants whose role or object is gone."""
     live, named = definition(cursor, table), definition(cursor, "public.work_item")
     workers = _workers(cursor, named)
     found: Original
@@ -122,14 +122,14 @@ def read(cursor: Any, *, table: str) -> Original:
 
 
 def save(cursor: Any, original: Original) -> None:
-    """Save the table's pre-adoption definition, so that an interrupted undo can resume from it."""
+    """Save the work table's pre-adoption definition, so that an interrupted `adopt --undo` can resume from it."""
     cursor.execute("CREATE SCHEMA IF NOT EXISTS fencewatch_original")
     cursor.execute(f"CREATE TABLE IF NOT EXISTS {RECORD} AS SELECT '{{}}'::jsonb AS definition")
     cursor.execute(f"UPDATE {RECORD} SET definition = %s::jsonb", [json.dumps(original)])
 
 
 def _workers(cursor: Any, named: Definition) -> list[str]:
-    """Return the roles given to `adopt --worker`. If they are not stored yet, infer them from the grants in `named`."""
+    """Return the roles given to `adopt --worker`. If none are stored, infer them from `named`, a table's definition."""
     if cursor.execute("SELECT to_regclass('fencewatch.adoption') IS NOT NULL").fetchone()[0]:
         cursor.execute("SELECT unnest(workers)::text FROM fencewatch.adoption")
         if listed := [name for (name,) in cursor.fetchall()]:
@@ -138,7 +138,7 @@ def _workers(cursor: Any, named: Definition) -> list[str]:
 
 
 def _given_later(cursor: Any, original: Original, *, live: Definition, view: Definition) -> list[Grant]:
-    """Return the grants that keep roles and sequences added since the adoption working after it is undone."""
+    """Return the extra grants that `adopt --undo` must make for roles and sequences added after the adoption."""
     had = {original["owner"], *(grant["role"] for grant in original["grants"] if grant["relation"] == "work_item")}
     given = {(grant["role"], grant["column"], grant["privilege"]) for grant in view["grants"]}
     given |= {
@@ -168,7 +168,10 @@ def _of_sequences(live: Definition) -> list[Grant]:
 
 
 def _likely_owner(cursor: Any, workers: list[str]) -> str:
-    """Guess the table's owner: the first worker with CREATE on the schema public, or else the database's owner."""
+    """Guess who owned the work table before adoption: the first of `workers` with CREATE on the schema public.
+
+    If none of those roles has that privilege, the guess is the database's owner.
+    """
     cursor.execute(
         "SELECT coalesce((SELECT w.name FROM unnest(%s::text[]) WITH ORDINALITY w (name, place)"
         "                   JOIN pg_roles r ON r.rolname = w.name"
@@ -192,7 +195,7 @@ def _with_owner(grants: list[Grant], former: str, owner: str) -> list[Grant]:
 
 
 def _guess(live: Definition, named: Definition, *, workers: list[str], owner: str) -> Original:
-    """Infer the table's pre-adoption definition when none was saved.
+    """Infer the work table's pre-adoption definition for `adopt --undo`, when none was saved.
 
     `live` is the table's current definition. `named` is that of public.work_item: the view with the original columns,
     or the table itself if the adoption has not moved it yet.

@@ -1,4 +1,4 @@
-"""The reports that list every change an adoption or an undo would make, before it makes any."""
+"""Builds the reports that list, in advance, every change that `fencewatch adopt` or `adopt --undo` would make."""
 
 import textwrap
 from collections import defaultdict
@@ -24,7 +24,7 @@ _LOG = (
 
 
 def plan(cursor: Any, *, workers: Sequence[str]) -> str:
-    """Return the adoption plan as readable text. Scans every row; the table must have passed the adoption checks."""
+    """Describe what adopting the work table would change. It must have passed the adoption checks. Scans every row."""
     asked = {
         "workers": list(workers),
         "known": list(inspection.COLUMNS),
@@ -54,7 +54,7 @@ def plan(cursor: Any, *, workers: Sequence[str]) -> str:
 
 
 def count_corrections(cursor: Any) -> tuple[int, dict[str, int]]:
-    """Return the table's row count, and how many rows adoption would fix for each defect, such as a missing lease."""
+    """Return the work table's row count, and how many rows adoption would fix per defect, such as a missing lease."""
     counts = ", ".join(f"count(*) FILTER (WHERE {changed})" for changed in NORMALISED.values())
     cursor.execute(f"SELECT count(*), {counts} FROM public.work_item b, LATERAL (SELECT {inspection.CORRECTED}) w")
     rows, *changed = cursor.fetchone()

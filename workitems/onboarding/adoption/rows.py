@@ -1,4 +1,4 @@
-"""The adoption's backfill: updates each existing row once, so that a trigger fills its new columns and fixes it."""
+"""Converts the existing rows of a table being adopted: each is updated once, so that a trigger fills and repairs it."""
 
 import json
 import time
@@ -82,7 +82,7 @@ SELECT (SELECT tenant_id FROM last), (SELECT operation_id FROM last), count(*) F
 
 
 def counted(normalised: Any) -> dict[str, int]:
-    """Return the JSON column `adoption.normalised` (fixed rows per defect) as a dict. Django may return it as text."""
+    """Return `normalised`, the number of rows that adoption fixed per defect, as a dict. Django may pass JSON text."""
     return dict(json.loads(normalised) if isinstance(normalised, str) else normalised)
 
 
@@ -97,7 +97,7 @@ def add_tenants(*, using: str) -> None:
 
 
 def backfill(*, using: str, say: Say) -> None:
-    """Fill the new columns of every unlocked row, in short transactions, and count the invalid rows that were fixed."""
+    """Fill the columns that adoption added to each unlocked row, in short transactions, and count the rows repaired."""
     total = 0
     after: tuple[str, str] | None = None
     batch = FIRST_BATCH
@@ -118,7 +118,7 @@ def backfill(*, using: str, say: Say) -> None:
 
 
 def next_batch(batch: int, took: float) -> int:
-    """Return the next batch size, to take about BATCH_SECONDS, given that the last batch took `took` seconds."""
+    """Return how many rows to convert next in about BATCH_SECONDS, if the last `batch` rows took `took` seconds."""
     return max(SMALLEST_BATCH, min(round(batch * BATCH_SECONDS / took), 2 * batch, LARGEST_BATCH))
 
 

@@ -51,7 +51,7 @@ SELECT format('ALTER VIEW public.work_item ALTER %I SET DEFAULT %s', a.attname, 
 
 
 def move(*, using: str, say: Say) -> None:
-    """Move the table into the schema fencewatch, leaving a security-invoker view with the old name and columns."""
+    """Move public.work_item into the schema fencewatch, and leave a security-invoker view with its name and columns."""
 
     def step(cursor: Any) -> None:
         names = columns(cursor)
@@ -76,14 +76,14 @@ def move(*, using: str, say: Say) -> None:
 
 
 def hide(cursor: Any, names: list[str]) -> None:
-    """Rename the user's own columns among `names` to `own_<name>`. The view public.work_item keeps the old names."""
+    """Rename each work table column in `names` that the user added to `own_<name>`. The view keeps the old names."""
     for name in names:
         if hidden(name) != name:
             cursor.execute(f"ALTER TABLE fencewatch.work_item RENAME {quoted(name)} TO {hidden(name)}")
 
 
 def add_columns(*, using: str, say: Say) -> None:
-    """Add the missing columns without rewriting the table, and the trigger that fills them from now on."""
+    """Add Fencewatch's columns to the table being adopted, without rewriting it, and a trigger that fills them."""
 
     def step(cursor: Any) -> None:
         wanted = template.read(cursor).columns
@@ -117,7 +117,7 @@ def add_columns(*, using: str, say: Say) -> None:
 
 
 def add_indexes(*, using: str, say: Say) -> None:
-    """Build Fencewatch's indexes concurrently, plus a temporary index on the rows that are not converted yet."""
+    """Build Fencewatch's indexes on the table being adopted, concurrently, and a temporary one on unconverted rows."""
     with transaction.atomic(using=using), connections[using].cursor() as cursor:
         wanted = template.read(cursor)
     create_index(
@@ -130,7 +130,7 @@ def add_indexes(*, using: str, say: Say) -> None:
 
 
 def finish_rows(*, using: str, say: Say) -> None:
-    """Convert the rows that the backfill missed, then validate that every row has an item_id.
+    """Convert the remaining rows of the table being adopted, then validate that every row has an item_id.
 
     Raises CannotAdopt if a row stays locked for TIMEOUT_SECONDS.
     """
@@ -159,7 +159,7 @@ def finish_rows(*, using: str, say: Say) -> None:
 
 
 def add_constraints(*, using: str, say: Say) -> None:
-    """Set Fencewatch's column defaults, add its constraints as NOT VALID, and rename the primary key."""
+    """Give the table being adopted Fencewatch's column defaults, primary key name and constraints (as NOT VALID)."""
 
     def step(cursor: Any) -> None:
         wanted = template.read(cursor)

@@ -14,7 +14,7 @@ from fencewatch.workitems.onboarding.adoption.steps import UNNUMBERED, finish_ro
 
 
 class _RowsUnconverted(Exception):
-    """A new tenant's row arrived just before the table was locked. Adoption must convert it and lock again."""
+    """A new tenant's row arrived just before an adoption locked the table. Adoption must convert it and lock again."""
 
 
 def switch_over(*, using: str, say: Say, workers: tuple[str, ...], others: tuple[str, ...]) -> None:
@@ -59,7 +59,7 @@ def switch_over(*, using: str, say: Say, workers: tuple[str, ...], others: tuple
 
 
 def catch_up(*, workers: Sequence[str], using: str = "owner", say: Say) -> None:
-    """Rerun `adopt` on an adopted table: grant access to new workers and readers, and add new columns to its view."""
+    """Update an already adopted table: grant access to new workers and readers, and add new columns to its view."""
 
     def step(cursor: Any) -> None:
         cursor.execute(
@@ -87,7 +87,7 @@ def catch_up(*, workers: Sequence[str], using: str = "owner", say: Say) -> None:
 
 
 def _make_identity(cursor: Any) -> None:
-    """Make item_id an identity column, and drop the adoption trigger that has numbered the rows so far."""
+    """Make the adopted table's item_id an identity column, and drop the temporary trigger that numbered its rows."""
     (next_item,) = cursor.execute("SELECT nextval('fencewatch.adopting_item')").fetchone()
     # The validated constraint UNNUMBERED proves this, so PostgreSQL does not read the rows.
     cursor.execute("ALTER TABLE fencewatch.work_item ALTER COLUMN item_id SET NOT NULL")

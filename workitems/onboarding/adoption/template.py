@@ -10,7 +10,7 @@ SCHEMA = "fencewatch_template"
 
 @dataclass(frozen=True)
 class Column:
-    """A column's definition. `default` is an SQL expression, or None."""
+    """The definition that a column must have in an adopted work table. `default` is an SQL expression, or None."""
 
     name: str
     type: str
@@ -22,7 +22,7 @@ class Column:
 
 @dataclass(frozen=True, kw_only=True)
 class Template:
-    """A table's columns in order, its constraint and index definitions by name, and its storage parameters."""
+    """The definition that an adopted work table must reach: columns, constraints, indexes and storage parameters."""
 
     columns: tuple[Column, ...]
     constraints: dict[str, str]

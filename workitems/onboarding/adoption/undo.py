@@ -57,7 +57,7 @@ SELECT c.relkind = 'v', pg_get_userbyid(c.relowner) = '{OUR_OWNER}', clock_times
 
 @dataclass(frozen=True, kw_only=True)
 class AdoptionState:
-    """The state of the adoption when the undo began."""
+    """How far an adoption had got when `adopt --undo` began, and the work table's original definition."""
 
     original: Original
     at: datetime
@@ -74,7 +74,7 @@ def undo(
     using: str = "owner",
     say: Say = print,
 ) -> None:
-    """Undo the adoption, or resume an interrupted undo. `say` receives the plan, the progress and the result.
+    """Undo a work table's adoption, or resume an interrupted undo. `say` receives the plan, progress and result.
 
     Without an `administrator` connection, the output ends with the SQL that a DBA must run. Raises CannotAdopt with the
     reasons; completed steps are kept for the next run.
@@ -119,7 +119,7 @@ def _reading(using: str) -> Iterator[Any]:
 
 
 def _inspect(cursor: Any, *, using: str) -> AdoptionState | None:
-    """Return the adoption's state, or None if it is undone. Raises CannotAdopt if this version cannot undo it."""
+    """Return how far the adoption got, or None if it is undone. Raises CannotAdopt if this release cannot undo it."""
     if wrong_format := formats.why_not_migrate(cursor):
         raise CannotAdopt(wrong_format)
     if (stage := cursor.execute(_STAGE).fetchone()) is None:
@@ -153,12 +153,12 @@ def _require_undoable(cursor: Any, found: AdoptionState) -> None:
 
 
 def _roles(found: AdoptionState) -> list[str]:
-    """Return the roles that an administrator must act as to restore the table's grants: its owner and each grantor."""
+    """Return the work table's original owner and grantors, whose roles an administrator needs to restore its grants."""
     return sorted({found.original["owner"], *(grant["grantor"] for grant in found.original["grants"])})
 
 
 def _require_privileges(administrator: psycopg.Connection[Any], cursor: Any, found: AdoptionState) -> None:
-    """Raise CannotAdopt if this administrator could not finish the undo."""
+    """Raise CannotAdopt if the role on the connection `administrator` lacks the privileges to finish `adopt --undo`."""
     cursor.execute(_PLACE)
     if administrator.execute(_PLACE).fetchone() != (here := cursor.fetchone()):
         raise CannotAdopt(f"--admin-url leads to another database than fencewatch.env, which names {here[0]}.")
@@ -167,7 +167,7 @@ def _require_privileges(administrator: psycopg.Connection[Any], cursor: Any, fou
 
 
 def _give_back(found: AdoptionState, *, using: str, say: Say) -> None:
-    """Run the steps of the undo that need no administrator."""
+    """Run the steps of `adopt --undo` that need no administrator, such as restoring the work table's definition."""
     if found.is_moved:
         _move_out(found, using=using, say=say)
     elif found.is_ours:
@@ -187,7 +187,10 @@ def _give_back(found: AdoptionState, *, using: str, say: Say) -> None:
 
 
 def _return_to_owner(found: AdoptionState, *, using: str, say: Say) -> bool:
-    """Try to restore the table's owner through a function left by a superuser's adoption. Return True if it worked."""
+    """Try to give the work table back to its original owner without an administrator, and return True if that worked.
+
+    This calls fencewatch_original.give_back(), an SQL function that exists if a superuser ran the adoption.
+    """
     answers: list[bool] = []
 
     def step(cursor: Any) -> None:
@@ -238,7 +241,7 @@ def _move_out(found: AdoptionState, *, using: str, say: Say) -> None:
 
 
 def _index_suspects(found: AdoptionState, *, using: str) -> None:
-    """On a long queue, index the rows that could block the undo, so that checking them holds the table lock briefly."""
+    """If many items are queued, index the rows that could block `adopt --undo`, so that its table lock stays brief."""
     _drop_index(using=using)
     with connections[using].cursor() as cursor:
         cursor.execute(
@@ -259,9 +262,10 @@ def _drop_index(*, using: str) -> None:
 def _hand_back(
     connection: psycopg.Connection[Any], found: AdoptionState, *, of_table: list[str], of_database: list[str], say: Say
 ) -> None:
-    """Restore the table's owner (`of_table`) and the database's privileges (`of_database`) in one transaction.
+    """Restore the work table's owner and the database's privileges in one transaction, as the end of `adopt --undo`.
 
-    `connection` is the administrator's. Denied `of_database` statements are printed for a superuser to run.
+    `of_table` and `of_database` are the SQL statements for each, and run on an administrator's `connection`. Any of
+    `of_database` that PostgreSQL denies are printed for a superuser to run.
     """
 
     def attempt(milliseconds: int) -> list[str]:

@@ -110,7 +110,7 @@ SELECT DISTINCT CASE WHEN r.rulename = '_RETURN' THEN pg_describe_object('pg_cla
 
 
 def dependents(cursor: Any, original: Original) -> list[str]:
-    """Return a message for each of the user's database objects that needs a view or column that the undo drops."""
+    """Return a message for each user-made database object that needs a view or column that `adopt --undo` drops."""
     theirs = {column["name"] for column in original["columns"]}
     cursor.execute(_DEPENDENTS, [sorted(ours("column") - theirs)])
     return [

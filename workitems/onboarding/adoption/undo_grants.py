@@ -1,4 +1,4 @@
-"""The SQL with which an undo restores the table's owner and the original privileges on the table and the database."""
+"""Builds the SQL with which `adopt --undo` restores the work table's owner and grants, and the database's grants."""
 
 import re
 from itertools import groupby
@@ -35,7 +35,7 @@ _SIGNING_IN = ", ".join(
 
 
 def interim(cursor: Any, original: Original) -> list[str]:
-    """Return SQL that restores the table's original grants, for the time until an administrator restores its owner."""
+    """Return SQL that restores the work table's pre-adoption grants for the time until its owner is restored too."""
     live = definition(cursor, "public.work_item")["grants"]
     return _revoked([grant for grant in live if grant["role"] not in (OUR_OWNER, backup.ROLE)]) + [
         statement for _, statement in _granted(original["grants"])
@@ -43,7 +43,7 @@ def interim(cursor: Any, original: Original) -> list[str]:
 
 
 def of_table(cursor: Any, original: Original) -> list[str]:
-    """Return the administrator's statements that restore the table's owner, and each grant by its original grantor."""
+    """Return an administrator's SQL to restore the work table's pre-adoption owner, and each grant as its grantor."""
     owner = quoted(original["owner"])
     statements = [f"ALTER TABLE public.work_item OWNER TO {owner}"]
     cursor.execute("SELECT has_schema_privilege(%s, 'public', 'CREATE')", [original["owner"]])
@@ -75,7 +75,7 @@ def _revoked(grants: list[Grant]) -> list[str]:
 
 
 def _granted(grants: list[Grant]) -> list[tuple[str, str]]:
-    """Return (grantor, GRANT statement) pairs, in the order of the original access control lists."""
+    """Turn `grants` into (grantor, GRANT statement) pairs, keeping the order of the original access control lists."""
     made = []
     for (relation, column, role, grantor, is_grantable), alike in groupby(
         grants, lambda g: (g["relation"], g["column"], g["role"], g["grantor"], g["is_grantable"])
@@ -90,7 +90,7 @@ def _granted(grants: list[Grant]) -> list[tuple[str, str]]:
 
 
 def of_database(cursor: Any, original: Original, *, keeps_log: bool) -> tuple[list[str], list[str]]:
-    """Return SQL that restores the database's pre-adoption privileges, and a note on each role membership kept."""
+    """Return SQL that restores the database's pre-adoption privileges, and a note on each role membership it keeps."""
     cursor.execute(
         "SELECT quote_ident(current_database()), ARRAY(SELECT rolname FROM pg_roles)::text[],"
         " has_database_privilege('public', current_database(), 'CONNECT'),"

@@ -29,7 +29,7 @@ def had_guard(cursor: Any) -> bool:
 
 
 def create(*, using: str) -> None:
-    """Create an empty work table, with triggers and policies, in place of the one that an undo removed. Idempotent."""
+    """Create an empty work table, with triggers and policies, after `adopt --undo` moved the user's out. Idempotent."""
 
     def make() -> None:
         with transaction.atomic(using=using), connections[using].cursor() as cursor:
@@ -54,7 +54,7 @@ def create(*, using: str) -> None:
 
 
 def remove(*, using: str) -> bool:
-    """Drop the empty work table that an earlier undo left behind. Return False if this is the first adoption."""
+    """Drop the empty work table that an earlier `adopt --undo` left behind. Return False on a first adoption."""
 
     def drop() -> None:
         with transaction.atomic(using=using), connections[using].cursor() as cursor:
@@ -80,7 +80,7 @@ def remove(*, using: str) -> bool:
 
 
 def catch_up(*, using: str) -> None:
-    """Prepare a table adopted again after an undo: replay migrations, and delete the tombstones of existing rows."""
+    """Prepare a work table that is being adopted again: replay migrations, and delete tombstones of rows that exist."""
     repeat_migrations(using=using)
     query = "DELETE FROM fencewatch.tombstone t USING fencewatch.item_key k WHERE k.op_digest = t.op_digest"
     execute(query, using=using)

@@ -1,4 +1,4 @@
-"""The undo's changes to the table itself: restoring its archived rows and its original definition."""
+"""The changes that `adopt --undo` makes to the work table: restoring its archived rows and its original definition."""
 
 import time
 from typing import Any
@@ -48,7 +48,7 @@ ORDER BY 1
 
 
 def archived(cursor: Any) -> int:
-    """Return the number of archived rows."""
+    """Return the number of work items that have been moved from the work table to the archive table."""
     return int(cursor.execute("SELECT count(*) FROM fencewatch.archived_item").fetchone()[0])
 
 
@@ -96,7 +96,7 @@ def bring_back(cursor: Any, *, most: int | None) -> int:
 
 
 def give_back(cursor: Any, original: Original) -> None:
-    """Restore the table's original definition and move it to the schema public. The caller must hold its lock."""
+    """Restore the work table's pre-adoption definition and move it to the schema public. The caller must lock it."""
     live = definition(cursor, TABLE)
     cursor.execute(
         f"SELECT pg_get_serial_sequence('{TABLE}', attname) FROM pg_attribute"
@@ -126,7 +126,7 @@ def _added(live: list[str], original: list[str], kind: str) -> list[str]:
 
 
 def _constraints(live: Definition, original: Original) -> list[str]:
-    """Return SQL that drops the constraints that the adoption added, and restores the table's original ones.
+    """Return SQL that drops the constraints that adoption added to the work table, and restores its original ones.
 
     If an added constraint equals an original one, it is renamed instead, which avoids validating every row again.
     """
@@ -153,7 +153,7 @@ def _constraints(live: Definition, original: Original) -> list[str]:
 
 
 def _columns(live: Definition, original: Original, *, shown: list[str]) -> list[str]:
-    """Return SQL that drops Fencewatch's columns, and restores the original columns' names and defaults."""
+    """Return SQL that drops Fencewatch's columns from an adopted table, and restores the others' names and defaults."""
     now = {column["name"]: column for column in live["columns"]}
     theirs = {column["name"]: column for column in original["columns"]}
     our_names = ours("column")  # columns that the user added after the adoption stay
@@ -170,7 +170,7 @@ def _columns(live: Definition, original: Original, *, shown: list[str]) -> list[
 
 
 def _settings(live: Definition, original: Original) -> list[str]:
-    """Return SQL that resets the storage parameters and sets the original ones again, in their original order."""
+    """Return SQL that restores the work table's pre-adoption storage parameters, in their original order."""
     now, was = (dict(one.split("=", 1) for one in table["settings"]) for table in (live, original))
     kept = {name: value for name, value in now.items() if name not in OUR_SETTINGS}
     wanted = {name: value for name, value in was.items() if name in OUR_SETTINGS or name in kept} | kept
@@ -179,7 +179,7 @@ def _settings(live: Definition, original: Original) -> list[str]:
 
 
 def to_validate(cursor: Any, original: Original) -> list[str]:
-    """Return the names of the constraints that were valid before the adoption and are now NOT VALID."""
+    """Return the names of the work table's constraints that were valid before its adoption and are now NOT VALID."""
     cursor.execute(
         "SELECT conname FROM pg_constraint WHERE conrelid = 'public.work_item'::regclass AND NOT convalidated"
     )

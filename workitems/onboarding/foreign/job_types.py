@@ -38,7 +38,10 @@ _KEYS = (
 
 @dataclass(frozen=True, kw_only=True)
 class Declared:
-    """A job type declared in the file. `row` holds its values for the table job_type, without URLs or secrets."""
+    """A job type that foreign workers run, as declared in a TOML file.
+
+    `row` holds its values for the database table job_type, without URLs or secrets.
+    """
 
     name: str
     row: Mapping[str, Any]
@@ -48,7 +51,7 @@ class Declared:
 
     @property
     def summary(self) -> str:
-        """A one-line description of the job type, printed when the file is validated."""
+        """A one-line description of this job type, printed when the TOML file that declares it is validated."""
         starts = [f"{key.removesuffix('_prefix')} {self.row[key]}…" for key in _PREFIXES if self.row[key]]
         target = next(words for words, letter in TARGETS.items() if letter == self.row["target"])
         parts = [" and ".join(starts) or "all other rows", f"target: {target}"]
@@ -64,7 +67,7 @@ class Declared:
 
 
 def read(path: Path) -> list[Declared]:
-    """Parse a job types file, resolving environment variables but opening no connection. Raises BadFile."""
+    """Parse a TOML file of job types, resolving environment variables but opening no connection. Raises BadFile."""
     top = Table.read(path)
     top.only(["job_types"], hints=dict.fromkeys(_KEYS, "It belongs under a line such as [job_types.refund]."))
     if "job_types" not in top:
@@ -81,7 +84,7 @@ def read(path: Path) -> list[Declared]:
 
 
 def declare(job_types: Sequence[Declared], *, using: str = "owner") -> list[str]:
-    """Replace all file-declared job types in the database with these, and return the names that changed.
+    """Store `job_types` in place of all job types that came from a TOML file, and return the names that changed.
 
     Each change is audited. Raises BadFile, before any change, if a job type in Python code has the same name.
     """
@@ -95,7 +98,7 @@ def declare(job_types: Sequence[Declared], *, using: str = "owner") -> list[str]
 
 
 def fingerprints(*, using: str = "reconciler") -> dict[str, str]:
-    """Return the hash of each job type's declaration, as stored from the TOML file, keyed by job type name."""
+    """Return the stored hash of each job type declaration that came from a TOML file, keyed by job type name."""
     query = "SELECT name, fingerprint FROM fencewatch.job_type WHERE operation_prefix IS NOT NULL"
     return dict(fetch_all(query, using=using))
 
@@ -119,7 +122,7 @@ def _job_type(tables: Table, name: str) -> Declared:
 
 
 def _columns(table: Table) -> dict[str, Any]:
-    """Return the job_type columns that a TOML table sets. fencewatch.declare_job_types supplies the defaults."""
+    """Return the job_type column values that one job type's TOML section sets. The database supplies the defaults."""
     target = TARGETS[table.choice("target", TARGETS)]
     row: dict[str, Any] = {key: _prefix(table, key) for key in _PREFIXES}
     row |= {key: unicodedata.normalize("NFC", table.text(key)) for key in (*_OWNERS, "runbook") if key in table}
@@ -152,7 +155,7 @@ def _prefix(table: Table, key: str) -> str:
 
 
 def _refuse_overlap(earlier: Declared, later: Declared) -> None:
-    """Raise BadFile if two job types' prefixes match the same rows, and neither is more specific than the other."""
+    """Raise BadFile if two job types match the same work items by their prefixes, and neither is more specific."""
     pairs = [(earlier.row[key], later.row[key]) for key in _PREFIXES]
     if not all(one.startswith(other) or other.startswith(one) for one, other in pairs):
         return

@@ -1,4 +1,4 @@
-"""Reconciles foreign workers' items: queries the URL or database that the job types file names, and gives a verdict.
+"""Reconciles foreign workers' items: queries the URL or database named in their job type's TOML file for a verdict.
 
 The evidence stored with a verdict contains only fixed strings and words from that file, never text from a response.
 """
@@ -50,7 +50,7 @@ _REQUEST = httpx.Request("GET", "/")  # the classifier is stricter with the resp
 
 @dataclass(frozen=True, kw_only=True)
 class LookUp:
-    """The `reconcile` section of a job type in the TOML file: where to look up an operation, and how to read the reply.
+    """Where to look up a foreign worker's operation, and how to read the reply: a job type's TOML section `reconcile`.
 
     `words` lists the target's own status values that mean `succeeded`, `refused` or `pending`.
     """
@@ -65,7 +65,7 @@ class LookUp:
 
     @classmethod
     def read(cls, table: Table) -> Self:
-        """Build an instance from a job type's `reconcile` section in the TOML file. Raises BadFile."""
+        """Parse `table`, the `reconcile` section of a job type that is declared in a TOML file. Raises BadFile."""
         table.only(_KEYS)
         source = source_in(table, ("url", "query"), ("tenant_id", "operation_id"))
         assert isinstance(source, Url | Query)
@@ -94,8 +94,8 @@ class LookUp:
     def ask(self, *, tenant_id: str, operation_id: str) -> Answer:
         """Query the target system for whether an operation happened, and return the verdict.
 
-        This does not wait for a call that may still be in flight. The database enforces that wait (`settle_time`)
-        later.
+        This does not wait for an earlier worker's call that may still be in flight. The database enforces that wait,
+        the job type's `settle_time`, later.
         """
         identifiers = {"tenant_id": tenant_id, "operation_id": operation_id}
         try:
@@ -121,7 +121,7 @@ class LookUp:
         return answer
 
     def _of_404(self, reply: httpx.Response, has_slash: bool) -> Answer:
-        """Return the verdict for an HTTP 404, which is `cannot_tell` if a proxy or a wrong path may have caused it."""
+        """Return the verdict of a lookup that got HTTP 404: `cannot_tell` if a proxy or wrong path may be the cause."""
         if self.not_found_text:
             if self.not_found_text.encode() not in reply.content:
                 return cannot_tell(answer="not found", but="the reply lacks the file's not_found_text")

@@ -34,7 +34,7 @@ _OLD_KEYWORDS = {"dependencies": "dependentRequired", "$recursiveRef": "$ref"}
 
 @dataclass(frozen=True, kw_only=True)
 class Payloads:
-    """The `payloads` section of a job type in the TOML file: where to fetch a payload, and how to validate it."""
+    """Where to fetch a foreign worker's payloads, and how to validate them: a job type's TOML section `payloads`."""
 
     source: Url | Query | Bucket
     strip_prefix: str
@@ -44,7 +44,7 @@ class Payloads:
 
     @classmethod
     def read(cls, table: Table) -> Self:
-        """Build an instance from a job type's `payloads` section in the TOML file. Raises BadFile."""
+        """Parse `table`, the `payloads` section of a job type that is declared in a TOML file. Raises BadFile."""
         table.only(_KEYS, hints={"hash_format": "Bytes, hex digits and base64 in payload_hash are all recognised."})
         kinds = ("url", "query", "bucket")
         source = source_in(table, kinds, ("tenant_id", "operation_id", "payload_ref"))
@@ -60,7 +60,7 @@ class Payloads:
         )
 
     def check(self, taken: TakenCheck) -> Checked:
-        """Fetch a payload and verify its size, hash and schema. The result contains no values from the payload."""
+        """Fetch a work item's payload, and verify its size, hash and schema. The result quotes none of its values."""
         reference = taken.payload_ref.removeprefix(self.strip_prefix)
         identifiers = {"tenant_id": taken.tenant_id, "operation_id": taken.operation_id, "payload_ref": reference}
         too_large = {"not_read": f"it is larger than {self.max_bytes:,} bytes"}
@@ -113,7 +113,7 @@ def _written_like(stored: bytes, digest: bytes) -> bytes:
 
 
 def _schema(table: Table) -> JsonSchema:
-    """Load a job type's JSON schema, given as a TOML table, a JSON string, or a path relative to the TOML file."""
+    """Load a job type's payload schema, given as a TOML table, a JSON string, or a path relative to the TOML file."""
     given = table.values["schema"]
     try:
         if not isinstance(given, str):

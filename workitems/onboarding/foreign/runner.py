@@ -56,7 +56,7 @@ class Runner(Thread):
         self._ends = Event()
 
     def run(self) -> None:
-        """Loop until `end` is called, then wait for the requests in flight."""
+        """Reconcile items and check payloads until `end` is called, then wait for the requests in flight."""
         while not self._ends.is_set() or self._busy.total():
             try:
                 self.step()
@@ -67,7 +67,7 @@ class Runner(Thread):
         connections.close_all()
 
     def end(self) -> None:
-        """Stop taking new work."""
+        """Tell this thread to start no more lookups or payload checks, and to exit when those in flight finish."""
         self._ends.set()
         self._results.put(None)
 
@@ -162,7 +162,7 @@ def _unanswered(taken: Taken, cause: str) -> Answer | payload_checker.Checked:
 
 
 def assign(*, using: str = "keeper") -> int:
-    """Give each unfinished row of foreign workers the job type whose prefixes it matches. Return the number changed."""
+    """Give each unfinished item of foreign workers the job type whose prefixes it matches. Return how many changed."""
     assigned = 0
     while count := fetch_value("SELECT fencewatch.assign_job_types(%s)", [ASSIGN_ROWS], using=using):
         assigned += count
@@ -170,7 +170,10 @@ def assign(*, using: str = "keeper") -> int:
 
 
 def keep_assigning(ends: Event) -> None:
-    """Repeat `assign`, with backoff up to an hour, to catch rows that were locked or uncommitted on earlier runs."""
+    """Keep assigning job types to foreign workers' items until `ends` is set, with pauses that grow to an hour.
+
+    The repeats catch rows that were locked or uncommitted on earlier passes.
+    """
     pause = 5.0
     while not ends.wait(pause):
         try:

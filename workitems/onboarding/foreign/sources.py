@@ -1,4 +1,4 @@
-"""The places from which foreign job types read outcomes and payloads: a URL, an SQL query or an S3 bucket.
+"""The sources from which Fencewatch reads the outcomes and payloads of foreign workers' items: URL, SQL query or S3.
 
 All are read-only and have a timeout. Only the type of an error is reported, because libraries' error messages may
 contain URLs, passwords and identifiers.
@@ -39,16 +39,16 @@ _BYTEA = psycopg.postgres.types["bytea"].oid
 
 
 class SourceError(Exception):
-    """The source gave no usable response. The message is shown to users, and contains no identifier or secret."""
+    """A URL, query or bucket gave no usable response. Users see the message, which has no identifier or secret."""
 
 
 class TooLarge(SourceError):
-    """The response exceeds its size limit."""
+    """The response from a URL, query or bucket exceeds its size limit."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class Url:
-    """A source that is read with an HTTP GET request, without redirects or proxies."""
+    """A URL from which an item's outcome or payload is read with an HTTP GET request, without redirects or proxies."""
 
     url: Template
     headers: Mapping[str, Template]
@@ -56,7 +56,7 @@ class Url:
 
     @classmethod
     def read(cls, table: Table, allowed: Collection[str], timeout: int) -> Self:
-        """Parse the TOML keys `url` and `headers`. `allowed` lists the valid placeholders. Raises BadFile."""
+        """Parse `url` and `headers` in a TOML section. `allowed` names the valid placeholders. Raises BadFile."""
         url, given = _url(table, "url", allowed), table.table("headers")
         headers = {name: Template.read(given, name, allowed) for name in given.values}
         for name, header in headers.items():
@@ -70,11 +70,11 @@ class Url:
 
     @property
     def placeholders(self) -> set[str]:
-        """The placeholder names used in the URL and the headers."""
+        """The names of the placeholders, such as `{operation_id}`, that this URL and its headers use."""
         return {name for template in (self.url, *self.headers.values()) for name in template.placeholders}
 
     def get(self, identifiers: Identifiers, *, limit: int) -> httpx.Response:
-        """Send the GET request and return the response, whatever its status. Raises NotSent or SourceError."""
+        """GET this URL for an item, and return the response, whatever its status. Raises NotSent or SourceError."""
         headers = httpx.Headers({"User-Agent": f"Fencewatch/{__version__}", "Accept": "application/json, */*;q=0.5"})
         headers.update({name: header.header(identifiers) for name, header in self.headers.items()})
         headers.update({"Accept-Encoding": "identity", "Cache-Control": "no-cache"})  # a cached 404 proves nothing
@@ -108,7 +108,7 @@ class Url:
 
 @dataclass(frozen=True, kw_only=True)
 class Query:
-    """A source that is read with a SELECT in a read-only transaction. `parameters` names the values of $1, $2, …."""
+    """A read-only SELECT that fetches an item's outcome or payload. `parameters` names the values of $1, $2, …."""
 
     database: Mapping[str, Any] = field(repr=False)
     statement: str
@@ -117,7 +117,7 @@ class Query:
 
     @classmethod
     def read(cls, table: Table, allowed: Collection[str], timeout: int) -> Self:
-        """Parse the TOML keys `database` and `query`. `allowed` lists the valid placeholders. Raises BadFile."""
+        """Parse `database` and `query` in a TOML section. `allowed` names the valid placeholders. Raises BadFile."""
         if "database" not in table:
             table.refuse("query", 'needs a database beside it, such as database = "${SHOP_DATABASE_URL}".')
         address = Template.read(table, "database").texts[0]
@@ -132,7 +132,7 @@ class Query:
 
     @property
     def placeholders(self) -> set[str]:
-        """The placeholder names used in the query."""
+        """The names of the placeholders, such as `:operation_id`, that this SQL query uses."""
         return set(self.parameters)
 
     def records(self, identifiers: Identifiers, *, most: int) -> tuple[list[Any], str]:
@@ -197,7 +197,7 @@ class Query:
 
 @dataclass(frozen=True, kw_only=True)
 class Bucket:
-    """A source that reads objects from S3 or a compatible server. Credentials come from boto3's default chain."""
+    """An S3 or compatible bucket from which items' payloads are read. Credentials come from boto3's default chain."""
 
     url: Template
     endpoint: str | None = field(repr=False)
@@ -205,7 +205,7 @@ class Bucket:
 
     @classmethod
     def read(cls, table: Table, allowed: Collection[str], timeout: int) -> Self:
-        """Parse the TOML keys `bucket` and `endpoint`. `allowed` lists the valid placeholders. Raises BadFile."""
+        """Parse `bucket` and `endpoint` in a TOML section. `allowed` names the valid placeholders. Raises BadFile."""
         url = Template.read(table, "bucket", allowed)
         if not _BUCKET.match(url.texts[0]):
             table.refuse(
@@ -216,7 +216,7 @@ class Bucket:
 
     @property
     def placeholders(self) -> set[str]:
-        """The placeholder names used in the object key."""
+        """The names of the placeholders, such as `{payload_ref}`, in the template for the S3 object key."""
         return set(self.url.placeholders)
 
     def payload(self, identifiers: Identifiers, *, limit: int) -> bytes | None:
@@ -272,7 +272,7 @@ def _url(table: Table, key: str, allowed: Collection[str]) -> Template:
 
 
 def _statement(table: Table, allowed: Collection[str]) -> tuple[str, tuple[str, ...]]:
-    """Rewrite each `:name` in the query as a new `$n`, so that PostgreSQL infers each occurrence's type separately."""
+    """Return a TOML section's SQL query with each `:name` made a new `$n`, whose type is then inferred separately."""
     parts: list[str] = []
     parameters: list[str] = []
     words: list[str] = []

@@ -1,4 +1,4 @@
-"""Template strings in the job types file: `${VARIABLE}` is an environment variable, `{name}` an item's identifier."""
+"""Templates in a TOML file of job types: `${VARIABLE}` is an environment variable, `{name}` an item's identifier."""
 
 import os
 import re
@@ -17,19 +17,19 @@ type Identifiers = Mapping[str, str]
 
 
 class NotSent(Exception):
-    """An item's identifier is unsafe to put in a request, as `../` is in a URL. The message does not quote it."""
+    """A request was not sent, because an item's identifier is unsafe in it, like `../` in a URL. It is never quoted."""
 
 
 @dataclass(frozen=True)
 class Template:
-    """A parsed template string: literal `texts`, with environment variables expanded, alternate with `placeholders`."""
+    """A parsed template, such as a URL with `{operation_id}` in it. Literal `texts` alternate with `placeholders`."""
 
-    texts: tuple[str, ...] = field(repr=False)
+    texts: tuple[str, ...] = field(repr=False)  # with environment variables already expanded
     placeholders: tuple[str, ...]
 
     @classmethod
     def read(cls, table: Table, key: str, allowed: Collection[str] = ()) -> Self:
-        """Parse the template string at a TOML key. `allowed` lists the valid placeholders. Raises BadFile."""
+        """Parse the template at `key` in a TOML section. `allowed` names the valid placeholders. Raises BadFile."""
         texts, placeholders = [""], []
         for place, part in enumerate(_MARK.split(table.text(key, most=2_000).strip())):
             if place % 2 == 0:
@@ -53,7 +53,7 @@ class Template:
         return text
 
     def url(self, identifiers: Identifiers) -> str:
-        """Render a URL with percent-encoded identifiers. Only `payload_ref` keeps its slashes. Raises NotSent."""
+        """Fill this URL template with percent-encoded identifiers; `payload_ref` keeps its slashes. Raises NotSent."""
 
         def write(name: str, before: str) -> str:
             value = identifiers[name]
@@ -86,7 +86,7 @@ class Template:
         return value
 
     def has_slash_in_path(self, identifiers: Identifiers) -> bool:
-        """Return whether an identifier in the URL's path contains a slash."""
+        """Return whether any of an item's `identifiers` that this template puts in a URL's path contains a slash."""
         return any(
             "/" in identifiers[name] and "?" not in "".join(self.texts[: place + 1])
             for place, name in enumerate(self.placeholders)

@@ -50,7 +50,7 @@ class Table:
 
     @classmethod
     def read(cls, path: Path) -> Self:
-        """Parse a file and return its root table."""
+        """Parse a TOML file and return its root table."""
         text = read_text(path)
         try:
             return cls(path, text, (), toml_text.parse(text))
@@ -63,7 +63,7 @@ class Table:
         return key in self.values
 
     def line(self, key: str = "") -> int:
-        """Return the line on which `key` is set. If it is not found, return that of the closest table that holds it."""
+        """Return the number of the TOML file's line that sets `key`, or else that of the closest enclosing table."""
         wanted, best = (*self.keys, key) if key else self.keys, (0, 1)
         for line, table, content in _statements(self.source):
             depth = _depth(wanted, table, content)
@@ -77,7 +77,7 @@ class Table:
         raise BadFile(f"{self.path}, line {self.line(key)}: {subject[:200]} {cause}") from None
 
     def only(self, known: Collection[str], *, hints: Mapping[str, str] | None = None) -> None:
-        """Raise BadFile for any key outside `known`. `hints` maps common mistakes to advice."""
+        """Raise BadFile if this TOML table has a key outside `known`. `hints` maps common mistakes to advice."""
         for key in self.values:
             if key not in known:
                 self.refuse(key, f"is not a known key. {(hints or {}).get(key) or _advice(key, known)}")
@@ -110,7 +110,7 @@ class Table:
         return values
 
     def choice(self, key: str, choices: Collection[str]) -> str:
-        """Return the value at `key` as one of `choices`, ignoring case and separators. The first is the default."""
+        """Match the value at `key` to one of `choices`, ignoring case and separators. The default is the first one."""
         value = self.get(key, str, next(iter(choices))).lower()
         found = [choice for choice in choices if re.sub(r"[\s_-]", "", value) == re.sub(r"[\s_-]", "", choice)]
         if not found:
@@ -176,7 +176,10 @@ def _keys_of(header: Any) -> Keys:
 
 
 def _depth(wanted: Keys, table: Keys, content: Any) -> int:
-    """Return how many leading parts of the key path `wanted` lead to the TOML statement `content` in `table`."""
+    """Return how many leading keys of the path `wanted` match a TOML statement, to find the line that sets a key.
+
+    `table` is the path of the TOML table that holds the statement, and `content` is the parsed statement.
+    """
     for depth, key in enumerate(wanted):
         if depth < len(table):
             if table[depth] != key:

@@ -71,7 +71,7 @@ SELECT r.oid, r.rolname, r.rolsuper FROM pg_roles r
 
 @dataclass(frozen=True)
 class Reader:
-    """A backup role, with the tables that it cannot read (`closed`) or reads only in part (`filtered`)."""
+    """A role meant for pg_dump, with the tables that it cannot read (`closed`) or reads only in part (`filtered`)."""
 
     name: str
     is_named: bool

@@ -18,7 +18,7 @@ from fencewatch.workitems.onboarding.project.host import job_modules
 
 @register()
 def check_jobs(**ignored: Any) -> list[CheckMessage]:
-    """Check that the project's job types import and are consistent, and report what their declarations lack."""
+    """Django system check: report job types that fail to import, are inconsistent, or have incomplete declarations."""
     try:
         jobs = registry.load(job_modules())
     except (BadJobType, ImproperlyConfigured) as error:
@@ -44,7 +44,7 @@ def check_options(**ignored: Any) -> list[CheckMessage]:
 
 @register(Tags.database)
 def check_database(*, databases: Sequence[str] | None = None, **ignored: Any) -> list[CheckMessage]:
-    """Check that the project can enqueue in its database. `manage.py migrate` runs this check too."""
+    """Django system check: verify that the project can enqueue jobs in its database. `manage.py migrate` runs it."""
     if options.DATABASE not in (databases or ()):
         return []
     try:
@@ -65,7 +65,7 @@ def check_database(*, databases: Sequence[str] | None = None, **ignored: Any) ->
 
 @register(Tags.database)
 def check_look_ups(*, databases: Sequence[str] | None = None, **ignored: Any) -> list[CheckMessage]:
-    """Warn of job types whose provider lookup is not yet known to find real effects. Reads only the database."""
+    """Django system check: warn of job types whose lookup is not yet known to find real effects. Calls no provider."""
     if options.DATABASE not in (databases or ()):
         return []
     try:

@@ -53,11 +53,11 @@ SELECT has_database_privilege(current_database(), 'CREATE')
 
 
 class CannotSetUp(FencewatchError):
-    """A precondition of the set-up is not met, and nothing was changed. The message gives the fix."""
+    """A precondition of `fencewatch setup` is not met, and nothing was changed. The message gives the fix."""
 
 
 def passwords(known: Mapping[str, str]) -> dict[str, str]:
-    """Return a password for each login role: the one in its DSN among the variables `known`, or a new random one."""
+    """Return a password for each Fencewatch login role: from its DSN in the variables `known`, or a new random one."""
     found = {}
     for role, variable in VARIABLES.items():
         address = conninfo_to_dict(known[variable]) if known.get(variable) else {}
@@ -97,13 +97,13 @@ def _server(host: str, port: str) -> str:
 
 
 def statements(project: Project | None, of_roles: Mapping[str, str], *, database: str) -> list[str]:
-    """Return SQL scripts that create the roles and let the project enqueue. Passwords appear only as hashes."""
+    """Return SQL that creates Fencewatch's roles and lets `project` enqueue. Passwords (`of_roles`) appear hashed."""
     producers = table_grants.of_producers(project, database=database) if project else []
     return [role_script(passwords=of_roles), table_grants.script(producers)]
 
 
 def connect(address: str) -> psycopg.Connection[Any]:
-    """Open an autocommit connection whose application_name keeps an upgrade from taking it for a running worker."""
+    """Open an autocommit connection, with an application_name that tells an upgrade that it is not a running worker."""
     return psycopg.connect(address, connect_timeout=5, autocommit=True, application_name=APPLICATION)
 
 
@@ -118,7 +118,7 @@ def administrator(at: Mapping[str, str]) -> psycopg.Connection[Any]:
 def become_owner(connection: psycopg.Connection[Any]) -> str:
     """Switch to the role fencewatch_owner for this transaction, and return the SQL that switches back.
 
-    An administrator who is not a superuser is granted the role until that SQL runs.
+    An administrator who is not a superuser is made a member of fencewatch_owner until the returned SQL runs.
     """
     undo = "SET LOCAL ROLE NONE"
     if connection.execute("SELECT pg_has_role('fencewatch_owner', 'SET')").fetchone() != (True,):
@@ -130,7 +130,7 @@ def become_owner(connection: psycopg.Connection[Any]) -> str:
 
 
 def is_prepared(variables: Mapping[str, str], project: Project | None) -> bool:
-    """Return whether every role exists, can log in and has its privileges, so that no administrator is needed."""
+    """Return whether all Fencewatch roles can log in and have their privileges, so set-up needs no administrator."""
     try:
         for variable in VARIABLES.values():
             connect(variables[variable]).close()
@@ -146,9 +146,9 @@ def is_prepared(variables: Mapping[str, str], project: Project | None) -> bool:
 def check(connection: psycopg.Connection[Any], *, knows_passwords: bool, upgrades: bool = False) -> str | None:
     """Raise CannotSetUp unless the administrator on `connection` can set Fencewatch up in this database.
 
-    Existing Fencewatch roles are accepted only with `knows_passwords`, and a database of the first release (data format
-    1) only with `upgrades`. Return the role that owns the database if the administrator must temporarily be granted it,
-    or else None.
+    Existing Fencewatch roles are accepted only with `knows_passwords`. A database of the first release (data format 1)
+    is accepted only with `upgrades`. If the administrator is neither a superuser nor the database's owner, return the
+    owner's role name, so that the caller can make the administrator a temporary member of that role. Else return None.
     """
     row = connection.execute(_ADMINISTRATOR).fetchone()
     assert row is not None
@@ -184,7 +184,7 @@ def check(connection: psycopg.Connection[Any], *, knows_passwords: bool, upgrade
 
 
 def require_sign_in(variables: Mapping[str, str]) -> None:
-    """Raise CannotSetUp if pg_hba.conf rejects one of the roles regardless of password. The roles need not exist."""
+    """Raise CannotSetUp if pg_hba.conf rejects a Fencewatch role regardless of password. The roles need not exist."""
     for variable in VARIABLES.values():
         try:
             connect(variables[variable]).close()
@@ -205,10 +205,10 @@ def commit(
     passwords: Mapping[str, str],
     before_commit: Callable[[], None] = lambda: None,
 ) -> list[str]:
-    """Run the set-up `scripts` and set the roles' `passwords` in one transaction. Return the server's notices.
+    """Run the SQL `scripts` and set Fencewatch's role `passwords` in one transaction. Return the server's notices.
 
-    The administrator is temporarily granted the role `as_member_of`. If the server rejects hashed passwords, they are
-    sent as plain text, or NotPrivate is raised if that would expose them.
+    The administrator on `connection` is temporarily made a member of the role `as_member_of`. If the server rejects
+    hashed passwords, they are sent as plain text, or NotPrivate is raised if that would expose them.
     """
 
     def change(set_passwords: plain_passwords.Setter) -> list[str]:
@@ -228,7 +228,7 @@ def run(
     as_member_of: str | None,
     then: Callable[[], None] = lambda: None,
 ) -> list[str]:
-    """Run the scripts in one transaction, temporarily as a member of `as_member_of`. Return the server's notices."""
+    """Run SQL `scripts` in one transaction, as a temporary member of the role `as_member_of`. Return server notices."""
     remarks: list[str] = []
     connection.add_notice_handler(lambda said: remarks.append(str(said.message_primary)))
     me = table_grants.quoted(connection.info.user)

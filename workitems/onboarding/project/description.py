@@ -19,7 +19,7 @@ _LIBPQ = ("dbname", "user", "password", "host", "port", "sslmode", "sslrootcert"
 
 @dataclass(frozen=True, kw_only=True)
 class Project:
-    """A Django project's database connection, role and model tables."""
+    """What `fencewatch setup` needs to know about a Django project: its database connection, role and model tables."""
 
     settings: str
     connection: dict[str, str]  # libpq parameters, including the password
@@ -31,7 +31,7 @@ class Project:
 
 
 def read(settings: str) -> Project:
-    """Describe the project with this settings module, in a subprocess. Raises ImproperlyConfigured if that fails."""
+    """Describe the Django project whose settings module is `settings`, in a subprocess. Raises ImproperlyConfigured."""
     asked = subprocess.run(
         [sys.executable, "-m", __name__, settings], capture_output=True, text=True, check=False, timeout=120
     )
@@ -42,7 +42,7 @@ def read(settings: str) -> Project:
 
 
 def describe(settings: str) -> Project:
-    """Describe the project that this process has loaded with `host.join`."""
+    """Return the database connection, role and tables of the Django project that this process has already loaded."""
     from django.apps import apps
 
     from fencewatch.workitems.conf import options
@@ -103,7 +103,7 @@ def _user_options(connection: Any) -> dict[str, str]:
 
 
 def main(settings: str) -> None:
-    """Print the project's description as JSON, or exit with a one-line error message."""
+    """Print a Django project's database connection, role and tables as JSON, or exit with a one-line error message."""
     from fencewatch.workitems.onboarding.project import host
 
     try:

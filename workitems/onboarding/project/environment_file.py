@@ -35,12 +35,12 @@ _SECRETS_OF = {
 
 
 def path() -> Path:
-    """Return the file's path: FENCEWATCH_ENV_FILE if set, or else fencewatch.env in the current directory."""
+    """Return FENCEWATCH_ENV_FILE if it is set, or else the path of fencewatch.env in the current directory."""
     return Path(os.environ.get("FENCEWATCH_ENV_FILE") or NAME)
 
 
 def read() -> dict[str, str]:
-    """Return the file's variables, or {} if there is no file. Raises ImproperlyConfigured with the faulty line."""
+    """Return the variables in fencewatch.env, or {} if it is missing. Raises ImproperlyConfigured for a faulty line."""
     try:
         return variables_of(_text())
     except (BadFile, BadText) as error:
@@ -64,7 +64,10 @@ def load(*, process: str = "") -> None:
 
 
 def keeper_process(arguments: Sequence[str] = ()) -> str:
-    """Return "keeper", or "keeper with job types" if it has a job types file. `load` picks the secrets by this name."""
+    """Return the process name that decides which secrets of fencewatch.env a keeper with these `arguments` loads.
+
+    It is "keeper with job types" if the keeper is given a TOML file of job types, and "keeper" otherwise.
+    """
     has_file = any(word.startswith("--j") for word in arguments) or "FENCEWATCH_JOB_TYPES" in read() | os.environ
     return "keeper with job types" if has_file else "keeper"
 

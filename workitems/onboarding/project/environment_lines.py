@@ -56,7 +56,7 @@ class Line:
 
 
 def lines_of(text: str) -> Iterator[Line]:
-    """Split the file's text into lines. Raises BadText."""
+    """Split the text of fencewatch.env into parsed lines. Raises BadText for a malformed line."""
     start, number = 0, 1
     while start < len(text):
         end = len(text) if (end := text.find("\n", start)) < 0 else end
@@ -71,7 +71,7 @@ def lines_of(text: str) -> Iterator[Line]:
 
 
 def variables_of(text: str) -> dict[str, str]:
-    """Return the FENCEWATCH_ variables that a text defines. The last assignment of a name wins. Raises BadText."""
+    """Return the FENCEWATCH_ variables in the text of fencewatch.env. A name's last assignment wins. Raises BadText."""
     lines = list(lines_of(text))
     is_earlier = any(map(is_earlier_heading, lines))
     is_by_hand = HEADING not in text
@@ -115,10 +115,10 @@ def spelled(value: str) -> str:
 
 
 def _as_earlier(line: Line, *, as_it_stands: bool) -> str | None:
-    """Return a line's value taken literally, as earlier releases read it, or None if today's syntax must apply.
+    """Return the value of a fencewatch.env line as earlier releases read it: literally, without unquoting.
 
-    That is the case if those releases rejected the line or, unless `as_it_stands`, if the value has quotes or invisible
-    characters, which they mistook for part of it.
+    Return None, so that today's syntax applies, if those releases rejected the line. Unless `as_it_stands` is set, also
+    return None for a value with quotes or invisible characters, which those releases mistook for part of the value.
     """
     if visible(line.before) != f"{line.name}=" or line.after.strip():
         return None
@@ -132,7 +132,7 @@ def _as_earlier(line: Line, *, as_it_stands: bool) -> str | None:
 
 
 def _value_of(line: Line, known: Mapping[str, str | None], *, room: int) -> str:
-    """Return a line's value, unquoted and with each `${NAME}` expanded from `known`. Raises BadText if invalid."""
+    """Return a fencewatch.env line's value, unquoted and with each `${NAME}` expanded from `known`. Raises BadText."""
     if _MEANT_FOR_US.match(line.name) and not re.fullmatch(rf"{PREFIX}[A-Z0-9_]+", line.name):
         raise BadText(f"a name begins with {PREFIX}, and has only capital letters, digits and underscores.")
     if "\n" in line.value:
@@ -189,5 +189,5 @@ def _unescaped(inner: str) -> str:
 
 
 def _invisible(value: str) -> str:
-    """Return the first invisible character other than a plain space, or an empty string."""
+    """Return the first invisible character in `value` other than a plain space, or an empty string."""
     return next((sign for sign in value if sign != " " and not (sign.isprintable() and visible(sign))), "")

@@ -61,7 +61,7 @@ def join(module: str) -> None:
 
 
 def job_modules() -> list[str]:
-    """Return the modules that define job types: `jobs.py` of each host project app, and those in JOB_MODULES."""
+    """Return the modules that define job types: `jobs.py` of each installed Django app, and those in JOB_MODULES."""
     if options.is_own_project():
         return list(options.JOB_MODULES)
     found = [

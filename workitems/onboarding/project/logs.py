@@ -1,4 +1,4 @@
-"""Logging inside a host project. Exception messages are omitted, because they may contain payload data."""
+"""Fencewatch's logging in a user's Django project. It omits exception messages, which may contain payload data."""
 
 import logging
 import re

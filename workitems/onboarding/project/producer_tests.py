@@ -52,14 +52,14 @@ class ProducerTests:
         )
 
     def test_another_intent_is_another_operation(self) -> None:
-        """Check that two different intents get different keys, so that neither is dropped."""
+        """Check that two different business requests get different idempotency keys, so that neither is dropped."""
         first, second = self._sent(intent=1), self._sent(intent=2)
         assert not {sent.operation_id for sent in first} & {sent.operation_id for sent in second}, (
             "Two intents have the same key, so the second would never run. Put what distinguishes them into the key."
         )
 
     def test_a_changed_payload_under_the_same_key_is_refused(self) -> None:
-        """Check that repeating an intent with a different payload results in a conflict, not a second operation."""
+        """Check that repeating a request with a different payload results in a conflict, not a second operation."""
         self._takes("changed")
         first, changed = self._sent(intent=1), self._sent(intent=1, changed=True)
         if {sent.operation_id for sent in first} != {sent.operation_id for sent in changed}:
@@ -97,7 +97,7 @@ class ProducerTests:
 
 @contextmanager
 def sent() -> Iterator[list[Sent]]:
-    """Record the operations that this process enqueues within the block, through job types or the protocol API."""
+    """Context manager that records each operation that this process enqueues in its block, by whichever API."""
     seen: list[Sent] = []
     of_protocol = sys.modules["fencewatch.workitems.protocol.enqueue"]  # the package has a function of this name
     submit, enqueue = producer.ask, of_protocol._enqueue

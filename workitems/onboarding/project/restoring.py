@@ -39,9 +39,10 @@ SELECT rolname FROM pg_roles
 
 
 def restore(dump: Path, at: Mapping[str, str], *, variables: Mapping[str, str], say: Callable[[str], Any]) -> None:
-    """Restore a dump, connecting with the administrator's parameters `at`. `variables` supplies new roles' passwords.
+    """Restore a pg_dump file as the administrator whose connection parameters are `at`.
 
-    Raises FencewatchError or psycopg.Error, in which case none of the dump's tables is restored.
+    `variables` supplies the passwords of any Fencewatch roles that must be created. Raises FencewatchError or
+    psycopg.Error, in which case none of the dump's tables is restored.
     """
     contents = _pg_restore("--list", dump.resolve()).splitlines()
     if not any(_OUR_SCHEMA in line for line in contents):
@@ -70,7 +71,7 @@ def restore(dump: Path, at: Mapping[str, str], *, variables: Mapping[str, str], 
 
 
 def _passwords(connection: psycopg.Connection[Any], variables: Mapping[str, str]) -> dict[str, str]:
-    """Return the passwords for new Fencewatch roles, or {} if the roles exist: another database may rely on theirs."""
+    """Return passwords for creating Fencewatch's roles, or {} if they exist, since another database may use them."""
     if connection.execute("SELECT FROM pg_roles WHERE rolname = 'fencewatch_migrator'").rowcount:
         return {}
     if missing := [name for name in database_setup.VARIABLES.values() if not variables.get(name)]:
@@ -83,7 +84,7 @@ def _passwords(connection: psycopg.Connection[Any], variables: Mapping[str, str]
 
 @contextmanager
 def _as_owners(connection: psycopg.Connection[Any], contents: Sequence[str]) -> Iterator[None]:
-    """Temporarily grant the administrator each role that owns an object in `contents`, the dump's table of contents."""
+    """Temporarily make the administrator a member of each role that owns an object listed in a dump's `contents`."""
     me = quoted(connection.info.user)
     lacking = {
         quoted(role): may_grant
@@ -105,7 +106,10 @@ def _as_owners(connection: psycopg.Connection[Any], contents: Sequence[str]) -> 
 
 @contextmanager
 def _our_schema(connection: psycopg.Connection[Any]) -> Iterator[None]:
-    """Create the schema fencewatch, and grant its functions' owners CREATE on it for a non-superuser's restore."""
+    """Create the schema fencewatch for a restore, and let its functions' owners create objects in it during the block.
+
+    A restore by an administrator who is not a superuser needs that privilege.
+    """
     connection.execute(
         "CREATE SCHEMA fencewatch AUTHORIZATION fencewatch_owner;"
         f" GRANT CREATE ON SCHEMA fencewatch TO {_OWNERS_OF_FUNCTIONS}".encode()

@@ -1,4 +1,4 @@
-"""Builds the GRANT statements that connect a host project's tables and role to Fencewatch's roles."""
+"""Builds the GRANT statements that let workers use a Django project's tables, and let the project enqueue jobs."""
 
 from collections.abc import Sequence
 

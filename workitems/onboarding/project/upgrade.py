@@ -1,4 +1,4 @@
-"""Hooks into the host project's `manage.py migrate`, so that it also migrates Fencewatch's tables, in tests too."""
+"""Hooks into a Django project's `manage.py migrate`, so that it also migrates Fencewatch's tables, in tests too."""
 
 import os
 import subprocess
@@ -20,7 +20,7 @@ OTHER_TEST_TENANT = "fencewatch-drill-test"  # never chosen as the default tenan
 
 
 def after_migrate(*, using: str, verbosity: int = 1, **ignored: Any) -> None:
-    """Handle post_migrate: migrate Fencewatch's tables in a subprocess, if fencewatch.env has the owner's DSN."""
+    """Handle post_migrate: migrate Fencewatch's tables in a subprocess, if fencewatch.env has the DSN for migrating."""
     if using != options.DATABASE or "FENCEWATCH_OWNER_DATABASE_URL" not in environment_file.read():
         return
     is_test = _is_test_database(connections[using])

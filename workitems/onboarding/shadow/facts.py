@@ -29,7 +29,7 @@ class Facts:
 
     @classmethod
     def read(cls, stored: Mapping[str, Any]) -> Self:
-        """Build an instance from stored JSON, ignoring fields that another release wrote."""
+        """Build the Celery application's `Facts` from stored JSON, ignoring fields that another release wrote."""
         known = {field.name for field in fields(cls)}
         found: dict[str, Any] = {
             name: tuple(value) if isinstance(value, list) else value for name, value in stored.items()

@@ -39,7 +39,7 @@ class Finding:
 
     @property
     def what(self) -> tuple[str, ...]:
-        """What went wrong: those of `ran_twice`, `overlapped`, `ended_late` and `lost` that are true."""
+        """The names of this finding's flags that are true, among `ran_twice`, `overlapped`, `ended_late` and `lost`."""
         return tuple(name for name in KINDS if getattr(self, name))
 
 
@@ -62,10 +62,10 @@ class Operation:
 
 
 def recognise(runs: Sequence[Run]) -> None:
-    """Fill in `message` for runs of a Celery task whose task-received event was missed, as just after a worker starts.
+    """Work out which broker message started each run of a Celery task whose task-received event was missed.
 
-    Such a run gets the broker message of another run of the same task id that ended without a Celery retry. Only a
-    retry would have sent a different message.
+    That happens just after a worker starts. Such a run gets the `message` of another run of the same task id that ended
+    without a Celery retry, because only a retry would have sent a different message.
     """
     ends = (Outcome.SUCCEEDED, Outcome.FAILED, Outcome.GONE, Outcome.PUT_BACK)
     known = [run for run in runs if run.message is not None and run.ran and run.outcome in ends]

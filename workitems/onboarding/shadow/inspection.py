@@ -1,4 +1,4 @@
-"""Queries Celery workers by remote control. It changes only one thing: task events are on while it runs."""
+"""Queries Celery workers by remote control. It changes only one thing: their task events are on while it runs."""
 
 import logging
 import re
@@ -41,7 +41,7 @@ class WorkerPoller(Thread):
         self._to_look_up: dict[str, list[str]] = {}
 
     def run(self) -> None:
-        """Poll the workers until `end` is called."""
+        """Poll the Celery workers for their settings and running tasks until `end` is called."""
         while not self._ends.is_set():
             try:
                 with self._app.connection_for_write(self._url) as connection:
@@ -70,7 +70,7 @@ class WorkerPoller(Thread):
         self._wakes.set()
 
     def look_up(self, running: dict[str, list[str]]) -> None:
-        """Schedule a check of whether these task ids, keyed by worker process, are still running."""
+        """Have this thread ask Celery workers whether the task ids in `running`, keyed by worker, are still running."""
         self._to_look_up = running
 
     def _poll(self, connection: Connection) -> None:
@@ -113,7 +113,7 @@ def facts_of(url: str, settings: Answers, tasks: dict[str, dict[str, str]]) -> F
         return None
 
     def values(setting: str) -> list[Any]:
-        """Return each worker's value of a setting, whose name may have a prefix such as CELERY_."""
+        """Return each Celery worker's value of a setting, whose name may have a prefix such as CELERY_."""
         return [value for one in settings.values() for name, value in one.items() if name.lower().endswith(setting)]
 
     options = [found for found in values("broker_transport_options") if isinstance(found, dict)]

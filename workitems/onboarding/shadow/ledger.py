@@ -92,7 +92,7 @@ class Ledger:
         self._close(found, Outcome.UNSEEN, at)
 
     def running_since(self, before: float) -> dict[str, list[str]]:
-        """Return the ids of the unfinished tasks that started before `before`, keyed by worker process."""
+        """Return the ids of the unfinished Celery tasks that started before the time `before`, keyed by worker."""
         found: dict[str, list[str]] = {}
         for task_id, run in self._running():
             began = run.times[BEGAN]
@@ -268,7 +268,7 @@ def _message(event: Mapping[str, Any]) -> int:
 
 
 def _process_died(event: Mapping[str, Any]) -> bool:
-    """Return whether a failure is a WorkerLostError, which some Celery versions name only in the traceback."""
+    """Return whether a Celery task failed with WorkerLostError, which some versions name only in the traceback."""
     last_line = str(event.get("traceback")).rstrip().rpartition("\n")[2]
     names = ("WorkerLostError", "billiard.exceptions.WorkerLostError")
     return str(event.get("exception")).startswith(names) or last_line.startswith(names)

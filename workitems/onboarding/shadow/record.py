@@ -33,7 +33,7 @@ def name_of(broker_url: str) -> str:
 
 
 class Record:
-    """The database writer for one Celery application. Input times are `time.monotonic` values."""
+    """Writes what `fencewatch shadow` sees in one Celery application to the database. Takes `time.monotonic` times."""
 
     def __init__(self, application: str) -> None:
         self._application = application
@@ -55,8 +55,8 @@ class Record:
     def report(self, facts: Facts, *, sees_all: bool, is_whole: bool) -> None:
         """Store a heartbeat of `fencewatch shadow` with its statistics, and resynchronise with the database clock.
 
-        `sees_all` is False while Celery's events arrive late, and `is_whole` if some were lost. Raises TakenOver if
-        another process now observes the application.
+        `sees_all` is False while Celery's events arrive late. `is_whole` is False if some events were lost. Raises
+        TakenOver if another process now observes the same Celery application.
         """
         asked_at = time.monotonic()
         clock = self._call("report_shadow", json.dumps(asdict(facts)), sees_all, is_whole)

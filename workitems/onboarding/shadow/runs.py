@@ -60,13 +60,13 @@ class Run:
 
     @property
     def seconds(self) -> float | None:
-        """The run's duration in seconds, or None if it is unknown."""
+        """How long this run of a Celery task took, in seconds, or None if that is unknown."""
         began, ended = self.times[BEGAN], self.times[ENDED]
         return None if began is None or ended is None else max(0.0, ended - began)
 
     @property
     def held_seconds(self) -> float | None:
-        """The seconds from the worker's receipt of the message to the end of the run, or None if unknown."""
+        """The seconds from a Celery worker's receipt of the task message to the end of this run, or None if unknown."""
         received, ended = self.times[RECEIVED], self.times[ENDED]
         return None if received is None or ended is None else max(0.0, ended - received)
 

@@ -38,7 +38,7 @@ class Receiver(EventReceiver):
         self._tick = tick
 
     def on_iteration(self) -> None:
-        """Call the periodic callback. Celery calls this at least once a second, even without events."""
+        """Let `fencewatch shadow` do its periodic work. Celery calls this at least once a second, even when idle."""
         self._tick()
 
     def _receive(self, body: Any, message: Any) -> None:
@@ -79,13 +79,13 @@ class Watcher:
             self._poller.end()
 
     def end(self) -> None:
-        """Ask the watcher to stop. Safe to call from a signal handler."""
+        """Ask this watcher to stop consuming Celery events. Safe to call from a signal handler."""
         self._ends = True
         if self._receiver is not None:
             self._receiver.should_stop = True
 
     def _receive(self) -> None:
-        """Consume events until the watcher is stopped or the connection breaks."""
+        """Consume Celery events until this watcher is stopped or the broker connection breaks."""
         with self._app.connection_for_read(self._url) as connection:
             errors: Any = (OperationalError, *connection.connection_errors, *connection.channel_errors)
             try:
@@ -152,7 +152,7 @@ class Watcher:
         self._write(sees_all=not is_behind)
 
     def _write(self, *, sees_all: bool) -> None:
-        """Store the new run counts and repeated or lost runs. After a database error, keep them for the next call."""
+        """Store new Celery run counts and repeated or lost runs. After a database error, keep them for a retry."""
         try:
             self._record.report(self._facts, sees_all=sees_all, is_whole=not self._missing)
             if self._unwritten is None:

@@ -42,7 +42,7 @@ class Clock:
 
 @dataclass(slots=True, eq=False)
 class Worker:
-    """A Celery worker process. `processed` is the task count in its heartbeats, and `begun` the task starts we saw."""
+    """A Celery worker process. `processed` is the task count that it reports; `begun` counts the starts we saw."""
 
     name: str
     pid: int
@@ -67,7 +67,7 @@ class Workers:
         """True if every task sends events. Otherwise lost events cannot be detected."""
 
     def of(self, event: Mapping[str, Any], *, now: float) -> Worker:
-        """Return the worker that sent an event, registering it if it is new, and mark it as alive."""
+        """Return the Celery worker that sent `event`, registering it if it is new, and mark it as alive."""
         key = str(event.get("hostname"))[:200], int(event.get("pid") or 0)
         worker = self._workers.get(key)
         processed = event.get("processed")
@@ -137,9 +137,9 @@ class Workers:
 
     @property
     def present(self) -> list[Worker]:
-        """The workers that are alive and not shutting down."""
+        """The Celery workers that are alive and not shutting down."""
         return [worker for worker in self._workers.values() if not worker.is_gone and not worker.said_goodbye]
 
     def heard(self) -> Callable[[str], float | None]:
-        """Return a function that gives a process's last event time, or None if it is dead or shutting down."""
+        """Return a function that gives a Celery worker's last event time, or None if it is dead or shutting down."""
         return {worker.process: worker.heard_at for worker in self.present}.get

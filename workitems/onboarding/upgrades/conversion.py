@@ -60,7 +60,7 @@ def _permissions(cursor: Any, schema: str) -> set[tuple[str, str]]:
 
 
 def _settle_permissions(cursor: Any, *, had: set[tuple[str, str]], first: set[tuple[str, str]]) -> None:
-    """After an upgrade from the first release, restore the roles' earlier permissions (`had`), and add the new ones.
+    """After an upgrade from the first release, give dashboard roles the permissions they `had`, plus the new defaults.
 
     The migrations have granted every default permission, without audit entries. That is reverted, also without entries.
     Then the defaults that the first release lacked, including those of migration 0001 (`first`), are granted with audit

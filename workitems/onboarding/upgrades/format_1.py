@@ -99,7 +99,7 @@ def about_script(new_passwords: Mapping[str, str]) -> str:
 
 
 def storable(variables: Mapping[str, str]) -> dict[str, str]:
-    """Return the variables whose values fencewatch.env can hold."""
+    """Return those of `variables` whose values can be written on one line of fencewatch.env."""
     return {name: value for name, value in variables.items() if environment_file.can_hold(value)}
 
 
@@ -119,7 +119,7 @@ def forget_search_paths(variables: Mapping[str, str]) -> None:
 
 @contextmanager
 def _transaction(at: Mapping[str, str]) -> Iterator[Any]:
-    """Connect to `at` as Django's database alias `owner`, and open a transaction that migrations also run in."""
+    """Open an upgrade's transaction on the database `at`, as Django's alias `owner`, so that migrations share it."""
     options = {name: value for name, value in at.items() if name != "dbname"}
     database = {
         "ENGINE": "django.db.backends.postgresql",

@@ -1,4 +1,4 @@
-"""The database objects that the first release (data format 1) created. The upgrade takes any other for the user's."""
+"""Lists the database objects of the first release (data format 1). An upgrade treats any other object as the user's."""
 # ruff: noqa: SIM905 - as lists of strings, these would fill pages
 
 TABLES = """

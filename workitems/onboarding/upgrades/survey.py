@@ -65,7 +65,10 @@ def require_others_known(variables: Mapping[str, str]) -> None:
 
 
 def _detect(connection: psycopg.Connection[Any]) -> tuple[bool, bool]:
-    """Return (the database is of the first release, the check could run as fencewatch_owner and so is reliable)."""
+    """Return two flags: whether the database is of the first release, and whether that answer is reliable.
+
+    It is reliable only if the check could run as the role fencewatch_owner.
+    """
     with connection.transaction(force_rollback=True):
         try:
             with connection.transaction():

@@ -1,4 +1,4 @@
-"""Switches a job type's idempotency keys to UUIDs. After an upgrade, job types keep the older key format until then."""
+"""Switches a job type's idempotency keys to UUIDs. After an upgrade, each keeps its older key format until switched."""
 
 from fencewatch.workitems.cluster.sharding import metadata_sync
 from fencewatch.workitems.db import shards

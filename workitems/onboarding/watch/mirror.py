@@ -1,4 +1,4 @@
-"""The mirror of `fencewatch watch`: a copy of the user's work table in an embedded database, for the dashboard.
+"""Keeps the copy of the user's work table that the dashboard of `fencewatch watch` reads, in an embedded database.
 
 That database exists only while the command runs. The triggers that enforce Fencewatch's rules are disabled in it,
 because the copied rows need not obey them.
@@ -113,7 +113,7 @@ UNLISTED = "unlisted"  # the `flaw` of rows that exceed the listing limit of the
 
 
 class Mirror:
-    """Writes the local copy of the watched table. Needs a superuser's autocommit connection to a new database."""
+    """Copies the table that `fencewatch watch` observes to a new database, on a superuser's autocommit connection."""
 
     def __init__(self, connection: psycopg.Connection[Any], *, longest_claim_seconds: int) -> None:
         self._connection = connection
@@ -161,12 +161,15 @@ class Mirror:
             execute("ANALYZE fencewatch.work_item, fencewatch.item_key, fencewatch.tenant, fencewatch.tenant_key")
 
     def record_error(self, cause: str) -> None:
-        """Store the reason why the last scan failed, for the dashboard. The mirrored rows stay unchanged."""
+        """Store why the last scan of the watched table failed, for the dashboard. Copied rows stay unchanged."""
         self._connection.execute("UPDATE fencewatch.watch_status SET fault = %s", [cause])
 
 
 def _counts(scan: Scan) -> dict[Group, tuple[int, float | None]]:
-    """Count the watched rows that are malformed or too many to list, with the oldest time, by tenant and state."""
+    """Count the watched table's rows that are malformed, or too many for the dashboard to list one by one.
+
+    Each group of tenant, state and defect maps to its number of rows and their oldest `updated_at`.
+    """
     found = {group: count for group, count in scan.counts.items() if group.flaw}
     listed = Counter((row.tenant_id, row.state) for row in scan.rows.values())
     more: dict[Group, tuple[int, float | None]] = {}

@@ -81,7 +81,7 @@ class Row(NamedTuple):
 
     @property
     def key(self) -> Key:
-        """The row's tenant id and operation id."""
+        """The pair that identifies this row of the watched table: its tenant id and operation id."""
         return self.tenant_id, self.operation_id
 
     def needs_attention(self, *, at: float) -> bool:
@@ -104,7 +104,7 @@ class Group(NamedTuple):
 
 @dataclass(kw_only=True)
 class Scan:
-    """The result of one scan of the table, which may be incomplete."""
+    """The rows and counts that one scan by `fencewatch watch` has read from a work table. It may be incomplete."""
 
     table: Table
     at: float  # the source's clock at the beginning; on a replica that lags, the time of its last commit
@@ -124,7 +124,7 @@ _EARLIEST, _LATEST = 946_684_800.0, 221_845_305_600.0
 
 
 class Reader:
-    """Scans the watched table, adapting its slice size and strategy from one scan to the next."""
+    """Scans the work table for `fencewatch watch` in small queries, adapting their size and strategy between scans."""
 
     def __init__(self, source: Source, names: Names, *, limits: Mapping[str, int] = LIMITS) -> None:
         self._source, self._names, self._limits = source, names, limits
@@ -161,13 +161,13 @@ class Reader:
         return not self._last or rows <= max(self._last.table.pages, LARGEST) * ROWS_OF_PAGE
 
     def _lasting_bounds(self) -> dict[str, float]:
-        """Return how old a failed row may be to get listed, if the last scan found more than can be listed."""
+        """Return an age limit for the failed rows that the next scan fetches, or {} if the last had room for all."""
         failed = [row for row in self._last.rows.values() if row.state == State.FAILED_TERMINAL] if self._last else []
         is_full = len(failed) == self._limits[State.FAILED_TERMINAL]
         return {State.FAILED_TERMINAL: max(map(_rank, failed)) + 0.001} if is_full else {}
 
     def _has_index(self, table: Table) -> bool:
-        """Return whether the planner can read the unfinished rows in key order without a filter or a sort."""
+        """Return whether an index yields the watched table's unfinished rows in key order, with no filter or sort."""
         if not all(column.is_not_null for column in table.key):
             return False
         key = ", ".join(column.quoted for column in table.key)
@@ -294,7 +294,7 @@ SELECT (SELECT json_agg(json_build_array(CASE WHEN octet_length(tenant_id) <= 12
         }
 
     def _add(self, scan: Scan, rows: Iterable[Row]) -> None:
-        """Add rows to `scan`, then trim each state to the maximum number of rows that the dashboard lists for it."""
+        """Add the watched table's `rows` to `scan`, then drop any beyond the number the dashboard lists per state."""
         new = {row.key: row for row in rows}
         scan.rows |= new
         for state in {row.state for row in new.values()}:

@@ -33,11 +33,11 @@ _CONNECTION = {
 
 
 class CannotWatch(FencewatchError):
-    """The URL, the table or an option is unsuitable for watching. The message gives the reason."""
+    """The URL, table or option given to `fencewatch watch` is unsuitable. The message gives the reason."""
 
 
 class Stopped(Exception):
-    """The command is shutting down, so no further statement may be sent."""
+    """`fencewatch watch` is shutting down, so no further statement may be sent to the watched database."""
 
 
 def parse_url(url: str) -> dict[str, str]:
@@ -66,8 +66,8 @@ def cause_of(error: Exception) -> str:
 
 
 def pause_after(seconds: float) -> float:
-    """Return how long to pause after `seconds` of work, to limit the load. Capped, as a suspend inflates `seconds`."""
-    return PAUSE_FACTOR * min(seconds, LONGEST_SECONDS + 1)
+    """Return how long to pause after `seconds` of work, to limit the load on the watched database."""
+    return PAUSE_FACTOR * min(seconds, LONGEST_SECONDS + 1)  # capped: a suspended machine inflates `seconds`
 
 
 class Source:
@@ -101,12 +101,12 @@ class Source:
             self._free_at = time.monotonic() + pause_after(self.last_seconds)
 
     def rest(self, *, seconds: float = 0.0) -> None:
-        """Sleep until the throttle allows the next statement, and at least `seconds`. Raises Stopped on shutdown."""
+        """Sleep for `seconds`, or longer if the pause after the last query is not over. Raises Stopped on shutdown."""
         if self._ends.wait(max(seconds, self._free_at - time.monotonic())):
             raise Stopped
 
     def close(self) -> None:
-        """Close the connection, if there is one."""
+        """Close the connection to the watched database, if one is open."""
         if self._connection is not None:
             self._connection.close()
             self._connection = None
@@ -127,7 +127,7 @@ class Source:
 def _in_one_trip(
     connection: psycopg.Connection[Any], statement: Any, values: Sequence[Any], settings: Mapping[str, str]
 ) -> list[Any]:
-    """Pipeline the whole transaction, so that the server never holds it open while waiting for this process."""
+    """Pipeline BEGIN, `statement` and COMMIT, so that the server never waits for this process inside a transaction."""
     with connection.pipeline():
         connection.execute("BEGIN ISOLATION LEVEL READ COMMITTED READ ONLY")
         connection.execute(

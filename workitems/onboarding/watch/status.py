@@ -29,7 +29,7 @@ _NEED_NO_OPERATOR = (State.QUEUED, State.FAILED_TERMINAL)
 
 @dataclass(frozen=True)
 class Count:
-    """A count of watched rows in one state that are malformed, or too many to list. `flaw` says which."""
+    """The number of rows in one state of a watched table that are malformed, or too many to list. `flaw` says which."""
 
     state: str
     flaw: str
@@ -38,7 +38,7 @@ class Count:
 
     @property
     def may_hide_problems(self) -> bool:
-        """True if some of these rows may need an operator, although the dashboard's overview does not flag them."""
+        """True if rows in this count may need an operator, although the dashboard's overview does not flag them."""
         return self.flaw in (*NOT_LISTED, "no_attempts") or (
             self.flaw == UNLISTED and self.state not in _NEED_NO_OPERATOR
         )
@@ -85,11 +85,11 @@ class Status:
 
     @property
     def stamp(self) -> str:
-        """A string that changes whenever the displayed status changes."""
+        """A string that changes whenever the scan status that the dashboard shows for the watched table changes."""
         return repr((replace(self, age_seconds=0), self.is_stale))
 
     def corrected(self, overview: Overview) -> Overview:
-        """Adjust the dashboard's overview for a watched table: count unlisted rows too, and omit rates (no history)."""
+        """Adjust the dashboard's overview for a watched table: count its unlisted rows too, and omit rates."""
         unlisted = {count.state: count for count in self.counts if count.flaw == UNLISTED}
         cut = {*unlisted, *(("stalled", "without_progress") if State.CLAIMED in unlisted else ())}
 
@@ -103,10 +103,10 @@ class Status:
             return replace(of, count=of.count + more.items, oldest_at=oldest, oldest_seconds=seconds, begun=None)
 
         causes = tuple(replace(one, is_cut=one.state in cut or not self.is_complete) for one in overview.causes)
-        return replace(overview, tiles=tuple(map(tile, overview.tiles)), causes=causes, rates=None)
+        return replace(overview, tiles=tuple(map(tile, overview.tiles)), causes=causes, rates=None)  # no history
 
 
 def status() -> Status:
-    """Return the status of the watched table's latest scan. Row-level security must already identify the user."""
+    """Return the status of the watched table's latest scan. The dashboard user's signed context must already be set."""
     counts = [Count(*count) for count in fetch_all(_COUNTS, using=DASHBOARD)]
     return Status(*fetch_row(_STATUS, using=DASHBOARD), counts)  # type: ignore[call-arg]

@@ -59,7 +59,7 @@ _PART = r'(?:"(?:[^"]|"")+"|[^\s."]+)'
 
 @dataclass(frozen=True, kw_only=True)
 class Names:
-    """How a watched table's names map to Fencewatch's: `columns` from ours to the table's, `states` the other way."""
+    """The user's names in a watched table. `columns` maps Fencewatch's names to theirs; `states` maps the other way."""
 
     table: str = "work_item"
     columns: Mapping[str, str] = field(default_factory=dict)
@@ -68,7 +68,7 @@ class Names:
 
 
 def names_of(table: str, *, columns: Sequence[str] = (), states: Sequence[str] = (), time_zone: str = "") -> Names:
-    """Parse the --column and --state options, which have the form STANDARD=YOURS. Raises CannotWatch."""
+    """Parse the --column and --state options of `fencewatch watch`, of the form STANDARD=YOURS. Raises CannotWatch."""
     of_columns = _pairs("--column", columns, list(COLUMNS))
     of_states = [(yours, usual) for usual, yours in _pairs("--state", states, list(State))]
     for option, pairs in (("--column", of_columns), ("--state", of_states)):
@@ -99,7 +99,7 @@ class Column:
 
 @dataclass(frozen=True, kw_only=True)
 class Table:
-    """A watched table. `columns` maps standard names to the columns that exist."""
+    """The work table that `fencewatch watch` observes. `columns` maps Fencewatch's column names to its own columns."""
 
     name: str  # with its schema, quoted for SQL
     pages: int  # of its largest partition
@@ -109,17 +109,17 @@ class Table:
 
     @property
     def absent(self) -> list[str]:
-        """The standard columns that the table lacks."""
+        """The names of Fencewatch's standard work item columns that this watched table lacks."""
         return [name for name in COLUMNS if name not in self.columns]
 
     @property
     def key(self) -> list[Column]:
-        """The columns that identify a row."""
+        """The columns that identify a row of this watched table: its tenant id, if it has one, and its operation id."""
         return [self.columns[name] for name in ("tenant_id", "operation_id") if name in self.columns]
 
     @property
     def unfinished(self) -> str:
-        """The SQL condition for rows that have not succeeded. It is also the predicate of the suggested index."""
+        """The SQL condition for this table's rows that have not succeeded, used in scans and in the suggested index."""
         state = self.columns["state"]
         done = ", ".join(_literal(yours) for yours, usual in self.states.items() if usual == State.SUCCEEDED)
         condition = f"{state.quoted} NOT IN ({done})"
@@ -133,7 +133,7 @@ class Table:
 
     @property
     def selected(self) -> str:
-        """A SELECT list that renames the columns to Fencewatch's. Times are Unix seconds; an unknown state is NULL."""
+        """A SELECT list that renames this table's columns to ours. Times are Unix seconds; unmapped states are NULL."""
         own = f"{self.columns['state'].quoted}::text"
         arms = " ".join(f"WHEN {_literal(yours)} THEN '{usual}'" for yours, usual in self.states.items())
         values = {name: self._value(name) for name in COLUMNS} | {"state": f"CASE {own} {arms} END", "own_state": own}
@@ -153,7 +153,7 @@ class Table:
 
 
 def inspect(source: Source, names: Names) -> Table:
-    """Find the table and validate its columns, states and key. Raises CannotWatch or psycopg.Error."""
+    """Find the table to watch, and validate its columns, states and key. Raises CannotWatch or psycopg.Error."""
     as_sql = names.table if re.fullmatch(rf"{_PART}(\.{_PART})?", names.table) else None
     try:
         found = source.read(_FIND, [as_sql, names.table], {"TimeZone": names.time_zone or "UTC"})
