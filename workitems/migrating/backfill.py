@@ -94,7 +94,7 @@ class Backfill(OnlineOperation):
 
 
 def drop_triggers(cursor: Any) -> None:
-    """Drop the temporary triggers that fill backfilled columns. Adoption calls this; other installs use clear.sql."""
+    """Drop the temporary triggers that fill backfilled columns. Except in an adoption, clear.sql drops them."""
     cursor.execute(
         "SELECT oid::regprocedure::text FROM pg_proc"
         " WHERE pronamespace = 'fencewatch'::regnamespace AND proname ~ '^backfill_.*_[0-9]+$'"

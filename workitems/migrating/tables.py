@@ -112,7 +112,7 @@ def create_index(name: str, statement: str, *, using: str) -> bool:
 
 
 def with_archive(table: str) -> tuple[str, ...]:
-    """Return a tuple with a table's qualified name. For `work_item`, it also names the table of archived items."""
+    """Return a tuple of qualified table names: `table`, plus the archive table if `table` is `work_item`."""
     return tuple(f"fencewatch.{name}" for name in ((table, "archived_item") if table == "work_item" else (table,)))
 
 

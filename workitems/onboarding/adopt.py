@@ -83,7 +83,7 @@ class Adopt(SetupSteps):
         )
 
     def _inspect(self, connection: psycopg.Connection[Any], workers: list[str]) -> bool:
-        """Check that the work table can be adopted, and print the planned changes. Return False if already begun."""
+        """Check that the work table can be adopted. If no adoption has begun, print the plan and return True."""
         try:
             with hand_over.with_owner_privileges(connection, keep=False), connection.cursor() as cursor:
                 stage = inspection.stage(cursor)

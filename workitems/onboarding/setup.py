@@ -146,7 +146,7 @@ class Setup(SetupSteps):
         return variables
 
     def _place(self, admin_url: str | None, project: Project | None, owners: list[str]) -> dict[str, str]:
-        """Return set-up's connection parameters: from `admin_url`, `project`, or else the first DSN in `owners`."""
+        """Return connection parameters from `admin_url`, or else from `project`, or else from the DSN `owners[0]`."""
         if admin_url is None:
             if project is not None:
                 return project.connection

@@ -3,7 +3,7 @@
 Start with `adopt` below; `undo` reverses it. The table moves into the schema fencewatch, and a view keeps the old name.
 Columns are added without a table rewrite, and are filled by a trigger and a batched backfill. Indexes are built
 concurrently. The table then matches migration 0001, so the later migrations run as usual. Finally, one short
-transaction (the switchover) installs the guard, policies and privileges, and the constraints are validated.
+transaction (the switchover) installs the triggers, policies and privileges. Then the constraints are validated.
 """
 
 from collections.abc import Iterable
@@ -30,14 +30,14 @@ FIRST_MIGRATION = "0001_tables"
 
 @dataclass(frozen=True, kw_only=True)
 class Report:
-    """The progress of an adoption. `rows` counts converted rows; `normalised` counts fixes to invalid rows, by kind."""
+    """The progress of an adoption."""
 
     started_at: datetime
     flipped_at: datetime | None
     finished_at: datetime | None
     workers: tuple[str, ...]
-    rows: int
-    normalised: dict[str, int]
+    rows: int  # the number of rows converted
+    normalised: dict[str, int]  # the number of invalid rows repaired, by kind of repair
 
 
 def report(*, using: str = "owner") -> Report | None:

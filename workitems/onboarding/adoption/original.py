@@ -62,7 +62,10 @@ class Original(Definition):
 
 
 def record() -> str:
-    """Return SQL that saves the work table's definition for `adopt --undo`. Run it right after `fencewatch roles`."""
+    """Return SQL that saves the work table's definition for `adopt --undo`.
+
+    Run this SQL right after the script that `fencewatch roles` prints.
+    """
     query = textwrap.indent(sql("onboarding/adoption/original_definition.sql").rstrip(), " " * 8)
     return sql("onboarding/adoption/original.sql").replace(" {{definition}}", f"\n{query}")
 
@@ -89,7 +92,7 @@ def is_recorded(cursor: Any) -> bool:
 
 
 def read(cursor: Any, *, table: str) -> Original:
-    """Return the work table's pre-adoption definition, saved or inferred, less grants whose role or object is gone."""
+    """Return the work table's saved or inferred pre-adoption definition. Omit grants whose role or object is gone."""
     live, named = definition(cursor, table), definition(cursor, "public.work_item")
     workers = _workers(cursor, named)
     found: Original
@@ -129,7 +132,7 @@ def save(cursor: Any, original: Original) -> None:
 
 
 def _workers(cursor: Any, named: Definition) -> list[str]:
-    """Return the roles given to `adopt --worker`. If none are stored, infer them from `named`, a table's definition."""
+    """Return the roles given to `adopt --worker`. If none were stored, infer them from the grants in `named`."""
     if cursor.execute("SELECT to_regclass('fencewatch.adoption') IS NOT NULL").fetchone()[0]:
         cursor.execute("SELECT unnest(workers)::text FROM fencewatch.adoption")
         if listed := [name for (name,) in cursor.fetchall()]:

@@ -54,7 +54,7 @@ def plan(cursor: Any, *, workers: Sequence[str]) -> str:
 
 
 def count_corrections(cursor: Any) -> tuple[int, dict[str, int]]:
-    """Return the work table's row count, and how many rows adoption would fix per defect, such as a missing lease."""
+    """Return the work table's row count, and the number of rows that adoption would repair, by kind of repair."""
     counts = ", ".join(f"count(*) FILTER (WHERE {changed})" for changed in NORMALISED.values())
     cursor.execute(f"SELECT count(*), {counts} FROM public.work_item b, LATERAL (SELECT {inspection.CORRECTED}) w")
     rows, *changed = cursor.fetchone()

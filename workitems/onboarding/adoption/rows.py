@@ -82,7 +82,7 @@ SELECT (SELECT tenant_id FROM last), (SELECT operation_id FROM last), count(*) F
 
 
 def counted(normalised: Any) -> dict[str, int]:
-    """Return `normalised`, the number of rows that adoption fixed per defect, as a dict. Django may pass JSON text."""
+    """Return an adoption's counts of repaired rows, by kind of repair, as a dict. `normalised` may be JSON text."""
     return dict(json.loads(normalised) if isinstance(normalised, str) else normalised)
 
 
@@ -97,7 +97,7 @@ def add_tenants(*, using: str) -> None:
 
 
 def backfill(*, using: str, say: Say) -> None:
-    """Fill the columns that adoption added to each unlocked row, in short transactions, and count the rows repaired."""
+    """Fill the adoption's new columns in short transactions, skipping locked rows. Record how many were repaired."""
     total = 0
     after: tuple[str, str] | None = None
     batch = FIRST_BATCH
@@ -118,7 +118,7 @@ def backfill(*, using: str, say: Say) -> None:
 
 
 def next_batch(batch: int, took: float) -> int:
-    """Return how many rows to convert next in about BATCH_SECONDS, if the last `batch` rows took `took` seconds."""
+    """Return a batch size that should take about BATCH_SECONDS, given that `batch` rows took `took` seconds."""
     return max(SMALLEST_BATCH, min(round(batch * BATCH_SECONDS / took), 2 * batch, LARGEST_BATCH))
 
 

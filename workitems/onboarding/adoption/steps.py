@@ -76,7 +76,7 @@ def move(*, using: str, say: Say) -> None:
 
 
 def hide(cursor: Any, names: list[str]) -> None:
-    """Rename each work table column in `names` that the user added to `own_<name>`. The view keeps the old names."""
+    """Prefix `own_` to the user's own work table columns among `names`. The view public.work_item keeps old names."""
     for name in names:
         if hidden(name) != name:
             cursor.execute(f"ALTER TABLE fencewatch.work_item RENAME {quoted(name)} TO {hidden(name)}")

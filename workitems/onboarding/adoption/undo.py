@@ -153,7 +153,7 @@ def _require_undoable(cursor: Any, found: AdoptionState) -> None:
 
 
 def _roles(found: AdoptionState) -> list[str]:
-    """Return the work table's original owner and grantors, whose roles an administrator needs to restore its grants."""
+    """Return the roles needed to restore the work table's grants: its original owner and the original grantors."""
     return sorted({found.original["owner"], *(grant["grantor"] for grant in found.original["grants"])})
 
 
@@ -264,8 +264,8 @@ def _hand_back(
 ) -> None:
     """Restore the work table's owner and the database's privileges in one transaction, as the end of `adopt --undo`.
 
-    `of_table` and `of_database` are the SQL statements for each, and run on an administrator's `connection`. Any of
-    `of_database` that PostgreSQL denies are printed for a superuser to run.
+    `connection` is an administrator's. `of_table` is the SQL for the table, and `of_database` the SQL for the database.
+    If PostgreSQL denies a statement in `of_database`, that statement is printed for a superuser to run.
     """
 
     def attempt(milliseconds: int) -> list[str]:

@@ -137,8 +137,8 @@ def suspects(cursor: Any, *, since: datetime) -> str:
 def under_the_guard(cursor: Any, *, since: datetime) -> list[str]:
     """Return a message for each reason why a finished adoption cannot be undone now, such as a job type on hold.
 
-    Most concern rows that only Fencewatch's rules keep workers from claiming. `since`, any past time, narrows the
-    search for rows that are not due yet.
+    Most reasons are rows that must not be claimed, but that any worker could claim once Fencewatch's rules are gone.
+    `since` may be any past time. It only narrows the search for rows that are not due yet.
     """
     cases = " ".join(f"WHEN {condition} THEN {number}" for number, (condition, _, _) in enumerate(_BLOCKING_ROWS))
     found = execute_script(

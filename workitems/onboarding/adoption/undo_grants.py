@@ -35,7 +35,7 @@ _SIGNING_IN = ", ".join(
 
 
 def interim(cursor: Any, original: Original) -> list[str]:
-    """Return SQL that restores the work table's pre-adoption grants for the time until its owner is restored too."""
+    """Return SQL that restores the work table's pre-adoption grants while fencewatch_owner still owns the table."""
     live = definition(cursor, "public.work_item")["grants"]
     return _revoked([grant for grant in live if grant["role"] not in (OUR_OWNER, backup.ROLE)]) + [
         statement for _, statement in _granted(original["grants"])
@@ -43,7 +43,7 @@ def interim(cursor: Any, original: Original) -> list[str]:
 
 
 def of_table(cursor: Any, original: Original) -> list[str]:
-    """Return an administrator's SQL to restore the work table's pre-adoption owner, and each grant as its grantor."""
+    """Return an administrator's SQL that restores the work table's pre-adoption owner, grants and grantors."""
     owner = quoted(original["owner"])
     statements = [f"ALTER TABLE public.work_item OWNER TO {owner}"]
     cursor.execute("SELECT has_schema_privilege(%s, 'public', 'CREATE')", [original["owner"]])
@@ -90,7 +90,7 @@ def _granted(grants: list[Grant]) -> list[tuple[str, str]]:
 
 
 def of_database(cursor: Any, original: Original, *, keeps_log: bool) -> tuple[list[str], list[str]]:
-    """Return SQL that restores the database's pre-adoption privileges, and a note on each role membership it keeps."""
+    """Return SQL that restores the database's pre-adoption privileges, and notes on role memberships that remain."""
     cursor.execute(
         "SELECT quote_ident(current_database()), ARRAY(SELECT rolname FROM pg_roles)::text[],"
         " has_database_privilege('public', current_database(), 'CONNECT'),"

@@ -54,7 +54,7 @@ def create(*, using: str) -> None:
 
 
 def remove(*, using: str) -> bool:
-    """Drop the empty work table that an earlier `adopt --undo` left behind. Return False on a first adoption."""
+    """Drop the empty work table that `adopt --undo` left, if any. Return whether this is a repeated adoption."""
 
     def drop() -> None:
         with transaction.atomic(using=using), connections[using].cursor() as cursor:
@@ -80,7 +80,7 @@ def remove(*, using: str) -> bool:
 
 
 def catch_up(*, using: str) -> None:
-    """Prepare a work table that is being adopted again: replay migrations, and delete tombstones of rows that exist."""
+    """Replay the migrations on a work table that is adopted again. Delete any tombstone whose item still exists."""
     repeat_migrations(using=using)
     query = "DELETE FROM fencewatch.tombstone t USING fencewatch.item_key k WHERE k.op_digest = t.op_digest"
     execute(query, using=using)

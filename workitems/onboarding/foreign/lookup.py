@@ -225,7 +225,7 @@ def _has_id(record: Any, outcome: Outcome, is_row: bool) -> bool:
 
 
 def _entries(body: dict[str, Any] | list[Any]) -> Any:
-    """Return the records of a JSON response that is a list or only wraps one. Return None for a single record."""
+    """Return a JSON response's list of records, unwrapping it if needed. Return None for a single record."""
     if isinstance(body, list):
         return body
     names = body.keys() - _PAGING  # a list beside other fields, such as a record's fees, does not count

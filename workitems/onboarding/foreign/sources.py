@@ -272,7 +272,7 @@ def _url(table: Table, key: str, allowed: Collection[str]) -> Template:
 
 
 def _statement(table: Table, allowed: Collection[str]) -> tuple[str, tuple[str, ...]]:
-    """Return a TOML section's SQL query with each `:name` made a new `$n`, whose type is then inferred separately."""
+    """Return a TOML section's SQL query with `$n` in place of each `:name`, and the names in that order."""
     parts: list[str] = []
     parameters: list[str] = []
     words: list[str] = []
@@ -280,7 +280,7 @@ def _statement(table: Table, allowed: Collection[str]) -> tuple[str, tuple[str, 
         if kind in tokens.Name.Placeholder and text[0] in ":$%":
             if text[0] != ":" or text[1:] not in allowed:
                 table.refuse("query", f"has {text[:40]}. Its parameters are {', '.join(f':{n}' for n in allowed)}.")
-            parameters.append(text[1:])
+            parameters.append(text[1:])  # a repeated name gets a new $n, whose type is then inferred separately
             parts.append(f"${len(parameters)}")
         elif text != ";":
             parts.append(text)

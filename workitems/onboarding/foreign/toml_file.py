@@ -110,7 +110,7 @@ class Table:
         return values
 
     def choice(self, key: str, choices: Collection[str]) -> str:
-        """Match the value at `key` to one of `choices`, ignoring case and separators. The default is the first one."""
+        """Return the choice that `key` is set to, ignoring case and separators. The first choice is the default."""
         value = self.get(key, str, next(iter(choices))).lower()
         found = [choice for choice in choices if re.sub(r"[\s_-]", "", value) == re.sub(r"[\s_-]", "", choice)]
         if not found:

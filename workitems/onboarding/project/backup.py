@@ -99,7 +99,10 @@ def script(role: str) -> str:
 
 
 def make_role(administrator: psycopg.Connection[Any], role: str, *, password: str) -> bool:
-    """Let `role` dump the database. Return True if it had to be created, with `password`. Raises FencewatchError."""
+    """Let `role` dump the database. If it is missing, create it with `password`. Return whether it was created.
+
+    Raises FencewatchError.
+    """
     is_new = not administrator.execute("SELECT FROM pg_roles WHERE rolname = %s", [role]).rowcount
     within_reach = f"SELECT rolname FROM ({OWNERS}) o WHERE pg_has_role(oid, 'USAGE WITH ADMIN OPTION')"  # noqa: S608
     owners = [name for (name,) in administrator.execute(within_reach.encode())]

@@ -97,7 +97,10 @@ def _server(host: str, port: str) -> str:
 
 
 def statements(project: Project | None, of_roles: Mapping[str, str], *, database: str) -> list[str]:
-    """Return SQL that creates Fencewatch's roles and lets `project` enqueue. Passwords (`of_roles`) appear hashed."""
+    """Return SQL that creates Fencewatch's roles and lets `project` enqueue.
+
+    `of_roles` maps each role to its password. The SQL contains only hashes of the passwords.
+    """
     producers = table_grants.of_producers(project, database=database) if project else []
     return [role_script(passwords=of_roles), table_grants.script(producers)]
 

@@ -1,8 +1,8 @@
 """Parser for fencewatch.env, compatible with shells, python-dotenv and systemd. Errors never quote a value.
 
-A value is rejected if a shell and python-dotenv would interpret it differently. For compatibility, values are taken
-literally, as earlier releases took them, in two cases: the file has the header comment that those releases wrote, or it
-has no header comment and the value is unquoted.
+A value is rejected if a shell and python-dotenv would interpret it differently. Earlier releases took values
+literally. For compatibility, so does this parser if the file has the header comment that those releases wrote. In a
+file without any header comment, it takes unquoted values literally.
 """
 
 import os
@@ -117,8 +117,8 @@ def spelled(value: str) -> str:
 def _as_earlier(line: Line, *, as_it_stands: bool) -> str | None:
     """Return the value of a fencewatch.env line as earlier releases read it: literally, without unquoting.
 
-    Return None, so that today's syntax applies, if those releases rejected the line. Unless `as_it_stands` is set, also
-    return None for a value with quotes or invisible characters, which those releases mistook for part of the value.
+    Return None if those releases rejected the line; the caller then applies today's syntax. Also return None if the
+    value has quotes or invisible characters, unless `as_it_stands` is set. Those releases kept them in the value.
     """
     if visible(line.before) != f"{line.name}=" or line.after.strip():
         return None

@@ -71,9 +71,9 @@ def restore(dump: Path, at: Mapping[str, str], *, variables: Mapping[str, str], 
 
 
 def _passwords(connection: psycopg.Connection[Any], variables: Mapping[str, str]) -> dict[str, str]:
-    """Return passwords for creating Fencewatch's roles, or {} if they exist, since another database may use them."""
+    """Return the passwords for creating Fencewatch's roles, or {} if the roles already exist."""
     if connection.execute("SELECT FROM pg_roles WHERE rolname = 'fencewatch_migrator'").rowcount:
-        return {}
+        return {}  # keep their passwords, since another database may use the roles
     if missing := [name for name in database_setup.VARIABLES.values() if not variables.get(name)]:
         raise CannotSetUp(
             f"the new roles need their passwords. Run this in the folder with fencewatch.env, or set"
@@ -106,9 +106,9 @@ def _as_owners(connection: psycopg.Connection[Any], contents: Sequence[str]) -> 
 
 @contextmanager
 def _our_schema(connection: psycopg.Connection[Any]) -> Iterator[None]:
-    """Create the schema fencewatch for a restore, and let its functions' owners create objects in it during the block.
+    """Create the schema fencewatch for a restore. During the block, its functions' owners have CREATE on it.
 
-    A restore by an administrator who is not a superuser needs that privilege.
+    They need that privilege if the administrator who restores the dump is not a superuser.
     """
     connection.execute(
         "CREATE SCHEMA fencewatch AUTHORIZATION fencewatch_owner;"

@@ -48,17 +48,13 @@ KINDS = ("ran_twice", "overlapped", "ended_late", "lost")
 
 @dataclass(slots=True, eq=False)
 class Operation:
-    """Everything observed about one Celery task id.
-
-    `sent` holds the retry count of each broker message sent. `told` (what went wrong) and `ends_told` (how each run
-    ended) are the values last reported, so that only changes are reported again.
-    """
+    """Everything observed about one Celery task id, and what was last reported, so that only changes are reported."""
 
     runs: list[Run] = field(default_factory=list)
-    sent: list[int] = field(default_factory=list)
+    sent: list[int] = field(default_factory=list)  # the retry count of each broker message sent
     finding_id: uuid.UUID | None = None
-    told: tuple[str, ...] = ()
-    ends_told: tuple[Outcome | None, ...] = ()
+    told: tuple[str, ...] = ()  # what went wrong, as last reported
+    ends_told: tuple[Outcome | None, ...] = ()  # how each run ended, as last reported
 
 
 def recognise(runs: Sequence[Run]) -> None:

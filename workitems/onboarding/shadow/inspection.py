@@ -1,4 +1,4 @@
-"""Queries Celery workers by remote control. It changes only one thing: their task events are on while it runs."""
+"""Queries Celery workers by remote control. The only change made to them is to enable task events temporarily."""
 
 import logging
 import re

@@ -83,7 +83,7 @@ class Ledger:
             operation.runs.append(run)
 
     def process_ended(self, process: str, *, at: float) -> None:
-        """End the task runs of a Celery worker presumed dead. If it was only silent, its later events still count."""
+        """End the task runs of a Celery worker presumed dead. Any events that the worker sends later still count."""
         self._close(((task_id, run) for task_id, run in self._running() if run.process == process), Outcome.GONE, at)
 
     def end_unseen(self, task_ids: Collection[str], *, process: str, at: float) -> None:
@@ -182,7 +182,7 @@ class Ledger:
         return operation
 
     def _retire(self, task_id: str, operation: Operation) -> None:
-        """If all runs of a Celery task id have ended, move it to a bounded cache, kept to detect a later rerun."""
+        """Move a Celery task id to a bounded cache if all its runs have ended. The cache serves to detect reruns."""
         if not all(run.has_ended for run in operation.runs):
             return
         del self._open[task_id]

@@ -59,7 +59,7 @@ class Lines:
 
 
 def what(finding: Finding) -> str:
-    """Describe what went wrong with a Celery task, such as "ran twice, at the same time: …", to follow its name."""
+    """Return what went wrong with a Celery task, as a phrase without a subject, such as "was lost: …"."""
     if finding.lost:
         return f"was lost: {_ran(finding.runs[0])}."
     how = "at the same time" if finding.overlapped else "one after the other"

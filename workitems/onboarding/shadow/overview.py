@@ -68,13 +68,13 @@ class Task:
 
 @dataclass(frozen=True, kw_only=True)
 class Application:
-    """A Celery application. `watched_since` is None unless `fencewatch shadow` runs; `gap` is its last interruption."""
+    """A Celery application that `fencewatch shadow` has observed, as the dashboard shows it."""
 
     name: str
     facts: Facts
     reported_at: datetime.datetime
-    watched_since: datetime.datetime | None
-    gap: tuple[datetime.datetime, datetime.datetime] | None
+    watched_since: datetime.datetime | None  # None unless `fencewatch shadow` is running
+    gap: tuple[datetime.datetime, datetime.datetime] | None  # the latest interruption of the observation
     tasks: tuple[Task, ...]
 
     @property
@@ -84,7 +84,7 @@ class Application:
 
 
 def applications(*, at: datetime.datetime) -> tuple[Application, ...]:
-    """Return up to 20 Celery applications that `fencewatch shadow` has observed, those that it still observes first."""
+    """Return up to 20 Celery applications that `fencewatch shadow` has seen. Those still observed come first."""
     found = [_application(row, at=at) for row in ShadowApplication.objects.order_by("application")[:20]]
     return tuple(sorted(found, key=lambda application: application.watched_since is None))
 

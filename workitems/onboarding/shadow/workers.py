@@ -29,7 +29,7 @@ class Clock:
     measured_since: float = 0.0
 
     def ours(self, written_at: float, *, arrived_at: float) -> float:
-        """Refine the clock offset with a Celery event, and return its timestamp `written_at` in our own clock."""
+        """Refine the clock offset with an event's timestamp, `written_at`. Return that time on this process's clock."""
         if arrived_at - self.measured_since > CLOCK_SECONDS:
             self.least_before, self.least, self.measured_since = self.least, float("inf"), arrived_at
         self.least = min(self.least, arrived_at - written_at)
@@ -42,15 +42,15 @@ class Clock:
 
 @dataclass(slots=True, eq=False)
 class Worker:
-    """A Celery worker process. `processed` is the task count that it reports; `begun` counts the starts we saw."""
+    """What `fencewatch shadow` knows about one Celery worker process."""
 
     name: str
     pid: int
     process: str
     heard_at: float
     clock: Clock = field(default_factory=Clock)
-    begun: int = 0
-    processed: int = -1
+    begun: int = 0  # the task count according to the worker's task-started events
+    processed: int = -1  # the task count according to its heartbeats
     due: list[tuple[float, int]] = field(default_factory=list)
     said_goodbye: bool = False
     is_gone: bool = False
@@ -124,7 +124,7 @@ class Workers:
         self._listens_since = since
 
     def ended(self, *, now: float) -> list[Worker]:
-        """Return the Celery workers that have just been silent long enough to be presumed dead. They may reappear."""
+        """Mark Celery workers as dead after a long silence, and return the newly marked ones. They may reappear."""
         found = []
         for key, worker in list(self._workers.items()):
             silent = now - max(worker.heard_at, self._listens_since)

@@ -60,13 +60,13 @@ def _permissions(cursor: Any, schema: str) -> set[tuple[str, str]]:
 
 
 def _settle_permissions(cursor: Any, *, had: set[tuple[str, str]], first: set[tuple[str, str]]) -> None:
-    """After an upgrade from the first release, give dashboard roles the permissions they `had`, plus the new defaults.
+    """Set the dashboard roles' permissions after an upgrade from the first release.
 
-    The migrations have granted every default permission, without audit entries. That is reverted, also without entries.
-    Then the defaults that the first release lacked, including those of migration 0001 (`first`), are granted with audit
-    entries.
+    Each role keeps the permissions that it `had`, and gains the defaults that the first release lacked. Only those
+    gains get audit entries. `first` holds the default permissions of migration 0001.
     """
     given = _permissions(cursor, "fencewatch")
+    # The migrations granted every default without audit entries, so revert that without entries too.
     cursor.execute("ALTER TABLE fencewatch.verb_right DISABLE TRIGGER enter_administration")
     cursor.executemany("SELECT fencewatch.take_right(%s, %s)", sorted(given - had))
     cursor.execute("ALTER TABLE fencewatch.verb_right ENABLE ALWAYS TRIGGER enter_administration")

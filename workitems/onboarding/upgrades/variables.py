@@ -22,7 +22,7 @@ _LISTS = ("FENCEWATCH_ALLOWED_HOSTS", "FENCEWATCH_JOB_MODULES", "FENCEWATCH_PROX
 
 
 def of_environment(*, in_project: bool) -> dict[str, str]:
-    """Return the first release's environment variables under today's names. `in_project` omits DATABASE_URL."""
+    """Return the first release's environment variables under today's names. With `in_project`, skip DATABASE_URL."""
     in_checkout = not in_project and CHECKOUT is not None
     renamed = {new: os.environ.get(old, "") for old, new in RENAMED.items() if in_checkout or old != "DATABASE_URL"}
     named = {name: value for name, value in os.environ.items() if _SETTING.fullmatch(name)}

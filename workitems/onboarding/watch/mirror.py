@@ -166,10 +166,7 @@ class Mirror:
 
 
 def _counts(scan: Scan) -> dict[Group, tuple[int, float | None]]:
-    """Count the watched table's rows that are malformed, or too many for the dashboard to list one by one.
-
-    Each group of tenant, state and defect maps to its number of rows and their oldest `updated_at`.
-    """
+    """Return the count and oldest `updated_at` of each group of rows that are malformed or over the listing limit."""
     found = {group: count for group, count in scan.counts.items() if group.flaw}
     listed = Counter((row.tenant_id, row.state) for row in scan.rows.values())
     more: dict[Group, tuple[int, float | None]] = {}

@@ -92,14 +92,11 @@ class Row(NamedTuple):
 
 
 class Group(NamedTuple):
-    """A grouping key for counting the watched table's rows. `flaw` names a defect, such as `no_lease`, or is empty.
-
-    The flaw `unmapped` means a state that Fencewatch does not know; `state` then holds the table's own value.
-    """
+    """The key by which the watched table's rows are grouped for counting."""
 
     tenant_id: str | None
-    state: str
-    flaw: str
+    state: str  # the table's own value if `flaw` is "unmapped", which means that Fencewatch does not know the state
+    flaw: str  # how the rows are malformed, such as "no_lease"; empty if they are not
 
 
 @dataclass(kw_only=True)
@@ -161,7 +158,7 @@ class Reader:
         return not self._last or rows <= max(self._last.table.pages, LARGEST) * ROWS_OF_PAGE
 
     def _lasting_bounds(self) -> dict[str, float]:
-        """Return an age limit for the failed rows that the next scan fetches, or {} if the last had room for all."""
+        """If the last scan reached its limit of failed rows, return a bound that makes the next skip older ones."""
         failed = [row for row in self._last.rows.values() if row.state == State.FAILED_TERMINAL] if self._last else []
         is_full = len(failed) == self._limits[State.FAILED_TERMINAL]
         return {State.FAILED_TERMINAL: max(map(_rank, failed)) + 0.001} if is_full else {}
@@ -294,7 +291,7 @@ SELECT (SELECT json_agg(json_build_array(CASE WHEN octet_length(tenant_id) <= 12
         }
 
     def _add(self, scan: Scan, rows: Iterable[Row]) -> None:
-        """Add the watched table's `rows` to `scan`, then drop any beyond the number the dashboard lists per state."""
+        """Add the watched table's `rows` to `scan`. For each state, keep only as many rows as the dashboard lists."""
         new = {row.key: row for row in rows}
         scan.rows |= new
         for state in {row.state for row in new.values()}:

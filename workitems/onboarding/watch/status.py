@@ -29,10 +29,10 @@ _NEED_NO_OPERATOR = (State.QUEUED, State.FAILED_TERMINAL)
 
 @dataclass(frozen=True)
 class Count:
-    """The number of rows in one state of a watched table that are malformed, or too many to list. `flaw` says which."""
+    """A number of rows of a watched table that have the same state and the same `flaw`."""
 
     state: str
-    flaw: str
+    flaw: str  # how the rows are malformed, or UNLISTED if they exceed the number that the dashboard lists
     items: int
     oldest_at: datetime.datetime | None
 
@@ -89,7 +89,7 @@ class Status:
         return repr((replace(self, age_seconds=0), self.is_stale))
 
     def corrected(self, overview: Overview) -> Overview:
-        """Adjust the dashboard's overview for a watched table: count its unlisted rows too, and omit rates."""
+        """Return `overview` with the watched table's unlisted rows added to its counts, and without rates."""
         unlisted = {count.state: count for count in self.counts if count.flaw == UNLISTED}
         cut = {*unlisted, *(("stalled", "without_progress") if State.CLAIMED in unlisted else ())}
 

@@ -59,11 +59,11 @@ _PART = r'(?:"(?:[^"]|"")+"|[^\s."]+)'
 
 @dataclass(frozen=True, kw_only=True)
 class Names:
-    """The user's names in a watched table. `columns` maps Fencewatch's names to theirs; `states` maps the other way."""
+    """What the user's database calls the watched table, its columns and its states."""
 
     table: str = "work_item"
-    columns: Mapping[str, str] = field(default_factory=dict)
-    states: Mapping[str, str] = field(default_factory=dict)
+    columns: Mapping[str, str] = field(default_factory=dict)  # from Fencewatch's name to the user's
+    states: Mapping[str, str] = field(default_factory=dict)  # from the user's name to Fencewatch's
     time_zone: str = ""  # for timestamps without a zone; empty means the session's
 
 
@@ -133,7 +133,7 @@ class Table:
 
     @property
     def selected(self) -> str:
-        """A SELECT list that renames this table's columns to ours. Times are Unix seconds; unmapped states are NULL."""
+        """A SELECT list giving the columns their standard names. Times are Unix seconds; unmapped states are NULL."""
         own = f"{self.columns['state'].quoted}::text"
         arms = " ".join(f"WHEN {_literal(yours)} THEN '{usual}'" for yours, usual in self.states.items())
         values = {name: self._value(name) for name in COLUMNS} | {"state": f"CASE {own} {arms} END", "own_state": own}
