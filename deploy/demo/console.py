@@ -107,7 +107,7 @@ class Console:
 
 
 def _items(items: ItemCounts) -> tuple[str, str]:
-    """Return two lines of counts: items that workers handle or have completed, and items that need an operator."""
+    """Return two lines of item counts. The second has the failed, unknown and quarantined items."""
 
     def counts(*states: str) -> str:
         return "  ".join(f"{state.removesuffix('_terminal')} {items.by_state.get(state, 0)}" for state in states)

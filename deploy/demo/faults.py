@@ -117,7 +117,7 @@ class FaultDriver:
 
     # -- pauses -------------------------------------------------------------------------------------------------------
     def pause_posting(self, connection: psycopg.Connection[Any]) -> None:
-        """Pause a ledger worker beyond its lease, so that another takes the item over and the first is fenced out."""
+        """Pause a ledger worker beyond its lease. Another worker takes over, so the paused worker's fence is stale."""
         self._pause(connection, job_type="ledger.post", seconds=25)
 
     def pause_refund(self, connection: psycopg.Connection[Any]) -> None:
@@ -164,7 +164,7 @@ class FaultDriver:
 
     # -- kills --------------------------------------------------------------------------------------------------------
     def kill_after_payment(self, connection: psycopg.Connection[Any]) -> None:
-        """Kill a payout worker after it has paid but before the response. The next one must look the payment up."""
+        """Kill a payout worker that has paid but has no response yet. The next worker must look the payment up."""
         self._kill_after_effect(connection, server="payments")
 
     def kill_after_text(self, connection: psycopg.Connection[Any]) -> None:
@@ -218,7 +218,7 @@ class FaultDriver:
             self._plan(server="gateway", kind="drop", seconds=0)
 
     def slow_posting(self, connection: psycopg.Connection[Any]) -> None:
-        """Delay a ledger write until another worker has taken over, so that the ledger refuses its stale fence."""
+        """Delay a ledger write until another worker has taken the item over. The ledger then refuses the write."""
         self._plan(server="ledger", kind="slow", seconds=16)
 
     def _plan(self, *, server: str, kind: str, seconds: float) -> None:

@@ -61,7 +61,7 @@ def ledger_key(work: Work) -> Key:
 
 
 def find_posting(work: Work) -> Answer:
-    """Raise the fence at the ledger, so that it refuses late postings, then look the posting up."""
+    """Return whether this item's ledger entry exists. First raise the ledger's fence, so that late writes fail."""
     item = raise_fence(work, client=ledger_client(), table=LEDGER_TABLE, key=ledger_key(work))
     return did_not_happen(store="ledger") if item is None else happened("posted", store="ledger")
 
@@ -83,7 +83,7 @@ def find_posting(work: Work) -> Answer:
     schema=schema(account=TEXT, amount=MONEY, lines={"type": "integer", "minimum": 1, "maximum": 20}),
 )
 def post(work: Work) -> str:
-    """Simulate work on each line of a posting, reporting progress. Then write it to the ledger, with a fence check."""
+    """Simulate work with progress reports, then write one entry to the ledger. The ledger checks the fence."""
     for line in range(1, work.payload["lines"] + 1):
         time.sleep(work.payload["pace"] / 1000)
         work.heartbeat(line)

@@ -44,7 +44,7 @@ WHERE tenant_id = %(tenant)s AND operation_id = %(operation)s AND fence = %(fenc
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Job:
-    """An item that the demo's legacy worker has claimed, with the time its simulated work ends and whether it hangs."""
+    """An item that the demo's legacy worker has claimed. Its simulated work, or hang, ends at `ends_at`."""
 
     tenant: str
     operation: str

@@ -117,7 +117,7 @@ class Producer:
                 send()
 
     def _count_items(self) -> None:
-        """Note which item states are too full for the producer to add more. If the query fails, all count as full."""
+        """Record which states have reached the producer's limit on items. If the query fails, assume that all have."""
         self._is_full = {"queued": True, "quarantined": True, "failed_terminal": True}
         with connections[USING].cursor() as cursor:
             cursor.execute(

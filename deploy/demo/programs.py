@@ -161,7 +161,7 @@ def _world(addresses: Addresses) -> dict[str, str]:
 
 
 def _shared(addresses: Addresses) -> dict[str, str]:
-    """Return the environment common to all programs: the caller's, minus Fencewatch and libpq settings, plus the demo's."""
+    """Return the environment variables that all the demo's programs share."""
     inherited = {
         name: value
         for name, value in os.environ.items()

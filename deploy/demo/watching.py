@@ -140,7 +140,7 @@ def _erase(folder: Path) -> None:
 
 
 def _add_users(connection: psycopg.Connection[Any], people: Mapping[str, Sequence[str]]) -> dict[str, str]:
-    """Add a read-only user for each name in `people`. Return new passwords for them and for the built-in operator."""
+    """Add a read-only user for each name in `people`. Return a new password for each, and for the default user."""
     for name, tenants in people.items():
         connection.execute(
             "WITH person AS (INSERT INTO fencewatch.auth_user (username, password, is_superuser, is_staff, is_active,"

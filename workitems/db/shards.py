@@ -109,7 +109,7 @@ def _own() -> str:
 
 @dataclass(frozen=True)
 class ShardResults[Found]:
-    """The results of a query on several shards: `found` by shard in request order, and why others are `missing`."""
+    """The results of a query by shard, in request order. `missing` says why each remaining shard gave no result."""
 
     found: dict[str, Found]
     missing: dict[str, Literal["slow", "away"]]

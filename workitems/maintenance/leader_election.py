@@ -31,7 +31,7 @@ class LeaderElection(Thread):
         self._logged = ""
 
     def is_leader(self) -> bool:
-        """Return whether this process was elected to run periodic tasks, as confirmed in the last TRUSTED_SECONDS."""
+        """Return whether this process runs the periodic tasks. Leadership lapses if unconfirmed for TRUSTED_SECONDS."""
         return not self._steps_down and time.monotonic() < self._leader_until
 
     def step_down(self) -> None:

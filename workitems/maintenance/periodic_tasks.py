@@ -1,7 +1,7 @@
 """The list of periodic maintenance tasks. Both the built-in scheduler and Celery beat take their schedule from it.
 
-A task is a function without arguments. Skipping a run is safe, because the next run catches up, and so are two
-concurrent runs.
+A task is a function without arguments. Skipping a run is safe, because the next run catches up. Two concurrent runs of
+a task are also safe.
 """
 
 import logging
@@ -130,7 +130,7 @@ def tasks_of(process: Process) -> list[PeriodicTask]:
 
 
 def capabilities() -> str:
-    """Return a string such as `/NOTICES` that names the optional periodic tasks' settings that this process has.
+    """Return which of the settings that enable optional periodic tasks this process has, for example `/NOTICES`.
 
     Processes with the same string elect one leader among themselves to run their periodic tasks.
     """

@@ -36,9 +36,8 @@ def catch_stop_signals() -> list[int]:
 def run(programs: Mapping[str, Program], *, tell: Callable[[str], None], is_patient: bool = False) -> None:
     """Run the programs until SIGTERM or SIGINT. Restart any that exits, and report that through `tell`.
 
-    Raise CalledProcessError if one exits within RESTART_SECONDS of its start, since it would fail again. With
-    `is_patient`, restart it after a pause instead, as its database may come back. `is_patient` also makes shutdown wait
-    for the programs without a timeout, and forward further signals to them.
+    A program that exits within RESTART_SECONDS of its start would fail again, so raise CalledProcessError. With
+    `is_patient`, restart that program after a pause instead, because its database may come back.
     """
     stopped = catch_stop_signals()
     started = {name: (time.monotonic(), _start(program)) for name, program in programs.items()}
@@ -52,7 +51,7 @@ def run(programs: Mapping[str, Program], *, tell: Callable[[str], None], is_pati
                     raise subprocess.CalledProcessError(process.returncode, name)
                 tell(f"{name} ended ({process.returncode}) and starts again.")
                 started[name] = (time.monotonic(), _start(programs[name]))
-        if is_patient:
+        if is_patient:  # wait for the programs without a timeout, and forward further signals to them
             _pass_on(stopped, [process for _, process in started.values()])
     finally:
         _end([process for _, process in started.values()])

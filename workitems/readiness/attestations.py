@@ -60,8 +60,8 @@ def questions(
 ) -> tuple[FormField, ...]:
     """Return form fields for the facts, such as a job type's owner, that users still have to attest or renew.
 
-    These are the attestations of `kinds` that are missing, or expire within 30 days of `at` (database time). With
-    `job_type`, all of its attestations are included. Job types with the same initial value share a field.
+    A fact of one of `kinds` gets a field if its attestation is missing or expires within 30 days of `at` (database
+    time). With `job_type`, return that job type's fields, due or not. Job types with equal prefills share a field.
     """
     stated = newest(job_type=job_type)
     of_code = JobType.objects.filter(declared_at=None).exclude(name=LEGACY)
@@ -94,7 +94,7 @@ def _known(kind: str, row: JobType, keepers: Mapping[str, str]) -> str:
 def confirm(
     said: Sequence[Attestation], *, months: int, seen: int, token: UUID | None, using: str = DASHBOARD
 ) -> ActionResult:
-    """Record the attestations `said`, valid for `months` months, from a dashboard form.
+    """Record the attestations that a user submitted in a dashboard form (`said`). They are valid for `months` months.
 
     `seen` is the id of the newest attestation when the form was shown, and is used to detect concurrent changes.
     """

@@ -69,23 +69,18 @@ class Standing(StrEnum):
 
 @dataclass(frozen=True, kw_only=True)
 class Evidence:
-    """One piece of readiness evidence: the current result of an automatic check, an attestation or a drill's fault.
-
-    `says` describes the result, and `next_step` the fix if it does not hold. `at` is when it was produced, if ever.
-    `since` is when a check first gave this result. `until` is an attestation's expiry date, and `by` its author's user
-    id, or None if it came from the command line.
-    """
+    """One piece of readiness evidence: the current result of an automatic check, an attestation or a drill's fault."""
 
     kind: str  # check, statement or fault
     code: str
     title: str
     standing: Standing
-    says: str
-    next_step: str = ""
-    at: datetime.datetime | None = None
-    since: datetime.datetime | None = None
-    until: datetime.date | None = None
-    by: int | None = None
+    says: str  # a description of the result
+    next_step: str = ""  # the fix, if the evidence does not hold
+    at: datetime.datetime | None = None  # when the result was produced, if ever
+    since: datetime.datetime | None = None  # when a check first gave this result
+    until: datetime.date | None = None  # an attestation's expiry date
+    by: int | None = None  # the user id of an attestation's author, or None if it came from the command line
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -66,7 +66,7 @@ class Probe:
         return claim(self.job_type, worker=worker, overdue=overdue, limit=limit, using=self._using)
 
     def items(self) -> list[Any]:
-        """Return all columns of the work items of the first of a readiness check's two temporary tenants."""
+        """Return the work items of the test tenant `north`, each as JSON with all its columns."""
         query = "SELECT to_jsonb(w) FROM fencewatch.work_item w WHERE w.tenant_id = %s"
         return fetch_all(query, [self.north], using=self._using)
 
@@ -74,7 +74,7 @@ class Probe:
         self.change("lease_expires_at = clock_timestamp() - interval '1 second'")
 
     def change(self, what: str) -> None:
-        """Run `UPDATE work_item SET <what>` on the items of a readiness check's first test tenant, as a worker."""
+        """As a worker, run `UPDATE work_item SET <what>` on the items of the test tenant `north`."""
         statement = f"UPDATE fencewatch.work_item SET {what} WHERE tenant_id = %s"  # noqa: S608 - texts of this module
         execute(statement, [self.north], using=self._using)
 
@@ -161,7 +161,7 @@ def claimed_once(using: str, job_types: Iterable[str] = ()) -> Result:
 
 
 def _race(job_type: str, using: str) -> Result | None:
-    """Claim real items from two concurrent sessions, then roll both back. Return None if no item is waiting."""
+    """Check that two concurrent sessions claim different real items, then roll back. Return None if no item waits."""
 
     def keys(worker: str) -> set[tuple[str, str]]:
         return {(one.tenant_id, one.operation_id) for one in claim(job_type, worker=worker, using=using)}

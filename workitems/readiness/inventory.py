@@ -34,7 +34,7 @@ class LastDrill:
 
 @dataclass(frozen=True, kw_only=True)
 class Listed:
-    """One row of the job type inventory: its facts, last drill and readiness (None unless it is defined in Python)."""
+    """One job type in the inventory. `readiness` is None if the job type is not defined in Python."""
 
     facts: JobFacts
     readiness: Readiness | None
@@ -42,7 +42,7 @@ class Listed:
 
 
 def inventory() -> tuple[Listed, ...]:
-    """Return all job types with their readiness, by side effect and name. Omits TOML-declared ones since deleted."""
+    """Return the job types and their readiness, sorted by side effect and name. Omit those deleted from a TOML file."""
     known = {one.name: one for one in board()}
     drills = _last_drills()
     listed = [

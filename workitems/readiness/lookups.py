@@ -1,7 +1,7 @@
-"""Checks that a job type's reconciler finds effects that did happen. One with a wrong URL would always get a 404.
+"""Checks that a job type's reconciler finds effects that did happen. A reconciler with a wrong URL would find none.
 
-Only Fencewatch's built-in reconcilers are run on real items, since they just send a GET. A custom reconciler is not,
-because it may cancel the operation before looking it up.
+Only Fencewatch's built-in reconcilers are run on real items, since they just send a GET. A custom reconciler is not
+run on them, because it may cancel the operation before looking it up.
 """
 
 from collections.abc import Iterator
@@ -67,9 +67,9 @@ def _has_found_in_drill(probe: Work) -> bool:
 
 
 def _by_reference(look_up: LookUp, probe: Work) -> Result:
-    """Check a lookup that finds effects by the provider's own id. It passes unless it misses all recent effects.
+    """Check a lookup that uses the provider's own id. The result is inconclusive if it finds no recent effect.
 
-    Having no effect to test with is acceptable, because a 404 from such a lookup never counts as `did_not_happen`.
+    The check passes if there is no effect to test with, because such a lookup never treats a 404 as `did_not_happen`.
     """
     was_asked = False
     for work in _effects(probe, within=_WEEK):
@@ -108,7 +108,7 @@ def _of_long_form(job: JobType, probe: Work) -> Result | None:
 
 
 def _effects(probe: Work, *, within: timedelta) -> Iterator[Work]:
-    """Yield a `Work` for up to three of the last succeeded items of `probe`'s job type. Its writes are discarded."""
+    """Yield a `Work` for up to three newly succeeded items of `probe`'s job type. Writes through them are ignored."""
     job, using = probe.job, probe.using
     rows = fetch_all(_EFFECTS, [job.name, within.total_seconds(), job.row["system"]], using=using)
     for tenant_id, operation_id, payload_ref, payload_hash, key in rows:

@@ -130,7 +130,7 @@ def _key_record(job: JobType, clock: datetime) -> Result:
 
 
 def _is_of_preset(key: KeyRecord, api: object) -> bool:
-    """Return whether `api` is a built-in provider preset that backs up `key`, a declared idempotency key lifetime."""
+    """Return whether the idempotency key lifetime in `key` cites the provider preset `api`, and does not exceed it."""
     return isinstance(api, Preset) and key.source == api.promise.source and key.window <= api.promise.window
 
 

@@ -172,7 +172,7 @@ def _data_folder(folder: Path, *, os_user: str | None) -> Path:
 
 
 def erase_postgres(*, folder: Path) -> None:
-    """Remove a stopped server's folder and its data, which may be elsewhere."""
+    """Remove a stopped PostgreSQL server's folder. If its `data` directory is a symlink, remove the target too."""
     data = folder / "data"
     if data.exists():
         _free_stale_lock(data.resolve())

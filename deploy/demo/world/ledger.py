@@ -2,10 +2,8 @@
 
 Every accepted write is appended to the journal before the response. Startup replays the journal, then compacts it.
 
-Each accepted posting also adds a line to `<journal>.postings`, which is never compacted. An item that is written twice
-is one item in the table, but two lines there.
-
-The outage `slow` delays a posting before the store handles it.
+A posting is a write of one ledger entry. The outage `slow` delays a posting before the store handles it. Each accepted
+posting adds a line to `<journal>.postings`. That file is never compacted, so an entry written twice has two lines.
 """
 
 import base64

@@ -63,9 +63,9 @@ class Payments:
             self._count += 1
 
     def pay(self, *, key: str, body: bytes, now: float) -> tuple[int, Payment]:
-        """Make a payment, or return the first one with this key.
+        """Make a payment, unless `key` already has one. Return an HTTP status and the new or existing payment.
 
-        Returns: 201 with a new payment, 200 with the first one, 422 with the first one when the body differs.
+        The status is 201 for a new payment, 200 for a repeated request, and 422 if the key was used with another body.
         """
         sha256 = hashlib.sha256(body).hexdigest()
         wanted = json.loads(body)

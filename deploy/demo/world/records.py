@@ -5,7 +5,7 @@ from pathlib import Path
 
 
 def postings_of(journal: Path) -> Path:
-    """Return the path of the file that has one line per posting accepted by the ledger."""
+    """Return the path of the file in which the fake ledger logs each accepted write of a ledger entry."""
     return journal.with_name(journal.name + ".postings")
 
 

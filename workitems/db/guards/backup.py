@@ -35,7 +35,7 @@ def missing_grants(cursor: Any) -> list[str]:
 
 
 def is_expected(name: str, detail: str) -> bool:
-    """Return whether a role, grant or policy is just as `fencewatch backup allow` creates it, so not schema drift."""
+    """Return whether a role, grant or policy is exactly as `fencewatch backup allow` creates it."""
     if name.startswith(f"rights of {ROLE} on "):
         return detail == ("USAGE" if " on schema " in name else "SELECT")
     if name.startswith(f"policy {POLICY} on "):

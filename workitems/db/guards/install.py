@@ -165,9 +165,9 @@ def install(*, using: str = "owner", again: bool = False) -> bool:
 
 
 def _raised_fence_base(cursor: Any) -> str:
-    """Return the definition of the SQL function fence_base(), which offsets new fences, if a DBA raised it, else "".
+    """Return the definition of the SQL function fence_base() if a DBA has made it nonzero. Otherwise return "".
 
-    Installing Fencewatch's SQL resets the function to return 0, so the caller runs this definition again afterwards.
+    The function offsets new fences. Installing Fencewatch's SQL resets it to 0, so the caller restores this definition.
     """
     cursor.execute("SELECT pg_get_functiondef(to_regprocedure('fencewatch.fence_base()'))")
     (definition,) = cursor.fetchone()
@@ -242,7 +242,7 @@ def install_while_written(cursor: Any) -> None:
 
 
 def install_on_work_table(cursor: Any) -> None:
-    """Install the triggers and policies of the work table and of the tables that those triggers read. Call this last."""
+    """Install the triggers and policies that lock the tables workers use. Call this after `install_while_written`."""
     execute_script(cursor, "\n".join(found[0] for name in FILES[1:] for found in _ON_ITEMS.finditer(sql(name))))
     execute_script(cursor, ";\n".join(backup.missing_grants(cursor)))
     cursor.execute(

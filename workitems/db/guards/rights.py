@@ -17,12 +17,12 @@ def known_verbs(cursor: Any) -> set[str]:
 
 
 def give_first(cursor: Any) -> None:
-    """Give user roles their default permissions in a new database, unlogged. Call this before audit triggers exist."""
+    """Give user roles their default permissions in a new database. Call this before the audit triggers exist."""
     cursor.executemany("INSERT INTO fencewatch.verb_right (role, verb) VALUES (%s, %s) ON CONFLICT DO NOTHING", RIGHTS)
 
 
 def give_new(cursor: Any, *, known: set[str]) -> None:
-    """Give user roles their default permissions for operator actions added by an upgrade (not in `known`). Audited."""
+    """Give user roles their default permissions for each operator action not in `known`, with audit entries."""
     cursor.execute("SELECT set_config('fencewatch.reason', 'comes with the new verb', true)")
     for role, verb in RIGHTS:
         if verb not in known:

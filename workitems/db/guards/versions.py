@@ -21,7 +21,7 @@ NEWER = "a newer version has upgraded this database. This version works with it,
 
 @dataclass(frozen=True, kw_only=True)
 class Version:
-    """A database's schema number, and the schema number of the oldest code that can run against it."""
+    """A database's schema version. Code whose own schema version is below `serves_from` cannot run against it."""
 
     schema: int
     serves_from: int

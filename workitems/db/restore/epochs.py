@@ -35,14 +35,14 @@ _UNPROVED = {
 
 @dataclass(frozen=True, kw_only=True)
 class Epoch:
-    """An epoch: the period from one restore or move of the database to the next, and the time span that was lost."""
+    """An epoch: the period from one restore or move of the database to the next."""
 
     number: int
     kind: Kind
     started_at: datetime
     from_timeline: int
     first_timeline: int
-    lost_since: datetime | None
+    lost_since: datetime | None  # with `lost_until`, the time span whose data the restore lost
     lost_until: datetime | None
     resend_until: datetime | None
 
@@ -83,12 +83,12 @@ def start(
     without: Sequence[str] = (),
     using: str = "owner",
 ) -> tuple[Epoch, list[str]]:
-    """Resume work after a restore by starting a new epoch. Return the epoch, and lines to print about follow-up steps.
+    """Resume work after a restore: start a new epoch and run STEPS. Return the epoch and the steps' lines to print.
 
-    `after` is the previous epoch's number (default: the current one). `kind` says whether data was lost, and
-    `lost_since` from when. For the next `resend_hours` hours, new operations are treated as possible repeats of lost
-    ones. The follow-up steps (STEPS), such as pausing batches, do not query the shards named in `without`. Raises:
-    IntegrityError if the epoch already exists.
+    `after` is the previous epoch's number (default: the current one). Raises IntegrityError if the next one exists.
+    `kind` says whether data was lost, and `lost_since` from when.
+    For the next `resend_hours` hours, new operations are treated as possible repeats of lost operations.
+    The steps do not query the shards named in `without`.
     """
     with audit_context(reason=reason, using=using):
         execute(

@@ -41,11 +41,11 @@ _by_connection: WeakKeyDictionary[Any, tuple[_Known, int]] = WeakKeyDictionary()
 
 
 def check_in(*, using: str, advance: bool = True, force: bool = False, when_due: bool = True) -> str | None:
-    """Detect a restore by sending the database its last known position. Return why it is suspended, or None.
+    """Have the database check whether it was restored. Return why it is suspended, or None if it is not.
 
-    The result is cached for five seconds per database: `force` bypasses the cache, and `when_due=False` uses it until
-    the connection changes. The stored position (high-water mark) is updated too, unless `advance` is false or a
-    transaction is open.
+    The check sends the high-water mark, the latest database position that this process has seen. It also updates the
+    mark, unless `advance` is false or a transaction is open. The result is cached for five seconds per database.
+    `force` bypasses the cache. With `when_due=False`, the cached result is used until the connection changes.
     """
     wrapper = connections[using]
     wrapper.ensure_connection()
@@ -89,7 +89,7 @@ def _keep(known: _Known, mark: Mark, file: MarkFile) -> None:
 
 
 def note(lsn: int, *, using: str, item: bytes = b"", fence: int = 0) -> None:
-    """Record the WAL position of a committed claim or `begin` before the job acts, so that a restore is noticed."""
+    """Raise the high-water mark to `lsn`, the WAL position of a committed claim or `begin`, before the job acts."""
     known, run = _by_connection.get(connections[using].connection, (None, 0))
     if known is None or known.mark is None or known.file is None or known.mark.run != run:
         return

@@ -90,7 +90,7 @@ class Sandbox:
         return int(fetch_value(query, [self.copy.name], using="owner"))
 
     def sweep(self) -> None:
-        """Requeue, fail or mark unknown the items with an expired lease and no attempts left, as the keeper does."""
+        """Run the keeper's sweep, which changes the state of items that have an expired lease and no attempts left."""
         protocol.sweep(using="keeper")
 
 

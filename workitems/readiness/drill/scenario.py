@@ -134,7 +134,7 @@ class Scenario:
             trial.counted = counted
 
     def enqueue(self, fault: str) -> None:
-        """Enqueue the operations that `prepare` created for this injected fault, and record the responses."""
+        """Enqueue the operations that `prepare` created to test `fault`. Record the outcome of each enqueue."""
         trial = self.trials[fault]
         for operation, body in zip(trial.operations, trial.bodies, strict=True):
             trial.answers.append(self.sandbox.enqueue(operation, body))
@@ -151,7 +151,7 @@ class Scenario:
             self.sandbox.sweep()
 
     def _count(self, trials: Sequence[Trial]) -> list[list[int] | None]:
-        """Count each operation's effects at the target, per trial. Each trial gets None if `@drill` has no counter."""
+        """Return each trial's effect counts, one per operation. Return None for each if `@drill` counts no effects."""
         count = self.sample.count
         if count is None:
             return [None] * len(trials)

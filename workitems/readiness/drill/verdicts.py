@@ -92,7 +92,7 @@ def _failure_in(fault: str, trial: Trial, job: JobType) -> str | None:
 
 
 def _right_states(fault: str, job: JobType) -> tuple[State, ...]:
-    """Return the states in which a drill's item may end. `unknown` is one if the fault leaves the effect in doubt."""
+    """Return the acceptable final states of a drill's item: `succeeded`, plus `unknown` if `fault` hides the effect."""
     hides = fault in ("late", "kill", "failover") and job.target not in (Target.A, Target.E)
     return (State.SUCCEEDED, State.UNKNOWN) if hides else (State.SUCCEEDED,)
 

@@ -54,7 +54,7 @@ def run_batch(
 
 
 def take_turn(work: Work, *, in_batch: bool) -> None:
-    """Prepare to run a claimed item: raise OwnershipLost if the claim is lost, and in a batch record the start."""
+    """Raise OwnershipLost if the claim of `work` is lost. With `in_batch`, also record that its handler is starting."""
     work._still_mine()
     if in_batch and work.job.target != Target.D:  # for target type D, `start` and `begin` record this
         work._beat(Write(Verb.HEARTBEAT, work.claim, progress=1))
@@ -62,7 +62,7 @@ def take_turn(work: Work, *, in_batch: bool) -> None:
 
 
 def join_batch(work: Work, *, deadline: float | None, moved_on: Callable[[], None] | None) -> None:
-    """Make `work` part of a batch of claims: set its lease `deadline`, and have each heartbeat call `moved_on`."""
+    """Set the lease deadline of `work`, one claim of a worker's batch. Make each of its heartbeats call `moved_on`."""
     extended = work.extended
 
     def extend_all(heartbeat: Write, *, since: float) -> None:
@@ -90,7 +90,7 @@ class Waiting:
         return claim, self._deadlines.pop(claim)
 
     def extend(self) -> None:
-        """Extend the leases of a batch's unstarted claims once any lease is a third used. Drop any lost claims."""
+        """Extend the unstarted claims' leases once a third of any lease has elapsed. Forget claims that were lost."""
         now = time.monotonic()
         if all(deadline - now > claim.lease_seconds * 2 / 3 for claim, deadline in self._deadlines.items()):
             return

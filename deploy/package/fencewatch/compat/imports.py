@@ -45,7 +45,7 @@ _SPLIT_PACKAGE = "workitems.oversight"
 
 
 def alias(package: str) -> None:
-    """Alias `workitems` or `dashboard`, with all submodules, to the package of the same name in `fencewatch`."""
+    """Make imports of `package` (`workitems` or `dashboard`) and its submodules resolve to `fencewatch.<package>`."""
     warn(f"import {package}", f"fencewatch.{package}", in_code=True)
     if package == "dashboard":
         # A Celery process of format 1 ran one handler at a time, so its handlers need not be thread-safe.

@@ -10,7 +10,7 @@ from types import ModuleType
 
 
 def table(old: str, new: str, same: str = "", **renamed: str) -> dict[str, str]:
-    """Return old-to-new paths of modules that moved from the package `old` to `new`. `same` lists unrenamed ones."""
+    """Map module paths in the package `old` to paths in `new`. `same` lists the modules that kept their names."""
     pairs = {name: name for name in same.split()} | renamed
     return {f"{old}.{name}": f"{new}.{now}" for name, now in pairs.items()}
 

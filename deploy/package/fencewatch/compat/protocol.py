@@ -68,7 +68,7 @@ def hold(claim: Claim, *, using: str = "worker") -> None:
 
 
 def heartbeat_many(marks: Sequence[tuple[Claim, int]], *, using: str = "worker") -> list[bool]:
-    """Extend the lease of each (claim, progress) pair. Return False for each that is lost or made no progress."""
+    """Send a heartbeat for each (claim, progress) pair. Return a bool for each: False if lost or without progress."""
     return _written((Write(Verb.HEARTBEAT, claim, progress=mark) for claim, mark in marks), using=using)
 
 
@@ -90,7 +90,7 @@ def park_many(outcomes: Sequence[tuple[Claim, str]], *, using: str = "worker") -
 def quarantine_many(
     outcomes: Sequence[tuple[Claim, QuarantineReason]], *, faults: Sequence[str] = (), using: str = "worker"
 ) -> list[bool]:
-    """Quarantine the items of several claims. Return False for each claim that is lost or has begun its effect.
+    """Quarantine the items of several claims. Return a bool for each: False if the claim is lost or is past `begin`.
 
     `faults` optionally gives, for each claim, the path of the invalid field in its payload.
     """
@@ -102,7 +102,7 @@ def quarantine_many(
 
 
 def release_many(claims: Sequence[Claim], *, waiting: bool = False, using: str = "worker") -> list[State | None]:
-    """Release several claims. Return each item's new state, or None if its claim is lost or has begun its effect."""
+    """Release claims. Return each item's new state, or None where the claim is lost or `begin` was already stamped."""
     return protocol.send([Write(Verb.RELEASE, claim, waiting=waiting) for claim in claims], using=using)
 
 

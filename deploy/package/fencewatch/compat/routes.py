@@ -78,7 +78,7 @@ def _decide(request: HttpRequest, decision: str) -> HttpResponseBase:
 
 
 def _group(request: HttpRequest, verb: str) -> HttpResponseBase:
-    """Act on quarantined items selected in a first-release form. If the form's token is invalid, preview a batch."""
+    """Apply the action `verb` to the items selected in a first-release form. With an invalid token, preview a batch."""
     group, ticks = inbox.group_in(request.POST), _ticks(request.POST, "[0-9a-f]{64}")
     query = inbox._query(group)
     asks = _token(request, "ask", f"group/{query}/{verb}")

@@ -57,7 +57,7 @@ def without_old(variables: Mapping[str, str]) -> dict[str, str]:
 
 
 def rename_settings() -> None:
-    """Prefix an old DJANGO_SETTINGS_MODULE with `fencewatch.`, unless `dashboard` is a host project's package."""
+    """Add `fencewatch.` to a first-release DJANGO_SETTINGS_MODULE. Leave a host project's own `dashboard.*` alone."""
     name = _value("DJANGO_SETTINGS_MODULE")
     if name not in SETTINGS or CHECKOUT is None or _is_host_folder():
         return
