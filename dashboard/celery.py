@@ -72,7 +72,7 @@ def keep_django_logging(**_: Any) -> None:
 
 
 def name_unsent_task(record: logging.LogRecord) -> bool:
-    """Shorten Celery beat's log record about a task that it could not send from a traceback to one line."""
+    """When Celery beat logs that it could not send a task, replace the traceback with a one-line message."""
     error = record.exc_info[1] if record.exc_info else None
     if error is not None and str(record.msg).startswith("Message Error"):
         record.msg = "task not sent, beat will try again (%s)"
@@ -157,7 +157,7 @@ def send_last_traces(**_: Any) -> None:
 
 @signals.task_postrun.connect
 def reconcile_after_work(task: Any = None, **_: Any) -> None:
-    """After a Celery task that woke this worker, reconcile unknown items if due, so that busy workers do it too."""
+    """Reconcile unknown items, if that is due, after each wake-up task. This makes busy workers reconcile too."""
     from fencewatch.workitems.worker import tasks
 
     if task is not None and task.name == "fencewatch.wake":

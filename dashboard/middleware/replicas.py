@@ -69,9 +69,9 @@ def _field(request: HttpRequest, sources: dict[str, Source]) -> bytes:
 
 
 def _submitted_positions(request: HttpRequest) -> dict[str, dict[str, Any]] | None:
-    """Return, for each shard, the WAL position at which the dashboard read the page whose form this request submits.
+    """Return the WAL positions, by shard, at which the submitted form's page was read.
 
-    The result is empty if the positions are missing or forged, and None if the page read no database with a replica.
+    Return {} if the form's positions are missing or forged. Return None if the page read no shard that has a replica.
     """
     try:
         return _signer(request).unsign_object(request.POST.get("position", "")) or None

@@ -72,7 +72,7 @@ class Tenant:
 
     @property
     def full(self) -> str:
-        """The full hexadecimal digest, for query strings."""
+        """The tenant's full digest in hexadecimal, for query strings."""
         return full(self.digest)
 
 

@@ -12,7 +12,7 @@ _compared: WeakSet[Any] = WeakSet()
 
 
 def compare() -> None:
-    """Suspend the database if it is behind a position seen earlier, as after a restore. Call outside a transaction."""
+    """Suspend the database if it is behind its high-water mark, as after a restore. Call this outside a transaction."""
     marks.check_in(using=DASHBOARD, advance=False, force=True)
 
 

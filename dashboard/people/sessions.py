@@ -83,7 +83,7 @@ def _in_each[Found](asks: Callable[[], Found]) -> list[Found]:
 
 
 def has_just_acted(request: HttpRequest) -> bool:
-    """Return whether this request is a POST, or follows the user's last one so closely that caches may predate it."""
+    """Return whether this request is a POST, or the user's last POST is so recent that cached data may predate it."""
     # The period is longer than the cache's lifetime, to allow for clock skew between web hosts.
     since: float = timezone.now().timestamp() - request.session.get(ACTED_AT, 0)
     return request.method == "POST" or since < 3 * settings.SHARED_SECONDS

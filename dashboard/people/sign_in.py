@@ -1,14 +1,13 @@
 """Rate-limited password authentication, for the sign-in page and for commands.
 
-An attacker's guesses must not lock out the account's owner, so an attempt draws on the first of three allowances that
-is not used up:
+An attacker must not be able to lock out an account's owner. So each attempt uses the first allowance with tries left:
 - A browser in which the user has signed in before has its own allowance.
 - Each IP address has a few attempts per account, so that a new computer works during an attack.
 - All other unknown browsers share one allowance per account.
 
-An unknown browser also counts against its IP address's limit for all accounts. A correct password refunds the attempt.
-Successful sign-ins have a limit of their own, because hashing costs as much CPU as for a guess. Unknown usernames are
-counted and take the same time, which prevents account enumeration.
+An unknown browser's attempt also counts against its IP address's limit for all accounts.
+A correct password refunds the attempt. Successful sign-ins have their own limit, because they also cost CPU to hash.
+To prevent account enumeration, an unknown username is counted like a real one and takes as long to check.
 """
 
 import secrets

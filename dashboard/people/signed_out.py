@@ -47,7 +47,7 @@ def _sign_in_url(*, back: str, ended: str) -> str:
 
 
 def _page_of(request: HttpRequest) -> str:
-    """Return the URL of the page that sent this htmx request, if it is on this host. Otherwise use a GET's own URL."""
+    """Return the local URL of the page that sent this htmx request. Fall back to a GET request's own URL, then ""."""
     url = _local_url(request, request.headers.get("HX-Current-URL", ""))
     return url or (request.get_full_path() if request.method == "GET" else "")
 

@@ -105,7 +105,7 @@ def reading[Found](request: HttpRequest, reads: Callable[[], Found]) -> Found:
 
 
 def note(sources: dict[str, Source], source: Source) -> None:
-    """Record in `sources` that part of a page was read from `source`. Each shard keeps its oldest read."""
+    """Store `source` in `sources` under its shard's name, unless `sources` has an older read of that shard."""
     name = source.position.database
     sources[name] = min(sources.get(name, source), source, key=lambda one: one.position.at)
 
@@ -171,10 +171,9 @@ def _replica(primary: Primary, policy: ReadPolicy, user_id: int) -> Source | Unf
 
 
 def follow(shown_by: str, *, to: str) -> None:
-    """Let a submitted form pass its freshness check on the shard `to`, although its page was read from `shown_by`.
+    """Let a submitted form pass its freshness check after its tenant has moved from the shard `shown_by` to `to`.
 
-    This is needed when the form's tenant has moved between the two shards. Their WAL positions are not comparable, so
-    only the time at which the page was read is carried over.
+    WAL positions of different shards are not comparable, so the check uses only the time at which the page was read.
     """
     policy = _policy.get()
     if policy and policy.seen and shown_by != to and shown_by in policy.seen:
@@ -184,9 +183,9 @@ def follow(shown_by: str, *, to: str) -> None:
 def set_position(source: Source | None, *, writes: bool) -> None:
     """Tell the database, through transaction variables, how fresh the data is that the user sees or acts on.
 
-    On a replica, set the primary's time and timeline that the replica has reached. For a write, set the WAL position of
-    the submitted form's page. Raise StaleForm if the database rejects that position; for operator actions, the database
-    refuses and audits the action itself.
+    On a replica, the variables hold the time and timeline up to which it has replayed the primary's changes.
+    For a write, they hold the WAL position at which the submitted form's page was read. Raise StaleForm if the database
+    rejects that position. Operator actions do not raise it, because the database itself refuses and audits them.
     """
     policy = _policy.get()
     if source and source.is_replica:

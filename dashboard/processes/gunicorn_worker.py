@@ -78,7 +78,7 @@ class BufferingWorker(ThreadWorker):
         return super().handle_request(req, conn)
 
     def finish_request(self, conn: Connection, fs: Any) -> None:
-        """Wait for the connection's next request, part of which may be buffered already, or close the connection."""
+        """After a response, keep the connection open for its next request, or close it if it cannot be reused."""
         self._held -= len(conn.incoming.data)
         if fs.cancelled() or fs.exception() or not fs.result():
             self._finish(conn)

@@ -1,6 +1,6 @@
-"""A Celery worker's liveness reports to the database: its job types, and whether Celery beat's tasks reach it.
+"""A thread that reports a live Celery worker to the database, with its job types and whether periodic tasks arrive.
 
-Notifications are normally sent by one of those tasks. If none arrive, the reporting thread sends them instead.
+A periodic task normally sends the notifications. If no periodic task arrives, this thread sends them instead.
 """
 
 import logging
@@ -63,9 +63,10 @@ class CeleryWorkerReporter(threading.Thread):
         self._busy = threading.Lock()
 
     def start(self) -> None:
-        """Start the reporting thread. Forks then wait for any report in progress, so no child inherits a held lock."""
+        """Start the reporting thread."""
         signals.task_received.connect(self._on_task_received)
         signals.worker_shutdown.connect(self.leave)
+        # A fork waits for any report in progress, so that the child does not inherit a held lock.
         os.register_at_fork(before=self._pause, after_in_parent=self._resume, after_in_child=self._reset_in_child)
         super().start()
 

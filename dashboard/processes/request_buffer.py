@@ -62,8 +62,8 @@ class Incoming:
         self.expects_continue = _EXPECTS.search(head) is not None
 
     def _has_last_chunk(self) -> bool:
-        """Return whether the chunked body is complete or invalid. `_at` is the offset of the next chunk's size line."""
-        while (end := self.data.find(b"\r\n", self._at)) >= 0:
+        """Return True if the chunked body is complete or invalid, and False if more bytes are needed."""
+        while (end := self.data.find(b"\r\n", self._at)) >= 0:  # `_at` is where the next chunk's size line starts
             try:
                 size = int(self.data[self._at : end].partition(b";")[0], 16)
             except ValueError:

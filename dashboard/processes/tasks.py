@@ -1,7 +1,7 @@
-"""Celery's tasks: the wake-up for work, and every periodic task.
+"""Celery's tasks: the one that wakes workers, and every periodic task.
 
-They carry no data, and beat sends each again within seconds. So a task is acknowledged before it runs, is never
-retried, has no result, and expires if no process takes it in time.
+Losing a task is harmless: it carries no data, and Celery beat sends it again within seconds. Tasks are therefore
+acknowledged before they run and are never retried. They store no result, and expire if no process takes them in time.
 """
 
 from celery import shared_task

@@ -80,9 +80,9 @@ def query_shards[Found](
 ) -> Parts[Found]:
     """Call the function `reads` on every shard as the signed-in user, and return the results by shard.
 
-    Unavailable shards, suspensions and counts of pending approvals are recorded in `sharding`. With `is_for_page`, a
-    GET may use a replica and a POST may write. Once one result satisfies `suffices`, the other shards get `grace` more
-    seconds to respond. With `seconds`, every shard gets that long instead.
+    Record unavailable shards, suspensions and counts of pending approvals in `sharding`. With `is_for_page`, a GET
+    may use a replica and a POST may write. Once `suffices(result)` is true for one shard, the others have `grace` more
+    seconds to respond. `seconds` overrides `grace`, and gives every shard that long to respond.
     """
     user_id, username, prefix = cast(int, request.user.pk), request.user.get_username(), get_script_prefix()
     writes = is_for_page and request.method == "POST"

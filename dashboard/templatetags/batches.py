@@ -82,7 +82,7 @@ def kind_word(kind: str) -> str:
 
 @register.filter
 def kind_colour(kind: str) -> str:
-    """Return the item state, such as `queued`, whose colour is used for a batch's stage or result category."""
+    """Return the colour for a batch's stage or result category. Colours are named after item states, as in `queued`."""
     return _COLOURS.get(kind, "queued")
 
 

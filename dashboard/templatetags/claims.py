@@ -41,7 +41,7 @@ def ended_word(claim: ClaimEpisode, item: Item) -> str:
 
 @register.filter
 def ending(claim: ClaimEpisode, item: Item) -> str:
-    """Return a claim's CSS class: its final state, or `s-stalled` if its worker lost the item or makes no progress."""
+    """Return the CSS class for the state in which a claim left its item. A lost or stalled claim gets `s-stalled`."""
     if claim.ended_by is None:
         return "s-stalled" if item.stalled else "s-claimed"
     if claim.ended_by in LOST:

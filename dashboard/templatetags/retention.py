@@ -43,7 +43,7 @@ def lift_of(hold: LegalHold) -> str:
 
 @register.simple_tag
 def tenant_select(name: str, tenants: Sequence[Tenant], chosen: str = "") -> SafeString:
-    """Render a tenant drop-down, preselected if there is only one tenant. Too many tenants give a text field."""
+    """Render a tenant drop-down, or a text field if there are too many tenants to list."""
     if len(tenants) == access.TENANTS_LISTED:
         field = '<input type="text" id="{}" name="tenant" required autocomplete="off" placeholder="{}" value="{}">'
         return format_html(field, name, "Its name, or its digest (tn_…)", chosen)

@@ -16,7 +16,7 @@ register.filter("refusal_runbook", for_refusal)
 
 @register.simple_tag
 def runbook(name: str, job_type: str = "", own: str = "") -> SafeString:
-    """Render a link to the job type's own runbook URL `own`, or else to the built-in runbook `name`, if any."""
+    """Render a link to `own`, a job type's runbook URL. Without `own`, link to the built-in runbook `name`, if set."""
     if own:
         return format_html('<a href="{}" rel="noreferrer">What to do for {}</a>', own, job_type)
     if not name:

@@ -46,7 +46,7 @@ def overview_page(request: PersonRequest) -> HttpResponse:
 
 @require_safe
 def group(request: HttpRequest) -> HttpResponse:
-    """Redirect the inbox's page for acting on a group of quarantined items to a read-only list of quarantined items."""
+    """Redirect to the read-only list of quarantined items. This replaces the inbox's group page, which has actions."""
     query = urlencode({"state": "quarantined", "because": request.GET.get("because") or NO_CODE, "order": "oldest"})
     return redirect(f"{reverse('work')}?{query}")
 

@@ -117,8 +117,8 @@ def _refresh(user_id: int | None) -> tuple[bool, bool]:
 def user_id_of(name: str, *, also_deleted: bool = False) -> int | None:
     """Return the id of the user with this name, or None. For management commands that run as the owner role.
 
-    If users sign in with the host project's accounts, the name is looked up there, so a user is found even before their
-    first sign-in. With `also_deleted`, so is a user whom the host has deleted. Raises PeopleUnreadable.
+    If the host project's accounts are in use, search its user table, which includes users who have never signed in.
+    `also_deleted` includes users whom the host project has deleted. Raises PeopleUnreadable.
     """
     if settings.PEOPLE_TABLE:
         if user := find(name):

@@ -28,5 +28,6 @@ class OneAtATime(Argon2PasswordHasher):
             return super().verify(password, encoded)
 
     def must_update(self, encoded: str) -> bool:
-        """Return whether to rehash. A changed thread count is ignored, as a new hash revokes the user's tokens."""
+        """Return whether the password hash `encoded` is outdated."""
+        # Ignore a changed thread count, because a new hash would revoke the user's access tokens.
         return super().must_update(re.sub(r",p=\d+\$", f",p={self.parallelism}$", encoded))

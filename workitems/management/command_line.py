@@ -138,12 +138,12 @@ def _change_account(words: list[str]) -> None:
 
 
 def is_installed() -> bool:
-    """Return whether this process is configured for a Fencewatch database, by variable or by fencewatch.env."""
+    """Return whether FENCEWATCH_KEEPER_DATABASE_URL is set or the file fencewatch.env exists."""
     return bool(os.environ.get("FENCEWATCH_KEEPER_DATABASE_URL") or environment_file.path().exists())
 
 
 def _error_message(error: Exception) -> str | None:
-    """Return a one-line message without passwords, or None for a database error that needs its traceback."""
+    """Describe `error` in one line, without passwords. Return None for a database error that needs its traceback."""
     if isinstance(error, ConnectionDoesNotExist):
         file = environment_file.NAME
         return f"A database URL is missing. Run this in the directory with {file}, which `fencewatch setup` writes."

@@ -15,7 +15,7 @@ from fencewatch.workitems.management.terminal import PlainCommand
 
 @contextlib.contextmanager
 def decided(warn: Callable[[str], Any], *, role: str = "owner", where: str = shards.MAIN) -> Iterator[None]:
-    """Run a `with` block on the shard `where`, then sync metadata to the other shards. Call `warn` if any misses it."""
+    """Run a `with` block on the shard `where`, then sync metadata to the others. Call `warn` if a sync fails."""
     with shards.on_shard(where):
         yield
         if role in connections.settings and (faults := metadata_sync.sync(role=role)):
@@ -28,7 +28,7 @@ class MainShardCommand(PlainCommand):
     role = "owner"
 
     def execute(self, *args: Any, **options: Any) -> Any:
-        """Run the command on the shard `main`, then sync the other shards. Only `list` and `--check` obey `--in`."""
+        """Run the command on the shard `main`, then sync the others. `list` and `--check` run on the selected shard."""
         if "list" in (options.get("verb"), options.get("what")) or options.get("check"):
             return super().execute(*args, **options)
         with decided(self._warn, role=self.role, where=self.database_for(options)):

@@ -54,7 +54,7 @@ class Source:
 
 
 def find() -> Source:
-    """Return the source that Fencewatch was installed from, or `/path/to/fencewatch` if it is unknown or gone."""
+    """Return the path or URL that Fencewatch was installed from, or the placeholder `/path/to/fencewatch`."""
     package = Path(fencewatch.__file__).resolve().parent
     if package.parts[-3:-1] == ("deploy", "package"):
         return Source(location=str(package.parents[2]), is_editable=True)

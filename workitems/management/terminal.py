@@ -33,7 +33,7 @@ class PlainCommand(BaseCommand):
         self.stderr.style_func = self.colours.ERROR
 
     def __setattr__(self, name: str, value: Any) -> None:
-        """Make every output stream that Django assigns escape its text, and store Django's `style` as `colours`."""
+        """Wrap each output stream that Django assigns, so that it escapes text. Store Django's `style` as `colours`."""
         if type(value) is OutputWrapper:
             value = _Escaping(vars(value)["_out"])
         super().__setattr__("colours" if name == "style" else name, value)

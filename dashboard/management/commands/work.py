@@ -239,7 +239,8 @@ def _add_options(parser: ArgumentParser, verb: Verb) -> None:
 
 
 def _given(verb: Verb, options: dict[str, Any]) -> Given:
-    """Return an operator action's inputs from `options`. Payloads and ids come from files, as `ps` shows arguments."""
+    """Return an operator action's inputs from the command-line options."""
+    # Payloads and ids are read from files, because other users can see command-line arguments with `ps`.
     return {field.name: _read(field, options[field.name]) for field in verb.inputs}
 
 

@@ -115,7 +115,7 @@ class EntryFilterForm(forms.Form):
 
     @property
     def shown(self) -> list[forms.BoundField]:
-        """The fields to show in the audit log's filter bar. The tenant field appears only if there are several."""
+        """The fields of the audit log's filter bar. The tenant field appears only if the user sees several tenants."""
         return [self[name] for name in self.fields if name != "tenant" or self.many_tenants]
 
 

@@ -198,7 +198,7 @@ def _refused(request: HttpRequest, status: int, sentence: str, *, back: str, **m
 
 
 def _not_exported(request: HttpRequest, because: str, asked: dict[str, str]) -> HttpResponse:
-    """Explain why an audit log export was refused (the code `because`), and refill the export form from `asked`."""
+    """Render the error page for a refused audit log export. `because` is the refusal code, `asked` the form's input."""
     status, sentence = NOT_EXPORTED[because]
     again = {"kept": kept(request.POST), "filtered": bool(query(request.POST)), "asked_export": asked}
     return _refused(request, status, sentence, back=f"?{query(request.POST)}", **again)

@@ -57,7 +57,7 @@ def wrong_field(because: str | None) -> str:
 
 @dataclass(frozen=True, kw_only=True)
 class ActionForm:
-    """One operator action's form, ready to render. It holds any earlier input, or why the action is unavailable."""
+    """The data for rendering one operator action's form, or the reason why the action is unavailable."""
 
     verb: Verb
     why_not: str = ""
@@ -173,7 +173,7 @@ def inapplicable_actions(item: Item, offers: Sequence[Offer]) -> tuple[tuple[str
 
 
 def request_subject(digest: str, verb: str) -> str:
-    """Return the subject to sign in the token of a form that requests a second approver for `verb` on an item."""
+    """Return `<digest>/<verb>`, the subject that is signed into the token of an approval request's form."""
     return f"{digest}/{verb}"
 
 
@@ -223,7 +223,7 @@ def given_to(verb: Verb, texts: Mapping[str, str]) -> Given:
 
 
 def form_done(request: HttpRequest, **about: Any) -> ActionToken | None:
-    """Return the applied operator action whose form token is in the URL parameter `did`, or None if there is none."""
+    """Look up the form token in the URL parameter `did`. Return its `ActionToken` if applied, otherwise None."""
     try:
         token = UUID(request.GET.get("did", ""))
     except ValueError:
@@ -232,7 +232,7 @@ def form_done(request: HttpRequest, **about: Any) -> ActionToken | None:
 
 
 def orphaned_texts(texts: Mapping[str, str], forms: Iterable[ActionForm]) -> tuple[str, ...]:
-    """Return what the user typed into a submitted form, for copying, if that form is no longer open among `forms`."""
+    """Return the texts of a refused form, so that the user can copy them. Return () if the form is shown again."""
     if any(form.is_open for form in forms):
         return ()
     names = ("reason", *(name for name, field in INPUTS.items() if field.kind in ("text", "long_text", "payload")))

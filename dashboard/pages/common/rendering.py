@@ -106,7 +106,7 @@ def _as_live(request: PersonRequest, response: HttpResponse, stamp: str) -> Http
 
 
 def _to_decide(request: Any) -> int | None:
-    """Count the approval requests that the user may decide on all reachable shards. Return None if unknown."""
+    """Count the approval requests that the user may decide, on all reachable shards. None means an unknown count."""
     sharding = shard_state_of(request)
     counts = (
         list(sharding.to_decide.values()) if sharding and sharding.to_decide else [request.person.requests_to_decide]

@@ -29,7 +29,7 @@ MAX_FIELDS = 2_000  # bounds the work for a forged form
 
 @dataclass(frozen=True, kw_only=True)
 class ConfirmForm:
-    """The form in which a user attests facts, such as the owner, for one job type or all that lack them."""
+    """The form in which a user confirms missing facts (attestations), such as the owner, of one or more job types."""
 
     job_type: str
     fields: tuple[tuple[FormField, str], ...]  # each question with its prefilled answer
@@ -87,7 +87,7 @@ def _url(name: str) -> str:
 
 
 def _submitted_attestations(data: QueryDict) -> list[Attestation]:
-    """Return the attestations in a submitted readiness form, one for each job type that an answer covers."""
+    """Return the attestations in a submitted readiness form. An answer about several job types gives one for each."""
     # Each `says` field pairs with an `about` field, which names the kind of attestation and its job types.
     return [
         Attestation(job_type=name, kind=kind, says=says.strip())
@@ -113,7 +113,7 @@ def _number(data: QueryDict, name: str) -> int:
 
 
 def _page(request: PersonRequest, name: str, *, because: str = "", status: int = 200) -> HttpResponse:
-    """Render the readiness page of the job type `name`, or of all if it is "". `because` is a refused form's error."""
+    """Render one job type's readiness, or every job type's if `name` is "". `because` says why a form was refused."""
     listed = board.board(job_type=name or None)
     if name and not listed:
         return missing(request)

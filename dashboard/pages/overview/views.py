@@ -157,7 +157,7 @@ def _failing_channels() -> list[Any]:
 
 
 def _context(request: PersonRequest, found: _Read) -> dict[str, Any]:
-    """Build the overview's template context. The HTML is cached across users unless it mentions the current user."""
+    """Build the overview's template context. Users share its cached HTML, except a user whom the page mentions."""
     user_id = request.person.user_id
     causes = for_person(found.overview.causes)[:SHOWN]
     reader = user_id if any(user_id in cause.people for cause in causes) else None

@@ -47,7 +47,7 @@ _parse_lock = threading.Lock()  # one file at a time per process, because a larg
 def file_for(filters: Filters, job_types: Sequence[JobFacts]) -> str:
     """Return the job type for which the work list should offer to upload a provider's report, or "".
 
-    That is the case if the list shows only the unknown items of one job type whose target type can have reports.
+    The list must be filtered to the unknown items of a single job type, and its target type must support reports.
     """
     named = filters.job_types if filters.wanted == (State.UNKNOWN,) else ()
     return next((facts.name for facts in job_types if (facts.name,) == named and facts.target in TARGETS), "")

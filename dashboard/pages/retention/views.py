@@ -83,9 +83,9 @@ def lift_hold(request: PersonRequest, hold: int) -> HttpResponse:
 @require_http_methods(["GET", "HEAD", "POST"])
 @operator_view
 def erasure(request: PersonRequest, erasure_id: uuid.UUID) -> HttpResponse:
-    """Show one erasure of a tenant's or some operations' data: its scope, its progress and the form for its next step.
+    """Show the scope and progress of one data erasure, and the form for its next step.
 
-    A POST changes nothing. It resubmits the ids of the operations to erase, so that the page can list those not found.
+    A POST changes nothing. It supplies the operation ids again, so that the page can list the ids that were not found.
     """
     return _erasure(request, erasure_id, {})
 

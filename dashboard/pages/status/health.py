@@ -54,5 +54,5 @@ def _line(problem: HealthProblem) -> str:
 
 @require_safe
 def alive(request: HttpRequest) -> HttpResponse:
-    """Respond with 200, as a liveness check for load balancers. It skips the databases, which all web hosts share."""
+    """Respond with 200 to a load balancer's liveness check. No database is queried, since all web hosts share them."""
     return HttpResponse("OK\n", content_type="text/plain; charset=utf-8")

@@ -65,7 +65,7 @@ class Command(MainShardCommand):
         subparser.add_argument("--reason", default="new items get UUIDs as idempotency keys")
 
     def database_for(self, options: dict[str, Any]) -> str:
-        """Return the shard to run this command on. Pausing or resuming uses any usable one, in case `main` is down."""
+        """Return the shard to run on. `hold` and `release` take the first usable shard, because `main` may be down."""
         if options["verb"] in ("hold", "release") and (names := usable()[0]):
             return names[0]
         return super().database_for(options)

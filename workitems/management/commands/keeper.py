@@ -92,10 +92,9 @@ class Command(PlainCommand):
             lookups.join(END_SECONDS)
 
     def _prepare(self, file: str, declared: Sequence[job_types.Declared]) -> None:
-        """Update the database with the job types that the keeper's `--job-types` TOML file declares, at start-up.
+        """At start-up, store the job types from the `--job-types` file in the database, if they have changed.
 
-        This stores the job types if the database's differ, and closes the owner role's connection. It then assigns each
-        unfinished work item to the job type whose declared prefixes the item matches.
+        Then close the owner role's connection, and assign each unfinished item to the job type whose prefixes it matches.
         """
         if job_types.fingerprints() != {job.name: job.row["fingerprint"] for job in declared}:
             if "owner" not in connections.settings:

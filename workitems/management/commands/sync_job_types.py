@@ -1,4 +1,4 @@
-"""`fencewatch sync_job_types`: copy the job types of the code to the database."""
+"""`fencewatch sync_job_types`: store the job types that the project's code defines in the database."""
 
 from argparse import ArgumentParser
 from typing import Any
