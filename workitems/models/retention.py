@@ -35,7 +35,7 @@ class RetentionRound(ReadOnlyModel):
 
 
 class RetentionCount(ReadOnlyModel):
-    """A count of finished items by job type and state, from the last retention scan. It needs access to all tenants."""
+    """The last retention scan's count of finished items by job type and state. Only all-tenant users can read it."""
 
     pk = models.CompositePrimaryKey("under_way", "job_type", "state")
     under_way = models.BooleanField()
@@ -102,5 +102,5 @@ class Erasure(ReadOnlyModel):
 
     @property
     def standing(self) -> str:
-        """The erasure's stage, such as `running`, or `owed` if it has ended except on a former shard of the tenant."""
+        """The erasure's stage, such as `running`. It is `owed` if only the tenant's former shards have yet to erase."""
         return "owed" if self.stage == "ended" and not all(self.elsewhere.values()) else self.stage

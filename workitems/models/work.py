@@ -122,10 +122,10 @@ class JobType(ReadOnlyModel):
         return max(self.answer_valid_seconds, 14_400 if self.name == LEGACY else 0)
 
     def outdates(self, *, job_type: str, asked_at: datetime.datetime) -> bool:
-        """Return whether an earlier reconcile or payload check is obsolete because the item's job type has changed.
+        """Return whether a reconcile or payload check is obsolete because the item's job type has changed.
 
-        `job_type` and `asked_at` say under which job type name and when it ran. It is obsolete if that name is not this
-        job type's, or if this job type has since been declared again from a file.
+        The reconcile or check dates from `asked_at`, when the item's job type was named `job_type`. It is obsolete
+        if this job type has another name, or was declared again from a file after `asked_at`.
         """
         return job_type != self.name or (self.declared_at is not None and asked_at < self.declared_at)
 

@@ -40,14 +40,11 @@ class ActionResult:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Offer:
-    """The availability of one action on an item. `because` is the refusal code, or None if the action is allowed.
-
-    For an unknown item, `settles_at` is the time after which no earlier call can still be in flight.
-    """
+    """Whether a user may perform one action on an item."""
 
     verb: str
-    because: str | None
-    settles_at: datetime | None
+    because: str | None  # the refusal code, or None if the action is allowed
+    settles_at: datetime | None  # for an unknown item, the time after which no earlier call can still be in flight
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -102,7 +99,7 @@ def hold(
 def release_hold(
     job_type: str, *, seen_until: datetime | None, reason: str, token: UUID | None, using: str = DASHBOARD
 ) -> ActionResult:
-    """End a job type's hold so that workers claim its items again, unless the hold no longer ends at `seen_until`."""
+    """End a job type's hold. `seen_until` is the hold's end as the user saw it; if that changed, nothing happens."""
     given = {"seen_until": seen_until}
     return submit_action("release_hold", subject=job_type, given=given, reason=reason, token=token, using=using)
 

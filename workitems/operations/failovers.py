@@ -75,7 +75,7 @@ def _decide(verb: str, failover_id: int, reason: str, using: str) -> FailoverRes
 
 
 def list_records(*, using: str = DASHBOARD) -> list[Failover]:
-    """Return the newest 200 records that a failover lost no commits. Empty unless the user may see all tenants."""
+    """Return the newest 200 records of lossless failovers. The list is empty unless the user may see all tenants."""
     sql = (
         "SELECT f.failover_id, f.from_timeline, f.to_timeline, f.proposed_at,"
         " CASE WHEN f.withdrawn_at IS NOT NULL THEN 'withdrawn' WHEN f.confirmed_at IS NOT NULL THEN 'confirmed'"

@@ -1,4 +1,4 @@
-"""The keeper's periodic task that runs batches. Their state is in the database, so a run may be skipped or overlap."""
+"""The keeper's periodic task that runs batches. Progress is in the database, so skipped or concurrent runs are safe."""
 
 import logging
 import time

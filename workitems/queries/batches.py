@@ -80,7 +80,7 @@ class Progress:
 
     @property
     def waits_for_first(self) -> bool:
-        """True while a batch waits for the results of its first few items, a trial, before it processes the rest."""
+        """True while a running batch has started only its first few items, whose results it awaits before going on."""
         begun = sum(part.count for part in self.kinds if part.key != "waiting")
         return self.batch.stage == "running" and begun <= self.batch.first_items < self.batch.items
 

@@ -31,13 +31,13 @@ class Assignment:
 
 @dataclass(frozen=True, kw_only=True)
 class LastBatch:
-    """The last finished batch that was started from an item list. `done` counts its successes; None if it was huge."""
+    """The last finished batch that was started from one of the dashboard's filtered item lists."""
 
     batch_id: UUID
     verb: str
     ended_at: datetime.datetime
     items: int
-    done: int | None
+    done: int | None  # the number of successes; None if the batch has more than `COUNTED` items
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -64,9 +64,9 @@ def active_assignments(
 ) -> tuple[tuple[Assignment, ...], bool]:
     """Return the assignments of users to a cause that still apply at time `at`, and whether the cause is snoozed.
 
-    A cause is a group of items with the same problem, and `since` is the time of its oldest item. An assignment made
-    before then has lapsed, unless its snooze is still running. An assignment that covers all of the viewer's tenants
-    replaces older ones, which are then returned only if they have a note.
+    A cause is a group of items with the same problem. `since` is the time of its oldest item.
+    An assignment made before `since` has lapsed, unless it snoozed the cause until after `at`.
+    An assignment for all of the viewer's tenants replaces older ones. Replaced ones are kept only if they have a note.
     """
     shown: list[Assignment] = []
     stands_later = is_replaced = False
@@ -81,13 +81,13 @@ def active_assignments(
 
 
 def open_batches(queries: Iterable[str]) -> Mapping[str, OpenBatch]:
-    """Return, for each item list's URL query string in `queries`, the newest unfinished batch started from it."""
+    """Map item lists to the newest unfinished batch started from each. A list is named by its URL query string."""
     rows = fetch_all(statements(_SQL)["open_batches"], {"queries": sorted(set(queries))}, using=DASHBOARD)
     return {query: OpenBatch(batch_id=found, made_by=person, stage=stage) for query, found, person, stage in rows}
 
 
 def last_batches(queries: Iterable[str]) -> Mapping[str, LastBatch]:
-    """Return, for each item list's URL query string in `queries`, the last finished batch started from it."""
+    """Map item lists to the last finished batch started from each. A list is named by its URL query string."""
     rows = fetch_all(
         statements(_SQL)["last_times"], {"queries": sorted(set(queries)), "counted": COUNTED}, using=DASHBOARD
     )

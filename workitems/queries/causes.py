@@ -190,7 +190,7 @@ def for_person(found: Sequence[Waiting]) -> tuple[Waiting, ...]:
     """Flag the overview's item groups on which this user may act, and sort them first. Snoozed groups stay last."""
 
     def right(cause: Cause) -> tuple[str, str]:
-        """Return the (action, job type) to check permission for. The job type is empty unless teams restrict it."""
+        """Return the action and job type to check permission for. The type is empty if no team limits the action."""
         return cause.verb, cause.facts.name if VERBS[cause.verb].by_team else ""
 
     asked = sorted({right(cause) for cause in found if cause.verb})
@@ -208,7 +208,7 @@ def for_person(found: Sequence[Waiting]) -> tuple[Waiting, ...]:
 
 
 def cause_of(filters: Filters) -> Cause | None:
-    """Return the overview's cause (group of items with one problem) that these list filters select exactly, or None."""
+    """Return the cause (group of items with one problem) whose items are exactly those `filters` select, or None."""
     if len(filters.job_types) != 1 or filters.closed or filters.pending:
         return None
     if filters.stalled:

@@ -61,7 +61,7 @@ def read(text: str) -> DigestQuery | None:
 
 
 def current(scope: Scope, digest: bytes) -> bytes | None:
-    """Return an item's current digest, given that or one from before a recent key rotation. None if not in `scope`."""
+    """Return an item's current digest, or None if it is not in `scope`. `digest` may predate a recent key rotation."""
     if _whose(scope).filter(op_digest=digest).exists():
         return digest
     moved = FormerDigest.objects.filter(former=digest).values_list("op_digest", flat=True).first()

@@ -82,10 +82,10 @@ def _changed_nothing(claim: ClaimEpisode) -> bool:
 
 
 def _is_withdrawn(claim: ClaimEpisode, item: Any) -> bool:
-    """Infer whether a worker withdrew this claim's `begin` stamp, being certain that it had not acted.
+    """Return whether the worker withdrew this claim's `begin` stamp. A worker does so if it is sure it has not acted.
 
-    No event records a withdrawal. It is inferred from the item's current `begin` stamp, or from the claim having ended
-    in a way that the database allows only without a stamp.
+    No event records a withdrawal, so it is inferred. Either the item's current stamp shows it, or the claim ended in a
+    way that the database allows only without a stamp.
     """
     if claim.begun_at is None:
         return False

@@ -29,15 +29,12 @@ _SQL = Path(__file__).with_name("inbox.sql")
 
 @dataclass(frozen=True, kw_only=True)
 class Group:
-    """A line of the producer teams' inbox page, which counts similar items of one job type.
-
-    They are either quarantined with the same payload error or, if `first_run` is true, need approval before they run.
-    """
+    """A line of the inbox page. It counts similar items of one job type that await their producer team."""
 
     facts: JobFacts
     reason: str
     fault: str
-    first_run: bool
+    first_run: bool  # true: the items need approval to run; false: they are quarantined with the same payload error
     count: int
     capped: bool
     tenants: int
@@ -62,10 +59,10 @@ class GroupName:
 
 @dataclass(frozen=True, kw_only=True)
 class Inbox:
-    """The data of the inbox page, which lists what the producer `teams` (all if empty) must decide, as of time `at`."""
+    """The data of the inbox page, which lists the items and messages that await a producer team's decision."""
 
     at: datetime.datetime
-    teams: tuple[str, ...]
+    teams: tuple[str, ...]  # the producer teams shown; empty means all
     groups: tuple[Group, ...]
     first_runs: tuple[Group, ...]
     conflicts: tuple[Refused[Conflict], ...]
@@ -183,7 +180,7 @@ def members(scope: Scope, group: GroupName) -> Members:
 
 
 def refusals(verbs: Sequence[str], *, job_type: str) -> Mapping[str, str | None]:
-    """Map each action in `verbs` to the reason code that bars this user from it, or None if some tenant allows it."""
+    """Map each action in `verbs` to the code for why this user may not perform it. None if any tenant permits it."""
     asked = "SELECT v, fencewatch.refused_everywhere(v, %(job_type)s) FROM unnest(%(verbs)s::text[]) v"
     return dict(fetch_all(asked, {"verbs": list(verbs), "job_type": job_type}, using=DASHBOARD))
 
@@ -194,7 +191,7 @@ def may_see_to() -> bool:
 
 
 class _Facts:
-    """A cache of all job types for the inbox page, which also tells whether one belongs to the given producer teams."""
+    """The job types' facts, loaded once for the inbox page. `ours` tells whether `teams` should see a job type."""
 
     def __init__(self, teams: Sequence[str]) -> None:
         self._teams = set(teams)

@@ -172,7 +172,7 @@ class Item(Row):
         return next((run for run in self.runs if run.counts), None)
 
     def since_seen(self, *, state: str, fence: int) -> tuple[Event, ...]:
-        """Return the events since the item had this state and fence, newest first (the last three if none match)."""
+        """Return the events since this state and fence, newest first. If no event matches, return the newest three."""
         newer: list[Event] = []
         for event in self.events:
             if event.is_late:

@@ -1,4 +1,4 @@
-"""Job type metadata for display: configuration, whether an operator has paused it, duplicate risk and warnings."""
+"""Job type metadata for display: each type's configuration, current hold, duplicate risk and warnings."""
 
 import datetime
 from collections.abc import Iterable, Sequence
@@ -95,7 +95,7 @@ class JobFacts:
     def caution(self, verb: str, *, claims: int = 2) -> str:
         """Return the warning to show before an action on an item of this job type, or an empty string.
 
-        `claims` is how often the item was claimed. A batch omits it, and gets the warning for items claimed repeatedly.
+        `claims` is how often the item was claimed. For a batch, leave the default, which assumes repeated claims.
         """
         if verb == "approve":
             is_unsafe = self.is_foreign and self.target in (Target.C, Target.D) and claims > 1
@@ -143,7 +143,7 @@ class JobFacts:
 
     @property
     def held_from(self) -> str:
-        """How this job type was put on hold, if not in the dashboard: `by a check` or `from the command line`."""
+        """The origin of a hold that no dashboard user set: `by a check` or `from the command line`."""
         return "by a check" if self.held_reason.startswith("A check failed: ") else "from the command line"
 
     def key_is_over(self, at: datetime.datetime) -> bool:

@@ -166,7 +166,7 @@ def _keys(
     position: Position | None,
     take: int,
 ) -> list[tuple[datetime.datetime, bytes]]:
-    """Return the (time, digest) sort keys of up to `take` list items after `position`, or before it if paging back."""
+    """Return the (time, digest) sort keys of the next `take` items of a list, in the direction of `position`."""
     descending = (filters.order == "newest") != (position is not None and position.back)
     arms = []
     for index_range, conditions in ranges:
@@ -189,11 +189,8 @@ def _keys(
 def _count(
     scope: Scope, ranges: Sequence[tuple[IndexRange, list[str]]], filters: Filters, params: dict[str, Any]
 ) -> tuple[int, bool]:
-    """Return the number of matching items, and whether the count was capped.
-
-    Unknown, quarantined and failed items come from maintained counters where the filters allow. Others are counted up
-    to `CAP`.
-    """
+    """Return the number of matching items, and whether counting stopped at `CAP`."""
+    # Where the filters allow, unknown, quarantined and failed items come from maintained counters, without a cap.
     is_kept = not filters.closed and filters.begun is None
     kept, arms = ["0"], []
     for index_range, conditions in ranges:

@@ -35,13 +35,13 @@ def start_of(worker: str) -> str:
 
 
 def earlier_worker(name: str, *, running: Collection[str]) -> EarlierWorker:
-    """Describe the worker `name`, which lost its claim. `running` holds the last name part of each live worker."""
+    """Describe the worker `name`, which lost its claim. `running` holds the live workers' start ids (`start_of`)."""
     found = _OUR_NAME.fullmatch(name)
     host, pid = (found["host"], found["pid"]) if found else ("", "")
     return EarlierWorker(name=name, host=host, pid=pid, reports=bool(found) and start_of(name) in running)
 
 
 def most_significant_outcome(events: Sequence[Event]) -> Event | None:
-    """Return the newest success reported by a worker that had lost its claim, or else the newest other such outcome."""
+    """Return the newest success reported after a claim was lost. Failing that, the newest late outcome, or None."""
     late = [event for event in events if event.is_news and not event.is_by_webhook]
     return next((event for event in late if event.tried == "complete"), next(iter(late), None))

@@ -30,7 +30,7 @@ def overviews(found: Sequence[Overview]) -> Overview:
 
 
 def inboxes(found: Sequence[Inbox]) -> Inbox:
-    """Merge each shard's data for the producer teams' inbox page into one inbox that has the lines of all of them."""
+    """Merge the shards' inbox pages into one that has all their lines."""
     if len(found) == 1:
         return found[0]
     lines = ("groups", "first_runs", "conflicts", "rejected")

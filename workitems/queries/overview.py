@@ -1,6 +1,6 @@
 """The data of the dashboard's overview page, read from one snapshot so that its numbers agree.
 
-This module also re-exports `items`, `item` and their types.
+This module also re-exports the queries `lists.items` and `item.item`, and the classes that they use.
 """
 
 import datetime

@@ -51,7 +51,7 @@ class CheckRun:
 
     @property
     def fault(self) -> str:
-        """The payload's validation error as "path rule value", such as `/version known 7`, as in an item's `fault`."""
+        """The payload's validation error as a path, a rule and the value found, such as `/version known 7`."""
         return " ".join(str(self.findings[part]) for part in ("path", "rule", "found") if part in self.findings)
 
     @property

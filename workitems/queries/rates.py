@@ -50,15 +50,12 @@ class Rate:
 
 @dataclass(frozen=True, kw_only=True)
 class Rates:
-    """The rates of lease takeovers and quarantines.
-
-    `is_late` means that they are stale: the keeper, which counts them, last did so at `late_since`.
-    """
+    """The rates of lease takeovers and quarantines, as counted by the keeper."""
 
     takeovers: Rate
     quarantines: Rate
-    is_late: bool
-    late_since: datetime.datetime | None
+    is_late: bool  # the rates are stale, because the keeper has not counted recently
+    late_since: datetime.datetime | None  # when the keeper last counted, if `is_late`
 
 
 def rates(scope: Scope, *, at: datetime.datetime) -> Rates:

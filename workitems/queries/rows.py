@@ -74,14 +74,14 @@ class Row:
 
     @property
     def cause(self) -> str:
-        """The readable problem of an unknown or failed item, or empty if there is no text beyond its outcome code."""
+        """The label for what went wrong with an unknown or failed item. Empty if its outcome code has no label."""
         has_words = self.outcome_code and self.went_wrong != self.outcome_code
         is_wrong = self.state in (State.UNKNOWN, State.FAILED_TERMINAL) and not self.ended_by_person
         return self.went_wrong if is_wrong and has_words else ""
 
     @property
     def key_window_left_seconds(self) -> float | None:
-        """The seconds until the provider forgets this item's idempotency key, if it has one; negative afterwards."""
+        """The seconds until the provider forgets this item's idempotency key: negative once it has, None if no key."""
         return situations.key_window_left(self.stored, self.facts)
 
     @property

@@ -185,7 +185,7 @@ class IndexRange:
     def head(
         self, *, columns: str, conditions: Sequence[str] = (), descending: bool = False, take: str = "%(take)s"
     ) -> str:
-        """Return SQL for the first `take` items of each tenant's or job type's index scan, by time and then digest."""
+        """Return SQL that selects the first `take` items per tenant or job type, ordered by time and then digest."""
         way = "DESC" if descending else "ASC"
         return self.each(columns, conditions, f"ORDER BY {self.since} {way}, i.op_digest {way} LIMIT {take}")
 

@@ -137,7 +137,7 @@ def _claimed_reason(item: Any, *, facts: JobFacts, lapsed: bool) -> str:
 
 
 def key_window_left(item: Any, facts: JobFacts) -> float | None:
-    """Return the seconds until the provider forgets an item's idempotency key, if it has one; negative afterwards."""
+    """Return the seconds until the provider forgets an item's idempotency key (negative once it has), or None."""
     if facts.is_foreign and facts.key_window_seconds is not None and item.foreign_claimed:
         return float(facts.key_window_seconds - (item.clock - item.enqueued_at).total_seconds())
     if facts.key_window_seconds is None or item.first_effect_at is None or item.effect_system == FOREIGN:

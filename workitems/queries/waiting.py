@@ -45,7 +45,7 @@ class Total:
 
 
 def tallies(scope: Scope, states: Sequence[State], *, most: int = MOST) -> tuple[list[Tally], dict[str, Total]]:
-    """Count the items in `states` by job type and error. Return up to `most` groups per state, and the full totals."""
+    """Count items by state, job type and error. Return up to `most` groups per state, and each state's total."""
     ranges = "(VALUES (1)) AS t (everybody)" if scope.sees_all else "unnest(c.tenants) AS t (digest)"
     sql = statements(_SQL)["tallies"].format(
         own=scope.condition, ranges=ranges, within="i.attempts >= 0" if scope.sees_all else "i.tenant_digest = t.digest"

@@ -24,20 +24,17 @@ SELECT w.worker, NULL, NULL, w.seen_at, are_only
 
 @dataclass(frozen=True, kw_only=True)
 class Worker:
-    """A worker process as of its last status report.
-
-    `holds` counts its claimed items by job type. `needs_beat` is true for a worker that runs under Celery.
-    """
+    """A worker process as of its last status report."""
 
     host: str
     process: str
     started_at: datetime.datetime
     seen_at: datetime.datetime
-    needs_beat: bool
+    needs_beat: bool  # true if the worker runs under Celery
     slots: int
     rate: float
     is_running: bool
-    holds: tuple[tuple[str, int], ...]
+    holds: tuple[tuple[str, int], ...]  # the number of items that it has claimed, by job type
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -122,6 +119,6 @@ def _claims(scope: Scope) -> list[tuple[Any, ...]]:
 
 
 def _start_of(worker: str) -> tuple[str, str]:
-    """Return the first and last part of a worker's name, `host/pid/start id`. A worker's forks have the same two."""
+    """Return the host and start id from a worker's name, `host/pid/start id`. A worker's forks share both."""
     parts = worker.split("/")
     return parts[0], parts[-1]

@@ -121,7 +121,7 @@ def guessed(described: Described) -> Columns:
     texts = [[fields[number] for _, fields in described.first_rows if fields[number].strip()] for number in every]
 
     def having(fits: Callable[[str], object], among: Iterable[int] = every) -> list[int]:
-        """Return the report columns in which most sample values satisfy `fits`, those with the most values first."""
+        """Return the columns in which most sample values satisfy `fits`. Fuller columns come first."""
         found = [number for number in among if 2 * sum(bool(fits(text)) for text in texts[number]) > len(texts[number])]
         return sorted(found, key=lambda number: -len(texts[number]))
 
@@ -208,7 +208,7 @@ def _cells(lines: Sequence[Sequence[str]], column: int | None, otherwise: str = 
 
 
 def _sided(sign: int, side: str) -> int:
-    """Return an amount's `sign`, adjusted for its line's debit/credit cell (`side`): a word like `DR`, or an amount."""
+    """Combine an amount's `sign` with its line's debit/credit cell, `side`. That holds a word (`DR`) or an amount."""
     if (named := side_of(side)) != NO_AMOUNT:
         return named if sign == PLUS else sign
     if side and sign_of(side) != ZERO:
@@ -217,7 +217,7 @@ def _sided(sign: int, side: str) -> int:
 
 
 def _headed(described: Described, name: str, numbers: Sequence[int], patterns: int | None = None) -> int | None:
-    """Return which of the report columns `numbers` has the heading that best fits `name`, such as "status", or None."""
+    """Return the column whose heading best fits `name`, such as "status", or None. `numbers` are the candidates."""
     # `patterns` limits the search to that many of the purpose's heading patterns, which are sorted best first.
     for pattern in _HEADINGS[name][:patterns]:
         for number in numbers:

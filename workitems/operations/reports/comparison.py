@@ -99,8 +99,8 @@ def copy_to(file: IO[bytes], report: UUID) -> None:
 def remembered(job_type: str, described: Described) -> Columns | None:
     """Return the column mapping that was saved for this job type's last report with the same headings, or None.
 
-    It is also None if an earlier release saved the mapping, or if this file has a recognisable status or type column
-    that the last report lacked, since the saved mapping would ignore that column.
+    A mapping saved by an earlier release is ignored. So is a mapping that would miss a status or type column which is
+    recognisable in this file, but was not in the last report.
     """
     found = ReportColumns.objects.filter(job_type=job_type, headings=_kind_of_file(described)).first()
     if found is None or "kinds" not in found.chosen:
@@ -150,7 +150,7 @@ def findings(report: UUID) -> dict[str, int]:
 
 
 def items(report: UUID, finding: str, *, after: bytes = b"", take: int) -> list[ReportItem]:
-    """Return up to `take` items for which a provider report gave `finding`, such as `absent`, after digest `after`."""
+    """Return a page of the items with this `finding` in a report, such as `absent`, starting after digest `after`."""
     found = ReportItem.objects.filter(report_id=report, finding=finding, op_digest__gt=after)
     return list(found.order_by("op_digest")[:take])
 

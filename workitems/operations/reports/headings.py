@@ -79,7 +79,7 @@ def _is_like_those_below(fields: Sequence[str], below: Sequence[Row]) -> bool:
 
 
 def _form(text: str) -> str:
-    """Return an id's prefix, or else its length, to recognise ids of the same style. Empty if the text is no id."""
+    """Return an id's style: its prefix, such as `op-`, or else its length. Empty if the text is not an id."""
     prefix = re.match(r"[A-Za-z]{1,8}[-_]|[A-Za-z]{1,8}(?=\d+$)", text)
     if " " in text or not (re.search(r"\d", text) or re.search(r"_.*[a-z][A-Z]", text[:40])):
         return ""

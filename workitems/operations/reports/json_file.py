@@ -109,7 +109,7 @@ def _is_page(value: Value, *, is_alone: bool) -> bool:
 
 
 class _Reader:
-    """A reader of a JSON report's rows. It infers from the first object whether objects are payments or API pages."""
+    """A reader of a JSON report's rows. The first object shows whether the file holds payments or pages of them."""
 
     def __init__(self, values: Values) -> None:
         self.format = "JSON"

@@ -31,7 +31,7 @@ class TooLarge(BadFile):
 
 
 class Values:
-    """A cursor that reads JSON values one by one from streamed text, buffering enough for the largest allowed one."""
+    """A cursor that reads JSON values one by one from streamed text. Its buffer fits the largest allowed value."""
 
     def __init__(self, parts: Iterator[str]) -> None:
         self._parts = parts
@@ -61,7 +61,7 @@ class Values:
         return value
 
     def take_some(self, *, in_list: bool) -> list[Value]:
-        """Consume and return the next JSON value and, for speed, any following objects that can be decoded with it."""
+        """Consume and return at least one JSON value. Consecutive objects are decoded in one call where possible."""
         # For speed. It applies to objects that share a line or take one line each.
         text, start = self._text, self._at
         if start >= self._singly_until:
@@ -85,7 +85,7 @@ class Values:
         return value, not _FILLED.search(self._text, end)
 
     def each(self, closing: str) -> Iterator[str]:
-        """Iterate over a JSON list or object, yielding each element's first character. The caller must consume it."""
+        """Yield the first character of each element of a JSON list or object. The caller must consume each element."""
         self._at += 1
         if (first := self.peek()) != closing:
             yield first

@@ -49,11 +49,11 @@ def hits_among_payments(report: Report, lines: Lines) -> list[Hit]:
 
 
 def sign_of_payments(lines: Lines, hits: Sequence[Hit], columns: Columns, *, is_camt: bool) -> int:
-    """Return whether a report writes payments as PLUS or MINUS amounts, so that they can be told from refunds.
+    """Return the sign, PLUS or MINUS, that a report gives to payments. The sign tells payments from refunds.
 
-    The majority of the lines that match succeeded items decides. Without one, the sign that the user chose applies, or
-    else PLUS. Return ZERO (unknown, so the report proves no verdict) if those lines contradict the user's choice, or if
-    most amounts are negative and neither an item nor the user confirms that payments are written that way.
+    The lines that match succeeded items vote. Without a majority, the result is the user's choice, or else PLUS.
+    ZERO means that the sign is unknown, so the report proves no verdict. It is returned if the vote contradicts the
+    user, or if most amounts are negative and neither an item nor the user confirms that these are payments.
     """
     chosen = SIGNS.get(columns.sign)
     voters = [hit.place for hit in hits if hit.has_succeeded]
@@ -69,11 +69,7 @@ def sign_of_payments(lines: Lines, hits: Sequence[Hit], columns: Columns, *, is_
 
 
 def corrected_period(covers: Covered | None, lines: Lines, hits: Sequence[Hit]) -> Covered | None:
-    """Narrow the period that a report `covers`, to allow for the provider's dates differing from Fencewatch's.
-
-    The allowance is the 90th percentile of how far the dates of the matched lines (`hits`) lead or lag their items'
-    attempts.
-    """
+    """Narrow a report's period (`covers`), because the provider's dates may differ from Fencewatch's."""
     later, earlier = [], []
     for hit in hits:
         at, before, after = lines.times[hit.place], *lines.moments[4 * hit.place + 2 : 4 * hit.place + 4]
@@ -82,6 +78,7 @@ def corrected_period(covers: Covered | None, lines: Lines, hits: Sequence[Hit]) 
             earlier.append(hit.first_at.timestamp() - at - after)
     if covers is None or not later:
         return covers
+    # Allow for the 90th percentile of how far the matched lines' dates lead or lag their items' attempts.
     lead, lag = (max(0, sorted(each)[len(each) * 9 // 10]) for each in (earlier, later))
     since, until = covers[0].timestamp() + lead, covers[1].timestamp() - lag
     return (in_time(since), in_time(until)) if since < until else None
@@ -95,17 +92,14 @@ def _payments(lines: Lines) -> list[int]:
 
 
 def _hits(keys: list[bytes], lines: Lines, places: Sequence[int], *, job_type: str, tenant: bytes | None) -> list[Hit]:
-    """Find the items that match a provider report's hashed ids (`keys`).
-
-    Only items from around the dates of the report lines at the indexes `places` are searched, or from the last week if
-    those lines have no dates.
-    """
+    """Return the items that match hashed ids (`keys`). `places` has the index of each id's line in the report."""
     if len(lines.date_orders) == 1:
         times = [lines.times[place] for place in places]
     else:
         times = [at for place in places for at in lines.moments[4 * place : 4 * place + 2]]
     times = [at for at in times if not math.isnan(at)]
     now = datetime.datetime.now(datetime.UTC).timestamp()
+    # Search only the items from around the lines' dates, or from the last week if the lines have no dates.
     since, until = (min(times) - 2 * DAY, max(times) + 2 * DAY) if times else (now - 7 * DAY, now)
     sql = (
         "SELECT place - 1, is_reference, has_succeeded, first_at, last_at"

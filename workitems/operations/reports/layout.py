@@ -217,7 +217,7 @@ class _Layout:
         return self._padded(own)
 
     def _check_last(self, number: int, fields: list[str], *, is_row: bool, follows_row: bool) -> None:
-        """Check a file's last line for truncation: raise BadFile if it lacks fields, or warn if one seems cut."""
+        """Check a file's last line for truncation. Raise BadFile if it lacks fields; warn if a field seems cut."""
         if not is_row:
             text = next(filter(None, fields))
             is_plain_note = NOTE.match(text) or COMMENT.match(text) or len(text.split()) > 3 or len(fields) >= self._end

@@ -78,10 +78,10 @@ class Lines:
         return (in_time(since), in_time(until)) if since < until and is_past else None
 
     def to_explain(self, since: datetime.datetime | None) -> list[int]:
-        """Return, for each report line, its line number if it may be a payment made after `since`, and otherwise 0.
+        """Return one number per report line: its line number if it may be a payment made after `since`, or else 0.
 
-        The comparison checks that these lines match items. One that does not may be an unknown item's payment under
-        another id, in which case an item's absence from the report proves nothing.
+        The comparison checks that each such payment matches an item. An unmatched payment may be an unknown item's,
+        listed under another id. An item's absence from the report then proves nothing.
         """
         start = since.timestamp() if since else -math.inf
         lines = zip(self.numbers, self.meanings, self.signs, self.times, self.moments[3::4], strict=True)
@@ -103,12 +103,10 @@ def _says(meaning: str, sign: int, *, of_payments: int) -> str:
 
 
 def _without_strays(times: Sequence[float]) -> tuple[float, float]:
-    """Return the first and last of these sorted times, excluding outliers.
-
-    The range starts as the shortest one that holds half of the times. It then absorbs neighbouring times as long as the
-    gap is at most a day, or the range's length if that is more. With 20 or more times, both extremes are ignored.
-    """
-    times = times[1:-1] if len(times) >= MANY_LINES else times
+    """Return the first and last of these sorted times, excluding outliers."""
+    times = times[1:-1] if len(times) >= MANY_LINES else times  # ignore both extremes
+    # Start with the shortest range that holds half of the times. Then extend it across gaps of at most a day, or of
+    # at most the range's own length if that is longer.
     half = len(times) // 2
     spans = list(map(operator.sub, times[half:], times))
     first = spans.index(min(spans))

@@ -61,7 +61,7 @@ class TableProfile:
         )
 
     def is_title(self, fields: Sequence[str], *, is_in_table: bool = False) -> bool:
-        """Return whether a report line is a title, not a payment. Set `is_in_table` if it is in a second table."""
+        """Return whether a report line is a title. Set `is_in_table` if the line belongs to a second table."""
         texts = list(filter(None, fields))
         kinds = list(map(kind_of, texts))
         if self._is_alike(fields) and not (texts[0].endswith(":") or self.total(fields)):
@@ -100,7 +100,7 @@ class TableProfile:
         return ""
 
     def is_note(self, fields: Sequence[str], *, is_short: bool) -> bool:
-        """Return whether a line below the header row is a comment or footer. `is_short` means that it lacks fields."""
+        """Return whether a line below the header is a comment or footer. `is_short` means it has too few fields."""
         cells = self._cells(fields)
         usual, kind, first = cells[0]
         if self._is_alike(fields) or self._has_key(cells[1:]):

@@ -155,7 +155,7 @@ def _limited(rows: Iterator[Row]) -> Iterator[Row]:
 
 
 def _shortened(text: str, heading: str, repeats: bool) -> str:
-    """Mask a report cell that may hold an id or name, but not a date, amount, plain word or short repeated value."""
+    """Mask a cell that may hold an id or name. Dates, amounts, plain words and short repeated values are kept."""
     text, heading = text.strip(), heading[:MAX_HEADING_CHARS].lower()
     kind, digits = kind_of(text), sum(map(str.isdigit, text))
     if _OF_FIGURES.search(heading) and not _OF_NUMBERS.search(heading):

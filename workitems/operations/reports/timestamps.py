@@ -53,7 +53,7 @@ def moment_of(text: str, in_utc: bool = False) -> Moment:
 
 
 def moments_in(texts: Sequence[str], in_utc: bool) -> list[float]:
-    """Parse date or time texts, and return one flat list with the four numbers of each text's `Moment` tuple."""
+    """Parse each text into a `Moment`, a tuple of four numbers. Return the tuples concatenated into one list."""
     is_iso = all(len(text) > 14 and text[4] == "-" for text in texts)
     found = _all_iso(texts, in_utc) if is_iso else None
     if found is None:
@@ -63,7 +63,7 @@ def moments_in(texts: Sequence[str], in_utc: bool) -> list[float]:
 
 
 def moments_of(text: str) -> tuple[datetime.datetime, datetime.datetime] | None:
-    """Return the earliest and latest time that a text may mean in either day/month order, or None if it is no date."""
+    """Return the earliest and latest time that a date may mean, read day-first or month-first. None if invalid."""
     *both, before, after = moment_of(text)
     times = [at for at in both if not math.isnan(at)]
     return (in_time(min(times) - before), in_time(max(times) + after)) if times else None
