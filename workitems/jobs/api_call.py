@@ -87,4 +87,4 @@ class BaseWork(ABC):
 
     @abstractmethod
     def _call_api(self, way: str, /, *arguments: Any, **options: Any) -> Any:
-        """Forward a handler's call to its job's `Api`: to the method `way` (`send` or `call_sdk`) or its async form."""
+        """Call the method named `way` (`send` or `call_sdk`) on the job's `Api`. Async handlers get its async form."""

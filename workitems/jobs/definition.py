@@ -105,7 +105,7 @@ class JobType:
 
     @property
     def definitions(self) -> "tuple[JobType, ...]":
-        """Return this definition and, if the job replaces a Celery task, the one that applies before the cut-over."""
+        """Return this definition, followed by `former` (the definition before a cut-over) if there is one."""
         return (self,) if self.former is None else (self, self.former)
 
     @cached_property

@@ -131,7 +131,7 @@ def _lower(text: str) -> str:
 
 
 def _text(error: BaseException) -> str:
-    """Return the error's message as text that PostgreSQL can store, truncated to slightly more than is displayed."""
+    """Return the first TEXT + PIECE characters of the error's message, as text that PostgreSQL can store."""
     try:
         text = str(error)[: TEXT + PIECE]
     except Exception:  # noqa: BLE001 - `__str__` is foreign code

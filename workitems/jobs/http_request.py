@@ -32,7 +32,7 @@ def request_of(client: httpx.Client | httpx.AsyncClient, method: str, url: str, 
 
 
 class Once:
-    """An httpx trace hook that raises InDoubt if a request is resent, except once after a 401 if `again_after_401`."""
+    """An httpx trace hook that raises InDoubt if a request is resent. `again_after_401` allows one resend on a 401."""
 
     def __init__(self, *, again_after_401: bool = False) -> None:
         self._again_after_401 = again_after_401
@@ -159,7 +159,7 @@ def is_plainly_no_success(reply: httpx.Response, outcome: Outcome) -> bool:
 
 
 def with_key(headers: Any, name: str, key: str) -> httpx.Headers:
-    """Return `headers` with the idempotency `key` as the header `name`. Raise BadHandler if that holds another key."""
+    """Return `headers` with the header `name` set to `key`. Raise BadHandler if it already has another value."""
     all_of_them = httpx.Headers(headers)
     if all_of_them.setdefault(name, key) != key:
         raise BadHandler(f"the header {name} is set by the worker, with the same key for every attempt; leave it out.")

@@ -126,7 +126,7 @@ def tenant_is(tenant_id: str) -> AbstractContextManager[None]:
 
 
 def request_is(request: Any) -> AbstractContextManager[None]:
-    """Make `request` the current HTTP request in the block, for the option TENANT's function to find its tenant."""
+    """Set the current HTTP request within the block. The function that the option TENANT names may receive it."""
     return _temporarily(_request, request)
 
 

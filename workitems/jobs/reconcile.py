@@ -107,10 +107,10 @@ def answer_of(reconciler: Reconciler, work: Work) -> Answer:
 
 
 def clearance_holds(work: Work) -> bool:
-    """Return whether this claim may still act without a lookup, relying on any earlier "did not happen" verdict.
+    """Return False if an earlier "did not happen" verdict is too old to act on without a new lookup, otherwise True.
 
-    At target C it does only while the provider remembers the idempotency key. That deadline is stored in
-    `work.act_before`.
+    A verdict ages only at target C, where it holds while the provider remembers the idempotency key. The time at which
+    the provider may forget the key is stored in `work.act_before`.
     """
     key, first = work.job.key, work.claim.window_from
     # `first` is None if no earlier claim can have acted, so the key's window has not started.
@@ -178,7 +178,7 @@ def _seconds_since(moment: datetime, work: Work) -> float:
 
 
 def _fit_for_record(evidence: Evidence, work: Work) -> Mapping[str, Any]:
-    """Return a reconciler's `evidence` for storing, or a note instead if it is unstorable, too long or holds an id."""
+    """Return a reconciler's `evidence` if it is short JSON without identifiers, or else a note on why it is omitted."""
     try:
         text = json.dumps(dict(evidence), ensure_ascii=False, allow_nan=False)
         text.encode()

@@ -22,11 +22,11 @@ class NoReference(FencewatchError):
 
 
 class References:
-    """One claim's access to the ids that a provider gave an item's effects. Logs mask the ids in `known`."""
+    """A reader and writer of the provider's ids for a claimed item's effects."""
 
     def __init__(self, claim: Claim) -> None:
         self._claim = claim
-        self.known: set[str] = set()
+        self.known: set[str] = set()  # the ids seen so far, which logs must mask
 
     def read(self, *, using: str) -> tuple[str, ...]:
         """Return the provider's ids for the item's effects, from all its claims, newest first."""

@@ -37,7 +37,7 @@ def routes(using: str) -> dict[str, str]:
 
 
 def of_transaction(using: str) -> str | None:
-    """Return the Django alias of the shard on which a transaction is open, or None. Several raise TwoTransactions."""
+    """Return the alias of the shard with an open transaction, or None. Raise TwoTransactions if several have one."""
     opened = {id(connections[alias]): alias for alias in routes(using).values() if _is_open(connections[alias])}
     if len(opened) > 1:
         raise TwoTransactions

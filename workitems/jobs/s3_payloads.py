@@ -143,7 +143,7 @@ class S3Payloads:
 
 
 def key_of(prefix: str, *, tenant_id: str, payload_ref: str) -> str:
-    """Return a payload's object key (see S3Payloads), 129 characters after the prefix. May raise BadIdentifier."""
+    """Return the key of a payload's S3 object, in the format that S3Payloads describes. May raise BadIdentifier."""
     check_tenant_id(tenant_id)
     check_reference(payload_ref)
     parts = [hashlib.sha256(part.encode()).hexdigest() for part in (tenant_id, payload_ref)]

@@ -51,7 +51,7 @@ class Watchdog:
 
     @contextmanager
     def pulse(self, *, within: float) -> Iterator[None]:
-        """Exit the process if a C call blocks all Python threads for `within` seconds during the block."""
+        """Guard the block: exit the process if a C call stalls all Python threads for `within` seconds."""
         if not self._is_on:
             yield
             return

@@ -28,9 +28,9 @@ _ENDS = {
 class Settled:
     """The result of `Job.settle`, which applies a provider's webhook. `state` is the item's state, if one was found.
 
-    `outcome` is `applied` if this call finished the item, and `replay` if it had already finished that way. It is
-    `kept` if no item has this provider reference yet; the webhook then applies if a worker records it within a week. It
-    is `refused` if nothing changed, `because` of `ambiguous`, `no_such_item`, `not_sent` or `contradicts` (the item
+    `outcome` is `applied` if this call finished the item, and `replay` if the item had already finished that way.
+    `kept`: no item has this provider reference yet. The webhook applies if an item gets the reference within a week.
+    `refused`: nothing changed. `because` is then `ambiguous`, `no_such_item`, `not_sent` or `contradicts` (the item
     already has another outcome).
     """
 

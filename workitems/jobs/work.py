@@ -138,13 +138,13 @@ class Work(BaseWork):
     def begin(self) -> None:
         """Record in the database that an external effect may start now. Call this just before sending the request.
 
-        Raises: OwnershipLost, after which you must not act. BadHandler at targets A and E, which have no effect to
-        record; on a second call at target D; and at target C once the provider may have forgotten the idempotency key.
+        Raises: OwnershipLost, after which you must not act. BadHandler in three cases: the target is A or E; this is a
+        second call at target D; or the target is C and the provider may have forgotten the idempotency key.
         """
         self._own(self.next_stamp())
 
     def next_stamp(self) -> Write:
-        """Mark this claim as begun in memory, and return its unsent `begin` write. Raise the errors of `begin`."""
+        """Do all that `begin` does except the database write, and return that write for the caller to send."""
         self.check_begin()
         # Set before the write: if its response is lost, the stamp may exist, and the outcome is in doubt.
         self.has_begun = True
@@ -184,7 +184,7 @@ class Work(BaseWork):
         return True
 
     def next_heartbeat(self, progress: int) -> Write | None:
-        """Return the unsent write for a heartbeat, or None if `progress` has not risen. Raises as `heartbeat` does."""
+        """Check and build the database write for `heartbeat`. Return it unsent, or None if `progress` has not risen."""
         if self.job.target == Target.A:
             raise BadHandler("a type A handler sends no heartbeat: its row lock prevents a takeover until it commits.")
         self._still_mine()

@@ -93,8 +93,7 @@ def quarantine(
     """Quarantine an item with an invalid payload, for the producer team to decide on.
 
     `detail` names the path and the broken rule, never a payload value. It is written in the same transaction.
-
-    Raises: OwnershipLost if the claim is lost, and also after `begin`, when the item must be parked instead.
+    Raises: OwnershipLost if the claim is lost, and also after `begin`. After `begin`, call `park` instead.
     """
     write(Write(Verb.QUARANTINE, claim, reason, detail=detail or {}), using=using)
 
@@ -103,10 +102,9 @@ def release(claim: Claim, *, waiting: bool = False, away: str | None = None, usi
     """Release an item whose effect has not begun, and return its new state.
 
     The item is queued again after a backoff. Without attempts left it fails, or becomes unknown if an earlier claim may
-    have acted. Two kinds of release cost no attempt and always queue the item. `waiting` means that the handler never
-    started. `away` names, in one word, a dependency of the worker that was unavailable; the backoff is then five
-    minutes at most.
-
+    have acted. With `waiting` or `away`, the release costs no attempt and always queues the item.
+    `waiting`: the handler never started.
+    `away`: one word that names the worker's unavailable dependency. The backoff is then five minutes at most.
     Raises: OwnershipLost if the claim is lost, and also after `begin`.
     """
     return write(Write(Verb.RELEASE, claim, waiting=waiting, away=away), using=using)
@@ -157,7 +155,7 @@ def _note(claim: Claim, *, verb: str, code: str, detail: Mapping[str, Any], usin
 
 
 def _report(function: str, claim: Claim, *details: str | None, using: str) -> bool:
-    """Attach `details`, such as an error, to a claim with a SQL `function` of notes.sql. Return whether it did."""
+    """Store `details` about a claim by calling `function` in notes.sql. Return whether they were stored."""
     sql = f"SELECT fencewatch.{function}(%s, %s, %s::bigint, %s{', %s' * len(details)})"
     return bool(
         fetch_value(sql, [claim.tenant_id, claim.operation_id, claim.fence, claim.worker, *details], using=using)

@@ -63,7 +63,7 @@ class Claim(NamedTuple):
 
     @property
     def held_by_others(self) -> bool:
-        """Return whether a foreign worker, or a handler's own client, may have acted without our idempotency key."""
+        """Return whether an earlier claim may have acted without our idempotency key, as a foreign worker would."""
         return self.effect_system == FOREIGN
 
     @property
@@ -137,7 +137,7 @@ def claim(
 
 
 def take(parameters: Mapping[str, Any], *, using: str) -> list[Claim]:
-    """Run the SQL that claims items, without the safety checks of `claim`. Call it directly only if you roll back."""
+    """Claim items without the safety checks of `claim`. Other callers must roll their transaction back afterwards."""
     before = time.monotonic()
     with watch_replication(using) as watch, _one_trip(using):
         if parameters["limit"] > 1:
@@ -164,10 +164,10 @@ def _one_trip(using: str) -> Iterator[None]:
 
 
 def due(job_types: Mapping[str, datetime | None], *, seconds_ago: float = 0, using: str = "worker") -> dict[str, Due]:
-    """Return, by job type, when its next item is due and whether a lease has expired. Paused job types are omitted.
+    """Return a `Due` for each job type that is not paused: when its next item is due, and whether a lease has expired.
 
-    `job_types` maps each name to the earliest due time to search from; None searches all queued items, and expired
-    leases too. A lease counts as overdue if it expired at least `seconds_ago` seconds ago.
+    `job_types` maps each name to the earliest due time to search from. A time of None searches all queued items, and
+    expired leases too. Only leases that expired at least `seconds_ago` seconds ago count.
     """
     marks.check_in(using=using)
     wanted = {"job_types": list(job_types), "since": list(job_types.values()), "seconds_ago": seconds_ago}

@@ -96,7 +96,7 @@ def traceparent(span: "Span | None") -> str | None:
 
 
 def answered(span: "Span | None", rows: list[tuple[Any, ...]]) -> list[tuple[Any, ...]]:
-    """Note on an enqueue's `span` its result (such as `replay`), if `rows` has just one. Return `rows` unchanged."""
+    """Return an enqueue's result `rows` unchanged. If there is just one row, record its result on `span`."""
     if span is not None and len(rows) == 1:
         answer, *more = rows[0]
         span.set_attribute("fencewatch.answer", answer)
@@ -126,7 +126,7 @@ def start(work: Attempt) -> None:
 
 
 def attempt(work: Attempt) -> AbstractContextManager[Any]:
-    """Return a context manager that makes the tracing span of the attempt `work` current, starting it if needed."""
+    """Return a context manager that activates the tracing span of the attempt `work`. Start the span if needed."""
     start(work)
     return _NOTHING if work.span is None else _within(work.span)
 
@@ -165,7 +165,7 @@ def note(span: "Span | None", **facts: str | None) -> None:
 
 
 def _step(name: str, work: Attempt) -> AbstractContextManager["Span | None"]:
-    """Return a span for the step `name`, such as a reconcile, under its item's attempt span or else enqueue span."""
+    """Return a context manager for the span of the step `name` of an attempt, such as its effect or a reconcile."""
     ours = tracer()
     if ours is None:
         return _NOTHING

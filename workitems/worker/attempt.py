@@ -232,7 +232,7 @@ def _in_doubt(error: Exception, work: Work) -> ClaimOutcome:
 def _run_to_the_end(work: Work) -> ClaimOutcome:
     """Rerun a handler after a lookup showed that its API call succeeded, so that the code after the call runs too.
 
-    The call is not resent: it returns the lookup's response. If the handler fails, the next claim reruns it likewise.
+    The API call sends nothing and returns the lookup's response. If the handler fails, the next claim reruns it.
     """
     work.call = ApiCall(found=work.call.found, stamps=work.call.stamps)
     try:
@@ -259,7 +259,7 @@ def _reset_connection(using: str) -> None:
 
 
 def _outage(error: Exception, work: Work) -> str | None:
-    """Return what `error` shows this worker to lack: "code" (a module), "broker", "payloads", "database" or None."""
+    """Return the kind of outage that `error` indicates: "code", "broker", "payloads", "database", or None if none."""
     if isinstance(error, ImportError):  # a module is missing in this release
         return "code"
     if isinstance(error, BrokerAway):

@@ -26,7 +26,7 @@ _HANDLERS_WAIT = frozenset({Verb.BEGIN, Verb.HEARTBEAT, Verb.REFER})
 
 
 class BatchWriter:
-    """Threads that batch the database writes of a process's handlers. With `connects`, they connect at start-up."""
+    """A group of threads that send handlers' database writes in batches. `connects` makes them connect at once."""
 
     def __init__(self, *, using: str, connects: bool = False) -> None:
         self._connects = connects

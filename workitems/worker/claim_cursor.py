@@ -1,9 +1,9 @@
 """The claim cursor, which remembers a worker's position in the queue so that polling stays fast.
 
-While any session holds an old snapshot, PostgreSQL cannot remove the index entries of finished items, and a search from
-the start of the queue must skip them all. So a worker searches on from the due time of its last claim. That misses late
-commits, released items and expired leases, so it also searches further back now and then: the slower that is, the less
-often.
+While any session holds an old snapshot, PostgreSQL cannot remove the index entries of finished items. A search from
+the start of the queue must skip all those entries. So a worker starts its search at the due time of its last claim.
+Such a search misses late commits, released items and expired leases. The worker therefore starts further back now and
+then. The longer that wider search takes, the less often it runs.
 """
 
 import time
@@ -38,16 +38,17 @@ class Throttle:
 
 @dataclass(slots=True)
 class ClaimCursor:
-    """A worker's position in each job type's queue. `since` holds the due time at which the next claim starts."""
+    """A worker's position in the queue. `since` maps each job type to the due time from which to search for items."""
 
     since: dict[str, datetime | None] = field(default_factory=dict)
     whole: Throttle = field(default_factory=Throttle)
     recent: Throttle = field(default_factory=Throttle)
 
     def poll(self, names: Iterable[str], *, is_idle: bool, seconds_ago: float, using: str) -> dict[str, protocol.Due]:
-        """Return the due work of the job types `names`, from this worker's queue position or, at times, further back.
+        """Return a `Due` for each job type in `names`, which says when its next item is due.
 
-        With `is_idle`, the search always starts further back. `seconds_ago` is passed to `protocol.due`.
+        The search starts at this worker's position in the queue. It starts further back now and then, and always with
+        `is_idle`. `seconds_ago` is passed to `protocol.due`.
         """
         since = {name: self.since.get(name) for name in names}
         pace = None

@@ -100,7 +100,7 @@ class Claims:
                 self.end(work, ClaimOutcome.LEFT)  # the final write is hanging
 
     def write_late(self) -> None:
-        """Retry writing outcomes that a database outage delayed beyond their lease. Call this every half second."""
+        """Retry writing each outcome whose lease expired during a database outage. Call this every half second."""
         while self._unwritten and time.monotonic() >= self._write_at:
             work = self._unwritten[0]
             try:
@@ -114,7 +114,7 @@ class Claims:
             self._unwritten.popleft()
 
     def give_back(self, work: Work) -> None:
-        """Return a claimed item to the queue, when its handler has not started."""
+        """Put a claimed item whose handler has not started back in the queue."""
         work.is_lost, work.slot = True, RETURNED
         self._writer.ask(Write(Verb.RELEASE, work.claim, waiting=True), partial(self._released, work))
 

@@ -155,7 +155,7 @@ class Engine:
         return False
 
     def _free(self, lane: Lane) -> int:
-        """Return how many more handlers the job type of `lane` may start. One slot is always left for other types."""
+        """Return how many more handlers the job type of `lane` may start, leaving one slot for any other job types."""
         others = len(self._claims.held) - lane.held
         if self.slots > 1:
             others = min(others, self.slots - 1)  # some of them are only waiting for a slot

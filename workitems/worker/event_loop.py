@@ -24,7 +24,7 @@ log = logging.getLogger(__name__)
 
 
 class Loop:
-    """A scheduler that runs up to `slots` async handlers at once. It calls `ended` with each outcome, in any thread."""
+    """A scheduler for up to `slots` async handlers at once. Any thread may call `ended` with a claim's outcome."""
 
     def __init__(self, *, slots: int, writer: BatchWriter, ended: Callable[[Work, ClaimOutcome], None]) -> None:
         self._loop = event_loop()
@@ -98,7 +98,10 @@ class Loop:
                 self._ended(work, ended)
 
     async def _carry_out(self, work: Work) -> ClaimOutcome | None:
-        """Process one claimed item with an async handler. Return how it ended, or None if its last write is queued."""
+        """Process one claimed item with an async handler, and return how the claim ended.
+
+        Return None if the outcome was handed to the batch writer, which calls `_written` after writing it.
+        """
         claim = work.claim
         try:
             if claim.must_reconcile or claim.cleared:

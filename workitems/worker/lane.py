@@ -31,15 +31,15 @@ class Lane:
     _rated: tuple[float, int] = (0.0, 0)  # the time of the last measurement, and the total of ended claims then
 
     def limit(self, free: int) -> int:
-        """Return how many items to claim now. `free` counts idle handler slots, and is negative if items await one."""
+        """Return how many items to claim now. `free` is the idle handler slots minus the items waiting for a slot."""
         if self.missing(free) > 0:
             return 0
         return 1 if self._misses or self.job.target == Target.D else min(free + self._ahead(), MAX_BATCH)
 
     def missing(self, free: int) -> int:
-        """Return how many claimed items must finish before this job type claims more, given `free` idle handler slots.
+        """Return how many of the worker's items must finish before it claims more items of this job type.
 
-        Waiting for them lets the worker claim in large batches.
+        This wait lets the worker claim in large batches. `free` is the number of idle handler slots.
         """
         if self._misses:
             return max(self.held, 1 - free)
@@ -58,7 +58,7 @@ class Lane:
         return self._rate
 
     def count(self, ended: ClaimOutcome) -> None:
-        """Count how a claim `ended`. Pause this job type if MISSES items in a row hit, say, a database outage."""
+        """Count a claim that has `ended`. Pause this job type after MISSES claims in a row have met an outage."""
         self.held -= 1
         self.ended[ended] += 1
         self._misses = self._misses + 1 if ended == ClaimOutcome.AWAY else 0

@@ -66,7 +66,7 @@ class Checked:
 
 
 def schedule(job_types: Mapping[str, JobType] | None = None, *, limit: int = 20, using: str = "reconciler") -> int:
-    """Queue up to `limit` due automatic validations of payloads, for `job_types` or all. Return their number."""
+    """Queue up to `limit` payload checks that are due, and return their number. None means all job types."""
     names = None if job_types is None else list(job_type_table.matching(job_types, using=using))
     return int(fetch_value("SELECT fencewatch.schedule_checks(%s, %s)", [limit, names], using=using))
 

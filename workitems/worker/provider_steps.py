@@ -58,7 +58,7 @@ def after_error(error: Exception, work: Work) -> Write | None:
 
 
 def before_quarantine(work: Work) -> None:
-    """Undo the `begin` stamp if the handler rejected its input before any API call, so that it can be quarantined."""
+    """Prepare an item for quarantine: undo its `begin` stamp if the handler cannot have called its API yet."""
     if work.call.is_unseen and not work.call.stamps and not work.job.reach.has_client_before_call:
         _withdraw_stamp(work)
 
@@ -94,7 +94,7 @@ def _after_terminal(error: Terminal, work: Work) -> Write | None:
 
 
 def contested(error: Terminal, work: Work) -> Write:
-    """Return the write that marks an item unknown when its handler raised Terminal but its API call may have acted."""
+    """Return the write that marks an item unknown because its handler raised Terminal after a possible effect."""
     return Write(Verb.PARK, work.claim, f"contested:{error.outcome_code if is_code(error.outcome_code) else ''}"[:100])
 
 
@@ -105,7 +105,7 @@ def asks_by_repeat(work: Work) -> bool:
 
 
 def may_repeat(work: Work) -> bool:
-    """Return whether the next attempt may resend this API call, if the idempotency key has not expired by then."""
+    """Return whether the next attempt may resend this API call. This does not check the idempotency key's expiry."""
     api, call = work.job.api, work.call
     return api is not None and api.drops_repeats and not call.is_unseen and (not call.outcome or call.outcome.repeat)
 
@@ -136,12 +136,10 @@ def rate_limited(work: Work) -> Write:
 
 
 def apply_early_webhook(last: Write, work: Work) -> None:
-    """Apply any webhook that came before an item's provider id was known, if the write `last` left it unsettled.
-
-    An item is unsettled if it is pending or unknown.
-    """
+    """If the write `last` left the item pending or unknown, apply any stored webhook that is waiting for the item."""
     if work.job.api is None and not work.noted.known:
         return
+    # A webhook is stored if it arrives before the provider's id for its item is known.
     if last.verb == Verb.PARK or last.outcome_code == PENDING:
         try:
             providers.apply_early_webhook(work.claim, using=work.using)

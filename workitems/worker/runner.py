@@ -42,8 +42,8 @@ class Ran:
 
 
 def worker_name() -> str:
-    """Return the name under which this process holds leases: `<hostname>/<pid>/<8 hex>`. Forks keep the last part."""
-    return f"{socket.gethostname()[:150]}/{os.getpid()}/{_of_this_start}"
+    """Return the name under which this process holds leases: `<hostname>/<pid>/<8 hex digits>`."""
+    return f"{socket.gethostname()[:150]}/{os.getpid()}/{_of_this_start}"  # a forked child keeps the hex digits
 
 
 def never() -> bool:

@@ -74,7 +74,7 @@ def wake_on_commit(*, using: str = "worker") -> None:
 
 
 def ask_on_commit(*, using: str = "default") -> None:
-    """Wake a reconciler when the transaction on `using` commits, instead of waiting for Celery beat to do so."""
+    """Wake a worker to run reconciles when the transaction on `using` commits, without waiting for Celery beat."""
     transaction.on_commit(publish_reconcile, using=using, robust=True)
 
 
@@ -136,7 +136,7 @@ def sweep() -> None:
 
 
 def reconcile() -> None:
-    """Schedule the due reconciles of unknown items, and run those that wait. After a crash, a started one expires."""
+    """Queue the reconciles that are due, and then run the queued ones. A reconcile expires if its process dies."""
     connections["reconciler"].close_if_unusable_or_obsolete()
     try:
         reconciler.schedule(registry.job_types())
@@ -151,7 +151,7 @@ def reconcile() -> None:
 
 
 def check() -> None:
-    """Schedule the due validations of payloads, and run those that wait. After a crash, a started one expires."""
+    """Queue the payload checks that are due, and then run the queued checks. A check expires if its process dies."""
     connections["reconciler"].close_if_unusable_or_obsolete()
     try:
         payload_checker.schedule(registry.job_types())
@@ -166,10 +166,10 @@ def check() -> None:
 
 
 class SideWork:
-    """Reconciles and payload checks that a Celery worker runs after a round of jobs, at most every few seconds.
+    """A timer that makes a Celery worker run reconciles and payload checks after its jobs, at most every few seconds.
 
-    Their own Celery tasks are not enough. While a target is slow, all workers with its job type's code are busy, so
-    those tasks reach only workers without that code. That is exactly when most items become unknown.
+    The separate Celery tasks for reconciles and checks are not enough. A slow target keeps busy every worker that has
+    its job type's code, so only workers that lack the code receive those tasks. Most items become unknown just then.
     """
 
     def __init__(self) -> None:

@@ -60,7 +60,7 @@ def is_for_closure(steps: list[dis.Instruction]) -> bool:
 
 
 def imports(steps: list[dis.Instruction]) -> Iterator[tuple[str, str, str | None]]:
-    """Yield (variable, module, attribute) for each import in the bytecode `steps`. A module has the attribute None."""
+    """Yield (variable, module, attribute) for each import in the bytecode `steps`. `import x` has no attribute."""
     module = ""
     for at, step in enumerate(steps[:-1]):
         if step.opname == "IMPORT_NAME":

@@ -257,7 +257,7 @@ class _Walk:
         self.value(value, name)
 
     def _models(self) -> None:
-        """Analyse those methods of all Django models and managers whose names occur in the handler being analysed."""
+        """Analyse each method of a Django model or manager whose name the handler uses as an attribute."""
         self.found.unknown |= {f"{name}()" for name in self._attributes if name.removeprefix("a") in _SENDS_SIGNALS}
         for model in apps.get_models():
             for owner in (model, *(type(manager) for manager in model._meta.managers)):

@@ -151,7 +151,7 @@ def _resource_in(body: _Object) -> _Object:
 
 
 def _statuses_in(layer: _Object) -> list[str]:
-    """Return the statuses in one JSON object of a provider's response: the first, and any others that are known."""
+    """Return the first status in one JSON object of a provider's response, then its other recognised statuses."""
     found = [layer[name] for name in _STATUS_FIELDS if isinstance(layer.get(name), str)]
     words = [_word(value) for value in found or [layer[name] for name in layer if _is_status(name, layer[name])]]
     if _word(layer.get("response")).endswith("-received]"):  # Adyen's classic API: "[refund-received]"
@@ -160,7 +160,7 @@ def _statuses_in(layer: _Object) -> list[str]:
 
 
 def _is_status(name: str, value: Any) -> bool:
-    """Return whether a field of a provider's response is an unusual status, such as `payment_status` or a number."""
+    """Return whether a response field holds a status in a non-standard form, such as `payment_status` or a number."""
     if name != "status":
         is_known = name.lower().endswith(("state", "result_code")) and _word(value) in _NOT_DONE
         return is_known or (name[-6:].lower() == "status" and isinstance(value, str))

@@ -58,14 +58,11 @@ class NotUnderstood:
 
 @dataclass(frozen=True, kw_only=True, slots=True, order=True)
 class Fault:
-    """One way in which a payload violates its schema: the path (`*` for undeclared keys), rule and expected value.
+    """One way in which a payload violates its schema."""
 
-    `detail` quotes the schema, never the payload. It is empty if the rule's name says enough.
-    """
-
-    path: str
+    path: str  # with `*` for each key that the schema does not declare
     rule: str
-    detail: str = ""
+    detail: str = ""  # the expected value, from the schema and never the payload; empty if `rule` says enough
 
 
 class Unparseable(ValueError):
@@ -115,11 +112,9 @@ def version_of(value: Mapping[str, Any], schemas: Mapping[int, JsonSchema]) -> i
 
 
 def _found_version(value: Mapping[str, Any]) -> Mapping[str, Any]:
-    """Return `{"found": version}` for an error report if a payload's version is a small integer, or else `{}`.
-
-    Any other value is left out because it may be sensitive.
-    """
+    """Return `{"found": version}` for an error report if the payload's version is a small integer, or else `{}`."""
     version = value.get("version")
+    # Any other value is left out because it may be sensitive.
     return {"found": version} if type(version) is int and 0 <= version <= _LARGEST_SHOWN_VERSION else {}
 
 

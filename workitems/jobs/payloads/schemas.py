@@ -11,7 +11,7 @@ _LARGEST_VERSION = 1_000_000
 
 
 def schema_faults(schemas: object) -> Iterator[str]:
-    """Yield a message for each error in a job type's JSON schemas. Each reads on from the word "schema"."""
+    """Yield a message for each error in a job type's JSON schemas. The caller prefixes each with "schema"."""
     if not isinstance(schemas, Mapping) or not schemas:
         yield "must map each payload version to its JSON schema; without one no payload can be understood."
         return

@@ -193,9 +193,9 @@ class Api:
         return reply
 
     def _judge(self, work: Work, reply: httpx.Response) -> str | None:
-        """Classify a provider's response, and record the result on `work`. Usually return None.
+        """Classify a provider's response, record the result on `work`, and return a URL to look up or None.
 
-        If the response is an error that names an object created by an earlier call, return that object's URL.
+        A URL is returned only for an error response that names an object created by an earlier call.
         """
         outcome = work.call.outcome = judge(reply, self.classify, work)
         if reply.is_success or outcome.kind != "pending" or not re.fullmatch(r"[\w-]+", outcome.reference or ""):
@@ -240,8 +240,8 @@ async def _once_async(work: Any, call: Callable[[], Awaitable[_Got]]) -> httpx.R
 def _raise_unless_success(work: Work, reply: httpx.Response, cause: Exception | None) -> None:
     """Raise Terminal or InDoubt unless the provider's response is a success.
 
-    There is one exception: a handler whose code inspects the response and may raise Terminal itself also receives a 2xx
-    response that reports a failure. The error is then raised after the handler returns.
+    Some handlers inspect the response and raise Terminal themselves. For such a handler, a 2xx response that reports a
+    failure raises nothing here. The error is raised after the handler returns.
     """
     call = work.call
     assert call.outcome is not None
@@ -256,9 +256,9 @@ def _raise_unless_success(work: Work, reply: httpx.Response, cause: Exception | 
 
 
 def _knows_status(work: Work, reply: httpx.Response, outcome: Outcome) -> bool:
-    """Return whether the handler checks the `status` in the response body itself, overriding the default classifier.
+    """Return whether the handler interprets this response's `status` itself, so that the default classifier is ignored.
 
-    This is assumed if its code contains that status as a string, and may raise Terminal after the call.
+    This is assumed if the handler's code contains that status as a string and can raise Terminal after its API call.
     """
     reach = work.job.reach
     if not reach.judges_reply or "classify" in work.job.api.usage or outcome.kind in ("succeeded", "refused"):

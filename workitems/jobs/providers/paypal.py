@@ -65,15 +65,15 @@ def classify_paypal(response: httpx.Response, *, final: Collection[int] = REFUSA
 class _Token(httpx.Auth):
     """OAuth authentication that renews its token when it expires or is rejected.
 
-    There are separate sync and async flows, because with `auth_flow` httpx would read every response in full, whatever
-    its size. If the token request returns no token, and is not a 401, 403 or 429, the API request is sent without one:
-    the resulting 401 proves that PayPal did nothing.
+    If the token request gets a 401, 403 or 429, the API request is not sent. After any other response without a token,
+    the API request is sent without one. The resulting 401 proves that PayPal did nothing.
     """
 
     def __init__(self, url: str, login: str) -> None:
         self._url, self._login = url, base64.b64encode(login.encode()).decode()
         self._held = ("", 0.0)  # the token and its monotonic expiry, in one value because threads share it
 
+    # Not `auth_flow`, with which httpx would read every response in full, whatever its size.
     def sync_auth_flow(self, request: httpx.Request) -> Generator[httpx.Request, httpx.Response]:
         def trace(event: str, info: Any) -> None:
             if event.endswith(".failed") and "trace" in request.extensions:

@@ -17,8 +17,8 @@ from fencewatch.workitems.jobs.providers.api import Api
 class Preset(Api):
     """An `Api` preconfigured for one provider. Options that the project passes override the preset's.
 
-    Its `KeyRecord` (the provider's idempotency guarantee) has no verifier and no expiry date, because workers stop
-    claiming a job type once that date passes.
+    A preset states the provider's idempotency guarantee in a `KeyRecord` that names no verifier. The record has no
+    expiry date either, because workers would stop claiming the job type after that date.
     """
 
     promise: ClassVar[KeyRecord]
@@ -32,9 +32,9 @@ class Preset(Api):
         self.system = next(kind.__name__ for kind in type(self).__mro__ if Preset in kind.__bases__)
 
     def _secret(self, name: str, given: object) -> str:
-        """Strip and return the credential `given`. Raise BadJobType if it is no valid header: httpx would quote it."""
+        """Return the credential `given`, stripped. Raise BadJobType unless it is one line of printable ASCII."""
         secret = given.strip() if isinstance(given, str) else None
-        if secret is None or not (secret.isascii() and secret.isprintable()):
+        if secret is None or not (secret.isascii() and secret.isprintable()):  # httpx's error would quote it
             raise BadJobType(f"{type(self).__name__}: {name} must be one line of ASCII text.")
         return secret
 

@@ -106,7 +106,7 @@ def _judged(work: Work, reply: httpx.Response, final: Collection[int], classify:
 
 
 def refuse_final(final: Collection[int]) -> None:
-    """Raise BadHandler if `final`, the HTTP statuses that mean a permanent refusal, has a retryable or non-4xx one."""
+    """Raise BadHandler unless every HTTP status in `final` is a 4xx status that can mean a permanent refusal."""
     if any(status not in range(400, 500) or status in _NEVER_FINAL for status in final):
         raise BadHandler("final takes answers of the 400s that nobody is asked to repeat: not 408, 409, 425 or 429.")
 
