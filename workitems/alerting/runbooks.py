@@ -41,7 +41,8 @@ def title_of(name: str) -> str:
 
 
 def for_waiting(state: str, *, can_ask: bool = True) -> str:
-    """Return the runbook name for items waiting in a state, or "". `can_ask`: the job type has a reconciler."""
+    """Return the name of the runbook for items that wait in `state`, or "" if there is none."""
+    # `can_ask` says whether the items' job type has a reconciler.
     return "unknown-too-long" if state == "unknown" and not can_ask else _OF_WAITING.get(state, "")
 
 

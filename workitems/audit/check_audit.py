@@ -216,7 +216,7 @@ def check_entry(line, seals):
 
 
 def chain_of(document, chain):
-    """Verify that each seal follows from the previous one. Return them as a Chain, and a text about any restores."""
+    """Verify that each seal follows from the one before. Return (a Chain, a description of any database restores)."""
     seals, before, last = Chain(), bytes.fromhex(document["previous"]), None
     restores = document.get("restores", ())
     after_gap = {line["seal"] for line in restores if facts_of(line).get("last_seal") == line["seal"] - 1}

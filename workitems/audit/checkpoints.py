@@ -152,7 +152,7 @@ def read_published(texts: Iterable[str]) -> Published:
 
 
 def check_signatures(published: Published, trusted: Iterable[PublicKey]) -> list[str]:
-    """Verify all signatures against the trusted keys and their successors. Return one sentence per failure."""
+    """Verify published signatures against the `trusted` keys and their successors. Return a sentence per failure."""
     keys = dict.fromkeys(trusted)  # key -> the last seal that it may sign
     faults, unchecked = [], sorted(published.rotations, key=lambda change: change.after_seal)
     while checkable := [change for change in unchecked if change.old in keys]:

@@ -298,7 +298,7 @@ def entry(scope: Scope, entry_id: int) -> Entry | None:
 
 
 def position_of(key: tuple[datetime.datetime, int], *, back: bool = False) -> Position:
-    """Return the pagination position directly after the entry with this (time, id) key."""
+    """Convert an audit entry's (time, id) sort key into the position from which a listing continues."""
     return Position(since=key[0], digest=key[1].to_bytes(8, "big"), back=back)
 
 

@@ -20,8 +20,8 @@ class NotInLog(FencewatchError):
 def missing(newest_first: Iterable[Seal], *, using: str) -> Iterator[Seal]:
     """Yield the published seals that the database's audit log lacks, except those already recorded as lost.
 
-    It stops at the first seal that the log has. Raises NotInLog if the log's seal has the same time but a different
-    hash: that means a rewritten log, not a restore.
+    The search stops at the first published seal that the log has. Raises NotInLog if the log has a seal with the same
+    number and time but a different hash. That means that the log was rewritten, not restored.
     """
     entered = fetch_all("SELECT * FROM fencewatch.lost_seals()", using=using)
     for seal in newest_first:
@@ -35,9 +35,9 @@ def missing(newest_first: Iterable[Seal], *, using: str) -> Iterator[Seal]:
 
 
 def account_for(newest_first: Iterable[Seal], *, using: str) -> None:
-    """Handle published seals that the audit log lacks: record them as lost if a database restore explains that.
+    """Record the published seals that the audit log lacks as lost, if a database restore explains their absence.
 
-    Otherwise raise NotInLog, after suspending the database unless a failover may be the reason.
+    If no restore does, raise NotInLog. The database is then also suspended, unless a failover may have lost the seals.
     """
     lacking = missing(newest_first, using=using)
     newest = next(lacking, None)

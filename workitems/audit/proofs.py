@@ -25,11 +25,13 @@ class TooFar(FencewatchError):
 
 
 def prove(entry_id: int, *, key: SigningKey | None = None, using: str = "owner") -> dict[str, Any] | None:
-    """Return an audit entry's Merkle inclusion proof as JSON data, or None if it is unsealed or not readable.
+    """Return an audit entry's Merkle inclusion proof as JSON data, or None if the entry is unsealed or not readable.
 
-    The proof leads to the first published checkpoint that covers the entry. If there is none, it leads to the newest
-    seal, signed with `key` if given. The database alias `owner` can prove any entry; the dashboard's alias needs
-    `operator_context`, and proves only entries that the user may read. Raises TooFar.
+    The proof ends at the first published checkpoint that covers the entry. Without such a checkpoint it ends at the
+    newest seal, signed with `key` if given. Raises TooFar if the proof would span more than MAX_SEALS seals.
+
+    With `using="owner"`, any entry can be proved. The dashboard's connection needs `operator_context`, and can prove
+    only the entries that the user may read.
     """
     found = sealed([entry_id], using=using)
     if not found:

@@ -188,10 +188,10 @@ def target_at(address: str) -> Target:
 
 
 def publish(target: Target, key: SigningKey, *, using: str = "keeper") -> Seal | None:
-    """Sign the audit log's newest seal and publish it to the store `target`. Return the seal, or None if not new.
+    """Sign the audit log's newest seal, publish it to `target` and return it. Return None if there is no new seal.
 
-    Raises Unpublished if the store rejects it, the database is suspended, or the log no longer matches the newest
-    published seal. A mismatch also suspends the database, unless a restore or failover explains it.
+    Raises Unpublished if `target` rejects the seal, the database is suspended, or the log no longer matches the newest
+    published seal. Such a mismatch also suspends the database, unless a restore or failover explains it.
     """
     require_not_suspended(using=using)
     newest, earlier = numbered(using=using), newest_seals(target)
@@ -216,7 +216,7 @@ def publish(target: Target, key: SigningKey, *, using: str = "keeper") -> Seal |
 
 
 def hand_over(target: Target, old: SigningKey, new: SigningKey, *, using: str = "keeper") -> None:
-    """Publish to `target`, only once, that the audit signing key `new` replaces `old`. Raises Unpublished."""
+    """Publish a note that the signing key `new` replaces `old`, unless `target` has one. Raises Unpublished."""
     require_not_suspended(using=using)
     before = published(target)
     if any(change.new == new.public for change in before.rotations):

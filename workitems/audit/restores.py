@@ -54,11 +54,11 @@ class Restore:
 
     @property
     def since(self) -> datetime.datetime | None:
-        """The start of the period that this restore lost: `lost_since`, or a lost seal's time if that is earlier."""
+        """The start of the period whose data was lost: the earliest of `lost_since` and the lost seals' times."""
         return self.lost_since and min([self.lost_since, *(lost.since for lost in self.lost_seals)])
 
     def explains(self, missing: Checkpoint) -> bool:
-        """Return True if this restore accounts for a published checkpoint missing from the log, by number or time."""
+        """Return True if this restore lost the published checkpoint `missing`, judging by its seal number or time."""
         # Only entries that are sealed themselves count.
         if self.seal_id is None or self.lost_since is None or self.lost_until is None:
             return False

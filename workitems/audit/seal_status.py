@@ -33,7 +33,7 @@ class SealStatus:
 
     @property
     def is_unpublished(self) -> bool:
-        """True if a seal has been unpublished for too long."""
+        """True if a seal has waited more than UNPUBLISHED_SECONDS to be published outside the database."""
         return self._over(self.unpublished_since, UNPUBLISHED_SECONDS)
 
     @property

@@ -52,11 +52,11 @@ class Source:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Destination:
-    """The broker queue for work items' outcomes. With `identifiers`, messages add real tenant and operation ids."""
+    """The broker queue to which work items' outcomes are published."""
 
     url: str = field(repr=False)
     queue: str
-    identifiers: bool = False
+    identifiers: bool = False  # whether the messages also carry the real tenant and operation ids
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

@@ -76,18 +76,15 @@ class Received:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Result:
-    """The result of storing one incoming message: its item's state and outcome, or the `reason` for rejecting it.
-
-    `fault` is the payload's validation error. A conflict without a `state` means that the operation id already belongs
-    to an item of another job type.
-    """
+    """The result of storing one incoming message as a work item."""
 
     outcome: Outcome
+    # The item's state. A conflict has none if the operation id belongs to an item of another job type.
     state: State | None = None
     outcome_code: str | None = None
-    fault: str = ""
+    fault: str = ""  # the payload's validation error
     op_digest: bytes | None = None
-    reason: str = ""
+    reason: str = ""  # why the message was rejected
 
 
 def store_messages(received: Sequence[Received], *, source: str, using: str = "intake") -> list[Result]:
@@ -122,10 +119,8 @@ def store_messages(received: Sequence[Received], *, source: str, using: str = "i
 
 
 def read_ahead(message: Received, *, source: str, using: str = "intake") -> Message | Unidentified:
-    """Parse an incoming message early, to learn its tenant and thus its shard. Raises Unavailable.
-
-    Parsing could crash the process, so redeliveries are counted against their limit, as in `store_messages`.
-    """
+    """Parse an incoming message before it is stored, to learn its tenant and thus its shard. Raises Unavailable."""
+    # Parsing could crash the process, so redeliveries count against MAX_DELIVERIES, as in `store_messages`.
     counted, source = [message.digest] if message.redelivered else [], f"{source}/read"
     try:
         content = _read(message, too_often=_count_deliveries(counted, source=source, using=using))
@@ -137,7 +132,7 @@ def read_ahead(message: Received, *, source: str, using: str = "intake") -> Mess
 
 
 def _forget_deliveries(digests: Sequence[bytes], *, source: str, using: str) -> None:
-    """Reset the redelivery counts of these messages, so that retries in an outage do not use up their limit."""
+    """Reset these messages' redelivery counts, so that retries during an outage do not reach MAX_DELIVERIES."""
     if digests:
         with suppress(DatabaseError, InterfaceError):
             execute("SELECT fencewatch.forget_deliveries(%s, %s)", [source, list(digests)], using=using)
@@ -221,7 +216,7 @@ def _commit(
 
 
 def _store_payloads_elsewhere(messages: Sequence[Message], *, using: str) -> bool:
-    """Write these messages' payloads to an external payload store. Return False if payloads go in the database."""
+    """Write the messages' payloads to the external payload store and return True. Return False if there is none."""
     store: PayloadStore = payload_store(using)
     if isinstance(store, PostgresPayloads):
         return False

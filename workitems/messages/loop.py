@@ -134,7 +134,7 @@ def _store(
     using: str,
     suspension: Callable[[], str | None],
 ) -> bool:
-    """Store broker messages as items, retrying during a database outage. Return False on suspension or `stop`."""
+    """Store a batch as items and return True. Return False if `stop` is set or the database is suspended first."""
     received = [received_from(source, delivery) for delivery in batch]
     pause = Backoff()
     while True:
@@ -143,7 +143,7 @@ def _store(
                 return False
             store_messages(received, source=source.label, using=using)
         except Unavailable:
-            left = pause.next()
+            left = pause.next()  # retry until the outage ends
             while left > 0 and not stop.is_set():
                 stop.wait(min(left, KEEP_ALIVE_SECONDS))
                 left -= KEEP_ALIVE_SECONDS

@@ -60,10 +60,10 @@ class Message:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Unidentified:
-    """An incoming message with no valid identity: why it is rejected, and its tenant and job type if readable."""
+    """An incoming message that is rejected because its identity (tenant and operation id) is not valid."""
 
     reason: str
-    tenant_id: str | None = None
+    tenant_id: str | None = None  # this and `job_type` are set if they could be read
     job_type: str = ""
 
 

@@ -64,7 +64,7 @@ class ShardRouter:
 
     @property
     def are_all_suspended(self) -> bool:
-        """True if every shard was suspended when it last had messages to store."""
+        """True if every shard turned out to be suspended at the latest attempt to store messages on it."""
         return all(self._suspended.get(name) for name in self._names)
 
     def step(self) -> None:
@@ -109,7 +109,7 @@ class ShardRouter:
         self._count, self._bytes = self._count - 1, self._bytes - len(gone.delivery.body)
 
     def _leave_to_broker(self) -> None:
-        """Stop holding messages that waited past their visibility timeout, since Redis and SQS redeliver them."""
+        """Drop the waiting messages whose visibility timeout has passed. Redis and SQS deliver them again anyway."""
         if not self._source.scheme.startswith("amqp"):
             before = time.monotonic() - self._source.redeliver_seconds
             for tenant, messages in self._waiting.items():
@@ -154,7 +154,7 @@ class ShardRouter:
 
     @contextmanager
     def _in(self, name: str) -> Iterator[None]:
-        """Run the block on the shard `name`. If it is unavailable, skip it for a while, longer after a slow failure."""
+        """Run a `with` block on the shard `name`. If the block raises Unavailable, skip that shard for a while."""
         started = time.monotonic()
         alarm = Timer(SLOW_SECONDS, availability.start_probe, [name], {"lost_connection": False})
         alarm.start()
@@ -162,6 +162,7 @@ class ShardRouter:
             with shards.watched(name), _no_reconnect_while_unreachable(name, connections[self._using]):
                 yield
         except Unavailable:
+            # The longer the failed attempt took, the longer the shard is skipped.
             lost = 0.0 if availability.is_unreachable(name) else time.monotonic() - started
             self._skipped_until[name] = time.monotonic() + min(AGAIN_SECONDS + 4 * lost, LONGEST_SKIP_SECONDS)
             availability.start_probe(name, lost_connection=True)

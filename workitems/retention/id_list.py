@@ -67,10 +67,10 @@ class Listed:
 
 @dataclass(frozen=True, slots=True)
 class Remark:
-    """A warning about a line in a list of operation ids to erase. It quotes the id, so only its author may see it."""
+    """A warning about a line in a list of operation ids to erase."""
 
     line: int
-    shown: str  # with control and invisible characters escaped
+    shown: str  # the raw id, with control and invisible characters escaped; show it only to the list's author
     says: str
 
 

@@ -17,10 +17,9 @@ UNREGISTERED = "?"
 
 @dataclass(frozen=True, kw_only=True)
 class OfJobType:
-    """The retention of one job type's finished items: periods in days (None: for ever), and current counts.
+    """How long one job type's finished items are kept, and how many there are.
 
-    Succeeded and failed items may have different periods. A payload is never kept longer than its item. The count
-    `items` is None for users who do not see all tenants.
+    The periods are in days, and None means for ever. A payload is never kept longer than its item.
     """
 
     name: str
@@ -31,7 +30,7 @@ class OfJobType:
     payload_of_failed: int | None
     history: int | None
     history_of_failed: int | None
-    items: int | None
+    items: int | None  # None for users who do not see all tenants
     due: int
     held: int
     late_since: datetime.datetime | None

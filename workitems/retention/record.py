@@ -79,7 +79,7 @@ def found_by(erasure: Erasure) -> list[tuple[int, str]]:
 
 
 def unknown_ids(erasure: Erasure) -> list[tuple[int, str]]:
-    """Return a one-element list of (count, description) for the ids to erase that matched no operation, or []."""
+    """Describe the ids in an erasure's list that match no operation: [(count, description)], or [] if all match."""
     lines = sorted(erasure.unknown_lines)
     if not lines:
         return []

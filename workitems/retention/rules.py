@@ -76,7 +76,7 @@ def set_rule(rule: Rule, *, reason: str, using: str = "owner") -> bool:
 
 
 def name_owner(name: str, *, reason: str, using: str = "owner") -> None:
-    """Make `name` the responsible owner of each retention rule that has none, except the rules for work items."""
+    """Assign `name` as the owner of each retention rule that has no owner. Rules for work items are left alone."""
     for rule in rules(using=using):
         if not rule.owner and rule.kind in OTHER_KINDS:
             set_rule(replace(rule, owner=name), reason=reason, using=using)

@@ -24,14 +24,14 @@ type Numbers = dict[Labels, float]
 
 @dataclass(frozen=True, kw_only=True)
 class Metric:
-    """The definition of a Prometheus metric. `label` is an extra label, whose `values` are exported even at 0."""
+    """The definition of a Prometheus metric."""
 
     name: str
     about: str
     kind: str = "gauge"
     by_job_type: bool = True
-    label: str = ""
-    values: tuple[str, ...] = ("",)
+    label: str = ""  # the name of a label other than job_type
+    values: tuple[str, ...] = ("",)  # the values of `label` that are exported even when the metric is 0
 
     @property
     def labels(self) -> tuple[str, ...]:
@@ -155,7 +155,8 @@ def exposition() -> str:
 
 
 def _read() -> list[tuple[str, str, str, float]]:
-    """Query all metric values in one SQL statement, so that they are consistent and a timeout returns none."""
+    """Return a (metric, job type, label, value) row for every metric value."""
+    # One statement keeps the values consistent, and a timeout cannot leave a partial result.
     with transaction.atomic(using=DASHBOARD, durable=True):
         execute("SELECT set_config('statement_timeout', %s, true)", [str(TIMEOUT_MILLISECONDS)], using=DASHBOARD)
         sql = "SELECT metric, job_type, label, number FROM fencewatch.metrics() ORDER BY job_type, label"

@@ -44,24 +44,22 @@ class BadNotices(BadFile):
 
 @dataclass(frozen=True, kw_only=True)
 class Channel:
-    """A recipient of notifications, with its filters by state, job type and tenant (empty: all tenants).
-
-    With `trouble` set, it is also notified of health problems, of batches that have ended, and of declarations that are
-    due for renewal: a provider's idempotency guarantees (key records) and readiness attestations.
-    """
+    """A recipient of notifications, with its filters by state, job type and tenant."""
 
     name: str
     urls: tuple[str, ...] = field(repr=False)
     states: tuple[str, ...]
+    # Also notify of health problems, ended batches, and declarations that are due for renewal.
+    # Those declarations are a provider's idempotency guarantees (key records) and readiness attestations.
     trouble: bool = False
     job_types: tuple[str, ...] = ("*",)
-    tenants: tuple[bytes, ...] = ()
+    tenants: tuple[bytes, ...] = ()  # empty: all tenants
     remind_hours: int = 24
     quiet_minutes: int = 5
 
     @property
     def subscriptions(self) -> tuple[str, ...]:
-        """The item states that this channel is notified of, plus renewals and ended batches if `trouble` is set."""
+        """The topics that this channel is notified of: its item states, and further topics if `trouble` is set."""
         return (*self.states, KEY_RECORD, ATTESTATION, BATCH) if self.trouble else self.states
 
     def covers(self, *, state: str, job_type: str) -> bool:
@@ -94,7 +92,7 @@ class Sent:
 
     @property
     def failure(self) -> str | None:
-        """The failures as one line, or None if every URL accepted the message."""
+        """The kinds of delivery failure, joined into one line. None if every URL accepted the message."""
         return ", ".join(dict.fromkeys(self.failures))[:200] or None
 
 

@@ -188,7 +188,8 @@ def _read(sql: str, params: list[Any], *, using: str = DASHBOARD) -> tuple[Healt
 
 
 def _merged(common: tuple[HealthProblem, ...], work: tuple[HealthProblem, ...]) -> tuple[HealthProblem, ...]:
-    """Merge and sort health problems. Omit late work if a missing worker, broker or Celery beat explains it."""
+    """Merge the problems that affect all work (`common`) with those of single job types (`work`), and sort them."""
+    # Late work is not reported if a missing worker, broker or Celery beat explains it.
     if is_suspended(common):
         return common
     is_explained = any(problem.kind in _NOTHING_WAKES for problem in common)

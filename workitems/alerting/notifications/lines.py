@@ -66,7 +66,7 @@ class Line:
 
     @property
     def facts(self) -> dict[str, Any]:
-        """The item count and newest time, which the database compares with those last sent to detect a change."""
+        """The values that show whether this line has changed since it was sent: the item count and `newest_at`."""
         return {
             "job_type": self.job_type,
             "state": self.state,
@@ -154,7 +154,7 @@ class ProblemLine:
 
     @property
     def facts(self) -> dict[str, Any]:
-        """The values that are compared with the last notification. They are constant, so a problem is sent once."""
+        """The values that show whether this line has changed. They stay constant while the problem lasts."""
         waiting = int(self.problem is not None)
         return {"job_type": self.name, "state": PROBLEM, "waiting": waiting, "newest": "2000-01-01T00:00:00Z"}
 
@@ -202,7 +202,7 @@ class BatchLine:
 
     @property
     def facts(self) -> dict[str, Any]:
-        """The values compared with the last notification. They include the time, since a batch can stop twice."""
+        """The values that show whether this line has changed. The time tells two stops of one batch apart."""
         return {"job_type": self.key[0], "state": BATCH, "waiting": 1, "newest": self.at.isoformat()}
 
     @property

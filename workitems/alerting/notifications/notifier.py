@@ -53,9 +53,10 @@ _NO_OWNER = "On-call: this job type is not registered"
 
 
 def notify(channels: Sequence[Channel], *, using: str = "keeper", sending: Callable[..., list[Sent]] = send) -> int:
-    """Send each notification channel at most one message of news. Return how many reached at least one URL.
+    """Send each channel its due notifications in one message. Return the number of messages delivered.
 
-    A failed delivery is recorded, and retried by a later run. Database errors propagate.
+    A message counts as delivered if at least one of its channel's URLs accepted it. A failed delivery is recorded, and
+    retried by a later run. Database errors propagate.
     """
     names = [channel.name for channel in channels]
     _, at = fetch_row("SELECT fencewatch.keep_channels(%s::text[]), clock_timestamp()", [names], using=using)
@@ -85,13 +86,11 @@ def notify(channels: Sequence[Channel], *, using: str = "keeper", sending: Calla
 
 
 def _unreachable_shards() -> tuple[list[HealthProblem], list[str]]:
-    """Return a health problem for each unreachable shard, and the problem kinds to clear for the reachable ones.
-
-    An unreachable shard cannot send its own notification, so the notifier of the first reachable shard sends it.
-    """
+    """Return two lists: a health problem per unreachable shard, and the now solved problem kind per reachable one."""
     if not shards.is_sharded():
         return [], []
     results = shards.query_each(lambda: execute("SELECT", using="keeper"), seconds=ANSWER_SECONDS)
+    # An unreachable shard cannot notify anybody, so the notifier of the first reachable shard reports it.
     told = results.missing if next(iter(results.found), None) == shards.current_shard() else {}
     return [HealthProblem(kind=UNREACHABLE + name, since=None) for name in told], [
         UNREACHABLE + name for name in results.found
@@ -99,7 +98,7 @@ def _unreachable_shards() -> tuple[list[HealthProblem], list[str]]:
 
 
 def unreadable(*, using: str = "keeper") -> None:
-    """Record that the file of notification channels is invalid, so that the dashboard warns that none are sent."""
+    """Record that the file of notification channels is invalid. The dashboard then warns that nobody is notified."""
     execute("SELECT fencewatch.keep_channels(NULL)", using=using)
 
 
@@ -128,7 +127,7 @@ def waiting_work(states: Sequence[str], tenants: Sequence[bytes] = (), *, using:
 
 
 def ended_batches(tenants: Sequence[bytes] = (), *, using: str = "keeper") -> list[BatchLine]:
-    """Return the batches that ended or stopped within the last hour."""
+    """Return a notification line for each batch that ended or stopped within the last hour."""
     with connections[using].cursor() as cursor:
         cursor.execute("SELECT * FROM fencewatch.ended_batches(%s::bytea[])", [list(tenants) or None])
         names = [column.name for column in cursor.description or ()]

@@ -68,7 +68,7 @@ class Move:
         return session(name, tenant_id=self.tenant_id, reason=self.reason)
 
     def _where(self, query: str) -> list[str]:
-        """Return the reachable shards on which this query finds a row."""
+        """Return the names of the reachable shards on which the SQL `query` finds a row."""
         found = []
         for name in shards.names():
             with suppress(psycopg.OperationalError), self._session(name) as one:
@@ -158,7 +158,8 @@ class Move:
             self.say(f"claims that did not end in time: {claims:,}. They are treated as if their worker had died")
 
     def _close_gate(self, source: Session, copy: Copy, business: Sequence[Table]) -> float:
-        """Block the moving tenant's writes with a transaction left open on its old shard. Return when that began."""
+        """Block the moving tenant's writes, and return the `time.monotonic()` at which the blocking began."""
+        # The writes stay blocked because the transaction on the old shard is left open.
         until, waits = time.monotonic() + self.patience, LOCK_SECONDS
         silence = max(SILENT_SECONDS, self.patience)
         while True:

@@ -92,7 +92,7 @@ def require_same_tables(source: Session, target: Session, business: Sequence[Tab
 
 
 def require_no_obstacle(source: Session, target: Session) -> None:
-    """Raise NotMoved if a tenant has activity that prevents a move, or its old and new shard differ in settings."""
+    """Raise NotMoved if anything in _OBSTACLES prevents a tenant's move, or the two shards' settings differ."""
     for side in (source, target):
         require_not_suspended(side)
     for sentence, found in _OBSTACLES.items():
@@ -149,7 +149,7 @@ def business_tables(source: Session, target: Session, named: Sequence[str]) -> l
 def require_no_row_behind(source: Session, business: Sequence[Table]) -> None:
     """Raise NotMoved if deleting a moving tenant's rows from `source` would cascade to rows that do not move.
 
-    `business` lists the application's own tables whose rows move. Lock the tenant's rows in them before calling this.
+    `business` lists the application's tables that take part in the move. The caller must have locked the tenant's rows.
     """
     rows = {table.name: table.rows for table in business}
     for child, parent, refers in source.run(_CASCADES, list(rows)):

@@ -1,8 +1,8 @@
-"""Recovery of a tenant that no shard owns, because its shard was restored from a backup made before it moved there.
+"""Recovery of a tenant that no shard owns, because its shard was restored to a time before the tenant moved there.
 
-Any of its operations may have run after that backup. So the tenant is recovered only on a shard that is in its resend
-period, the time after a restore in which items count as possibly run already. That then applies to all of the tenant's
-earlier and new items. See restore.py and docs/scale/moving-a-tenant.md.
+Any of the tenant's operations may have run after that time. So only a shard in its resend period may take the tenant.
+That is the period after a restore in which items count as possibly run already. All of the tenant's items, old and
+new, are then treated that way. See restore.py and docs/scale/moving-a-tenant.md.
 """
 
 import secrets
@@ -56,9 +56,9 @@ def recover(*, tenant_id: str, to: str, reason: str, is_empty: bool) -> str:
 
 
 def _require_lost(sides: list[Session]) -> int:
-    """Raise NotMoved unless a database restore has left the tenant to be recovered without any shard.
+    """Check that a database restore has left the tenant without a shard, and return the tenant's number of moves.
 
-    `sides` has a session on each shard to check. Return how many times the tenant has moved between shards.
+    `sides` has a session on each shard to check. Raises NotMoved if the tenant has a shard, or no restore lost it.
     """
     known = {side.name: side.run(f"SELECT lives_in, moves FROM tenant WHERE {BY_ID}").fetchone() for side in sides}
     found = {name: row for name, row in known.items() if row}

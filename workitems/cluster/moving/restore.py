@@ -1,8 +1,8 @@
 """The step of `fencewatch restored` that tells a restored shard about the tenant moves since its backup.
 
-If a tenant has moved away since, its restored rows are taken out of the live tables, so that its work cannot run on two
-shards. If a tenant has moved in since, its rows are gone and it is marked as lost (`lives_in` names this shard itself).
-All shards then reject its work until `fencewatch tenant recover` is run.
+A tenant that has moved away has its restored rows taken out of the live tables, so its work cannot run on two shards.
+A tenant that has moved in has no rows in the backup. It is marked as lost: its `lives_in` names this shard itself.
+All shards reject a lost tenant's work until `fencewatch tenant recover` is run.
 """
 
 from contextlib import ExitStack

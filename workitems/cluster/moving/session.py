@@ -74,7 +74,7 @@ class Session:
         return (self.run(statement, *values).fetchone() or [None])[0]
 
     def about(self, tenant_id: str) -> "Session":
-        """Scope the session to this tenant until the transaction ends, and return the session."""
+        """Make `tables.ID` and `tables.DIGEST` refer to this tenant until the transaction ends. Return the session."""
         self.run("SELECT set_config('fencewatch.moves', %s, true)", tenant_id)
         self.run(f"SELECT set_config('fencewatch.moves_digest', {_OWN_DIGEST}, true)")
         return self

@@ -1,8 +1,8 @@
 """Staging of a moving tenant's rows: its old shard holds them in the table `set_aside` until the move ends.
 
-They are then deleted, or put back if the move failed. Staging stops all writers, at no cost outside a move. Every
-action on an item writes or locks the item's row, so the DELETE that stages the row waits for actions in progress, and
-later actions find no row.
+The staged rows are deleted after a successful move, and put back after a failed one.
+Staging stops all writers, because every action on an item writes or locks the item's row. The DELETE that stages a row
+waits for the actions in progress, and later actions find no row. This costs nothing while no tenant moves.
 """
 
 import json
@@ -30,7 +30,8 @@ def set_aside(source: Session, business: Sequence[Table]) -> None:
 
 
 def _take_out(source: Session, tables: Sequence[Table]) -> None:
-    """Move the tenant's rows of these tables to the staging table. One statement avoids foreign key ordering."""
+    """Move the tenant's rows that could still change from `tables` to the staging table `set_aside`."""
+    # All tables are handled in one statement, so that foreign keys impose no order on them.
     columns = {table.name: list(source.columns(table.name)) for table in tables}
     removals = ", ".join(
         f"t{place} AS (DELETE FROM {table.name} WHERE {table.rows} AND {table.acts}"
@@ -43,7 +44,7 @@ def _take_out(source: Session, tables: Sequence[Table]) -> None:
 
 
 def columns_aside(source: Session) -> Columns:
-    """Return each table's columns as they were when a tenant move staged its rows. A table may have more by now."""
+    """Return the columns that each table had when a tenant move staged its rows, without those added since."""
     found: Columns = json.loads(source.value(f"SELECT columns::text FROM tenant_move WHERE {BY_DIGEST}") or "{}")
     return found
 

@@ -17,19 +17,14 @@ BY_ITEM = (
 
 @dataclass(frozen=True)
 class Table:
-    """A table whose rows move with their tenant to another shard.
-
-    `key` lists the columns that identify a row (none for an append-only table). `rows` is an SQL condition that selects
-    the tenant's rows. `acts` selects those that could still change, which the move takes out of the live table.
-    `number` names a serial column that gets new values on the new shard. `anew` maps each column whose values are
-    specific to one server to an SQL expression for its new value.
-    """
+    """A table whose rows move with their tenant to another shard."""
 
     name: str
-    key: tuple[str, ...]
-    rows: str = BY_DIGEST
-    acts: str = ""
-    number: str = ""
+    key: tuple[str, ...]  # the columns that identify a row; empty for an append-only table
+    rows: str = BY_DIGEST  # an SQL condition that selects the tenant's rows
+    acts: str = ""  # an SQL condition for the rows that could still change; the move takes them out of the live table
+    number: str = ""  # a serial column that gets new values on the new shard
+    # For each column whose values are specific to one server, an SQL expression for its new value.
     anew: Mapping[str, str] = field(default_factory=dict)
 
 

@@ -53,10 +53,8 @@ class Monitor(threading.Thread):
         return next((replace(one, lsn=lsn) for one in passed), None)
 
     def _earliest(self, now: Position) -> Position:
-        """Return the primary's current WAL position `now`, or its last sampled LSN if no transaction has ended since.
-
-        The WAL in between changes nothing that a query can see, so a replica that lacks only that part is not lagging.
-        """
+        """Return the WAL position that a replica must reach to be as current as the primary's position `now`."""
+        # If no transaction has ended since the last sample, the WAL written since changes nothing that a query sees.
         for last in self._positions[:1]:
             if (last.timeline, last.snapshot) == (now.timeline, now.snapshot):
                 return replace(now, lsn=last.lsn)

@@ -53,7 +53,7 @@ class Unfit(enum.StrEnum):
 
 @dataclass(frozen=True, kw_only=True)
 class Position:
-    """A WAL position of a primary. It covers all commits in `snapshot`, which was taken at time `at`."""
+    """A WAL position of a primary. A replica that reaches it has all commits in `snapshot`, taken at time `at`."""
 
     database: str
     timeline: int

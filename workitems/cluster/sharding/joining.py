@@ -46,9 +46,9 @@ def _has_tenants(name: str) -> bool:
 
 
 def join(name: str) -> None:
-    """Add a migrated database as the shard `name`, and copy the users, permissions and job types of `main` to it.
+    """Add a migrated database as the shard `name`. Repeating the call is harmless. Raises FencewatchError.
 
-    It also gets the key that protects the metadata sync. This is idempotent. Raises FencewatchError.
+    The new shard gets the users, permissions and job types of `main`, and the key that protects the metadata sync.
     """
     require_free(name)
     with shards.on_shard(MAIN):

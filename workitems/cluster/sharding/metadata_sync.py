@@ -76,7 +76,7 @@ def survey(
     grace: float | None = None,
     with_news: bool = True,
 ) -> tuple[dict[str, State], dict[str, str]]:
-    """Query each shard's metadata version. Return a State per usable shard, and an error code per other shard."""
+    """Query each shard's metadata version. Return ({usable shard: its State}, {unusable shard: error code})."""
     results = shards.query_each(lambda: state(role, with_news=with_news), seconds=seconds, among=among, grace=grace)
     first = next(iter(results.found.values()), State())
     ours = results.found.get(MAIN) or results.found.get(shards.current_shard()) or first
@@ -90,7 +90,7 @@ def survey(
 
 
 def differing(states: Mapping[str, State]) -> dict[str, str]:
-    """Return an error code per shard that is suspended, or whose metadata differs from the first active shard's."""
+    """Return {shard: error code} for the shards that are suspended, or out of sync with the first active one."""
     first = next((found for found in states.values() if not found.is_suspended), State())
     faults = {name: "behind" for name, found in states.items() if not found.agrees_with(first)}
     return faults | {name: "suspended" for name, found in states.items() if found.is_suspended}
@@ -106,7 +106,7 @@ def sync_pair(source: str, target: str, *, role: str = "accounts") -> None:
 
 
 def sync(*, role: str = "owner", seconds: float = SECONDS) -> dict[str, str]:
-    """Sync users, permissions, job types and tenants across shards. Return an error code per shard left out."""
+    """Sync users, permissions, job types and tenants across shards. Return an error code per unsynced shard."""
     if not shards.is_sharded():
         return {}
     states, faults = survey(role=role, seconds=seconds)

@@ -19,19 +19,19 @@ LATE = datetime.timedelta(minutes=3)  # a running keeper renews the lease once a
 
 @dataclass(frozen=True)
 class Lease:
-    """The lease on a shard's copy of user permissions. `age` is the time since its renewal; None on shard `main`."""
+    """The lease that limits how long a shard trusts its copy of the user permissions of the shard `main`."""
 
     limit: datetime.timedelta
-    age: datetime.timedelta | None
+    age: datetime.timedelta | None  # the time since the lease was renewed; None on `main` itself
 
     @property
     def is_expired(self) -> bool:
-        """True if the lease has expired, so that the shard refuses all users."""
+        """True if the shard's copy of user permissions has expired, so that the shard refuses all users."""
         return self.age is not None and self.age > self.limit
 
     @property
     def is_late(self) -> bool:
-        """True if a renewal is overdue."""
+        """True if the shard `main` has not confirmed this shard's copy of user permissions for longer than LATE."""
         return self.age is not None and self.age > LATE
 
     def __str__(self) -> str:
@@ -42,7 +42,7 @@ class Lease:
 
 
 def leases(among: list[str]) -> dict[str, Lease]:
-    """Return the permission lease of each of these shards that is reachable and has one."""
+    """Return the lease on each shard's copy of user permissions. Omit shards that are unreachable or have none."""
     found = shards.query_each(_lease, seconds=metadata_sync.SECONDS, among=among).found
     return {name: lease for name, lease in found.items() if lease}
 
@@ -58,15 +58,11 @@ def _lease() -> Lease | None:
 
 
 def set_limit(minutes: int, *, reason: str, among: list[str]) -> None:
-    """Set how many minutes a shard trusts its copy of user permissions without contact to the shard `main`.
-
-    If `among` includes `main`, set it there and let it sync; otherwise on each shard in `among`. Raises
-    FencewatchError.
-    """
+    """Set how many minutes a shard trusts its copy of user permissions without `main`. Raises FencewatchError."""
     if not LEAST_MINUTES <= minutes <= MAX_MINUTES:
         raise FencewatchError(f"--minutes must be from {LEAST_MINUTES} to {MAX_MINUTES:,}, which is 30 days.")
     if not reason.strip():
         raise FencewatchError("--reason must say why, for the audit log.")
-    for name in [MAIN] if MAIN in among else among:
+    for name in [MAIN] if MAIN in among else among:  # the metadata sync copies a limit on `main` to the others
         with shards.on_shard(name), audit_context(reason=reason):
             execute("SELECT fencewatch.limit_rights(%s)", [minutes], using="owner")

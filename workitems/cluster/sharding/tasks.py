@@ -15,7 +15,7 @@ def carry() -> None:
 
 
 def _catch_up() -> None:
-    """Sync metadata between all shards, unless this keeper's shard is not `main` and already agrees with `main`."""
+    """Sync metadata between all shards. A keeper outside `main` skips this if its shard is in sync with `main`."""
     if (here := shards.current_shard()) != shards.MAIN:
         states, faults = metadata_sync.survey(role="keeper", among=(shards.MAIN, here))
         if not faults and states[here].agrees_with(states[shards.MAIN]):

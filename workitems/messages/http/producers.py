@@ -62,9 +62,10 @@ class Producer:
 def add_producer(
     *, tenant_id: str, job_type: str, label: str, days: int, reason: str = "", using: str = "owner"
 ) -> NewProducer:
-    """Create a producer for one tenant and job type, valid for `days`, and write an audit entry.
+    """Create a producer for one tenant and job type, write an audit entry, and return the producer's credentials.
 
-    Raises BadIdentifier, UnknownTenant, UnknownJobType, or ValueError for a label over 100 characters or over 366 days.
+    The token lasts `days` days, at most 366. `label` has at most 100 characters. Raises ValueError beyond these limits.
+    Also raises BadIdentifier, UnknownTenant or UnknownJobType.
     """
     check_tenant_id(tenant_id)
     if not 1 <= days <= LONGEST_DAYS:

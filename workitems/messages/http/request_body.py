@@ -29,10 +29,10 @@ def read_body(environ: Mapping[str, Any], *, most: int) -> bytes:
 
 
 def _length(environ: Mapping[str, Any]) -> int | None:
-    """Return the Content-Length. If it is absent, return None (read to the end) if the server allows that, else 0."""
+    """Return the number of body bytes to read, or None to read until the input ends."""
     length = environ.get("CONTENT_LENGTH", "")
     if length:
         if not (length.isascii() and length.isdigit()) or len(length) > 18:
             raise CutShort
         return int(length)
-    return None if environ.get("wsgi.input_terminated") else 0
+    return None if environ.get("wsgi.input_terminated") else 0  # only some servers allow reading to the end

@@ -48,7 +48,7 @@ def find(token: str) -> tuple[Producer | None, str]:
 
 
 def at[Found](name: str, call: Callable[[], Found]) -> Found:
-    """Call a function on this shard and return its result. Raise Unavailable if it is unreachable or times out."""
+    """Return the result of `call` on the shard `name`. Raise Unavailable if the shard is unreachable or times out."""
     results = _query(call, among=[name], seconds=STORE_SECONDS)
     if name not in results:
         raise Unavailable

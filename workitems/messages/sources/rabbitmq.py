@@ -75,7 +75,7 @@ class RabbitMQQueue:
             del self._unacknowledged[tag]
 
     def make_room(self, *, held: int) -> None:
-        """Add or cancel a consumer, so that RabbitMQ keeps delivering while `held` messages are unacknowledged."""
+        """Adjust the number of consumers, so that `held` unacknowledged messages do not use up the prefetch limit."""
         # The prefetch limit of an existing consumer cannot be changed.
         with self._translate_errors():
             if len(self._consumers) * PREFETCH - held < PREFETCH // 2:
@@ -122,7 +122,7 @@ class RabbitMQQueue:
         (self._near_limit if isinstance(count, int) and count >= REPUBLISH_AFTER else self._waiting).append(delivery)
 
     def _republish(self) -> None:
-        """Republish messages near RabbitMQ's delivery limit to reset their count. If that fails, use them as is."""
+        """Replace messages near RabbitMQ's delivery limit with copies, whose delivery count starts again."""
         due, self._near_limit = self._near_limit, []
         if not due:
             return
@@ -147,7 +147,7 @@ class RabbitMQQueue:
                 "%d messages of %s were delivered %d times or more, and could not be published again (%s). %s",
                 *(len(due) - copied, self._source.name, REPUBLISH_AFTER, kind_of(error), quorum_queues.ADVICE),
             )
-        self._waiting += due[copied:]
+        self._waiting += due[copied:]  # messages that could not be copied are processed as they are
         self.acknowledge(due[:copied])
 
     def _drain(self, wanted: Callable[[], bool], *, seconds: float) -> None:

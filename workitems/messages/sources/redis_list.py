@@ -100,7 +100,8 @@ class RedisList:
         """Do nothing: Redis has no prefetch limit."""
 
     def keep_alive(self) -> None:
-        """Do nothing: Redis needs no heartbeat. If a held message is redelivered, its enqueue is deduplicated."""
+        """Do nothing: Redis needs no heartbeat."""
+        # A message that stays unacknowledged for too long is redelivered, and then counts as a replay.
 
     def close(self) -> None:
         with suppress(Exception):

@@ -75,7 +75,7 @@ class SQSQueue:
         ]
 
     def acknowledge(self, deliveries: Sequence[Delivery]) -> None:
-        """Delete the messages from SQS, retrying once after a server error. A leftover is redelivered, harmlessly."""
+        """Delete the messages from SQS, retrying once after a server error. An undeleted message returns as a replay."""
         for start in range(0, len(deliveries), MAX_AT_ONCE):
             entries: list[Any] = [
                 {"Id": str(place), "ReceiptHandle": delivery.handle}
