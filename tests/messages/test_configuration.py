@@ -80,5 +80,5 @@ def test_a_missing_file_and_one_that_others_may_read_are_refused(config_file: Pa
         read(config_file.with_name("other.toml"))
     config_file.chmod(0o600)
     config_file.write_bytes(b"\xff")
-    with pytest.raises(BadConfiguration, match="no text in UTF-8"):
+    with pytest.raises(BadConfiguration, match="not valid UTF-8"):
         read(config_file)

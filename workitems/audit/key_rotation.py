@@ -1,5 +1,6 @@
 """Rotation of the key that signs the published seals of every shard."""
 
+from collections.abc import Callable
 from pathlib import Path
 
 from fencewatch.workitems.audit import publication
@@ -7,10 +8,11 @@ from fencewatch.workitems.audit.signing_keys import SigningKey, make_key, read_k
 from fencewatch.workitems.db import shards
 
 
-def rotate_key(path: Path, place: publication.Target) -> SigningKey:
+def rotate_key(path: Path, store: Callable[[], publication.Target]) -> SigningKey:
     """Replace the audit signing key in the file `path` with a new one, and return the new key.
 
-    First, each shard publishes a signed announcement of the change to `place`, the store of its published seals.
+    First, each shard publishes a signed announcement of the change. `store` returns the current shard's store of
+    published seals.
     """
     following = path.with_name(path.name + ".next")
     old = read_key(path)
@@ -22,6 +24,6 @@ def rotate_key(path: Path, place: publication.Target) -> SigningKey:
     new = read_key(following)
     for name in shards.names():
         with shards.on_shard(name):
-            publication.hand_over(place, old, new)
+            publication.hand_over(store(), old, new)
     following.replace(path)
     return new

@@ -594,7 +594,7 @@ def test_an_export_ends_when_the_right_is_taken_meanwhile(people: People, superu
     next(stream)
     next(stream)
     take_right(role="auditor", verb="export_audit", reason="test")
-    with pytest.raises(Exception, match="right to export"):
+    with pytest.raises(Exception, match="lost the permission"):
         list(stream)
     assert entered(superuser)[1][:2] == ("end_export", "broken_off")
 

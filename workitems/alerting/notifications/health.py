@@ -73,7 +73,7 @@ class HealthProblem:
 
     @property
     def stops_work(self) -> bool:
-        """True if this problem delays work unintentionally."""
+        """True if this kind of problem blocks work by accident. A hold or a provider's pause, for example, does not."""
         return self.kind not in {"held", "paused", "unserved", "old_snapshot", "undone", "resend"}
 
     @property

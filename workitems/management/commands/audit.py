@@ -88,7 +88,7 @@ class Command(PlainCommand):
         self.stdout.write(read_key(self._key_file).public.line)
 
     def _rotate_key(self, **_: Any) -> None:
-        self.stdout.write(rotate_key(self._key_file, self._place).public.line)
+        self.stdout.write(rotate_key(self._key_file, lambda: self._place).public.line)
 
     def _prove(self, *, entry_id: int, **_: Any) -> None:
         signs = settings.AUDIT_KEY_FILE and not marks.check_in(using="owner", advance=False, force=True)
