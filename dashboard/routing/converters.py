@@ -21,7 +21,7 @@ class Digest:
 
 
 class ItemAction(StringConverter):
-    """The code of an action on one item, such as `redrive`."""
+    """A URL path converter that matches the name of an action on one item, such as `redrive`."""
 
     regex = "|".join(verb.code for verb in ON_ITEMS)
 

@@ -36,9 +36,10 @@ class _Waiting:
 
 
 class ShardRouter:
-    """A router that stores the messages of one broker queue on their tenants' shards, limited to `among` if given.
+    """A router that stores the messages of one broker queue on their tenants' shards.
 
-    Before each commit it calls `suspension`, which returns why the current shard is suspended, or None.
+    `among` limits it to those shards. Before each commit it calls `suspension`, which returns why the current shard
+    is suspended, or None.
     """
 
     def __init__(

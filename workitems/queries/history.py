@@ -107,7 +107,7 @@ class ClaimEpisode:
 
 
 def history_of(of_item: Any, *, before: int | None) -> tuple[Sequence[Event], Sequence[Event]]:
-    """Return two pages of an item's events: the newest, and those before event id `before` (the newest, if None)."""
+    """Return an item's newest events, and the events to list: those before the id `before`, or else the newest."""
     newest = _events(of_item, before=None, limit=EVENTS_READ + 1)
     return newest, newest if before is None else _events(of_item, before=before, limit=EVENTS_SHOWN + 1)
 

@@ -234,8 +234,10 @@ def item(scope: Scope, digest: bytes, *, before_event: int | None = None) -> Ite
 
 
 def _bearing(late: Event | None, row: Row, events: Sequence[Event]) -> Event | None:
-    """Return `late`, an outcome reported by a worker that had lost its claim, if the item's page should show it."""
-    # It is not if that worker could do no harm, or if the outcome agrees with how the item ended.
+    """Return `late`, an outcome reported by a worker that had lost its claim, if it deserves a warning.
+
+    It deserves none if that worker could do no harm, or if the outcome agrees with how the item ended.
+    """
     if late is None or not row.facts.may_act_late:
         return None
     if row.state is State.SUCCEEDED:

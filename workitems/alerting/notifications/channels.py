@@ -59,7 +59,7 @@ class Channel:
 
     @property
     def subscriptions(self) -> tuple[str, ...]:
-        """The topics that this channel is notified of: its item states, and further topics if `trouble` is set."""
+        """The channel's item states, plus (with the option `trouble`) due renewals and finished batches."""
         return (*self.states, KEY_RECORD, ATTESTATION, BATCH) if self.trouble else self.states
 
     def covers(self, *, state: str, job_type: str) -> bool:

@@ -205,7 +205,7 @@ class Bucket:
 
     @classmethod
     def read(cls, table: Table, allowed: Collection[str], timeout: int) -> Self:
-        """Parse `bucket` and `endpoint` in a TOML section. `allowed` names the valid placeholders. Raises BadFile."""
+        """Build an S3 source from a TOML section, whose URL may use the placeholders in `allowed`. Raises BadFile."""
         url = Template.read(table, "bucket", allowed)
         if not _BUCKET.match(url.texts[0]):
             table.refuse(

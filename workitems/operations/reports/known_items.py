@@ -1,4 +1,7 @@
-"""Inference of a provider report's id column, payment sign and clock offset, from lines that match known items."""
+"""Calibration of an uploaded provider report against the work items that it mentions.
+
+It infers the column of ids, whether payments are positive or negative, and how far the report's clock differs.
+"""
 
 import datetime
 import math
