@@ -40,7 +40,7 @@ class ActionResult:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Offer:
-    """Whether a user may perform one action on an item."""
+    """The result of checking if a user may perform one action on an item."""
 
     verb: str
     because: str | None  # the refusal code, or None if the action is allowed

@@ -129,7 +129,7 @@ class Readiness:
 
     @property
     def steps(self) -> tuple[str, ...]:
-        """What a user must do to make the job type ready, most urgent first and without repeats."""
+        """The steps that would make the job type ready, most urgent first and without repeats."""
         return tuple(dict.fromkeys(evidence.next_step for evidence in self.missing))
 
 

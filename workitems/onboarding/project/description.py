@@ -19,7 +19,7 @@ _LIBPQ = ("dbname", "user", "password", "host", "port", "sslmode", "sslrootcert"
 
 @dataclass(frozen=True, kw_only=True)
 class Project:
-    """What `fencewatch setup` needs to know about a Django project: its database connection, role and model tables."""
+    """A Django project's database connection, role and model tables, as `fencewatch setup` needs them."""
 
     settings: str
     connection: dict[str, str]  # libpq parameters, including the password

@@ -42,7 +42,7 @@ class Clock:
 
 @dataclass(slots=True, eq=False)
 class Worker:
-    """What `fencewatch shadow` knows about one Celery worker process."""
+    """The state of one Celery worker process, as observed by `fencewatch shadow`."""
 
     name: str
     pid: int

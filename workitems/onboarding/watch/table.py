@@ -59,7 +59,7 @@ _PART = r'(?:"(?:[^"]|"")+"|[^\s."]+)'
 
 @dataclass(frozen=True, kw_only=True)
 class Names:
-    """What the user's database calls the watched table, its columns and its states."""
+    """The names of the watched table, its columns and its states in the user's database."""
 
     table: str = "work_item"
     columns: Mapping[str, str] = field(default_factory=dict)  # from Fencewatch's name to the user's

@@ -37,7 +37,7 @@ class Operation:
 
 @dataclass(kw_only=True)
 class Sample:
-    """What `@drill` declares for a job type: the arguments to test it with, and a function that counts its effects."""
+    """A job type's `@drill` declaration: the arguments to test it with, and a function that counts its effects."""
 
     job: Job | JobType
     arguments: Arguments

@@ -23,7 +23,7 @@ _OPEN = "(state = 'queued' AND pending_since IS NULL OR state = 'claimed' AND le
 
 @dataclass(kw_only=True)
 class Trial:
-    """What a drill observed for one injected fault. `counted` is each operation's number of effects, if counted."""
+    """A drill's observations for one injected fault. `counted` is each operation's number of effects, if counted."""
 
     operations: Sequence[Operation]
     bodies: Sequence[bytes] = ()

@@ -43,7 +43,7 @@ _OF_TARGET = {
 
 @dataclass(frozen=True, kw_only=True)
 class Result:
-    """Whether a job type survived one fault of a drill. `says` gives the number of effects, and a fix if it failed."""
+    """The pass or fail result for one fault of a drill. `says` gives the number of effects, and a fix if it failed."""
 
     fault: str
     passed: bool
