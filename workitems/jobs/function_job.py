@@ -3,34 +3,25 @@
 Workers discover jobs in each app's `jobs.py`. `fencewatch.job_type` is the lower-level form.
 """
 
-import inspect
 from collections.abc import Callable, Mapping
 from datetime import datetime
 from functools import update_wrapper
-from typing import Any, Literal, cast
+from typing import Any, Literal
 
 from asgiref.sync import sync_to_async
 from django.apps import apps
-from django.utils import timezone, translation
 
-from fencewatch.workitems.errors import BadItem, BadJobType, Conflict, InDoubt
+from fencewatch.workitems.errors import BadItem, BadJobType, Conflict
 from fencewatch.workitems.jobs import webhooks
-from fencewatch.workitems.jobs.classification.classifier import classify
-from fencewatch.workitems.jobs.classification.sdk import http_reply, reply_of_result
+from fencewatch.workitems.jobs.arguments import VERSION, body_of, schema_of
 from fencewatch.workitems.jobs.definition import JobType
-from fencewatch.workitems.jobs.http_request import error_of, is_plainly_no_success, judge
-from fencewatch.workitems.jobs.payloads import canonical
-from fencewatch.workitems.jobs.producer import Call, submit, tenant_is
+from fencewatch.workitems.jobs.function_handler import handler_of
+from fencewatch.workitems.jobs.producer import Call, submit
 from fencewatch.workitems.jobs.providers.api import Api
 from fencewatch.workitems.jobs.registry import job_type
 from fencewatch.workitems.jobs.webhooks import Settled
-from fencewatch.workitems.jobs.work import BadHandler, is_code
 from fencewatch.workitems.protocol import Answer, Enqueued
 from fencewatch.workitems.states import SideEffect, Target
-
-DONE = "done"
-VERSION = 1
-_OF_ENQUEUE = ("key", "tenant", "at", "version")
 
 
 class Job:
@@ -97,26 +88,7 @@ class Job:
 
     def body(self, given: Mapping[str, Any]) -> bytes:
         """Return the canonical JSON payload for the job arguments `given`. Raise BadItem if they are invalid."""
-        signature = inspect.signature(self._function)
-        try:
-            signature.bind(None, **given)
-        except TypeError as error:
-            raise BadItem(f"{self.definition.name} does not take these arguments: {error}.") from None
-        # Fill in defaults, so that omitting an argument gives the same payload as passing its default.
-        defaults = {p.name: p.default for p in signature.parameters.values() if p.default is not p.empty}
-        arguments = {**defaults, **given}
-        try:
-            return canonical({"version": VERSION, **arguments})
-        except BadItem:
-            for name, value in arguments.items():
-                try:
-                    canonical({name: value})
-                except BadItem as error:
-                    what = f"the argument {name} of {self.definition.name} ({type(value).__name__})"
-                    raise BadItem(
-                        f"{what} cannot be sent: {error} Send text, such as str({name}), or the key of a model."
-                    ) from None
-            raise
+        return body_of(self._function, given, name=self.definition.name)
 
 
 def job(
@@ -166,7 +138,7 @@ def job(
             owner=owner,
             lease=lease,
             **{
-                "schema": {VERSION: _schema_of(function, named)},
+                "schema": {VERSION: schema_of(function, named)},
                 "side_effect": SideEffect.IDEMPOTENT if target in (Target.A, Target.E) else SideEffect.IRREVERSIBLE,
                 "max_attempts": 1 if once else 10,
                 "attempts_ceiling": 100,
@@ -174,7 +146,7 @@ def job(
                 **({} if api is None else _of_api(api)),
                 **more,
             },
-        )(_handler(function, target))
+        )(handler_of(function, target))
         return Job(function, definition)
 
     return make
@@ -183,98 +155,6 @@ def job(
 def _of_api(api: Api) -> dict[str, Any]:
     asks = {"reconcile": api.reconcile} if api.reconcile else {"no_reconciler_because": "no look-up is defined"}
     return {"api": api, "key": api.key, "system": api.system, **asks}
-
-
-def _handler(function: Callable[..., Any], target: Target) -> Callable[[Any], Any]:
-    """Wrap a `@job` function as a job type's handler, which takes a `Work` and returns an outcome code."""
-    begins = target == Target.D  # the whole function counts as the effect, since nobody can tell later what it did
-
-    def handle(work: Any) -> str:
-        with tenant_is(work.tenant_id):
-            try:
-                if not begins:
-                    return _end(work, function(work, **_arguments(work)))
-                with work.effect():
-                    return _end(work, function(work, **_arguments(work)))
-            finally:  # do not leak the language or time zone into this thread's next job
-                translation.deactivate()
-                timezone.deactivate()
-
-    async def handle_async(work: Any) -> str:
-        with tenant_is(work.tenant_id):
-            if not begins:
-                return _end(work.sync, await _whole(function(work, **_arguments(work))))
-            async with work.effect():
-                return _end(work.sync, await _whole(function(work, **_arguments(work))))
-
-    chosen: Any = handle_async if inspect.iscoroutinefunction(function) else handle
-    update_wrapper(chosen, function)
-    chosen.function = function  # for `JobType.reach`
-    chosen.__signature__ = inspect.Signature([inspect.Parameter("work", inspect.Parameter.POSITIONAL_ONLY)])
-    return cast("Callable[[Any], Any]", chosen)
-
-
-def _arguments(work: Any) -> dict[str, Any]:
-    return {name: value for name, value in work.payload.items() if name != "version"}
-
-
-async def _whole(result: Any) -> Any:
-    """Await a job's return value until it is not awaitable, in case the job returned `work.post(...)` unawaited."""
-    while inspect.isawaitable(result):
-        result = await result
-    return result
-
-
-def _end(work: Any, returned: object) -> str:
-    """Return the outcome code of a job function: its return value if that is a valid code, otherwise `done`.
-
-    If its API call failed, raise that error even if the function caught it, so that the item cannot succeed by mistake.
-    Raise BadHandler if the call was not awaited.
-    """
-    if work.call.error is not None:
-        raise work.call.error
-    if work.call.is_asked and not work.call.is_made:
-        raise BadHandler("the function did not await work.post, so nothing was sent.")
-    if is_code(returned):
-        return str(returned)
-    if returned is not None and not work.call.is_made:
-        _refuse_error_reply(work, returned)
-    return DONE
-
-
-def _refuse_error_reply(work: Any, returned: object) -> None:
-    """Raise InDoubt or Terminal if a job function sent its own HTTP request and returned a failed response."""
-    api = work.job.api
-    reply = http_reply(returned) if api is None else reply_of_result(returned)
-    if reply is None:
-        return
-    outcome = judge(reply, classify if api is None else api.classify, work)
-    if not is_plainly_no_success(reply, outcome):
-        return
-    if api is None:  # the function may have done more than this call, so a refusal is no proof either
-        raise InDoubt(f"http_{reply.status_code}" if not reply.is_success else outcome.code or outcome.kind)
-    work.call.outcome = outcome
-    raise error_of(outcome) or InDoubt(outcome.code)
-
-
-def _schema_of(function: Callable[..., Any], name: str) -> dict[str, Any]:
-    """Build the JSON schema of a `@job` function's arguments: their names, and which are required."""
-    try:
-        _, *parameters = inspect.signature(function).parameters.values()
-    except ValueError:
-        raise BadJobType(
-            f"{name}: the function needs a first argument for the Work, as in `def f(work, ...)`."
-        ) from None
-    taken = [parameter.name for parameter in parameters if parameter.name in _OF_ENQUEUE]
-    if taken:
-        raise BadJobType(f"{name}: the argument {taken[0]} needs another name, since `enqueue` uses this one itself.")
-    plain = [p for p in parameters if p.kind in (p.POSITIONAL_OR_KEYWORD, p.KEYWORD_ONLY)]
-    return {
-        "type": "object",
-        "properties": {"version": {"const": VERSION}, **{p.name: {} for p in plain}},
-        "required": ["version", *(p.name for p in plain if p.default is p.empty)],
-        "additionalProperties": any(p.kind == p.VAR_KEYWORD for p in parameters),
-    }
 
 
 def _name_of(function: Callable[..., Any]) -> str:

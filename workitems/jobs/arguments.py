@@ -1,0 +1,60 @@
+"""The conversion between a `@job` function's arguments and its payload."""
+
+import inspect
+from collections.abc import Callable, Mapping
+from typing import Any
+
+from fencewatch.workitems.errors import BadItem, BadJobType
+from fencewatch.workitems.jobs.payloads import canonical
+
+VERSION = 1
+_OF_ENQUEUE = ("key", "tenant", "at", "version")
+
+
+def body_of(function: Callable[..., Any], given: Mapping[str, Any], *, name: str) -> bytes:
+    """Return the canonical JSON payload for the arguments `given` of the job `name`. Raise BadItem if invalid."""
+    signature = inspect.signature(function)
+    try:
+        signature.bind(None, **given)
+    except TypeError as error:
+        raise BadItem(f"{name} does not take these arguments: {error}.") from None
+    # Fill in defaults, so that omitting an argument gives the same payload as passing its default.
+    defaults = {p.name: p.default for p in signature.parameters.values() if p.default is not p.empty}
+    arguments = {**defaults, **given}
+    try:
+        return canonical({"version": VERSION, **arguments})
+    except BadItem:
+        for argument, value in arguments.items():
+            try:
+                canonical({argument: value})
+            except BadItem as error:
+                what = f"the argument {argument} of {name} ({type(value).__name__})"
+                raise BadItem(
+                    f"{what} cannot be sent: {error} Send text, such as str({argument}), or the key of a model."
+                ) from None
+        raise
+
+
+def arguments_of(work: Any) -> dict[str, Any]:
+    """Return the keyword arguments of a job function, from the payload of its item."""
+    return {name: value for name, value in work.payload.items() if name != "version"}
+
+
+def schema_of(function: Callable[..., Any], name: str) -> dict[str, Any]:
+    """Build the JSON schema of a `@job` function's arguments: their names, and which are required."""
+    try:
+        _, *parameters = inspect.signature(function).parameters.values()
+    except ValueError:
+        raise BadJobType(
+            f"{name}: the function needs a first argument for the Work, as in `def f(work, ...)`."
+        ) from None
+    taken = [parameter.name for parameter in parameters if parameter.name in _OF_ENQUEUE]
+    if taken:
+        raise BadJobType(f"{name}: the argument {taken[0]} needs another name, since `enqueue` uses this one itself.")
+    plain = [p for p in parameters if p.kind in (p.POSITIONAL_OR_KEYWORD, p.KEYWORD_ONLY)]
+    return {
+        "type": "object",
+        "properties": {"version": {"const": VERSION}, **{p.name: {} for p in plain}},
+        "required": ["version", *(p.name for p in plain if p.default is p.empty)],
+        "additionalProperties": any(p.kind == p.VAR_KEYWORD for p in parameters),
+    }
