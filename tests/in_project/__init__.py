@@ -1,0 +1,1 @@
+"""Jobs in a real Django project, run by real workers (see tests/fixtures/host.py)."""
