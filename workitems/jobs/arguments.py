@@ -2,6 +2,7 @@
 
 import inspect
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from typing import Any
 
 from fencewatch.workitems.errors import BadItem, BadJobType
@@ -33,6 +34,16 @@ def body_of(function: Callable[..., Any], given: Mapping[str, Any], *, name: str
                     f"{what} cannot be sent: {error} Send text, such as str({argument}), or the key of a model."
                 ) from None
         raise
+
+
+def defaults_of(function: Callable[..., Any]) -> dict[str, str]:
+    """Return the canonical JSON of each default of a job function's arguments, except those that cannot be sent."""
+    defaults = {}
+    for parameter in list(inspect.signature(function).parameters.values())[1:]:
+        if parameter.default is not parameter.empty:
+            with suppress(BadItem):
+                defaults[parameter.name] = canonical(parameter.default).decode()
+    return defaults
 
 
 def arguments_of(work: Any) -> dict[str, Any]:

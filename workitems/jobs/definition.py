@@ -51,10 +51,12 @@ class JobType:
     `publish_outcomes`: the outbox reports each item's outcome to other systems.
     `runbook`: the URL of the job type's runbook, or empty.
     `only_through_work`: the author asserts that the handler calls its API only through `work`.
+    `former_names`: the names that the job type had before it was renamed, oldest first.
     `former`: the definition that hands operations to the Celery task that this job type replaces, if any.
     """
 
     name: str
+    former_names: tuple[str, ...] = ()
     target: Target
     side_effect: SideEffect
     owner: str
@@ -89,6 +91,11 @@ class JobType:
 
     def __call__(self, work: Any) -> Any:
         return self.handler(work)
+
+    @property
+    def names(self) -> tuple[str, ...]:
+        """Return the job type's name, followed by its former names."""
+        return (self.name, *self.former_names)
 
     @cached_property
     def is_async(self) -> bool:

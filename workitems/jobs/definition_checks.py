@@ -41,6 +41,10 @@ def _faults_of_names(job: JobType) -> Iterator[tuple[str, str]]:
         yield "name", "must be words of a-z, 0-9 and _, joined by dots, 100 characters at most, as in billing.refund."
     if job.name in _RESERVED:
         yield "name", "is reserved for rows without a registered job type; choose another."
+    if not all(_is_name(name) and name not in _RESERVED for name in job.former_names):
+        yield "former_names", "must list whole names of job types, as in billing.refund."
+    elif len(set(job.names)) != len(job.names):
+        yield "former_names", "must list each name once, and not the present one."
     if not _is_a(Target, job.target) or job.target == Target.F:  # only `instead_of` sets F
         yield "target", "must be one of Target.A, Target.B, Target.C, Target.D, Target.E."
     if not _is_a(SideEffect, job.side_effect):

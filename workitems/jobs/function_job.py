@@ -3,7 +3,7 @@
 Workers discover jobs in each app's `jobs.py`. `fencewatch.job_type` is the lower-level form.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime
 from functools import update_wrapper
 from typing import Any, Literal
@@ -95,6 +95,7 @@ def job(
     *misplaced: object,
     owner: str = "",
     name: str | None = None,
+    former_names: Sequence[str] = (),
     same_database: bool = False,
     api: Api | None = None,
     harmless: bool = False,
@@ -110,9 +111,9 @@ def job(
     - `harmless=True`: running twice does no harm, as when filling a cache.
     - none of these: it runs at most once. If its outcome is unknown, an operator decides.
 
-    `owner` is the team that handles failures. `name` defaults to `app.function`; keep it when you rename the function,
-    because queued jobs carry it. `lease` is the number of seconds without a heartbeat after which another worker takes
-    over. `more` takes options of `job_type`, such as `max_attempts`.
+    `owner` is the team that handles failures. `name` defaults to `app.function`. When you rename or move the function,
+    list its `former_names`, oldest first, so that its items and keys stay its own. `lease` is the number of seconds
+    without a heartbeat after which another worker takes over. `more` takes options of `job_type`, such as `max_attempts`.
 
     Raises: BadJobType, whose message says what to change.
     """
@@ -134,6 +135,7 @@ def job(
         once = target == Target.D
         definition = job_type(
             named,
+            former_names=former_names,
             target=target,
             owner=owner,
             lease=lease,

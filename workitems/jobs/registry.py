@@ -3,7 +3,7 @@
 import inspect
 import re
 import sys
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from datetime import timedelta
@@ -40,6 +40,7 @@ def job_type(
     lease: int,
     max_attempts: int,
     schema: Mapping[int, JsonSchema],
+    former_names: Sequence[str] = (),
     producer_team: str | None = None,
     system_owner: str | None = None,
     system: str | None = None,
@@ -70,6 +71,7 @@ def job_type(
     The decorated name becomes the `JobType`, which documents the remaining options. Durations given as `int` are in
     seconds.
 
+    `former_names`: the names that it had before, oldest first; see docs/guides/deploys.md.
     `owner` handles failures, `producer_team` quarantined payloads, and `system_owner` helps on-call with unknown
     outcomes. The last two default to `owner`.
     `system`: where the effects happen, in a few words. Change it if the work moves, because the new system knows
@@ -91,12 +93,15 @@ def job_type(
 
     Raises: BadJobType if the definition is invalid.
     """
+    if not isinstance(former_names, list | tuple):
+        raise BadJobType(f'{name}: former_names must be a list, oldest name first, as in ["billing.refund"].')
     if batch is not None:
         warn("job_type(batch=…)", "no batch: workers choose how many items they claim at once", in_code=True)
 
     def register(handler: Handler) -> JobType:
         definition = JobType(
             name=name,
+            former_names=tuple(former_names),
             target=target,
             side_effect=side_effect,
             owner=owner,
@@ -134,10 +139,22 @@ def job_type(
             definition = replace(definition, former=replace(definition, **in_place_of(definition, instead_of)))
         if name in _registered and not _is_left_over(_registered[name]):
             raise BadJobType(f"{name}: name is taken by another registered job type; give this one its own.")
+        _require_own_names(definition)
         _registered[name] = definition
         return definition
 
     return register
+
+
+def _require_own_names(job: JobType) -> None:
+    """Raise BadJobType if another job type has, or had, one of this job type's names. They would share their keys."""
+    for other in _registered.values():
+        shared = [name for name in job.names if name in other.names]
+        if shared and other.name != job.name and not _is_left_over(other):
+            raise BadJobType(
+                f"{job.name}: {other.name} also has {shared[0]} as its name or in former_names. A name belongs to one"
+                " job type for ever; give the new one a name of its own."
+            )
 
 
 def _is_left_over(job: JobType) -> bool:

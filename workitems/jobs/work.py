@@ -81,7 +81,12 @@ class Work(BaseWork):
     @property
     def key(self) -> str:
         """Return the `key` that this job was enqueued with. Keys are per job type, so a follow-up job may reuse it."""
-        return self.claim.operation_id.removeprefix(f"{self.job.name}/")  # in a drill, `claim.job_type` is a copy
+        name, slash, key = self.claim.operation_id.partition("/")
+        # The id of a renamed job keeps an earlier name, which the code may no longer list. The payload's reference has
+        # the name under which the item was enqueued. In a drill, `claim.job_type` is a copy.
+        reference = self.claim.payload_ref
+        is_ours = name in self.job.names or f"{self.job.name}/{key}" in (reference, reference.rpartition("#")[0])
+        return key if slash and is_ours else self.claim.operation_id
 
     @property
     def api(self) -> Any:

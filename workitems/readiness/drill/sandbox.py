@@ -100,6 +100,7 @@ def sandbox(job: JobType) -> Iterator[Sandbox]:
     copy = replace(
         job,
         name=f"{job.name[:92]}{SUFFIX}",
+        former_names=(),
         max_attempts=1 if job.target == Target.D else ATTEMPTS,
         attempts_ceiling=ATTEMPTS,
         auto_redrives=0,
