@@ -58,7 +58,7 @@ class TenantNeeded(FencewatchError):
 class NotSetUp(FencewatchError):
     """This database, or the role of this connection, is not ready for Fencewatch. Run `fencewatch setup`.
 
-    In tests, add `fencewatch` to INSTALLED_APPS: then it also prepares the test database.
+    In tests, add `fencewatch` to INSTALLED_APPS: then jobs are kept in the test database.
     """
 
 

@@ -9,10 +9,12 @@ from datetime import datetime
 from functools import cache, partial
 from typing import Any
 
+from django.db import connections
 from django.db.utils import DatabaseError
 from django.utils.module_loading import import_string
 
 from fencewatch.workitems.conf import options
+from fencewatch.workitems.db import stand_in
 from fencewatch.workitems.errors import FencewatchError, LivesElsewhere, NotSetUp, TenantNeeded, UnknownTenant
 from fencewatch.workitems.identifiers import check_operation_id, check_tenant_id
 from fencewatch.workitems.jobs import routes
@@ -61,6 +63,8 @@ def submit(calls: Sequence[Call], *, tenant: str | None, using: str | None = Non
         check_operation_id(call.operation_id)
         check_time(call.at, name="at")
     tenant = present_tenant(tenant)
+    if queue := stand_in.current():
+        return list(queue.submit(calls, tenant))
     if using:
         return _submit(calls, tenant, using)
     return routes.send(tenant, partial(_submit, calls, tenant), using=options.DATABASE)
@@ -79,7 +83,7 @@ def database_of(tenant: str) -> str:
     Raises: UnknownTenant; LivesElsewhere if no alias points to the shard; django.db.Error if it is unreachable.
     """
     check_tenant_id(tenant)
-    aliases = routes.routes(options.DATABASE)
+    aliases = {} if stand_in.current() else routes.routes(options.DATABASE)
 
     def confirm(name: str) -> str:
         ((home,),) = ask("SELECT fencewatch.database_of(%b::text)", [tenant], using=aliases[name])
@@ -141,6 +145,8 @@ def _temporarily(variable: ContextVar[Any], value: Any) -> Iterator[None]:
 
 def ask(statement: str, parameters: Sequence[Any], *, using: str) -> list[tuple[Any, ...]]:
     """Run a query with binary parameters, and translate known SQLSTATEs into Fencewatch's exceptions."""
+    if connections[using].vendor != "postgresql":
+        raise NotSetUp(f"Outside tests, Fencewatch needs PostgreSQL, and the database {using} is of another kind.")
     try:
         with LivesElsewhere.if_told(), binary_cursor(using) as cursor:
             cursor.execute(statement, parameters)

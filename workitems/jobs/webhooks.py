@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from typing import Literal
 
 from fencewatch.workitems.conf import options
+from fencewatch.workitems.db import stand_in
 from fencewatch.workitems.errors import BadItem
 from fencewatch.workitems.identifiers import check_operation_id
 from fencewatch.workitems.jobs import routes
@@ -57,7 +58,10 @@ def settle(
     tenant = present_tenant(tenant)
     state, usual_code = _ENDS[result]
     arguments = [tenant, job_type, key, reference, str(state), code or usual_code]
-    rows = routes.send(tenant, lambda alias: ask(_SETTLE, arguments, using=alias), using=options.DATABASE)
+    if queue := stand_in.current():
+        rows = [queue.settle(*arguments)]
+    else:
+        rows = routes.send(tenant, lambda alias: ask(_SETTLE, arguments, using=alias), using=options.DATABASE)
     ((outcome, because, state_now),) = rows
     if because:
         log.warning("a webhook for %s was refused: %s", job_type, because)

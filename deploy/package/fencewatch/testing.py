@@ -1,6 +1,22 @@
-"""Test helpers for host projects: drills of their jobs, and contract tests for producers. See docs/guides/drills.md."""
+"""Helpers for a project's tests of its jobs. See docs/guides/testing.md, and docs/guides/drills.md for drills."""
 
 from fencewatch.workitems.onboarding.project.drill_tests import drill_in_tests
 from fencewatch.workitems.onboarding.project.producer_tests import ProducerTests
+from fencewatch.workitems.testing.enqueued import EnqueuedJob, assert_enqueued, assert_not_enqueued, enqueued_jobs
+from fencewatch.workitems.testing.provider import ProviderRequest, ScriptedProvider
+from fencewatch.workitems.testing.queue import only_tenants
+from fencewatch.workitems.testing.running import make_work, run_jobs
 
-__all__ = ["ProducerTests", "drill_in_tests"]
+__all__ = [
+    "EnqueuedJob",
+    "ProducerTests",
+    "ProviderRequest",
+    "ScriptedProvider",
+    "assert_enqueued",
+    "assert_not_enqueued",
+    "drill_in_tests",
+    "enqueued_jobs",
+    "make_work",
+    "only_tenants",
+    "run_jobs",
+]

@@ -2,14 +2,18 @@
 
 from collections.abc import Sequence
 from difflib import get_close_matches
+from importlib.util import find_spec
+from pathlib import Path
 from typing import Any
 
 from django.conf import settings
+from django.core import checks
 from django.core.checks import CheckMessage, Error, Tags, register
 from django.core.exceptions import ImproperlyConfigured
 from django.db import connections
 
 from fencewatch.workitems.conf import environment, options
+from fencewatch.workitems.db import stand_in
 from fencewatch.workitems.errors import BadJobType, NotSetUp, TenantNeeded, UnknownTenant
 from fencewatch.workitems.jobs import producer, registry
 from fencewatch.workitems.jobs.api_checks import gaps, unproven_look_ups
@@ -20,10 +24,19 @@ from fencewatch.workitems.onboarding.project.host import job_modules
 def check_jobs(**ignored: Any) -> list[CheckMessage]:
     """Django system check: report job types that fail to import, are inconsistent, or have incomplete declarations."""
     try:
-        jobs = registry.load(job_modules())
+        jobs = registry.load(filter(_is_ours, job_modules()) if stand_in.in_tests() else job_modules())
     except (BadJobType, ImproperlyConfigured) as error:
         return [Error(str(error), id="fencewatch.E003")]
     return [gap for job in jobs.values() for gap in gaps(job)]
+
+
+def _is_ours(module: str) -> bool:
+    """Return whether a module names Fencewatch. Tests do not import another library's `jobs.py`, which may act or fail."""
+    spec = None if module in options.JOB_MODULES else find_spec(module)
+    if spec is None:
+        return True
+    files = [file for folder in spec.submodule_search_locations or () for file in Path(folder).rglob("*.py")]
+    return any(file.is_file() and b"fencewatch" in file.read_bytes() for file in files or [Path(spec.origin or "")])
 
 
 @register()
@@ -45,8 +58,11 @@ def check_options(**ignored: Any) -> list[CheckMessage]:
 @register(Tags.database)
 def check_database(*, databases: Sequence[str] | None = None, **ignored: Any) -> list[CheckMessage]:
     """Django system check: verify that the project can enqueue jobs in its database. `manage.py migrate` runs it."""
-    if options.DATABASE not in (databases or ()):
+    if options.DATABASE not in (databases or ()) or stand_in.current():
         return []
+    if connections[options.DATABASE].vendor != "postgresql":
+        message = f"the database {options.DATABASE} is not PostgreSQL, so `enqueue` works only in tests."
+        return [checks.Warning(message, id="fencewatch.W010")]
     try:
         producer.ask("SELECT fencewatch.tenant_of(%b::text)", ["any"], using=options.DATABASE)
     except (TenantNeeded, UnknownTenant):  # the function is callable, which is all that matters here
@@ -66,7 +82,7 @@ def check_database(*, databases: Sequence[str] | None = None, **ignored: Any) ->
 @register(Tags.database)
 def check_look_ups(*, databases: Sequence[str] | None = None, **ignored: Any) -> list[CheckMessage]:
     """Django system check: warn of job types whose lookup is not yet known to find real effects. Calls no provider."""
-    if options.DATABASE not in (databases or ()):
+    if options.DATABASE not in (databases or ()) or stand_in.current():
         return []
     try:
         return [*unproven_look_ups(registry.load(job_modules()).values(), using=options.DATABASE)]

@@ -1,20 +1,27 @@
 """Runs a job type's drill from a project's test suite, in the test database."""
 
+from unittest import SkipTest
+
 from django.db import connections
 
 from fencewatch.workitems.conf import options
+from fencewatch.workitems.db import stand_in
 from fencewatch.workitems.db.statements import execute
 from fencewatch.workitems.onboarding.project import table_grants
 from fencewatch.workitems.onboarding.project.description import describe
-from fencewatch.workitems.onboarding.project.upgrade import require_tables, run_here
+from fencewatch.workitems.onboarding.project.upgrade import can_install, install, run_here
 
 
 def drill_in_tests(job_type: str) -> None:
     """Run the fault-injection drill for a job type, and raise AssertionError with the findings if it fails.
 
-    Call this from a `TransactionTestCase`, since the drill's workers see only committed data.
+    Call this from a `TransactionTestCase`, since the drill's workers see only committed data. They need Fencewatch's
+    real tables and roles, so the test is skipped on SQLite, and without fencewatch.env.
     """
-    require_tables()
+    stand_in.required()
+    if not can_install():
+        raise SkipTest(f"{job_type} was not drilled: a drill needs PostgreSQL, and the roles of `fencewatch setup`.")
+    install()
     project = describe("")
     name = connections[options.DATABASE].settings_dict["NAME"]
     usage = [f"GRANT USAGE ON SCHEMA {table_grants.quoted(schema)} TO fencewatch_worker" for schema in project.schemas]

@@ -8,11 +8,14 @@ from dataclasses import dataclass
 from typing import Any
 from unittest import SkipTest, mock
 
+from fencewatch.workitems.conf import options
+from fencewatch.workitems.db import stand_in
 from fencewatch.workitems.errors import BadItem, Conflict
 from fencewatch.workitems.jobs import producer
-from fencewatch.workitems.onboarding.project.upgrade import OTHER_TEST_TENANT, TEST_TENANT, require_tables, run_here
+from fencewatch.workitems.onboarding.project.upgrade import TEST_TENANT
 from fencewatch.workitems.protocol import Answer
 
+OTHER_TEST_TENANT = "fencewatch-drill-test"
 _NOTHING = "{} enqueued nothing. Does `produce` call the code that enqueues, in this process?"
 
 
@@ -74,8 +77,6 @@ class ProducerTests:
     def test_tenants_with_the_same_ids_do_not_meet(self) -> None:
         """Check that the same business id in two tenants creates two operations."""
         self._takes("tenant")
-        if OTHER_TEST_TENANT in self.tenants:
-            run_here("tenant", "add", OTHER_TEST_TENANT)  # it may be there already
         for tenant in self.tenants:
             assert {sent.answer for sent in self._sent(intent=1, tenant=tenant)} == {Answer.ENQUEUED}, (
                 "The second tenant's operation was taken for the first one's. Let `enqueue` get the tenant of the call."
@@ -86,7 +87,8 @@ class ProducerTests:
             raise SkipTest(f"produce() takes no {argument}")
 
     def _sent(self, *, intent: int, **more: Any) -> list[Sent]:
-        require_tables()
+        if not options.is_own_project():
+            stand_in.required()
         if "tenant" in inspect.signature(self.produce).parameters:
             more.setdefault("tenant", self.tenants[0])
         with sent() as seen, suppress(Conflict, BadItem):
@@ -116,5 +118,16 @@ def sent() -> Iterator[list[Sent]]:
         note([item.operation_id for item in items], rows)
         return rows
 
-    with mock.patch.object(producer, "ask", ask), mock.patch.object(of_protocol, "_enqueue", ask_many):
+    if queue := stand_in.current():
+        submit_to_queue = queue.submit
+
+        def submit_calls(calls: Sequence[producer.Call], tenant: str | None) -> Any:
+            answers = submit_to_queue(calls, tenant)
+            note([call.operation_id for call in calls], [(answer.outcome,) for answer in answers])
+            return answers
+
+        of_jobs: Any = mock.patch.object(queue, "submit", submit_calls)
+    else:
+        of_jobs = mock.patch.object(producer, "ask", ask)
+    with of_jobs, mock.patch.object(of_protocol, "_enqueue", ask_many):
         yield seen

@@ -1,4 +1,4 @@
-"""Hooks into a Django project's `manage.py migrate`, so that it also migrates Fencewatch's tables, in tests too."""
+"""Hooks into a Django project's `manage.py migrate`, so that it also migrates Fencewatch's tables."""
 
 import os
 import subprocess
@@ -10,30 +10,50 @@ from django.db import connections
 from psycopg.conninfo import conninfo_to_dict
 
 from fencewatch.workitems.conf import options
-from fencewatch.workitems.db.statements import execute, fetch_value
+from fencewatch.workitems.db import stand_in
+from fencewatch.workitems.db.statements import execute
 from fencewatch.workitems.onboarding.project import environment_file, table_grants
 from fencewatch.workitems.onboarding.project.database_setup import VARIABLES, addresses
 from fencewatch.workitems.onboarding.project.description import describe
 
 TEST_TENANT = "test"
-OTHER_TEST_TENANT = "fencewatch-drill-test"  # never chosen as the default tenant (jobs/submit.sql)
+# A drill in a test must not reach the installation's other shards, or its file of high-water marks.
+_IN_TESTS = {"FENCEWATCH_OTHER_DATABASES": "", "FENCEWATCH_IN": "", "FENCEWATCH_MARK_FILE": "none"}
 
 
 def after_migrate(*, using: str, verbosity: int = 1, **ignored: Any) -> None:
-    """Handle post_migrate: migrate Fencewatch's tables in a subprocess, if fencewatch.env has the DSN for migrating."""
-    if using != options.DATABASE or "FENCEWATCH_OWNER_DATABASE_URL" not in environment_file.read():
+    """Handle post_migrate: migrate Fencewatch's tables in a subprocess, if fencewatch.env has the DSN for migrating.
+
+    In tests, only empty the stand-in queue, which a kept database or a data migration may have filled.
+    """
+    if using != options.DATABASE:
         return
-    is_test = _is_test_database(connections[using])
+    if queue := stand_in.current():
+        queue.clear()
+    elif not stand_in.in_tests() and can_install():
+        if verbosity:
+            sys.stdout.write("  Bringing the tables of Fencewatch up to date ...\n")
+        install()
+
+
+def can_install() -> bool:
+    """Return whether the project's database is PostgreSQL, and fencewatch.env has the DSN for migrating."""
+    is_postgres = connections[options.DATABASE].vendor == "postgresql"
+    return is_postgres and "FENCEWATCH_OWNER_DATABASE_URL" in environment_file.read()
+
+
+def install() -> None:
+    """Migrate Fencewatch's tables in the project's current database. Raises: CommandError."""
+    connection = connections[options.DATABASE]
+    is_test = _is_test_database(connection)
     if is_test:  # an administrator grants this in the real database, but the project's role owns the test database
-        name = table_grants.quoted(connections[using].settings_dict["NAME"])
-        execute(f"GRANT CREATE ON DATABASE {name} TO fencewatch_owner", using=using)
-    if verbosity:
-        sys.stdout.write("  Bringing the tables of Fencewatch up to date ...\n")
+        name = table_grants.quoted(connection.settings_dict["NAME"])
+        execute(f"GRANT CREATE ON DATABASE {name} TO fencewatch_owner", using=options.DATABASE)
     done = run_here("migrate", "--verbosity", "0", *(["--as-template"] if is_test else []))
     if done.returncode:
         raise CommandError(f"The tables of Fencewatch are not up to date: {done.stderr.strip() or done.stdout.strip()}")
     if is_test:
-        run_here("tenant", "add", TEST_TENANT)  # with --keepdb it is there already
+        run_here("tenant", "add", TEST_TENANT)  # it may be there already
 
 
 def run_here(*command: str) -> subprocess.CompletedProcess[str]:
@@ -48,8 +68,10 @@ def run_here(*command: str) -> subprocess.CompletedProcess[str]:
     # Otherwise an administrator's command would run with the settings of the project.
     left_out = () if command[0] == "drill" else ("DJANGO_SETTINGS_MODULE",)
     environment = {name: value for name, value in os.environ.items() if name not in left_out}
-    if _is_test_database(connections[options.DATABASE]):  # tests must not reach the installation's other shards
-        known |= {"FENCEWATCH_OTHER_DATABASES": "", "FENCEWATCH_IN": ""}
+    if _is_test_database(connections[options.DATABASE]):
+        known |= _IN_TESTS
+    if stand_in.current():
+        known |= {"FENCEWATCH_PAYLOADS": "postgresql"}  # nor its bucket
     return subprocess.run(
         [sys.executable, "-P", "-m", "fencewatch", *command],
         env={**environment, **known, **addresses(place, passwords, known=known)},
@@ -59,16 +81,7 @@ def run_here(*command: str) -> subprocess.CompletedProcess[str]:
     )
 
 
-def require_tables() -> None:
-    """Raise AssertionError, with the fix, if the project's test database lacks Fencewatch's tables."""
-    if not fetch_value("SELECT EXISTS (SELECT FROM pg_namespace WHERE nspname = 'fencewatch')", using=options.DATABASE):
-        raise AssertionError(
-            'The test database has no tables of Fencewatch. Run `fencewatch setup`, and add "fencewatch" to'
-            " INSTALLED_APPS."
-        )
-
-
 def _is_test_database(connection: Any) -> bool:
     """Return whether the connection points to a database created by Django's test runner."""
     name = connection.settings_dict["NAME"]
-    return bool(name == connection.settings_dict["TEST"].get("NAME") or name.startswith("test_"))
+    return bool(stand_in.current() or name == connection.settings_dict["TEST"].get("NAME") or name.startswith("test_"))

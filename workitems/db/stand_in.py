@@ -1,0 +1,49 @@
+"""The switch that sends a project's enqueues to a stand-in queue while its tests run. See workitems/testing."""
+
+import sys
+from typing import Any
+
+from django.db import connections
+from django.utils.module_loading import import_string
+
+from fencewatch.workitems.conf import options
+
+_configured: dict[str, str] = {}  # the name of each database in the settings, before a test runner replaced it
+
+
+def allow() -> None:
+    """Let this project's tests use the stand-in queue. The app `fencewatch` calls this when Django starts."""
+    for alias, database in connections.settings.items():
+        _configured.setdefault(alias, str(database["NAME"]))
+
+
+def in_tests() -> bool:
+    """Return whether a test runner, such as Django's or pytest-django, has set up Django's test environment."""
+    return hasattr(getattr(sys.modules.get("django.test.utils"), "_TestState", None), "saved_data")
+
+
+def current() -> Any:
+    """Return the stand-in queue (testing/queue.py) if tests are running in a test database, and otherwise None.
+
+    Neither sign is enough alone, and a wrong guess would drop real work: people set up the test environment in a shell,
+    and a real database may be named `test_shop`.
+    """
+    if not _configured or not in_tests():
+        return None
+    database = connections[options.DATABASE].settings_dict
+    name = str(database["NAME"])
+    if name == _configured.get(options.DATABASE) and name != str(database["TEST"].get("NAME")):
+        return None
+    return import_string("fencewatch.workitems.testing.queue.queue")  # only tests pay for this import
+
+
+def required() -> Any:
+    """Return the stand-in queue. Raise AssertionError, with the fix, if enqueues do not go there."""
+    if queue := current():
+        return queue
+    if not _configured:
+        raise AssertionError('To test jobs, add "fencewatch" to INSTALLED_APPS.')
+    raise AssertionError(
+        "Tests of jobs need Django's test database, and there is none. Use a TestCase or a TransactionTestCase under"
+        " `manage.py test`, or the mark `django_db` of pytest-django."
+    )

@@ -1,0 +1,180 @@
+"""The stand-in queue's side for workers: one claim, and what protocol/protocol.sql would do with its writes."""
+
+import hashlib
+import math
+import re
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from datetime import UTC, datetime
+from typing import Any, Self
+
+from django.db import connections
+
+from fencewatch.workitems.errors import OwnershipLost
+from fencewatch.workitems.jobs.definition import JobType
+from fencewatch.workitems.jobs.stores import PostgresPayloads
+from fencewatch.workitems.jobs.work import Work
+from fencewatch.workitems.protocol import Claim, Verb, Write
+from fencewatch.workitems.protocol.lease import FOREIGN
+from fencewatch.workitems.protocol.writes import ENDS_IN
+from fencewatch.workitems.states import PENDING, State
+from fencewatch.workitems.testing.item import Item, clock
+from fencewatch.workitems.testing.provider import guarded
+from fencewatch.workitems.testing.queue import queue
+
+ALIAS = "fencewatch stand-in"
+_FUNCTION = re.compile(r"fencewatch\.(\w+)\(")
+
+
+class InlineWork(Work):
+    """The `Work` of a job in a test. It claims `item`, and its writes change that object. Its lease never ends."""
+
+    def __init__(self, item: Item, job: JobType) -> None:
+        item.attempts += 1
+        item.state, item.outcome_code, item.available_at = State.CLAIMED, None, clock() + job.lease
+        self.item = item
+        self._stamp_before = (item.effect_attempt, item.effect_system, item.first_effect_at)
+        super().__init__(_claim_of(item, job), job, store=PostgresPayloads(ALIAS), using=ALIAS, send=self._apply)
+
+    @property
+    def api(self) -> Any:
+        """Return the job's `Api`, cut off from the network."""
+        return guarded(super().api)
+
+    @property
+    def references(self) -> tuple[str, ...]:
+        """Return the provider's ids for this item's effects, newest first."""
+        self.noted.known.update(self.item.references)
+        return tuple(self.item.references)
+
+    def seconds_left(self) -> float:
+        """Return the whole lease, so that a breakpoint does not end the claim."""
+        return self.claim.lease_seconds
+
+    def _still_mine(self) -> None:
+        if self.is_lost:
+            raise OwnershipLost
+
+    def _apply(self, write: Write) -> State:
+        item = self.item
+        match write.verb:
+            case Verb.BEGIN:
+                item.effect_attempt, item.first_effect_at = item.attempts, item.first_effect_at or clock()
+                item.effect_system = FOREIGN if write.is_unseen else self.claim.system
+            case Verb.WITHDRAW:
+                item.effect_attempt, item.effect_system, item.first_effect_at = self._stamp_before
+            case Verb.REFER if write.reference not in item.references:
+                item.references.insert(0, write.reference)
+            case Verb.DEFER:
+                item.state, item.outcome_code = State.QUEUED, write.outcome_code
+                item.pending_since = item.pending_since or (clock() if write.outcome_code == PENDING else None)
+                item.unspent_attempts += 1
+                item.available_at = clock() + min(write.seconds, 3600)
+            case Verb.RELEASE:
+                self._release(write)
+            case verb if verb in ENDS_IN:
+                item.state, item.outcome_code = ENDS_IN[verb], write.outcome_code
+        return State(item.state)
+
+    def _release(self, write: Write) -> None:
+        item = self.item
+        if item.effect_attempt == item.attempts:
+            raise OwnershipLost
+        item.unspent_attempts += write.waiting or write.away is not None
+        spent = item.attempts - item.unspent_attempts
+        if spent < self.job.max_attempts:
+            item.state, item.outcome_code = State.QUEUED, write.away and f"away:{write.away}"
+            item.available_at = clock() + min(3600, self.job.backoff * 2 ** min(spent - 1, 12))
+        else:
+            item.state = State.UNKNOWN if item.effect_attempt else State.FAILED_TERMINAL
+            item.outcome_code = "attempts_used_up"
+
+
+def sweep(item: Item, job: JobType) -> bool:
+    """End an item whose claim was left to expire with no attempt to spare, as the keeper does. Return whether it did."""
+    if item.state != State.CLAIMED or item.attempts - item.unspent_attempts < job.max_attempts:
+        return False
+    item.state, item.outcome_code = (
+        (State.UNKNOWN, None) if item.effect_attempt else (State.FAILED_TERMINAL, "never_begun")
+    )
+    return True
+
+
+def _claim_of(item: Item, job: JobType) -> Claim:
+    first_effect_at = None if item.first_effect_at is None else datetime.fromtimestamp(item.first_effect_at, UTC)
+    return Claim(
+        tenant_id=item.tenant_id,
+        operation_id=item.operation_id,
+        job_type=item.job_type,
+        target=job.target,
+        fence=(1 << 32) + item.attempts,
+        worker="test",
+        attempts=item.attempts,
+        max_attempts=job.max_attempts + item.unspent_attempts,
+        payload_ref=item.operation_id,
+        payload_hash=hashlib.sha256(item.body).digest(),
+        lease_seconds=job.lease,
+        must_reconcile=item.effect_attempt is not None,
+        cleared=False,
+        op_digest=item.op_digest,
+        first_effect_at=first_effect_at,
+        window_from=first_effect_at,
+        system=job.row["system"],
+        effect_system=item.effect_system,
+        payload=item.body,
+        deadline=math.inf,
+        idempotency_key=item.idempotency_key,
+        pending_seconds=None if item.pending_since is None else clock() - item.pending_since,
+    )
+
+
+class _Connection:
+    """The worker's database connection, and its own cursor. It answers the few queries that bypass `Work.send`."""
+
+    connection = None
+    in_atomic_block = False
+    rowcount = 1
+
+    def __init__(self, item: Item) -> None:
+        self._item = item
+        self._rows: list[tuple[Any, ...]] = []
+
+    def cursor(self) -> Self:
+        return self
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *error: object) -> None: ...
+
+    def close(self) -> None: ...
+
+    def fetchall(self) -> list[tuple[Any, ...]]:
+        return self._rows
+
+    def execute(self, statement: str, parameters: Any) -> None:
+        if isinstance(parameters, Mapping) and "moment" in parameters:  # `seconds_since` in jobs/jobs.sql
+            self._rows = [(clock() - parameters["moment"].timestamp(),)]
+            return
+        self._rows = [(True,)]
+        match _FUNCTION.findall(statement):
+            case ["note"] | ["note_rejected"] | ["pause_job_type"]:
+                pass
+            case ["note_error"]:
+                self._item.errors.append(list(parameters[4:6]))
+            case ["was_redriven"] | ["known_effects"]:
+                self._rows = []
+            case ["apply_early_webhook"]:
+                queue.apply_early_webhook(self._item)
+            case _:
+                raise AssertionError(f"The queue of the tests cannot run this statement of a worker: {statement}")
+
+
+@contextmanager
+def connected(work: InlineWork) -> Iterator[None]:
+    """Within the block, answer the queries that the worker's code sends about this claim."""
+    connections[ALIAS] = _Connection(work.item)  # type: ignore[assignment]
+    try:
+        yield
+    finally:
+        del connections[ALIAS]

@@ -1,0 +1,148 @@
+"""Assertions about the jobs that a test has enqueued."""
+
+import json
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from datetime import datetime
+from typing import Any
+
+from django.db import connections
+
+from fencewatch.workitems.conf import options
+from fencewatch.workitems.db import stand_in
+from fencewatch.workitems.jobs import registry
+from fencewatch.workitems.jobs.definition import JobType
+from fencewatch.workitems.onboarding.project.host import job_modules
+from fencewatch.workitems.states import State
+from fencewatch.workitems.testing.item import Item
+from fencewatch.workitems.testing.queue import queue
+
+__unittest = __tracebackhide__ = True  # unittest and pytest end the traceback of a failure at the test's own line
+
+_OF_ENQUEUE = ("key", "tenant", "at")
+_MOST_SHOWN = 20
+
+
+@dataclass(frozen=True, kw_only=True)
+class EnqueuedJob:
+    """A snapshot of a job that a test has enqueued. `error` is the exception of a run, in the result of `run_jobs`."""
+
+    name: str
+    key: str
+    tenant: str
+    arguments: Mapping[str, Any]
+    at: datetime | None
+    state: State
+    outcome_code: str | None
+    attempts: int
+    error: BaseException | None = field(default=None, compare=False)
+
+    def __repr__(self) -> str:
+        given = {"key": self.key, "tenant": self.tenant, **({"at": self.at} if self.at else {}), **self.arguments}
+        return f"<{_spelled(self.name, given)}: {' '.join(filter(None, (self.state, self.outcome_code)))}>"
+
+
+def enqueued_jobs(job: Any = None, /, **expected: Any) -> list[EnqueuedJob]:
+    """Return the jobs that this test has enqueued, oldest first, whether or not they have run.
+
+    `job` is a job or its name. `expected` takes what `enqueue` takes: `key`, `tenant`, `at` and the job's arguments.
+    Whatever is left out matches any value.
+
+    Raises: TypeError for an argument that the job does not have, since nothing could match it.
+    """
+    definition = None if job is None else definition_of(job)
+    if definition is not None:
+        _refuse_unknown(definition, expected)
+    if expected.get("key") is not None and not isinstance(expected["key"], str):
+        expected["key"] = str(expected["key"])  # as `enqueue` does
+    found = [snapshot(item) for item in items() if definition is None or item.job_type == definition.name]
+    return [one for one in found if _matches(one, expected)]
+
+
+def assert_enqueued(job: Any, /, **expected: Any) -> EnqueuedJob:
+    """Fail unless exactly one enqueued job matches, and return it. The parameters are those of `enqueued_jobs`."""
+    found = enqueued_jobs(job, **expected)
+    if len(found) == 1:
+        return found[0]
+    wanted = _spelled(definition_of(job).name, expected)
+    if found:
+        raise AssertionError(f"Expected one {wanted}, but {len(found)} were enqueued:{listed(found)}")
+    others = enqueued_jobs()
+    instead = f"Enqueued instead:{listed(others)}" if others else "Nothing was enqueued."
+    if connections[options.DATABASE].run_on_commit:
+        instead += (
+            "\nAn on_commit hook may not have run: in a TestCase it needs captureOnCommitCallbacks(execute=True)."
+        )
+    raise AssertionError(f"Expected {wanted}. {instead}")
+
+
+def assert_not_enqueued(job: Any = None, /, **expected: Any) -> None:
+    """Fail if an enqueued job matches. The parameters are those of `enqueued_jobs`; without any, every job matches."""
+    if found := enqueued_jobs(job, **expected):
+        wanted = _spelled("job" if job is None else definition_of(job).name, expected)
+        raise AssertionError(f"Expected no {wanted}. Enqueued:{listed(found)}")
+
+
+def items() -> list[Item]:
+    """Return the items of the stand-in queue. Raise AssertionError, with the fix, if enqueues do not go there."""
+    stand_in.required()
+    return queue.items()
+
+
+def definition_of(job: Any) -> JobType:
+    """Return the job type of a `@job` function or of a name. Raise TypeError for anything else."""
+    if isinstance(job, str):
+        found = registry.job_types().get(job) or registry.load(job_modules()).get(job)
+        if found is None:
+            raise TypeError(f"There is no job {job}. The project has: {', '.join(registry.job_types()) or 'none'}.")
+        return found
+    definition = getattr(job, "definition", job)
+    if not isinstance(definition, JobType):
+        raise TypeError(f"{job!r} is no job. Pass a function that is decorated with @job, or its name.")
+    return definition
+
+
+def snapshot(item: Item, error: BaseException | None = None) -> EnqueuedJob:
+    """Describe an item to a test."""
+    return EnqueuedJob(
+        name=item.job_type,
+        key=item.operation_id.removeprefix(f"{item.job_type}/"),
+        tenant=item.tenant_id,
+        arguments={name: value for name, value in json.loads(item.payload).items() if name != "version"},
+        at=item.scheduled_for,
+        state=State(item.state),
+        outcome_code=item.outcome_code,
+        attempts=item.attempts,
+        error=error,
+    )
+
+
+def listed(jobs: list[EnqueuedJob]) -> str:
+    """Format jobs for a failure message, one to a line."""
+    more = f"\n  and {len(jobs) - _MOST_SHOWN} more" if len(jobs) > _MOST_SHOWN else ""
+    return "".join(f"\n  {job!r}" for job in jobs[:_MOST_SHOWN]) + more
+
+
+def _matches(job: EnqueuedJob, expected: Mapping[str, Any]) -> bool:
+    has = {**job.arguments, **{name: getattr(job, name) for name in _OF_ENQUEUE}}
+    return all(name in has and _as_sent(value) == has[name] for name, value in expected.items())
+
+
+def _as_sent(value: Any) -> Any:
+    """Return a value with lists in place of its tuples, as a job receives it."""
+    if isinstance(value, dict):
+        return {name: _as_sent(inner) for name, inner in value.items()}
+    return [_as_sent(inner) for inner in value] if isinstance(value, list | tuple) else value
+
+
+def _refuse_unknown(job: JobType, expected: Mapping[str, Any]) -> None:
+    schemas: list[Any] = list(job.schema.values())
+    if any(schema.get("additionalProperties", True) for schema in schemas):
+        return
+    known = {name for schema in schemas for name in schema.get("properties", ())} - {"version"} | {*_OF_ENQUEUE}
+    if unknown := sorted(expected.keys() - known):
+        raise TypeError(f"{job.name} has no argument {unknown[0]}. It has: {', '.join(sorted(known))}.")
+
+
+def _spelled(name: str, given: Mapping[str, Any]) -> str:
+    return f"{name}({', '.join(f'{argument}={value!r}' for argument, value in given.items())})"

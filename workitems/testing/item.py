@@ -1,0 +1,82 @@
+"""A work item of the stand-in queue."""
+
+import hashlib
+from dataclasses import asdict, dataclass, field
+from datetime import datetime
+from typing import Any, Self
+from uuid import UUID
+
+from django.utils import timezone
+
+from fencewatch.workitems.identifiers import uuid_key
+from fencewatch.workitems.states import State
+from fencewatch.workitems.testing import table
+
+KIND = "item"
+_NAMESPACE = UUID(int=0)
+
+
+def clock() -> float:
+    """Return the time as a POSIX timestamp, by Django's clock, which a test may have frozen."""
+    return timezone.now().timestamp()
+
+
+@dataclass(kw_only=True)
+class Item:
+    """The columns of `work_item` that decide what happens to one item next. Times are POSIX timestamps."""
+
+    tenant_id: str
+    operation_id: str
+    job_type: str
+    payload: str
+    at: str | None = None  # the `at` of the enqueue, in ISO 8601
+    enqueued_at: float = field(default_factory=clock)
+    available_at: float = 0  # for a claimed item, the end of its lease
+    state: str = State.QUEUED
+    outcome_code: str | None = None
+    attempts: int = 0
+    unspent_attempts: int = 0
+    effect_attempt: int | None = None  # the last attempt that called `begin`
+    effect_system: str = ""
+    first_effect_at: float | None = None
+    pending_since: float | None = None
+    references: list[str] = field(default_factory=list)  # newest first
+    errors: list[list[str]] = field(default_factory=list)  # the kind and the text of each
+
+    @classmethod
+    def from_record(cls, record: dict[str, Any]) -> Self:
+        """Build an item from its record in the table."""
+        return cls(**record)
+
+    @property
+    def body(self) -> bytes:
+        """Return the payload's bytes."""
+        return self.payload.encode()
+
+    @property
+    def scheduled_for(self) -> datetime | None:
+        """Return the `at` that this item was enqueued with."""
+        return datetime.fromisoformat(self.at) if self.at else None
+
+    @property
+    def idempotency_key(self) -> str:
+        """Return the key for the provider, which is the same in every run of the tests."""
+        return uuid_key(_NAMESPACE, tenant_id=self.tenant_id, operation_id=self.operation_id)
+
+    @property
+    def op_digest(self) -> bytes:
+        """Return the digest that names this item in logs."""
+        return hashlib.sha256(self.idempotency_key.encode()).digest()
+
+    @property
+    def is_waiting(self) -> bool:
+        """Return whether a worker would run this item, now or later."""
+        return self.state in (State.QUEUED, State.CLAIMED)
+
+    def add(self) -> bool:
+        """Insert this item unless its tenant has the operation already, and return whether it was inserted."""
+        return table.add((KIND, self.tenant_id, self.operation_id), asdict(self))
+
+    def save(self) -> None:
+        """Write this item's changes to the table."""
+        table.replace((KIND, self.tenant_id, self.operation_id), asdict(self))

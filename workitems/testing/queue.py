@@ -1,0 +1,123 @@
+"""The stand-in queue's side for producers: what jobs/submit.sql and jobs/webhooks.sql do in production."""
+
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+
+from fencewatch.workitems.errors import TenantNeeded, UnknownTenant
+from fencewatch.workitems.identifiers import check_tenant_id
+from fencewatch.workitems.jobs.producer import Call
+from fencewatch.workitems.jobs.stores import digest_of
+from fencewatch.workitems.onboarding.project.upgrade import TEST_TENANT
+from fencewatch.workitems.protocol import Answer, Enqueued
+from fencewatch.workitems.states import State
+from fencewatch.workitems.testing import table
+from fencewatch.workitems.testing.item import KIND, Item
+
+_WEBHOOK = "webhook"
+
+type _Settled = tuple[str, str | None, str | None]  # the outcome, the reason for a refusal, and the item's state
+
+
+class Queue:
+    """The queue that `stand_in.current()` returns while a project's tests run."""
+
+    def __init__(self) -> None:
+        self.tenants: Sequence[str] | None = None  # None: every tenant that a test names exists
+
+    def tenant_of(self, named: str | None) -> str:
+        """Return the named tenant, or else the only one. Raises: UnknownTenant; TenantNeeded."""
+        if named is None:
+            if self.tenants is not None and len(self.tenants) != 1:
+                raise TenantNeeded
+            return self.tenants[0] if self.tenants else TEST_TENANT
+        check_tenant_id(named)
+        if self.tenants is not None and named not in self.tenants:
+            raise UnknownTenant
+        return named
+
+    def submit(self, calls: Sequence[Call], tenant: str | None) -> list[Enqueued]:
+        """Enqueue jobs inside the caller's transaction. See `producer.submit`."""
+        for call in calls:
+            digest_of(call.body)  # refuses a payload that is too large
+        tenant = self.tenant_of(tenant)
+        return [self._submit(call, tenant) for call in calls]
+
+    def _submit(self, call: Call, tenant: str) -> Enqueued:
+        item = Item(
+            tenant_id=tenant, operation_id=call.operation_id, job_type=call.job_type, payload=call.body.decode()
+        )
+        item.at = call.at.isoformat() if call.at else None
+        item.available_at = call.at.timestamp() if call.at else 0
+        outcome = Answer.ENQUEUED
+        if not item.add():
+            item = self.find(tenant, call.operation_id) or item
+            outcome = Answer.REPLAY if (item.job_type, item.body) == (call.job_type, call.body) else Answer.CONFLICT
+        return Enqueued(
+            outcome=outcome, state=State(item.state), outcome_code=item.outcome_code, op_digest=item.op_digest
+        )
+
+    def find(self, tenant: str | None, operation_id: str) -> Item | None:
+        """Return a tenant's item by its operation id, or None."""
+        record = table.get((KIND, self.tenant_of(tenant), operation_id))
+        return None if record is None else Item.from_record(record)
+
+    def items(self) -> list[Item]:
+        """Return the items of all tenants, oldest first."""
+        return [Item.from_record(record) for record in table.records(KIND)]
+
+    def clear(self) -> None:
+        """Remove all items."""
+        table.clear()
+
+    def settle(
+        self, tenant: str | None, job_type: str, key: str | None, reference: str | None, state: str, code: str
+    ) -> _Settled:
+        """Apply a webhook to the item that its key, its reference or both name. See `Job.settle`."""
+        tenant = self.tenant_of(tenant)
+        items = [item for item in self.items() if (item.tenant_id, item.job_type) == (tenant, job_type)]
+        by_key = [item for item in items if key in (item.operation_id.partition("/")[2], item.idempotency_key)]
+        found = [item for item in items if item in by_key or reference in item.references]
+        if key is None and not found:
+            name = (_WEBHOOK, tenant, f"{job_type}/{reference}")
+            if not table.add(name, [state, code]) and table.get(name)[0] != state:
+                table.replace(name, [None, None])  # webhooks that contradict each other settle nothing
+            return "kept", None, None
+        if key is not None and not by_key:
+            return "refused", "no_such_item", None
+        item = found[0]
+        if len(found) > 1 or (reference and item.references and reference not in item.references):
+            return "refused", "ambiguous", None
+        if item.state == state:
+            return "replay", None, state
+        if item.state != State.UNKNOWN and not (item.is_waiting and item.effect_attempt):
+            is_over = item.state in (State.SUCCEEDED, State.FAILED_TERMINAL)
+            return "refused", "contradicts" if is_over else "not_sent", item.state
+        item.state, item.outcome_code = state, code
+        item.references = item.references or ([reference] if reference else [])
+        item.save()
+        return "applied", None, state
+
+    def apply_early_webhook(self, item: Item) -> None:
+        """Finish a pending or unknown `item` from a webhook that arrived before its reference was recorded."""
+        kept = (table.get((_WEBHOOK, item.tenant_id, f"{item.job_type}/{one}")) for one in item.references)
+        states = dict(filter(None, kept))
+        if len(states) == 1 and None not in states:
+            ((item.state, item.outcome_code),) = states.items()
+
+
+queue = Queue()
+
+
+@contextmanager
+def only_tenants(*tenants: str) -> Iterator[None]:
+    """Make these the only tenants within a block or a decorated test, so that `enqueue` is as strict as in production.
+
+    Another tenant raises UnknownTenant. If there are several, an enqueue without a tenant raises TenantNeeded.
+    """
+    for tenant in tenants:
+        check_tenant_id(tenant)
+    before, queue.tenants = queue.tenants, tuple(dict.fromkeys(tenants))
+    try:
+        yield
+    finally:
+        queue.tenants = before
