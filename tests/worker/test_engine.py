@@ -97,13 +97,12 @@ def test_every_kind_of_ending_reaches_its_own_item(tenants: tuple[str, str], is_
     ended = work_until_idle([job], seconds=60, concurrency=3)
     assert ended == {
         ClaimOutcome.COMPLETED: 2,
-        ClaimOutcome.RELEASED: 1,
+        ClaimOutcome.RELEASED: 2,
         ClaimOutcome.FAILED: 1,
         ClaimOutcome.QUARANTINED: 1,
-        ClaimOutcome.LEFT: 1,
     }
     found = [row(tenants[0], f"op-{number}")["state"] for number in range(6)]
-    assert found == ["succeeded", "queued", "failed_terminal", "quarantined", "claimed", "succeeded"]
+    assert found == ["succeeded", "queued", "failed_terminal", "quarantined", "queued", "succeeded"]
 
 
 def test_the_outcome_of_an_async_handler_outlives_its_connection(tenants: tuple[str, str], superuser: Any) -> None:

@@ -4,14 +4,15 @@ import asyncio
 import os
 import time
 from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
 from threading import Lock, Thread
 from types import TracebackType
 from typing import Any, Self
 
-from django.db import connections
-
 from fencewatch.workitems.errors import OwnershipLost
+from fencewatch.workitems.jobs import cycle
 from fencewatch.workitems.jobs.api_call import BaseWork
+from fencewatch.workitems.jobs.job_thread import SharedThreads
 from fencewatch.workitems.jobs.work import Work, meaning_of
 from fencewatch.workitems.protocol import Write
 from fencewatch.workitems.states import State
@@ -101,16 +102,8 @@ class AsyncWork(BaseWork):
 def run(handler: AsyncHandler, work: Work) -> str:
     """Run an `async def` handler on the shared event loop, and block this thread until it returns."""
 
-    def send(write: Write) -> State:
-        try:
-            return work.send(write)
-        finally:
-            connections.close_all()
-
-    async def handle() -> str:
-        return await handler(AsyncWork(work, lambda write: asyncio.to_thread(send, write)))
-
-    result = asyncio.run_coroutine_threadsafe(handle(), event_loop())
+    given = AsyncWork(work, lambda write: asyncio.to_thread(work.send, write))
+    result = asyncio.run_coroutine_threadsafe(cycle.run_async(lambda _: handler(given), work), event_loop())
     try:
         return result.result()
     finally:
@@ -127,8 +120,16 @@ def event_loop() -> asyncio.AbstractEventLoop:
         if pid not in _loops:
             _loops.clear()  # a loop inherited through fork is not running
             _loops[pid] = asyncio.new_event_loop()
-            Thread(target=_loops[pid].run_forever, name="handlers", daemon=True).start()
+            _loops[pid].set_default_executor(SharedThreads(thread_name_prefix="asyncio"))
+            Thread(target=_run_for_ever, args=(_loops[pid],), name="handlers", daemon=True).start()
         return _loops[pid]
+
+
+def _run_for_ever(loop: asyncio.AbstractEventLoop) -> None:
+    """Run the loop that all handlers share, and resume it if one stops it, as `sys.exit()` in any task does."""
+    while not loop.is_closed():
+        with suppress(SystemExit, KeyboardInterrupt):
+            loop.run_forever()
 
 
 class Effect:

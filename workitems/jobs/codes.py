@@ -20,8 +20,8 @@ def is_code(code: object) -> bool:
 
 def kind_of(error: BaseException) -> str:
     """Return an exception's kind for use in an outcome code: its class name, never its message."""
-    kind = error.kind if isinstance(error, InDoubt) else type(error).__name__
-    return _KIND.sub("_", kind)[:80]
+    kind: object = error.kind if isinstance(error, InDoubt) else type(error).__name__
+    return _KIND.sub("_", kind if isinstance(kind, str) else type(kind).__name__)[:80]
 
 
 def refusal_of(

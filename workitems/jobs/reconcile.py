@@ -11,7 +11,8 @@ from typing import Any
 from fencewatch.workitems import protocol
 from fencewatch.workitems.db.statements import fetch_value
 from fencewatch.workitems.errors import OwnershipLost
-from fencewatch.workitems.jobs import handler_errors
+from fencewatch.workitems.jobs import cycle, handler_errors
+from fencewatch.workitems.jobs.raised import is_from_signal, ordinary
 from fencewatch.workitems.jobs.sql import SQL
 from fencewatch.workitems.jobs.work import Work, is_code, kind_of
 from fencewatch.workitems.states import Target, Verdict
@@ -136,11 +137,13 @@ def may_send_again(work: Work) -> bool:
 
 def _answer_or_doubt(reconciler: Reconciler, work: Work) -> Answer:
     try:
-        answer: object = reconciler(work)
+        answer: object = cycle.run(reconciler, work)
     except OwnershipLost:
         raise
-    except Exception as error:  # noqa: BLE001 - a reconciler that fails cannot tell
-        handler_errors.keep(error, work, reconciler)
+    except BaseException as error:  # a reconciler that fails cannot tell
+        if is_from_signal(error):
+            raise
+        handler_errors.keep(ordinary(error), work, reconciler)
         work.call.is_unanswered = True
         return cannot_tell(error=kind_of(error))
     if not isinstance(answer, Answer):

@@ -38,6 +38,7 @@ class Watchdog:
         """Call `work`, and raise StoodStill inside it once `seconds_left()` shows that its lease has expired."""
         if not self._is_on or current_thread() is not main_thread():
             return work()
+        signal.signal(signal.SIGALRM, self._on_alarm)  # an earlier job may have set its own
         try:
             try:
                 self._seconds_left, self._lease = seconds_left, lease

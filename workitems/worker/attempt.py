@@ -1,8 +1,9 @@
 """One attempt at a claimed item: reconcile if needed, validate its payload, run its handler, and write its outcome."""
 
 import logging
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
+from contextvars import Context
 from typing import Any
 
 import psycopg
@@ -12,9 +13,10 @@ from psycopg.pq import TransactionStatus
 from fencewatch.workitems import protocol
 from fencewatch.workitems.errors import InDoubt, InputRefused, OwnershipLost, Terminal
 from fencewatch.workitems.identifiers import show
-from fencewatch.workitems.jobs import async_work, handler_errors, pauses
+from fencewatch.workitems.jobs import async_work, children, cycle, handler_errors, pauses
 from fencewatch.workitems.jobs.api_call import ApiCall
 from fencewatch.workitems.jobs.payloads import NotUnderstood
+from fencewatch.workitems.jobs.raised import ordinary, unwrapped
 from fencewatch.workitems.jobs.reconcile import ask, clearance_holds, earlier_effect_possible, may_send_again
 from fencewatch.workitems.jobs.stores import StoreUnreachable
 from fencewatch.workitems.jobs.targets.celery_task import BrokerAway
@@ -37,9 +39,27 @@ def carry_out(work: Work) -> ClaimOutcome:
     On SystemExit or KeyboardInterrupt no outcome is written. The lease then expires and, if the handler had called
     `begin`, the next worker reconciles first. A watchdog timeout is handled like any other exception.
     """
+    return Context().run(_attempt, work, _run)
+
+
+def carry_out_in_worker(work: Work) -> ClaimOutcome:
+    """Do what `carry_out` does, but let SystemExit and the like end only the item, as any other exception does."""
+    return Context().run(_attempt, work, _run_in_worker)
+
+
+def _run_in_worker(work: Work) -> ClaimOutcome:
+    try:
+        return _run(work)
+    except Exception:  # from `settle` itself
+        raise
+    except BaseException as error:  # noqa: BLE001 - a worker handles its signals, so the job has raised this
+        return settle(ordinary(error), work)
+
+
+def _attempt(work: Work, run: Callable[[Work], ClaimOutcome]) -> ClaimOutcome:
     with traces.attempt(work):
         try:
-            return watchdog.over(lambda: _run(work), seconds_left=work.seconds_left, lease=work.claim.lease_seconds)
+            return watchdog.over(lambda: run(work), seconds_left=work.seconds_left, lease=work.claim.lease_seconds)
         except StoodStill:  # while the outcome was being written
             return ClaimOutcome.LEFT
 
@@ -52,8 +72,7 @@ def _run(work: Work) -> ClaimOutcome:
         if work.job.target == Target.A:
             _in_transaction([work])
             return ClaimOutcome.COMPLETED
-        work.start()
-        return write(work, outcome(work, _call(work)))
+        return write(work, outcome(work, cycle.run(_start, work)))
     except Exception as error:  # noqa: BLE001 - `settle` handles every kind of failure
         return settle(error, work)
 
@@ -90,11 +109,11 @@ def carry_out_together(works: Sequence[Work]) -> list[ClaimOutcome]:
         for work in eligible:
             traces.start(work)
         try:
-            ended = dict.fromkeys(_in_transaction(eligible), ClaimOutcome.COMPLETED)
-        except Exception as error:  # noqa: BLE001 - each item then handles its own error
+            ended = dict.fromkeys(Context().run(_in_transaction, eligible), ClaimOutcome.COMPLETED)
+        except BaseException as error:  # noqa: BLE001 - each item then handles its own error
             _reset_connection(eligible[0].using)
             log.info("%d items of %s run one by one (%s)", len(eligible), eligible[0].job.name, type(error).__name__)
-    return [ended[work] if work in ended else carry_out(work) for work in works]
+    return [ended[work] if work in ended else carry_out_in_worker(work) for work in works]
 
 
 def _is_readable(work: Work) -> bool:
@@ -107,18 +126,23 @@ def _is_readable(work: Work) -> bool:
 
 def _in_transaction(works: Sequence[Work]) -> list[Work]:
     """Run a same-database handler and complete its items in one commit. Return the items whose claims still held."""
-    with fenced_transaction(works) as held:
+    with cycle.around(*works), fenced_transaction(works) as held:
         for work in held:
             work.start()
         handler: Any = works[0].job.handler
         with cursors_of_project(works[0].using):
-            code = _code(handler(held if works[0].job.together else held[0]))
+            code = _code(children.call(handler, held if works[0].job.together else held[0]))
         states = protocol.send([Write(Verb.COMPLETE, work.claim, code) for work in held], using=works[0].using)
         if None in states:
             raise OwnershipLost
     for work in held:
         traces.outcome(work, code)
     return held
+
+
+def _start(work: Work) -> object:
+    work.start()
+    return _call(work)
 
 
 def _call(work: Work) -> object:
@@ -156,6 +180,8 @@ def settle(error: Exception, work: Work) -> ClaimOutcome:
     Only Terminal marks the item as failed. After another error, the item is requeued if the handler cannot have had an
     effect. Otherwise the worker reconciles, or marks the item as unknown.
     """
+    if not work.has_begun:
+        error = unwrapped(error)
     try:
         if isinstance(error, OwnershipLost):
             raise error
@@ -236,7 +262,7 @@ def _run_to_the_end(work: Work) -> ClaimOutcome:
     """
     work.call = ApiCall(found=work.call.found, stamps=work.call.stamps)
     try:
-        last = outcome(work, _call(work))
+        last = outcome(work, cycle.run(_call, work))
     except OwnershipLost:
         raise
     except Terminal as error:

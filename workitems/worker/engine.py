@@ -24,7 +24,7 @@ from fencewatch.workitems.jobs.watchdog import GRACE_SECONDS, watchdog
 from fencewatch.workitems.jobs.work import Work
 from fencewatch.workitems.protocol import Claim
 from fencewatch.workitems.states import Target
-from fencewatch.workitems.worker.attempt import ClaimOutcome, carry_out, carry_out_together
+from fencewatch.workitems.worker.attempt import ClaimOutcome, carry_out_in_worker, carry_out_together
 from fencewatch.workitems.worker.batch_writer import BatchWriter
 from fencewatch.workitems.worker.claim_cursor import ClaimCursor
 from fencewatch.workitems.worker.claims import Claims
@@ -184,8 +184,8 @@ class Engine:
         for work in works:
             work.slot = slot
         try:
-            ended = carry_out_together(works) if works[0].job.together else [carry_out(works[0])]
-        except BaseException as error:  # such as SystemExit, which must stop only this handler
+            ended = carry_out_together(works) if works[0].job.together else [carry_out_in_worker(works[0])]
+        except BaseException as error:  # the thread must live on
             log.error("%s of %s ended its thread", show(works[0].claim.op_digest), works[0].job.name, exc_info=error)
         finally:
             if works[0].job.target != Target.A:

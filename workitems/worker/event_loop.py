@@ -4,11 +4,13 @@ import asyncio
 import logging
 from collections import deque
 from collections.abc import Callable, Iterable
+from contextvars import Context, copy_context
 from functools import partial
 from typing import Any
 
 from fencewatch.workitems.errors import OwnershipLost
 from fencewatch.workitems.identifiers import show
+from fencewatch.workitems.jobs import cycle
 from fencewatch.workitems.jobs.async_work import AsyncWork, event_loop
 from fencewatch.workitems.jobs.threads import RETURNED, SLOTS, Threads
 from fencewatch.workitems.jobs.watchdog import StoodStill
@@ -77,7 +79,7 @@ class Loop:
         while self._free > 0 and self._waiting:
             self._free -= 1
             work = self._waiting.popleft()
-            task = asyncio.Task(self._run(work), loop=self._loop, eager_start=True)
+            task = asyncio.Task(self._run(work), loop=self._loop, context=Context(), eager_start=True)
             if not task.done():
                 self._tasks[work] = task
 
@@ -111,12 +113,7 @@ class Loop:
             if claim.payload is None:
                 await self._in_thread(getattr, work, "payload")
             _ = work.payload
-            if work.job.target == Target.D or not work.job.reach.is_only_work:  # `start` writes to the database
-                await self._in_thread(work.start)
-            else:
-                work.start()
-            handler: Any = work.job.handler
-            last = outcome(work, await handler(AsyncWork(work, self._ask)))
+            last = outcome(work, await cycle.run_async(self._start, work))
         except asyncio.CancelledError:
             return await self._in_thread(settle, StoodStill(), work)
         except Exception as error:  # noqa: BLE001 - `settle` handles every kind of failure
@@ -127,6 +124,14 @@ class Loop:
         work.slot = RETURNED  # the slot is free for another handler
         self._writer.ask(last, partial(self._written, work, last))
         return None
+
+    async def _start(self, work: Work) -> object:
+        if work.job.target == Target.D or not work.job.reach.is_only_work:  # `start` writes to the database
+            await self._in_thread(work.start)
+        else:
+            work.start()
+        handler: Any = work.job.handler
+        return await handler(AsyncWork(work, self._ask))
 
     def _written(self, work: Work, last: Write, answer: State | Exception) -> None:
         if not isinstance(answer, Exception):
@@ -155,7 +160,7 @@ class Loop:
             except BaseException as error:  # noqa: BLE001 - it is raised again where it is awaited
                 self._reply(future, error if isinstance(error, Exception) else RuntimeError(type(error).__name__))
 
-        self._blocking.add([call])
+        self._blocking.add([partial(copy_context().run, call)])
         result: T = await future
         return result
 

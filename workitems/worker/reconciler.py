@@ -10,6 +10,7 @@ import json
 import logging
 import time
 from collections.abc import Callable, Collection, Mapping
+from contextvars import Context
 from dataclasses import dataclass
 from enum import StrEnum
 from functools import partial
@@ -106,10 +107,14 @@ def carry_out(run: Run, job: JobType, *, store: PayloadStore | None = None, usin
     """
     work = Work(run.claim, job, store=store or payload_store(using), using=using)
     work.call.only_asks = True
+    return Context().run(_carry_out, run, work)
+
+
+def _carry_out(run: Run, work: Work) -> Landed:
     with traces.reconcile(work) as span:
         answer = _ask(work)
         pauses.begin(work.claim, work.call, using=work.using)
-        landed = land(run, answer, using=using)
+        landed = land(run, answer, using=work.using)
         traces.note(span, verdict=answer.verdict, landed=landed)
     return landed
 

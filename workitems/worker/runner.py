@@ -19,7 +19,7 @@ from fencewatch.workitems.jobs.stores import PayloadStore, PostgresPayloads, pay
 from fencewatch.workitems.jobs.work import Work
 from fencewatch.workitems.protocol import Claim
 from fencewatch.workitems.telemetry import traces
-from fencewatch.workitems.worker.attempt import ClaimOutcome, carry_out
+from fencewatch.workitems.worker.attempt import ClaimOutcome, carry_out, carry_out_in_worker
 from fencewatch.workitems.worker.claim_cursor import ClaimCursor
 from fencewatch.workitems.worker.engine import Engine
 
@@ -61,6 +61,17 @@ def run_one(
     Raises: JobTypesDiffer if the definition differs from the job_type table; django.db.Error if the database is
     unreachable.
     """
+    return _run_one(job, carry_out, worker=worker, store=store, using=using)
+
+
+def _run_one(
+    job: JobType,
+    run: Callable[[Work], ClaimOutcome],
+    *,
+    worker: str | None = None,
+    store: PayloadStore | None = None,
+    using: str,
+) -> Ran | None:
     job = job_type_table.require(job, using=using)
     store = store or payload_store(using)  # before claiming, so that a failure loses no claim
     claims = protocol.claim(
@@ -73,7 +84,7 @@ def run_one(
     if not claims:
         return None
     work = Work(claims[0], job, store=store, using=using)
-    ran = Ran(claim=claims[0], ended=carry_out(work))
+    ran = Ran(claim=claims[0], ended=run(work))
     traces.end(work, ran.ended)
     return ran
 
@@ -119,7 +130,7 @@ def rescue(
     jobs = job_type_table.matching({job.name: job for job in job_types}, using=using)
     while not stop():
         late = [jobs[name] for name, due in protocol.due(dict.fromkeys(jobs), using=using).items() if due.overdue]
-        runs = [ran.ended for job in late if (ran := run_one(job, using=using)) is not None]
+        runs = [ran.ended for job in late if (ran := _run_one(job, carry_out_in_worker, using=using)) is not None]
         if not runs:  # none is left, or the rest are locked
             break
         ended.update(runs)

@@ -15,7 +15,7 @@ from fencewatch.workitems.conf import databases, options
 from fencewatch.workitems.db import shards
 from fencewatch.workitems.db.guards.safe_roles import require_safe_roles
 from fencewatch.workitems.errors import BadJobType, NotSetUp
-from fencewatch.workitems.jobs import registry
+from fencewatch.workitems.jobs import cycle, registry
 from fencewatch.workitems.jobs.api_checks import gaps, unproven_look_ups
 from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.jobs.job_type_table import STILL_A_TASK, sync
@@ -77,6 +77,7 @@ class Command(PlainCommand):
         trace_export.start("worker")  # after the project has set up its own traces, if it has any
         jobs = job_types.values()
         watchdog.start()
+        cycle.prepare_process()
         if overdue:
             stopped = catch_stop_signals()
             rescue(jobs, stop=lambda: bool(stopped))

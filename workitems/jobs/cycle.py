@@ -1,0 +1,123 @@
+"""The counterpart of Django's request cycle: what happens around one call of a handler or reconciler.
+
+The worker gives each attempt an empty `contextvars.Context`, so the language, time zone, decimal context and all other
+context variables start from their defaults. This module does the rest. See docs/guides/job-types.md, "What a job gets".
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
+from threading import local
+from typing import Any
+
+from asgiref.sync import sync_to_async
+from django.conf import settings
+from django.core.cache import caches
+from django.core.signals import request_finished
+from django.db import connections
+from django.urls import set_script_prefix
+
+from fencewatch.workitems.errors import BadHandler
+from fencewatch.workitems.jobs import children, job_connections
+from fencewatch.workitems.jobs.job_thread import JobThread
+from fencewatch.workitems.jobs.producer import tenant_is
+from fencewatch.workitems.jobs.raised import ordinary
+from fencewatch.workitems.jobs.work import Work
+from fencewatch.workitems.states import Target
+
+_LEFT_OPEN = "the job returned with an open transaction on the database {}, so its writes there were rolled back."
+_of_thread = local()
+
+
+def prepare_process() -> None:
+    """Make the settings that hold for all jobs of this process. Call this when a worker starts."""
+    job_connections.check_before_use()
+    children.reset_signals_at_fork()
+
+
+def run[T](function: Callable[[Work], T], work: Work) -> T:
+    """Call a synchronous handler or reconciler, as a WSGI server calls a view.
+
+    Raises: what the function raises; BadHandler if it returned with writes that it had not committed.
+    """
+    with around(work) as rolled_back:
+        returned = children.call(function, work)
+    if rolled_back:
+        raise BadHandler(_LEFT_OPEN.format(rolled_back[0]))
+    return returned
+
+
+@contextmanager
+def around(*works: Work) -> Iterator[list[str]]:
+    """Prepare this thread for the job code in the block, and clean up after it.
+
+    The yielded list gets the aliases of the databases on which the block left uncommitted writes.
+    """
+    rolled_back: list[str] = []
+    with _tenant_of(works):
+        _set_script_prefix()
+        kept = connections.all(initialized_only=True)
+        if any(connection.in_atomic_block for connection in kept):  # a test runs the job inside its own transaction
+            yield rolled_back
+            return
+        is_fenced = works[0].job.target == Target.A
+        job_connections.renew(kept, is_fenced=is_fenced)
+        # Django stores cache backends in the context. Hand them on, so that they keep their sockets as under WSGI.
+        for alias, backend in getattr(_of_thread, "caches", {}).items():
+            caches[alias] = backend
+        try:
+            with JobThread():
+                yield rolled_back
+        finally:
+            rolled_back += _finish(is_fenced=is_fenced)
+            _of_thread.caches = {alias: caches[alias] for alias in caches if hasattr(caches._connections, alias)}  # type: ignore[attr-defined]
+
+
+async def run_async[T](function: Callable[[Work], Awaitable[T]], work: Work) -> T:
+    """Await a function that calls an `async def` handler, as an ASGI server awaits a view.
+
+    Raises: CancelledError if the lease has expired; otherwise only Exception, so that the event loop survives.
+    """
+    rolled_back: list[str] = []
+    with tenant_is(work.tenant_id), JobThread() as thread:
+        _set_script_prefix()
+        try:
+            returned = await function(work)
+        except Exception:
+            raise
+        except BaseException as error:
+            if isinstance(error, asyncio.CancelledError) and work.seconds_left() <= 0:
+                raise
+            raise ordinary(error) from error
+        finally:
+            if thread.is_idle:  # a thread that is still busy closes its connections when it ends
+                rolled_back = await sync_to_async(_finish_thread)()
+    if rolled_back:
+        raise BadHandler(_LEFT_OPEN.format(rolled_back[0]))
+    return returned
+
+
+def _tenant_of(works: tuple[Work, ...]) -> Any:
+    """Return a context manager that makes the tenant of `works` the default for `enqueue`, if they have only one."""
+    tenants = {work.tenant_id for work in works}
+    return tenant_is(tenants.pop() if len(tenants) == 1 else "")
+
+
+def _set_script_prefix() -> None:
+    if settings.FORCE_SCRIPT_NAME:
+        set_script_prefix(settings.FORCE_SCRIPT_NAME)
+
+
+def _finish(*, is_fenced: bool = False) -> list[str]:
+    rolled_back = job_connections.discard_changed(is_fenced=is_fenced)
+    # Django closes old connections and caches on this signal, and libraries clear their thread-locals.
+    # `request_started` is not sent, because its receivers expect an HTTP request.
+    request_finished.send_robust(sender=Work)
+    return rolled_back
+
+
+def _finish_thread() -> list[str]:
+    try:
+        return _finish()
+    finally:
+        job_connections.close()

@@ -1,0 +1,143 @@
+"""The database connections of a thread that runs job code: renewed before each job, and discarded if it changed them."""
+
+import re
+import select
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from functools import cache
+from typing import Any
+
+import psycopg
+from django.db import Error, connections
+from django.db.backends.base.base import BaseDatabaseWrapper
+from django.db.backends.signals import connection_created
+from psycopg.pq import TransactionStatus
+
+from fencewatch.workitems.conf import options
+from fencewatch.workitems.conf.databases import NAME_KEY
+
+# Statements, in lower case, whose effect outlasts their transaction and would meet the connection's next job.
+_CHANGES_SESSION = re.compile(
+    r"(?:^|;)\s*(?:(?:set|reset)\s+(?!local\b|transaction\b|constraints\b)|listen\b|create\s+temp)"
+    r"|advisory_lock"
+    r"|set_config\s*\((?!(?:[^()]|\([^()]*\))*,\s*true\s*\))"
+)
+
+
+class _SessionWatch:
+    """An execute wrapper that notices statements which change their connection's session."""
+
+    is_changed = False
+
+    def __call__(self, execute: Callable[..., Any], sql: object, *rest: Any) -> Any:
+        if not self.is_changed and _CHANGES_SESSION.search(str(sql).lower()):
+            self.is_changed = True
+        return execute(sql, *rest)
+
+
+def check_before_use() -> None:
+    """Turn CONN_HEALTH_CHECKS on for all databases of this process. Call this when a worker starts.
+
+    A dead connection costs a view one error page, but would make a job's outcome unknown.
+    """
+    for database in connections.settings.values():
+        database["CONN_HEALTH_CHECKS"] = True
+    for connection in connections.all(initialized_only=True):
+        connection.health_check_enabled = True
+
+
+def renew(kept: Iterable[BaseDatabaseWrapper], *, is_fenced: bool) -> None:
+    """Close the connections among `kept` that are broken or too old. Django checks the others at their first use.
+
+    `is_fenced` says that the next job is of target A.
+    """
+    _watch_new_connections()
+    for connection in kept:
+        if not connection.force_debug_cursor:
+            connection.queries_log.clear()
+        if connection.connection is None:
+            continue
+        with suppress(Error):
+            connection.close_if_unusable_or_obsolete()
+        _watch(connection)
+        if is_fenced and _is_quiet(connection):  # saves a round trip; such a job is simply retried if this was wrong
+            connection.health_check_done = True
+
+
+def discard_changed(*, is_fenced: bool) -> list[str]:
+    """Discard this thread's connections on which a job left a transaction open or changed the session.
+
+    Return the aliases of those on which uncommitted writes were lost. With `is_fenced`, the session of the job's own
+    transaction is left to targets/same_database.py.
+    """
+    rolled_back = []
+    for connection in connections.all(initialized_only=True):
+        if connection.connection is None and not connection.in_atomic_block:
+            continue
+        is_open = connection.in_atomic_block or _status(connection) in _IN_TRANSACTION
+        if is_open and _has_written(connection):
+            rolled_back.append(connection.alias)
+        is_reset = is_fenced and connection.alias.partition("@")[0] == options.DATABASE
+        if is_open or (not is_reset and any(getattr(one, "is_changed", False) for one in connection.execute_wrappers)):
+            _discard(connection)
+    return rolled_back
+
+
+def close() -> None:
+    """Close all connections of this thread. Only those that a job has not changed go back to Django's pool."""
+    discard_changed(is_fenced=False)
+    for connection in connections.all(initialized_only=True):
+        with suppress(Error):
+            connection.close()
+
+
+_IN_TRANSACTION = (TransactionStatus.INTRANS, TransactionStatus.INERROR)
+
+
+def _status(connection: BaseDatabaseWrapper) -> TransactionStatus | None:
+    raw = connection.connection
+    return raw.info.transaction_status if isinstance(raw, psycopg.Connection) else None
+
+
+def _is_quiet(connection: BaseDatabaseWrapper) -> bool:
+    """Return whether an idle PostgreSQL connection has nothing to read. A server that ends a session says so."""
+    if _status(connection) != TransactionStatus.IDLE:
+        return False
+    poll = select.poll()
+    poll.register(connection.connection, select.POLLIN)
+    return not poll.poll(0)
+
+
+def _has_written(connection: BaseDatabaseWrapper) -> bool:
+    """Return whether the open transaction of `connection` may have written."""
+    if _status(connection) == TransactionStatus.IDLE:
+        return False
+    if _status(connection) == TransactionStatus.INTRANS:
+        with suppress(psycopg.Error):
+            return bool(connection.connection.execute("SELECT pg_current_xact_id_if_assigned()").fetchone()[0])
+    return True
+
+
+def _discard(connection: BaseDatabaseWrapper) -> None:
+    if _status(connection) is not None:
+        connection.connection.close()  # otherwise Django's pool would hand the session on
+    with suppress(Error):
+        connection.close()
+    del connections[connection.alias]  # Django's object has state too, such as its open atomic blocks
+
+
+@cache
+def _watch_new_connections() -> None:
+    # Connected at the first job, so that it runs after the project's receivers and does not count their settings.
+    connection_created.connect(_watch)
+
+
+def _watch(connection: BaseDatabaseWrapper, **_: Any) -> None:
+    """Take the present session of a project's connection as its normal state, and watch for changes."""
+    if NAME_KEY in connection.settings_dict:
+        return
+    for wrapper in connection.execute_wrappers:
+        if isinstance(wrapper, _SessionWatch):
+            wrapper.is_changed = False
+            return
+    connection.execute_wrappers.insert(0, _SessionWatch())  # `execute_wrapper` blocks remove the last one

@@ -1,0 +1,98 @@
+"""The threads in which async job code runs its synchronous calls, such as those of Django's async ORM."""
+
+from collections.abc import Callable
+from concurrent.futures import Executor, Future, ThreadPoolExecutor
+from functools import partial
+from queue import SimpleQueue
+from threading import Thread
+from typing import Any, Self
+
+from asgiref.sync import SyncToAsync, ThreadSensitiveContext
+
+from fencewatch.workitems.jobs import job_connections
+from fencewatch.workitems.jobs.raised import ordinary
+
+type Inbox = SimpleQueue[tuple[Future[Any], Callable[[], Any]] | None]
+
+
+class JobThread(Executor):
+    """A context manager that gives the `sync_to_async` calls of one job their own thread, as ASGI does for a request.
+
+    The thread starts at the first call. After the block, it finishes its calls, closes its connections and ends.
+    Unlike asgiref's own thread it is a daemon and is never waited for, so a call that hangs does not hold up the worker.
+    """
+
+    _inbox: Inbox | None = None
+    _last: Future[Any] | None = None
+    _is_over = False
+
+    def __enter__(self) -> Self:
+        context = ThreadSensitiveContext()  # type: ignore[no-untyped-call]
+        SyncToAsync.context_to_thread_executor[context] = self  # type: ignore[assignment]
+        self._token: Any = SyncToAsync.thread_sensitive_context.set(context)
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        SyncToAsync.thread_sensitive_context.reset(self._token)
+        self._token = None  # it refers to the job's context, which would keep this object's entry in asgiref alive
+        self._end()
+
+    @property
+    def is_idle(self) -> bool:
+        """Return whether the thread has started, and has finished all its calls."""
+        return self._last is not None and self._last.done() and not self._last.cancelled()
+
+    def submit[T](self, function: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
+        """Queue a call for the job's thread."""
+        if self._inbox is None:
+            inbox: Inbox = SimpleQueue()
+            Thread(target=_serve, args=(inbox,), name="job", daemon=True).start()
+            self._inbox = inbox
+        future: Future[T] = Future()
+        self._inbox.put((future, partial(function, *args, **kwargs)))
+        self._last = future
+        if self._is_over:  # a task has outlived its job, and gets a thread for this one call
+            self._end()
+        return future
+
+    def _end(self) -> None:
+        inbox, self._inbox, self._last, self._is_over = self._inbox, None, None, True
+        if inbox is not None:
+            inbox.put(None)
+
+
+class SharedThreads(ThreadPoolExecutor):
+    """The default executor of the handlers' event loop. Its threads serve all jobs, so they keep no connections."""
+
+    def submit[T](self, function: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
+        """Queue a call, such as one of `asyncio.to_thread`."""
+
+        def call() -> T:
+            try:
+                return _for_future(partial(function, *args, **kwargs))
+            finally:
+                job_connections.close()
+
+        return super().submit(call)
+
+
+def _serve(inbox: Inbox) -> None:
+    job_connections.renew((), is_fenced=False)
+    while (asked := inbox.get()) is not None:
+        future, call = asked
+        if future.set_running_or_notify_cancel():
+            try:
+                future.set_result(_for_future(call))
+            except BaseException as error:  # noqa: BLE001 - it is raised again where it is awaited
+                future.set_exception(error)
+    job_connections.close()
+
+
+def _for_future[T](call: Callable[[], T]) -> T:
+    """Call `call`, and replace the two exceptions that an asyncio future cannot deliver."""
+    try:
+        return call()
+    except StopIteration as error:
+        raise RuntimeError("a function in a thread raised StopIteration") from error
+    except GeneratorExit as error:
+        raise ordinary(error) from error
