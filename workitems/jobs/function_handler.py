@@ -12,6 +12,7 @@ from fencewatch.workitems.jobs.arguments import arguments_of
 from fencewatch.workitems.jobs.classification.classifier import classify
 from fencewatch.workitems.jobs.classification.sdk import http_reply, reply_of_result
 from fencewatch.workitems.jobs.http_request import error_of, is_plainly_no_success, judge
+from fencewatch.workitems.jobs.lazy_results import finish_async, finishing, is_async
 from fencewatch.workitems.jobs.producer import tenant_is
 from fencewatch.workitems.jobs.work import BadHandler, is_code
 from fencewatch.workitems.states import Target
@@ -22,14 +23,15 @@ DONE = "done"
 def handler_of(function: Callable[..., Any], target: Target) -> Callable[[Any], Any]:
     """Wrap a `@job` function as a job type's handler, which takes a `Work` and returns an outcome code."""
     begins = target == Target.D  # the whole function counts as the effect, since nobody can tell later what it did
+    call = finishing(function)
 
     def handle(work: Any) -> str:
         with tenant_is(work.tenant_id):
             try:
                 if not begins:
-                    return _end(work, function(work, **arguments_of(work)))
+                    return _end(work, call(work, **arguments_of(work)))
                 with work.effect():
-                    return _end(work, function(work, **arguments_of(work)))
+                    return _end(work, call(work, **arguments_of(work)))
             finally:  # do not leak the language or time zone into this thread's next job
                 translation.deactivate()
                 timezone.deactivate()
@@ -37,22 +39,15 @@ def handler_of(function: Callable[..., Any], target: Target) -> Callable[[Any], 
     async def handle_async(work: Any) -> str:
         with tenant_is(work.tenant_id):
             if not begins:
-                return _end(work.sync, await _whole(function(work, **arguments_of(work))))
+                return _end(work.sync, await finish_async(function(work, **arguments_of(work))))
             async with work.effect():
-                return _end(work.sync, await _whole(function(work, **arguments_of(work))))
+                return _end(work.sync, await finish_async(function(work, **arguments_of(work))))
 
-    chosen: Any = handle_async if inspect.iscoroutinefunction(function) else handle
+    chosen: Any = handle_async if is_async(function) else handle
     update_wrapper(chosen, function)
     chosen.function = function  # for `JobType.reach`
     chosen.__signature__ = inspect.Signature([inspect.Parameter("work", inspect.Parameter.POSITIONAL_ONLY)])
     return cast("Callable[[Any], Any]", chosen)
-
-
-async def _whole(result: Any) -> Any:
-    """Await a job's return value until it is not awaitable, in case the job returned `work.post(...)` unawaited."""
-    while inspect.isawaitable(result):
-        result = await result
-    return result
 
 
 def _end(work: Any, returned: object) -> str:
