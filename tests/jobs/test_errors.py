@@ -192,3 +192,21 @@ def test_an_error_without_a_text_is_shown_by_its_type() -> None:
     assert text_of(causes(ValueError("half \ud800"))) == "ValueError: half ?"
     assert text_of(causes(looped)).count("round") == 2
     assert len(text_of(causes(ValueError("x" * 10**6)))) < 2_000
+
+
+@pytest.mark.parametrize(
+    ("text", "secret", "expected"),
+    [
+        ("3 attempts remaining in the domain", "main", "3 attempts remaining in the domain"),
+        ("Maintenance of main, MAIN and 'Main'", "main", "Maintenance of #, # and '#'"),
+        ("refunding failed", "fund", "refunding failed"),
+        ("the account is accountable", "account-7731", "the # is accountable"),
+        ("остановка", "танов", "остановка"),
+        (r"to%2Fmain\nmain userMain main_7 7main", "main", r"to%2F#\n# user# #_7 7#"),
+        ("no annasmith@example.org", "smith@example.org", "no #"),
+        ("no wolfeschlegelsteins here", "wolfeschlegelstein", "no # here"),
+        ("找不到山田太郎的账户", "山田太郎", "找不到#的账户"),
+    ],
+)
+def test_masking_leaves_a_word_whole_or_hides_all_of_it(text: str, secret: str, expected: str) -> None:
+    assert masked([text], [secret]) == [expected.replace("#", MASK)]

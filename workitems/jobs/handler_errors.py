@@ -3,11 +3,13 @@
 Error messages often quote data. The log therefore masks the item's identifiers and payload values, in any letter case
 and also when percent-encoded, JSON-escaped or Python-quoted. Fragments of long values are masked too, because libraries
 truncate what they quote. Values of up to 3 characters stay, since masking every `1` and `EUR` would leave no message.
+Words stay whole: the tenant `main` is not masked in "remaining".
 """
 
 import inspect
 import json
 import logging
+import re
 import traceback
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
@@ -30,6 +32,13 @@ TEXT = 1_500  # characters of each message
 CAUSES = 5  # the error itself and its causes
 SHORTEST, PIECE = 4, 12  # characters
 END = 6  # characters; a shorter prefix or suffix of a value could be any word
+_SMALL, _CAPITAL = (
+    "a-z\u00df-\u00f6\u00f8-\u024f\u03ac-\u03ce\u0430-\u045f",
+    "A-Z\u00c0-\u00de\u0391-\u03a9\u0400-\u042f",
+)
+_ESCAPE = r"%[0-9A-Fa-f]{2}|\\(?:x[0-9a-f]{2}|u[0-9a-f]{4}|[nrt])"
+# A word in Latin, Greek or Cyrillic letters. The letters of an escape are no part of it, and camelCase is two words.
+_WORD = re.compile(f"{_ESCAPE}|([{_CAPITAL}]?[{_SMALL}]+|[{_CAPITAL}]+(?![{_SMALL}]))")
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -98,6 +107,12 @@ def _without(found: set[str], text: str, lower: str) -> str:
                 end = min(at + size, len(text))
                 hidden[at:end] = b"\1" * (end - at)
                 break
+    for word in _WORD.finditer(text):
+        start, end = word.span()
+        if word[1] and 0 < (count := hidden.count(1, start, end)) < end - start:
+            # A few letters inside a word match by chance. A match that goes on beyond the word does not.
+            goes_on = b"\1\1" in (hidden[max(start - 1, 0) : start + 1], hidden[end - 1 : end + 1])
+            hidden[start:end] = bytes([goes_on or count >= PIECE]) * (end - start)
     parts = groupby(zip(text[:TEXT], hidden, strict=False), key=lambda sign: sign[1])
     return "".join(MASK if is_hidden else "".join(sign for sign, _ in signs) for is_hidden, signs in parts)
 
