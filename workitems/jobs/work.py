@@ -56,6 +56,7 @@ class Work(BaseWork):
         self.has_started = False
         self.has_begun = False
         self.is_lost = False
+        self.error: Exception | None = None  # the exception that ended the attempt
         self.lost_at = ""  # the verb of the write that matched no row, if any
         self.unwritten: Write | None = None  # an outcome that may not have reached the database
         self.has_reported = False  # the claim is lost, and its late outcome has been reported

@@ -1,9 +1,9 @@
 """Claiming items, and sweeping expired leases. A lease only delays takeover; safety comes from the fencing token."""
 
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -74,11 +74,12 @@ class Claim(NamedTuple):
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Swept:
-    """The number of items with expired leases that `sweep` moved to each state."""
+    """The number of items with expired leases that `sweep` moved to each state. `digests` lists them by state."""
 
     queued: int
     failed_terminal: int
     unknown: int
+    digests: Mapping[str, Sequence[bytes]] = field(default_factory=dict, compare=False, repr=False)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -184,6 +185,5 @@ def sweep(*, limit: int = 1_000, using: str = "keeper") -> Swept:
     """
     marks.check_in(using=using)
     moved = dict(fetch_all(PROTOCOL["sweep"], {"limit": limit}, using=using))
-    return Swept(
-        queued=moved.get("queued", 0), failed_terminal=moved.get("failed_terminal", 0), unknown=moved.get("unknown", 0)
-    )
+    counts = {state: len(moved.get(state, ())) for state in ("queued", "failed_terminal", "unknown")}
+    return Swept(**counts, digests=moved)

@@ -319,4 +319,4 @@ SELECT mine.place, done.state
 -- name: sweep
 -- Move items with an expired lease and no attempts left (sweep.sql). Zero rows: there are none, or another sweep has
 -- them.
-SELECT to_state AS state, count(*) AS moved FROM fencewatch.sweep(%(limit)s) GROUP BY to_state;
+SELECT to_state AS state, array_agg(swept) AS moved FROM fencewatch.sweep(%(limit)s) GROUP BY to_state;

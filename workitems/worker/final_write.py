@@ -14,7 +14,7 @@ from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.jobs.work import Work
 from fencewatch.workitems.protocol import Verb, Write
 from fencewatch.workitems.telemetry import traces
-from fencewatch.workitems.worker import late_reports, provider_steps
+from fencewatch.workitems.worker import failures, late_reports, provider_steps
 
 log = logging.getLogger(__name__)
 
@@ -47,7 +47,7 @@ def write(work: Work, last: Write) -> ClaimOutcome:
         return ClaimOutcome.LOST
     for pause in _PAUSES:
         try:
-            work.send(last)
+            state = work.send(last)
         except OwnershipLost:
             late_reports.keep_write(work, last)
             return ClaimOutcome.LOST
@@ -63,6 +63,7 @@ def write(work: Work, last: Write) -> ClaimOutcome:
                 break
             sleep(pause)
         else:
+            failures.report(work, last, state)
             provider_steps.apply_early_webhook(last, work)
             return ends_as(last)
     return ClaimOutcome.LEFT
@@ -75,7 +76,7 @@ def write_late(work: Work) -> None:
     """
     assert work.unwritten is not None
     try:
-        protocol.write(work.unwritten, using=work.using)
+        failures.report(work, work.unwritten, protocol.write(work.unwritten, using=work.using))
     except OwnershipLost:
         last = work.unwritten
         protocol.note_rejected(work.claim, tried=last.verb, outcome_code=last.outcome_code, using=work.using)

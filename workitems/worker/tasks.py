@@ -17,7 +17,7 @@ from fencewatch.workitems import protocol
 from fencewatch.workitems.conf import options, wake_ups
 from fencewatch.workitems.jobs import registry
 from fencewatch.workitems.jobs.definition import JobType
-from fencewatch.workitems.worker import payload_checker, reconciler
+from fencewatch.workitems.worker import failures, payload_checker, reconciler
 from fencewatch.workitems.worker.claim_cursor import ClaimCursor, Throttle
 from fencewatch.workitems.worker.runner import never, work_until_idle
 
@@ -129,6 +129,7 @@ def sweep() -> None:
             _sweeps.took(0.0 if moved else time.monotonic() - started)
             if moved:
                 log.info("swept: %d queued, %d failed, %d unknown", swept.queued, swept.failed_terminal, swept.unknown)
+                failures.report_swept(swept)
             if moved < SWEEP_ROWS or shutting_down():
                 return
     except Exception as error:
