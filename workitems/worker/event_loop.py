@@ -15,7 +15,7 @@ from fencewatch.workitems.jobs.async_work import AsyncWork, event_loop
 from fencewatch.workitems.jobs.threads import RETURNED, SLOTS, Threads
 from fencewatch.workitems.jobs.watchdog import StoodStill
 from fencewatch.workitems.jobs.work import Work
-from fencewatch.workitems.protocol import Write
+from fencewatch.workitems.protocol import Verb, Write
 from fencewatch.workitems.states import State, Target
 from fencewatch.workitems.telemetry import traces
 from fencewatch.workitems.worker.attempt import outcome, reconcile_first, settle
@@ -118,7 +118,7 @@ class Loop:
             return await self._in_thread(settle, StoodStill(), work)
         except Exception as error:  # noqa: BLE001 - `settle` handles every kind of failure
             return await self._in_thread(settle, error, work)
-        if work.is_lost:
+        if work.is_lost or last.verb != Verb.COMPLETE:
             return await self._in_thread(write, work, last)
         traces.outcome(work, last.outcome_code)
         work.slot = RETURNED  # the slot is free for another handler

@@ -143,7 +143,8 @@ def land(run: Run, answer: Answer, *, using: str = "reconciler") -> Landed:
     parameters = [run.run_id, run.owner, str(answer.verdict), code, json.dumps(dict(answer.evidence))]
     state = fetch_value("SELECT fencewatch.land_verdict(%s, %s, %s, %s, %s::jsonb)", parameters, using=using)
     landed = _LANDED.get(state, Landed.UNKNOWN)
-    log.info("%s asked: the answer is %s, and the item is %s", show(run.claim.op_digest), answer.verdict, landed)
+    level = logging.ERROR if landed == Landed.FAILED else logging.INFO
+    log.log(level, "%s asked: the answer is %s, and the item is %s", show(run.claim.op_digest), answer.verdict, landed)
     return landed
 
 

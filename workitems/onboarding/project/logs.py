@@ -8,6 +8,7 @@ import re
 import sys
 import time
 import traceback
+from importlib import import_module
 from pathlib import PurePath
 from typing import Any
 
@@ -64,23 +65,39 @@ class ToProject(logging.Handler):
 
 
 def set_up() -> None:
-    """Send Fencewatch's log to standard error, and its errors to the project's handlers.
+    """Send Fencewatch's log to standard error, and its errors to the handlers that get the errors of views.
 
-    If the project has configured the logger `fencewatch` with handlers, change nothing. If it has set only a level,
-    the records reach the root logger, so add only `mail_admins`.
+    A project that gives the logger `fencewatch` handlers keeps its configuration. So does one that sets only a level
+    and has handlers on the root logger, except that `mail_admins` is added. Sentry is added in every case.
     """
     ours, root = logging.getLogger("fencewatch"), logging.getLogger().handlers
-    if ours.handlers:
-        return
     of_views = [*logging.getLogger("django.request").handlers, *logging.getLogger("django").handlers]
-    if ours.level:
-        ours.addHandler(ToProject([one for one in of_views if isinstance(one, AdminEmailHandler) and one not in root]))
-        return
-    console = (sys.stdout, sys.stderr)
-    others = [one for one in dict.fromkeys([*of_views, *root]) if getattr(one, "stream", None) not in console]
-    ours.addHandler(ToProject(others))
-    handler = logging.StreamHandler()
-    handler.setFormatter(WithoutMessages())
-    ours.addHandler(handler)
-    ours.setLevel(logging.INFO)
-    ours.propagate = False
+    if ours.handlers:
+        others = []
+    elif ours.level and root:
+        others = [one for one in of_views if isinstance(one, AdminEmailHandler) and one not in root]
+    else:
+        others = [one for one in (*of_views, *root) if getattr(one, "stream", None) not in (sys.stdout, sys.stderr)]
+        console = logging.StreamHandler()
+        console.setFormatter(WithoutMessages())
+        ours.addHandler(console)
+        ours.setLevel(ours.level or logging.INFO)
+        ours.propagate = False
+    others += _for_sentry([*others, *ours.handlers, *(root if ours.propagate else ())])
+    if others:
+        ours.addHandler(ToProject(list(dict.fromkeys(others))))
+
+
+def _for_sentry(present: list[logging.Handler]) -> list[logging.Handler]:
+    """Return a handler that makes Sentry events, if the project uses sentry-sdk and our errors would make none.
+
+    Since version 3, the SDK reports the errors of views by default, but not log records.
+    """
+    if "sentry_sdk" not in sys.modules:
+        return []
+    sdk, event_handler = sys.modules["sentry_sdk"], import_module("sentry_sdk.integrations.logging").EventHandler
+    if not hasattr(sdk, "get_client"):  # version 1
+        return []
+    integration = sdk.get_client().get_integration("logging")
+    reports_logs = getattr(integration, "_event_handler", None) or getattr(integration, "_handler", None)
+    return [] if reports_logs or any(isinstance(one, event_handler) for one in present) else [event_handler()]
