@@ -4,7 +4,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from functools import partial
-from typing import Any
+from typing import Any, Protocol
 
 from django.db import connections
 
@@ -35,6 +35,16 @@ class PayloadRefused(FencewatchError):
     def __init__(self, fault: NotUnderstood) -> None:
         super().__init__(f"payload refused: {fault.reason}")
         self.fault = fault
+
+
+class Observer(Protocol):
+    """A follower of one claim, which the handler's attribute `observe` creates. Only tasks of django.tasks have one."""
+
+    def raised(self, error: Exception) -> None:
+        """Take note of the error that ends the attempt, before its outcome is written."""
+
+    def ended(self) -> None:
+        """Take note that the claim's outcome is written."""
 
 
 class Work(BaseWork):
@@ -71,6 +81,7 @@ class Work(BaseWork):
         self._payload: Mapping[str, Any] | NotUnderstood | None = None
         self.noted = References(claim)
         self.call = ApiCall()
+        self.observer: Observer | None = None
 
     def __repr__(self) -> str:
         return f"<Work {self.claim!r}>"
@@ -131,6 +142,8 @@ class Work(BaseWork):
         for an API job whose code may call the provider without `work`. Raises: OwnershipLost; Paused.
         """
         self._still_mine()
+        if observe := getattr(self.job.handler, "observe", None):
+            self.observer = observe(self)
         if self.job.target == Target.D:
             self._beat(Write(Verb.HEARTBEAT, self.claim, progress=1))
             self._first_mark = 1

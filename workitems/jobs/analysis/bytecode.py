@@ -14,15 +14,16 @@ def names_in(argument: object) -> tuple[object, ...]:
 
 
 def calls_of_work(steps: list[dis.Instruction], *, first: tuple[str, ...]) -> Iterator[tuple[int, int]]:
-    """Find each call such as `work.post(…)` in the bytecode `steps`, and yield its start and end index.
+    """Find each call such as `work.post(…)` or a task's `context.work.post(…)` in `steps`, and yield its start and end.
 
     `first` lists further names, besides `work`, that the handler's context argument may have.
     """
     for start, step in enumerate(steps):
-        is_of_work = steps[start - 1].opname.startswith(("LOAD_FAST", "LOAD_DEREF", "STORE_FAST_LOAD"))
-        if step.opname != "LOAD_ATTR" or step.argval not in _CALLS or not is_of_work:
+        if step.opname != "LOAD_ATTR" or step.argval not in _CALLS:
             continue
-        if names_in(steps[start - 1].argval)[-1] not in ("work", *first):
+        before = steps[start - 1]
+        is_of_task = (before.opname, before.argval) == ("LOAD_ATTR", "work") and _loads(steps[start - 2], ("context",))
+        if not (is_of_task or _loads(before, ("work", *first))):
             continue
         depth, skips_to = dis.stack_effect(step.opcode, step.arg), 0
         for end, later in enumerate(steps[start + 1 :], start + 1):
@@ -33,6 +34,11 @@ def calls_of_work(steps: list[dis.Instruction], *, first: tuple[str, ...]) -> It
             if depth <= 0 and later.opname.startswith("CALL"):
                 yield start, end
                 break
+
+
+def _loads(step: dis.Instruction, names: tuple[str, ...]) -> bool:
+    """Return whether a bytecode instruction leaves a variable with one of these names on top of the stack."""
+    return step.opname.startswith(("LOAD_FAST", "LOAD_DEREF", "STORE_FAST_LOAD")) and names_in(step.argval)[-1] in names
 
 
 def given_to_sdk(steps: list[dis.Instruction], calls: Mapping[int, int]) -> set[int]:
