@@ -13,6 +13,7 @@ from django.utils.module_loading import module_has_submodule
 
 from fencewatch.workitems.conf import databases, options
 from fencewatch.workitems.onboarding.project import logs
+from fencewatch.workitems.task_backend import options as task_options
 
 NO_JOBS = (
     "There are no jobs. Write them in the module jobs.py of an app, or name modules in FENCEWATCH_JOB_MODULES. An"
@@ -61,9 +62,16 @@ def join(module: str) -> None:
 
 
 def job_modules() -> list[str]:
-    """Return the modules that define job types: `jobs.py` of each installed Django app, and those in JOB_MODULES."""
+    """Return the modules that define job types: `jobs.py` of each installed Django app, and those in JOB_MODULES.
+
+    If the setting TASKS names Fencewatch, also find the project's tasks and register their job types.
+    """
     if options.is_own_project():
         return list(options.JOB_MODULES)
+    if task_options.aliases():
+        from fencewatch.workitems.task_backend import discovery  # set-up loads this module, and needs no jobs
+
+        discovery.load()
     found = [
         f"{app.name}.jobs"
         for app in apps.get_app_configs()
