@@ -6,7 +6,7 @@ from typing import Any
 from django.db import connections
 from django.utils.module_loading import import_string
 
-from fencewatch.workitems.conf import options
+from fencewatch.workitems.conf import environment, options
 
 _configured: dict[str, str] = {}  # the name of each database in the settings, before a test runner replaced it
 
@@ -22,25 +22,35 @@ def in_tests() -> bool:
     return hasattr(getattr(sys.modules.get("django.test.utils"), "_TestState", None), "saved_data")
 
 
-def current() -> Any:
-    """Return the stand-in queue (testing/queue.py) if tests are running in a test database, and otherwise None.
+def in_test_database() -> bool:
+    """Return whether tests are running, and the test runner has replaced the project's database.
 
     Neither sign is enough alone, and a wrong guess would drop real work: people set up the test environment in a shell,
     and a real database may be named `test_shop`.
     """
     if not _configured or not in_tests():
-        return None
+        return False
     database = connections[options.DATABASE].settings_dict
     name = str(database["NAME"])
-    if name == _configured.get(options.DATABASE) and name != str(database["TEST"].get("NAME")):
+    return name != _configured.get(options.DATABASE) or name == str(database["TEST"].get("NAME"))
+
+
+def uses_schema() -> bool:
+    """Return whether the project wants the real schema in its test database."""
+    return environment.flag("FENCEWATCH_TEST_SCHEMA")
+
+
+def current() -> Any:
+    """Return the stand-in queue (testing/queue.py) if it takes the enqueues of this process, and otherwise None."""
+    if not in_test_database() or uses_schema():
         return None
     return import_string("fencewatch.workitems.testing.queue.queue")  # only tests pay for this import
 
 
-def required() -> Any:
-    """Return the stand-in queue. Raise AssertionError, with the fix, if enqueues do not go there."""
-    if queue := current():
-        return queue
+def require_test_database() -> None:
+    """Raise AssertionError, with the fix, unless the app is installed and tests are running in a test database."""
+    if in_test_database():
+        return
     if not _configured:
         raise AssertionError('To test jobs, add "fencewatch" to INSTALLED_APPS.')
     raise AssertionError(

@@ -1,9 +1,11 @@
 """Payload stores, which hold the bytes of payloads. A payload is always addressed by tenant and reference."""
 
+from typing import cast
 from urllib.parse import urlsplit
 
 from fencewatch.compat.names import restore
 from fencewatch.workitems.conf import options
+from fencewatch.workitems.db import stand_in
 from fencewatch.workitems.jobs.payloads.storage import (
     PayloadStore,
     PostgresPayloads,
@@ -17,6 +19,8 @@ __all__ = ["PayloadStore", "PostgresPayloads", "StoreUnreachable", "checked", "d
 
 def payload_store(using: str = "worker") -> PayloadStore:
     """Return the payload store that the setting FENCEWATCH_PAYLOADS selects. `using` is the caller's database alias."""
+    if queue := stand_in.current():
+        return cast("PayloadStore", queue.payloads)
     if options.PAYLOADS == "postgresql":
         return PostgresPayloads(using)
     # Imported lazily, because boto3 is optional and takes half a second to load.

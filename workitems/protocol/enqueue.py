@@ -12,6 +12,7 @@ from django.db import connections
 from django.db.backends.utils import CursorWrapper
 from django.db.utils import DatabaseError
 
+from fencewatch.workitems.db import stand_in
 from fencewatch.workitems.errors import BadItem, LivesElsewhere, UnknownTenant
 from fencewatch.workitems.identifiers import check_operation_id, check_reference, check_tenant_id
 from fencewatch.workitems.states import State
@@ -105,7 +106,7 @@ def enqueue_many(items: Sequence[NewItem], *, using: str = "worker") -> list[Enq
 
 def enqueue_with_bodies(items: Sequence[NewItem], bodies: Sequence[bytes], *, using: str) -> list[Answer]:
     """Enqueue `items` and store the payloads (`bodies`, in the same order) of the new ones, in one SQL statement."""
-    return [Answer(outcome) for (outcome,) in _enqueue(_WITH_BODIES, items, bodies, using=using)]
+    return [Answer(outcome) for outcome, *_ in _enqueue(_WITH_BODIES, items, bodies, using=using)]
 
 
 def _enqueue(statement: str, items: Sequence[NewItem], *more: Sequence[object], using: str) -> list[tuple[Any, ...]]:
@@ -113,6 +114,8 @@ def _enqueue(statement: str, items: Sequence[NewItem], *more: Sequence[object], 
         _check(item, place=place, total=len(items))
     if not items:
         return []
+    if queue := stand_in.current():
+        return list(queue.enqueue_many(items))
     job_types = [item.job_type for item in items]
     try:
         with traces.enqueue(job_types) as span, LivesElsewhere.if_told(), binary_cursor(using) as cursor:

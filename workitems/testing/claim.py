@@ -1,6 +1,5 @@
 """The stand-in queue's side for workers: one claim, and what protocol/protocol.sql would do with its writes."""
 
-import hashlib
 import math
 import re
 from collections.abc import Iterator, Mapping
@@ -12,14 +11,13 @@ from django.db import connections
 
 from fencewatch.workitems.errors import OwnershipLost
 from fencewatch.workitems.jobs.definition import JobType
-from fencewatch.workitems.jobs.stores import PostgresPayloads
 from fencewatch.workitems.jobs.work import Work
 from fencewatch.workitems.protocol import Claim, Verb, Write
 from fencewatch.workitems.protocol.lease import FOREIGN
 from fencewatch.workitems.protocol.writes import ENDS_IN
 from fencewatch.workitems.states import PENDING, State
 from fencewatch.workitems.testing.item import Item, clock
-from fencewatch.workitems.testing.provider import guarded
+from fencewatch.workitems.testing.provider import require_script
 from fencewatch.workitems.testing.queue import queue
 
 ALIAS = "fencewatch stand-in"
@@ -34,12 +32,13 @@ class InlineWork(Work):
         item.state, item.outcome_code, item.available_at = State.CLAIMED, None, clock() + job.lease
         self.item = item
         self._stamp_before = (item.effect_attempt, item.effect_system, item.first_effect_at)
-        super().__init__(_claim_of(item, job), job, store=PostgresPayloads(ALIAS), using=ALIAS, send=self._apply)
+        super().__init__(_claim_of(item, job), job, store=queue.payloads, using=ALIAS, send=self._apply)
 
     @property
     def api(self) -> Any:
-        """Return the job's `Api`, cut off from the network."""
-        return guarded(super().api)
+        """Return the job's `Api`, if a script stands between it and the network."""
+        require_script(super().api)
+        return super().api
 
     @property
     def references(self) -> tuple[str, ...]:
@@ -111,8 +110,8 @@ def _claim_of(item: Item, job: JobType) -> Claim:
         worker="test",
         attempts=item.attempts,
         max_attempts=job.max_attempts + item.unspent_attempts,
-        payload_ref=item.operation_id,
-        payload_hash=hashlib.sha256(item.body).digest(),
+        payload_ref=item.payload_ref,
+        payload_hash=bytes.fromhex(item.payload_hash),
         lease_seconds=job.lease,
         must_reconcile=item.effect_attempt is not None,
         cleared=False,

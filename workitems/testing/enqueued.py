@@ -85,21 +85,33 @@ def assert_not_enqueued(job: Any = None, /, **expected: Any) -> None:
 
 def items() -> list[Item]:
     """Return the items of the stand-in queue. Raise AssertionError, with the fix, if enqueues do not go there."""
-    stand_in.required()
+    stand_in.require_test_database()
+    if stand_in.uses_schema():
+        raise AssertionError("With the option TEST_SCHEMA, jobs go to the real tables. Turn it off for these helpers.")
     return queue.items()
 
 
 def definition_of(job: Any) -> JobType:
     """Return the job type of a `@job` function or of a name. Raise TypeError for anything else."""
     if isinstance(job, str):
-        found = registry.job_types().get(job) or registry.load(job_modules()).get(job)
-        if found is None:
-            raise TypeError(f"There is no job {job}. The project has: {', '.join(registry.job_types()) or 'none'}.")
-        return found
+        return registry.job_types().get(job) or _import_job(job)
     definition = getattr(job, "definition", job)
     if not isinstance(definition, JobType):
         raise TypeError(f"{job!r} is no job. Pass a function that is decorated with @job, or its name.")
     return definition
+
+
+def _import_job(name: str) -> JobType:
+    failure = None
+    for module in job_modules():
+        try:
+            if found := registry.load([module]).get(name):
+                return found
+        except Exception as error:  # noqa: BLE001 - it may be another library's `jobs.py`
+            failure = error
+    raise TypeError(
+        f"There is no job {name}. The project has: {', '.join(registry.job_types()) or 'none'}."
+    ) from failure
 
 
 def snapshot(item: Item, error: BaseException | None = None) -> EnqueuedJob:
@@ -108,7 +120,7 @@ def snapshot(item: Item, error: BaseException | None = None) -> EnqueuedJob:
         name=item.job_type,
         key=item.operation_id.removeprefix(f"{item.job_type}/"),
         tenant=item.tenant_id,
-        arguments={name: value for name, value in json.loads(item.payload).items() if name != "version"},
+        arguments=_arguments_of(item),
         at=item.scheduled_for,
         state=State(item.state),
         outcome_code=item.outcome_code,
@@ -121,6 +133,13 @@ def listed(jobs: list[EnqueuedJob]) -> str:
     """Format jobs for a failure message, one to a line."""
     more = f"\n  and {len(jobs) - _MOST_SHOWN} more" if len(jobs) > _MOST_SHOWN else ""
     return "".join(f"\n  {job!r}" for job in jobs[:_MOST_SHOWN]) + more
+
+
+def _arguments_of(item: Item) -> dict[str, Any]:
+    try:
+        return {name: value for name, value in json.loads(item.body or b"").items() if name != "version"}
+    except (ValueError, AttributeError):  # `fencewatch.enqueue` takes any bytes
+        return {}
 
 
 def _matches(job: EnqueuedJob, expected: Mapping[str, Any]) -> bool:

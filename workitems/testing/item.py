@@ -1,4 +1,4 @@
-"""A work item of the stand-in queue."""
+"""The work items and payloads of the stand-in queue."""
 
 import hashlib
 from dataclasses import asdict, dataclass, field
@@ -8,7 +8,9 @@ from uuid import UUID
 
 from django.utils import timezone
 
+from fencewatch.workitems.errors import BadItem
 from fencewatch.workitems.identifiers import uuid_key
+from fencewatch.workitems.jobs.payloads.storage import OTHER_BYTES, checked, digest_of
 from fencewatch.workitems.states import State
 from fencewatch.workitems.testing import table
 
@@ -21,6 +23,26 @@ def clock() -> float:
     return timezone.now().timestamp()
 
 
+class Payloads:
+    """The payload store of the stand-in queue, for `fencewatch.enqueue`. Tests never reach a project's bucket."""
+
+    def put(self, *, tenant_id: str, payload_ref: str, body: bytes) -> bytes:
+        """Store a body inside the caller's transaction, and return its SHA-256. See PayloadStore."""
+        digest, key = checked(tenant_id, payload_ref, body), ("payload", tenant_id, payload_ref)
+        if not table.add(key, body.hex()) and table.get(key) != body.hex():
+            raise BadItem(OTHER_BYTES)
+        return digest
+
+    def get(self, *, tenant_id: str, payload_ref: str) -> bytes | None:
+        """Return the stored bytes, or None."""
+        found = table.get(("payload", tenant_id, payload_ref))
+        return None if found is None else bytes.fromhex(found)
+
+    def exists(self, *, tenant_id: str, payload_ref: str) -> bool:
+        """Return whether the tenant has a payload under this reference."""
+        return self.get(tenant_id=tenant_id, payload_ref=payload_ref) is not None
+
+
 @dataclass(kw_only=True)
 class Item:
     """The columns of `work_item` that decide what happens to one item next. Times are POSIX timestamps."""
@@ -28,7 +50,9 @@ class Item:
     tenant_id: str
     operation_id: str
     job_type: str
-    payload: str
+    payload_hash: str  # in hexadecimal
+    payload_ref: str
+    payload: str | None = None  # None: it is in the payload store
     at: str | None = None  # the `at` of the enqueue, in ISO 8601
     enqueued_at: float = field(default_factory=clock)
     available_at: float = 0  # for a claimed item, the end of its lease
@@ -44,14 +68,22 @@ class Item:
     errors: list[list[str]] = field(default_factory=list)  # the kind and the text of each
 
     @classmethod
+    def with_body(cls, body: bytes, *, tenant_id: str, operation_id: str, job_type: str) -> Self:
+        """Build an item that holds its own JSON payload. Raise BadItem if that is too large."""
+        ids = {"tenant_id": tenant_id, "operation_id": operation_id, "job_type": job_type, "payload_ref": operation_id}
+        return cls.from_record({**ids, "payload_hash": digest_of(body).hex(), "payload": body.decode()})
+
+    @classmethod
     def from_record(cls, record: dict[str, Any]) -> Self:
         """Build an item from its record in the table."""
         return cls(**record)
 
     @property
-    def body(self) -> bytes:
-        """Return the payload's bytes."""
-        return self.payload.encode()
+    def body(self) -> bytes | None:
+        """Return the payload's bytes, or None if none were stored."""
+        if self.payload is not None:
+            return self.payload.encode()
+        return Payloads().get(tenant_id=self.tenant_id, payload_ref=self.payload_ref)
 
     @property
     def scheduled_for(self) -> datetime | None:

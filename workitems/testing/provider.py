@@ -1,6 +1,5 @@
 """A scripted provider, which answers the calls of an `Api` in tests."""
 
-import copy
 import json
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
@@ -14,15 +13,21 @@ from urllib.parse import parse_qsl
 import httpx
 
 from fencewatch.workitems.jobs.analysis.call_graph import ignores_key
+from fencewatch.workitems.jobs.classification.sdk import UNKNOWN_REQUEST
 from fencewatch.workitems.jobs.providers.api import Api
 from fencewatch.workitems.jobs.providers.paypal import PayPal
 from fencewatch.workitems.jobs.targets.sent_once import async_http, http
 
 _OF_THE_NETWORK = ("transport", "mounts", "proxy", "verify", "cert", "http2")
 _CONNECTING = "connection.connect_tcp.failed"  # the trace event that proves that nothing was sent
+_ADD_ONE = "Add one: `with ScriptedProvider(api) as provider: provider.reply(...)`."
 _SCRIPT = "_scripted_provider"
 
 type _Step = Callable[[], httpx.Response] | Exception | None  # None: forward the call
+
+
+class NoScript(BaseException):
+    """A job that a test calls directly has reached for its provider. It is no Exception, which the job might catch."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -65,7 +70,7 @@ class ScriptedProvider:
 
     def reply(self, json: Any = None, *, status: int = 200, **options: Any) -> Self:
         """Answer the next call with this JSON body. `options` go to httpx.Response, such as `headers` and `text`."""
-        respond = partial(httpx.Response, status, json=json, **options)
+        respond = partial(httpx.Response, status, json=json, request=UNKNOWN_REQUEST, **options)
         respond()  # a mistake shows here, and not as an error of the provider
         self._steps.append(respond)
         return self
@@ -128,7 +133,7 @@ class ScriptedProvider:
             self._unscripted.append(
                 AssertionError(
                     f"The job called {self._api._of_client['base_url']}, and no reply is scripted for that call."
-                    f" {self._seen()} Add one: `with ScriptedProvider(api) as provider: provider.reply(...)`."
+                    f" {self._seen()} {_ADD_ONE}"
                 )
             )
             raise self._unscripted[-1]
@@ -195,9 +200,10 @@ def _decoded(response: httpx.Response) -> httpx.Response:
     return httpx.Response(response.status_code, headers=headers, content=response.content)
 
 
-def guarded(api: Api) -> Api:
-    """Return `api` if a script answers its calls, and otherwise a copy of it whose every call fails the test."""
-    return api if _SCRIPT in vars(api) else ScriptedProvider(copy.copy(api)).__enter__()._api
+def require_script(api: Api) -> None:
+    """Raise NoScript unless a script answers the calls of `api`."""
+    if _SCRIPT not in vars(api):
+        raise NoScript(f"The job is about to call {api._of_client['base_url']}, and no reply is scripted. {_ADD_ONE}")
 
 
 @contextmanager

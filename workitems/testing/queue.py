@@ -2,16 +2,18 @@
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from dataclasses import astuple
+from datetime import datetime
+from typing import Any
 
 from fencewatch.workitems.errors import TenantNeeded, UnknownTenant
 from fencewatch.workitems.identifiers import check_tenant_id
 from fencewatch.workitems.jobs.producer import Call
-from fencewatch.workitems.jobs.stores import digest_of
 from fencewatch.workitems.onboarding.project.upgrade import TEST_TENANT
-from fencewatch.workitems.protocol import Answer, Enqueued
+from fencewatch.workitems.protocol import Answer, Enqueued, NewItem
 from fencewatch.workitems.states import State
 from fencewatch.workitems.testing import table
-from fencewatch.workitems.testing.item import KIND, Item
+from fencewatch.workitems.testing.item import KIND, Item, Payloads
 
 _WEBHOOK = "webhook"
 
@@ -22,6 +24,7 @@ class Queue:
     """The queue that `stand_in.current()` returns while a project's tests run."""
 
     def __init__(self) -> None:
+        self.payloads = Payloads()
         self.tenants: Sequence[str] | None = None  # None: every tenant that a test names exists
 
     def tenant_of(self, named: str | None) -> str:
@@ -37,21 +40,35 @@ class Queue:
 
     def submit(self, calls: Sequence[Call], tenant: str | None) -> list[Enqueued]:
         """Enqueue jobs inside the caller's transaction. See `producer.submit`."""
-        for call in calls:
-            digest_of(call.body)  # refuses a payload that is too large
         tenant = self.tenant_of(tenant)
-        return [self._submit(call, tenant) for call in calls]
+        items = [
+            Item.with_body(call.body, tenant_id=tenant, operation_id=call.operation_id, job_type=call.job_type)
+            for call in calls
+        ]
+        return [self._add(item, call.at) for item, call in zip(items, calls, strict=True)]
 
-    def _submit(self, call: Call, tenant: str) -> Enqueued:
-        item = Item(
-            tenant_id=tenant, operation_id=call.operation_id, job_type=call.job_type, payload=call.body.decode()
-        )
-        item.at = call.at.isoformat() if call.at else None
-        item.available_at = call.at.timestamp() if call.at else 0
-        outcome = Answer.ENQUEUED
-        if not item.add():
-            item = self.find(tenant, call.operation_id) or item
-            outcome = Answer.REPLAY if (item.job_type, item.body) == (call.job_type, call.body) else Answer.CONFLICT
+    def enqueue_many(self, new: Sequence[NewItem]) -> list[tuple[Any, ...]]:
+        """Enqueue operations whose payloads are in the store, and return the rows of the SQL function of this name."""
+        items = [
+            Item(
+                tenant_id=self.tenant_of(one.tenant_id),
+                operation_id=one.operation_id,
+                job_type=one.job_type,
+                payload_hash=one.payload_hash.hex(),
+                payload_ref=one.payload_ref,
+            )
+            for one in new
+        ]
+        return [astuple(self._add(item, one.available_at)) for item, one in zip(items, new, strict=True)]
+
+    def _add(self, new: Item, at: datetime | None) -> Enqueued:
+        if at is not None:
+            new.at, new.available_at = at.isoformat(), at.timestamp()
+        item, outcome = new, Answer.ENQUEUED
+        if not new.add():
+            item = self.find(new.tenant_id, new.operation_id) or new
+            is_same = (item.job_type, item.payload_hash) == (new.job_type, new.payload_hash)
+            outcome = Answer.REPLAY if is_same else Answer.CONFLICT
         return Enqueued(
             outcome=outcome, state=State(item.state), outcome_code=item.outcome_code, op_digest=item.op_digest
         )

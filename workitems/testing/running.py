@@ -20,6 +20,7 @@ from fencewatch.workitems.jobs import async_work
 from fencewatch.workitems.jobs.async_work import AsyncWork
 from fencewatch.workitems.jobs.payloads import canonical
 from fencewatch.workitems.jobs.producer import tenant_is
+from fencewatch.workitems.jobs.raised import ordinary
 from fencewatch.workitems.jobs.work import Work, kind_of
 from fencewatch.workitems.protocol import Write
 from fencewatch.workitems.states import State, Target
@@ -91,11 +92,11 @@ def make_work(job: Any, *, key: str = "1", tenant: str | None = None, payload: M
     `work.payload`.
     """
     definition = definition_of(job)
-    item = Item(
+    item = Item.with_body(
+        canonical({"version": max(definition.schema), **(payload or {})}),
         tenant_id=queue.tenant_of(tenant),
         operation_id=f"{definition.name}/{key}",
         job_type=definition.name,
-        payload=canonical({"version": max(definition.schema), **(payload or {})}).decode(),
     )
     work = InlineWork(item, definition)
     return _for_async(work) if definition.is_async else work
@@ -144,7 +145,8 @@ def _attempt(work: InlineWork) -> Exception | None:
                     returned = _call(work)
                 last = attempt.outcome(work, returned)
             write(work, last)
-        except Exception as error:  # noqa: BLE001 - `settle` handles every kind of failure
+        except (Exception, SystemExit) as raised:  # noqa: BLE001 - `settle` handles every kind of failure
+            error = ordinary(raised)
             is_no_error = error is work.call.error and provider_steps.is_asked_to_wait(work)
             with _as_in_autocommit():  # it may run the handler again
                 attempt.settle(error, work)

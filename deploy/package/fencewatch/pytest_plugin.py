@@ -5,6 +5,7 @@ fixture.
 """
 
 from collections.abc import Callable
+from typing import Any
 
 import pytest
 
@@ -17,3 +18,12 @@ def drill(request: pytest.FixtureRequest) -> Callable[[str], None]:
     from fencewatch.testing import drill_in_tests
 
     return drill_in_tests
+
+
+def pytest_terminal_summary(terminalreporter: Any) -> None:
+    """Show what tests of jobs could not check on SQLite. `run_jobs` prints that, but pytest hides a passed test's output."""
+    for report in terminalreporter.stats.get("passed", ()):
+        for line in getattr(report, "capstderr", "").splitlines():
+            if line.startswith("Fencewatch: on SQLite"):
+                terminalreporter.write_line(line)
+                return

@@ -18,7 +18,7 @@ def drill_in_tests(job_type: str) -> None:
     Call this from a `TransactionTestCase`, since the drill's workers see only committed data. They need Fencewatch's
     real tables and roles, so the test is skipped on SQLite, and without fencewatch.env.
     """
-    stand_in.required()
+    stand_in.require_test_database()
     if not can_install():
         raise SkipTest(f"{job_type} was not drilled: a drill needs PostgreSQL, and the roles of `fencewatch setup`.")
     install()

@@ -12,10 +12,10 @@ from fencewatch.workitems.conf import options
 from fencewatch.workitems.db import stand_in
 from fencewatch.workitems.errors import BadItem, Conflict
 from fencewatch.workitems.jobs import producer
-from fencewatch.workitems.onboarding.project.upgrade import TEST_TENANT
+from fencewatch.workitems.onboarding.project.upgrade import TEST_TENANT, run_here
 from fencewatch.workitems.protocol import Answer
 
-OTHER_TEST_TENANT = "fencewatch-drill-test"
+OTHER_TEST_TENANT = "fencewatch-drill-test"  # never chosen as the default tenant (jobs/submit.sql)
 _NOTHING = "{} enqueued nothing. Does `produce` call the code that enqueues, in this process?"
 
 
@@ -77,6 +77,8 @@ class ProducerTests:
     def test_tenants_with_the_same_ids_do_not_meet(self) -> None:
         """Check that the same business id in two tenants creates two operations."""
         self._takes("tenant")
+        if OTHER_TEST_TENANT in self.tenants and stand_in.uses_schema():
+            run_here("tenant", "add", OTHER_TEST_TENANT)  # it may be there already
         for tenant in self.tenants:
             assert {sent.answer for sent in self._sent(intent=1, tenant=tenant)} == {Answer.ENQUEUED}, (
                 "The second tenant's operation was taken for the first one's. Let `enqueue` get the tenant of the call."
@@ -88,7 +90,7 @@ class ProducerTests:
 
     def _sent(self, *, intent: int, **more: Any) -> list[Sent]:
         if not options.is_own_project():
-            stand_in.required()
+            stand_in.require_test_database()
         if "tenant" in inspect.signature(self.produce).parameters:
             more.setdefault("tenant", self.tenants[0])
         with sent() as seen, suppress(Conflict, BadItem):

@@ -30,7 +30,7 @@ def after_migrate(*, using: str, verbosity: int = 1, **ignored: Any) -> None:
         return
     if queue := stand_in.current():
         queue.clear()
-    elif not stand_in.in_tests() and can_install():
+    elif (stand_in.in_test_database() or not stand_in.in_tests()) and can_install():
         if verbosity:
             sys.stdout.write("  Bringing the tables of Fencewatch up to date ...\n")
         install()
@@ -84,4 +84,6 @@ def run_here(*command: str) -> subprocess.CompletedProcess[str]:
 def _is_test_database(connection: Any) -> bool:
     """Return whether the connection points to a database created by Django's test runner."""
     name = connection.settings_dict["NAME"]
-    return bool(stand_in.current() or name == connection.settings_dict["TEST"].get("NAME") or name.startswith("test_"))
+    return bool(
+        stand_in.in_test_database() or name == connection.settings_dict["TEST"].get("NAME") or name.startswith("test_")
+    )

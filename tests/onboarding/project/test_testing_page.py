@@ -1,0 +1,50 @@
+"""The page `docs/guides/testing.md`, followed by the shop of `docs/start/your-project.md` on a server without roles."""
+
+import shutil
+from pathlib import Path
+
+import pytest
+
+from tests.fixtures.processes import ROOT
+from tests.onboarding.project.shop import YOUR_PROJECT, Server, Shop, make_shop
+
+pytestmark = [pytest.mark.programs, pytest.mark.xdist_group("project")]
+
+PYTEST = ("python", "-m", "pytest", "-q", "--ds", "shop.settings", "-W", "error")
+DRILL = "def test_drill(drill):\n    drill('billing.pay_back')\n"
+
+
+def follow_the_page(folder: Path, server: Server, programs: Path) -> Shop:
+    shop = make_shop(folder / "shop", server=server, programs=programs)
+    for page in (YOUR_PROJECT, ROOT / "docs/guides/testing.md"):
+        shop.write_files(page, payments="http://127.0.0.1:9")
+    (shop.folder / "billing/tests/__init__.py").touch()
+    with (shop.folder / "shop/settings.py").open("a") as settings:
+        settings.write('INSTALLED_APPS += ["fencewatch"]\n')
+    return shop
+
+
+def test_with_the_newest_django_and_its_runner(tmp_path: Path, server: Server, newest: Path) -> None:
+    shop = follow_the_page(tmp_path, server, newest)
+    assert "Ran 4 tests" in shop.run("python", "manage.py", "test", "billing")
+
+
+def test_with_the_oldest_django_and_pytest(tmp_path: Path, server: Server, oldest: Path) -> None:
+    shop = follow_the_page(tmp_path, server, oldest)
+    (shop.folder / "billing/tests/test_drills.py").write_text(DRILL)
+    said = shop.run(*PYTEST, "-rs", "billing/tests")
+    assert "5 passed, 1 skipped" in said
+    assert "a drill needs PostgreSQL, and the roles of `fencewatch setup`" in said
+
+
+@pytest.mark.long
+def test_all_cases_with_the_oldest_django(tmp_path: Path, server: Server, oldest: Path) -> None:
+    shop = follow_the_page(tmp_path, server, oldest)
+    shutil.copy(ROOT / "tests/testing/shop/jobs.py", shop.folder / "billing/jobs.py")
+    shutil.copy(ROOT / "tests/testing/shop/cases.py", shop.folder / "billing/cases.py")
+    shop.run("python", "manage.py", "test", "billing.cases", "--parallel", "2")
+    for _ in range(2):
+        shop.run(*PYTEST, "--no-migrations", "--reuse-db", "billing/cases.py")
+    with (shop.folder / "shop/settings.py").open("a") as settings:
+        settings.write('DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}}\n')
+    assert "on SQLite, tests cannot check" in shop.run(*PYTEST, "billing/cases.py")

@@ -1,0 +1,151 @@
+"""`run_jobs` and the stand-in queue give the answers that the real worker and the real schema give."""
+
+from collections.abc import Iterator
+from contextlib import contextmanager, nullcontext
+from datetime import timedelta
+from unittest import mock
+
+import httpx
+import pytest
+from django.db import connections
+from django.db.utils import ConnectionHandler
+from django.test import override_settings
+
+from fencewatch import Api, InputRefused, Terminal, job
+from fencewatch.testing import ScriptedProvider, run_jobs
+from fencewatch.workitems import protocol
+from fencewatch.workitems.db import stand_in
+from fencewatch.workitems.jobs.job_type_table import sync
+from fencewatch.workitems.jobs.registry import job_types
+from fencewatch.workitems.testing.queue import queue
+from fencewatch.workitems.worker.runner import run_one
+from tests.factories.api_jobs import pays, pays_async
+from tests.factories.items import let_leases_run_out, row
+from tests.factories.jobs import make_due
+from tests.factories.payment_provider import answer, hang_up
+
+pytestmark = pytest.mark.usefixtures("own_job_types")
+
+LOST = "lost"
+PAID, PENDING = (200, {"id": "re_1", "status": "succeeded"}), (200, {"id": "re_1", "status": "pending"})
+FAILED, REFUSED = (200, {"id": "re_1", "status": "failed"}), (422, {})
+MISSING, LIMITED, BROKEN, NO_LOGIN = (404, {}), (429, {}), (500, {}), (401, {})
+REMEMBERS = {"remembers_keys": timedelta(days=1)}
+BY_KEY, BY_REFERENCE = {"look_up": "/payments/{key}", **REMEMBERS}, {"look_up": "/payments/{reference}", **REMEMBERS}
+# The options of the Api, and for each attempt the provider's answers.
+CALLS = {
+    "paid": ({}, [[PAID]]),
+    "refused": ({}, [[REFUSED]]),
+    "lost, no promise": ({}, [[LOST]]),
+    "lost, then paid": (REMEMBERS, [[LOST], [PAID]]),
+    "lost, then refused": (REMEMBERS, [[LOST], [REFUSED]]),
+    "always broken": (REMEMBERS, [[BROKEN], [BROKEN], [BROKEN], []]),
+    "never signed in": ({}, [[NO_LOGIN], [NO_LOGIN], [NO_LOGIN]]),
+    "lost, then never signed in": (REMEMBERS, [[LOST], [NO_LOGIN], [NO_LOGIN]]),
+    "limited": ({}, [[LIMITED], [LIMITED], [LIMITED], [LIMITED], [PAID]]),
+    "lost and found": (BY_KEY, [[LOST, PAID]]),
+    "lost and missing": (BY_KEY, [[LOST, MISSING], [MISSING, PAID]]),
+    "pending, then paid": (BY_REFERENCE, [[PENDING], [PENDING], [PAID]]),
+    "pending, then failed": (BY_REFERENCE, [[PENDING], [FAILED]]),
+    "pending, no lookup": ({}, [[PENDING], []]),
+}
+
+
+@contextmanager
+def in_a_project_test() -> Iterator[None]:
+    connections["shop"] = ConnectionHandler({"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}})[
+        "default"
+    ]
+    connections["shop"].alias = "shop"
+    try:
+        with override_settings(DATABASE="shop"), mock.patch.object(stand_in, "in_test_database", return_value=True):
+            yield
+    finally:
+        connections["shop"].connection.close()
+        del connections["shop"]
+
+
+@pytest.fixture
+def compare(bank, superuser, tenants):
+    """Take a job through the same steps in both worlds, and return what both answered. A step may be a webhook."""
+    tenant = tenants[0]
+
+    def really(made, answers):
+        bank.answers += [hang_up if one == LOST else answer(*one) for one in answers]
+        superuser.execute("UPDATE rate_limit SET until = clock_timestamp()")
+        let_leases_run_out(superuser)
+        protocol.sweep()
+        make_due(superuser)
+        run_one(made.definition)
+        assert bank.answers == []
+        found = row(tenant, "shop.pay/1")
+        return found["state"], found["outcome_code"], found["attempts"]
+
+    def inline(made, answers):
+        with ScriptedProvider(made.definition.api) if answers else nullcontext() as provider:
+            for one in answers:
+                provider.raise_error(httpx.RemoteProtocolError("")) if one == LOST else provider.reply(
+                    one[1], status=one[0]
+                )
+            run_jobs(scheduled=True, raises=False)
+        found = queue.find(tenant, "shop.pay/1")
+        return found.state, found.outcome_code, found.attempts
+
+    def follow(made, steps, run):
+        seen = [made.enqueue(key="1", tenant=tenant).outcome]
+        seen += [made.settle(tenant=tenant, **step) if isinstance(step, dict) else run(made, step) for step in steps]
+        again = made.enqueue(key="1", tenant=tenant)
+        return [*seen, (again.outcome, again.state, again.outcome_code)]
+
+    def both(function, steps, **options):
+        made = job(name="shop.pay", owner="billing", **options)(function)
+        sync(job_types())
+        real = follow(made, steps, really)
+        with in_a_project_test():
+            assert follow(made, steps, inline) == real
+        return real
+
+    return both
+
+
+@pytest.mark.parametrize("case", CALLS)
+def test_a_call_to_a_provider(compare, bank, case):
+    options, steps = CALLS[case]
+    compare(pays, steps, api=Api(bank.url, **options), max_attempts=3)
+
+
+@pytest.mark.parametrize("case", ["lost and found", "pending, then paid"])
+def test_a_call_of_an_async_job(compare, bank, case):
+    options, steps = CALLS[case]
+    assert compare(pays_async, steps, api=Api(bank.url, **options))[-1] == ("replay", "succeeded", "done")
+
+
+@pytest.mark.parametrize("options", [{}, {"same_database": True, "max_attempts": 2}], ids=["once", "same database"])
+@pytest.mark.parametrize("error", [ValueError(), ImportError(), Terminal("no_stock"), InputRefused("odd")], ids=repr)
+def test_a_job_that_raises(compare, options, error):
+    def raises(work):
+        raise error
+
+    compare(raises, [[], [], []], **options)
+
+
+def webhook(result, **names):
+    return {"result": result, **names}
+
+
+@pytest.mark.parametrize(
+    "steps",
+    [
+        [
+            *(webhook("succeeded", key="1"), webhook("succeeded", key="2"), [PENDING]),
+            *(webhook("failed", key="1", reference="re_2"), webhook("succeeded", reference="re_1")),
+            *(webhook("succeeded", key="1"), webhook("failed", key="1")),
+        ],
+        [webhook("failed", reference="re_1", code="declined"), [PENDING]],
+        [webhook("failed", reference="re_1"), webhook("succeeded", reference="re_1"), [PENDING]],
+        [[LOST], webhook("succeeded", key="1", reference="re_1"), webhook("succeeded", reference="re_1")],
+    ],
+    ids=["pending", "early", "early and contradicted", "unknown"],
+)
+def test_webhooks(compare, bank, steps):
+    compare(pays, steps, api=Api(bank.url))
