@@ -19,7 +19,7 @@ WITHOUT_ROW_SECURITY = {
     *("archive_round", "retention_rule", "retention_round", "history_part", "history_round", "held_snapshot"),
     *("decided", "erased_tenant", "owed_erasure", "parcel_key", "shared_hold"),
     *("deleted_key", "early_webhook", "key_namespace", "rate_limit", "epoch", "server_run"),
-    *("counted", "duration_total", "event_total"),
+    *("counted", "duration_total", "event_total", "job_name"),
 }
 OURS = "n.nspname IN ('public', 'fencewatch')"
 TABLES = f"FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE {OURS}"

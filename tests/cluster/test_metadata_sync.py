@@ -35,6 +35,7 @@ def test_all_that_main_decides_reaches_a_database_that_was_away_by_the_keeper_al
         tenancy.allow_worker(role="fencewatch_worker", tenant_id="tenant-far")
         tenancy.install_context_key(key=bytes(32))
         main.execute("INSERT INTO replaced_task VALUES ('test.job', 'task', '{}', '{}')")
+        call("owner", "remember_job", JOB_TYPE, ["test.former"], '{"notify": "false"}')
         main.execute("INSERT INTO drill VALUES (gen_random_uuid(), 'kill', 'test.job', 'test', true, '', '', now())")
         call("owner", "confirm_by_command", json.dumps([{"job_type": JOB_TYPE, "kind": "owner", "says": "Ada"}]), 3)
         call_command("retention", "set", "payload", "--days=30", "--reason=less")

@@ -12,10 +12,12 @@ from django.urls import reverse
 from fencewatch.dashboard.people.access import operator_context
 from fencewatch.workitems.db.tenancy import add_tenant, take_right
 from fencewatch.workitems.identifiers import full, item_digest, show
+from fencewatch.workitems.jobs.job_type_table import sync
 from fencewatch.workitems.operations.search import MOST, Searched, mask, search
 from tests.factories.audit_log import as_superuser_without_guards
 from tests.factories.items import add_job_type, enqueue, guard_off
 from tests.factories.people import add_person, signed_in
+from tests.factories.releases import Release
 from tests.factories.searches import RAW, search_as
 from tests.fixtures.threads import AtOnce
 
@@ -105,6 +107,13 @@ def test_a_job_is_found_by_the_key_that_it_was_enqueued_with(ada: Any, tenants: 
     add_job_type("billing.refund")
     found = [enqueue(tenant, "billing.refund/refund-7").op_digest for tenant in tenants]
     assert search_as(ada, "refund-7").digests == (found[0],)
+
+
+def test_a_renamed_job_is_found_by_its_key(ada: Any, tenants: tuple[str, str]) -> None:
+    renamed = Release(tenants[0], lambda work: None, "shop.b", former_names=["shop.a"])
+    sync({"shop.b": renamed.job.definition})  # the name in the item's id is not registered
+    digest = renamed.job.enqueue(tenant=tenants[0], key="refund-7").op_digest
+    assert search_as(ada, "refund-7").digests == (digest,)
 
 
 def test_a_person_may_search_thirty_times_a_minute(ada: Any, digests: tuple[bytes, bytes], superuser: Any) -> None:

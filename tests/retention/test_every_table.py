@@ -30,7 +30,7 @@ NOT_OF_TENANTS = {
     *("archive_round", "sign_in_limit", "history_part", "history_round", "held_snapshot"),
     *("team_member", "teams_decide", "this_database", "turn", "verb_right", "worker_presence"),
     *("decided", "parcel_key", "shared_hold"),
-    *("deleted_key", "early_webhook", "key_namespace", "rate_limit", "epoch", "server_run"),
+    *("deleted_key", "early_webhook", "key_namespace", "rate_limit", "epoch", "server_run", "job_name"),
     *("twin_search", "shadow_application", "shadow_finding", "shadow_period", "shadow_task"),
     *("check_round", "control_check", "drill", "probe", "statement"),
 }

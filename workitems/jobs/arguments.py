@@ -19,9 +19,8 @@ def body_of(function: Callable[..., Any], given: Mapping[str, Any], *, name: str
         signature.bind(None, **given)
     except TypeError as error:
         raise BadItem(f"{name} does not take these arguments: {error}.") from None
-    # Fill in defaults, so that omitting an argument gives the same payload as passing its default.
-    defaults = {p.name: p.default for p in signature.parameters.values() if p.default is not p.empty}
-    arguments = {**defaults, **given}
+    # No defaults are filled in, because a worker of the previous release may not know the argument (see repeats.py).
+    arguments = given
     try:
         return canonical({"version": VERSION, **arguments})
     except BadItem:

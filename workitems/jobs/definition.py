@@ -10,6 +10,7 @@ from inspect import iscoroutinefunction
 from typing import Any
 
 from fencewatch.workitems.jobs.analysis.call_graph import Reach, reach_of
+from fencewatch.workitems.jobs.arguments import defaults_of
 from fencewatch.workitems.jobs.payloads import JsonSchema
 from fencewatch.workitems.states import SideEffect, Target
 
@@ -96,6 +97,12 @@ class JobType:
     def names(self) -> tuple[str, ...]:
         """Return the job type's name, followed by its former names."""
         return (self.name, *self.former_names)
+
+    @cached_property
+    def defaults(self) -> Mapping[str, str]:
+        """Return the canonical JSON of each default of a `@job` function's arguments."""
+        function = getattr(self.handler, "function", None)
+        return {} if function is None else defaults_of(function)
 
     @cached_property
     def is_async(self) -> bool:

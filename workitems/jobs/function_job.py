@@ -52,8 +52,14 @@ class Job:
         """
         if key in ("", None):
             raise BadItem("key must name the business intent, such as refund-17.")
-        name = self.definition.name
-        call = Call(operation_id=f"{name}/{key}", job_type=name, body=self.body(arguments), at=at)
+        call = Call(
+            operation_id=f"{self.definition.name}/{key}",
+            job_type=self.definition.name,
+            body=self.body(arguments),
+            at=at,
+            former_names=self.definition.former_names,
+            defaults=self.definition.defaults,
+        )
         (answer,) = submit([call], tenant=tenant)
         if answer.outcome == Answer.CONFLICT:
             raise Conflict
@@ -80,7 +86,7 @@ class Job:
 
         Raises: BadItem for invalid arguments; the tenant and database errors of `enqueue`.
         """
-        return webhooks.settle(self.definition.name, result, key=key, reference=reference, tenant=tenant, code=code)
+        return webhooks.settle(self.definition.names, result, key=key, reference=reference, tenant=tenant, code=code)
 
     async def asettle(self, result: Literal["succeeded", "failed"], **arguments: Any) -> Settled:
         """Finish a sent job from async code. See `settle`."""

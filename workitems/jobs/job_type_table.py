@@ -12,6 +12,7 @@ from fencewatch.workitems.db.audit_context import audit_context
 from fencewatch.workitems.db.statements import fetch_all, fetch_value
 from fencewatch.workitems.errors import JobTypesDiffer
 from fencewatch.workitems.jobs.definition import JobType
+from fencewatch.workitems.jobs.names import remember
 from fencewatch.workitems.jobs.sql import SQL
 
 log = logging.getLogger(__name__)
@@ -59,6 +60,7 @@ def sync(job_types: Mapping[str, JobType], *, reason: str = "", using: str = "ow
     """
     refused = []
     with audit_context(reason=reason, using=using):
+        remember(job_types.values(), using=using)
         found = difference(job_types, using=using)
         # `drops_repeats` is not in the fingerprint, so API jobs are always sent. The database skips unchanged rows.
         with_api = [name for name in found.unchanged if job_types[name].api is not None]

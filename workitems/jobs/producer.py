@@ -1,10 +1,11 @@
 """Enqueueing of jobs from application code, on the application's own database connection."""
 
 import inspect
-from collections.abc import Callable, Iterator, Sequence
+import json
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from contextvars import ContextVar
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime
 from functools import cache, partial
 from typing import Any
@@ -15,18 +16,21 @@ from django.utils.module_loading import import_string
 
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.db import stand_in
-from fencewatch.workitems.errors import FencewatchError, LivesElsewhere, NotSetUp, TenantNeeded, UnknownTenant
+from fencewatch.workitems.errors import BadItem, FencewatchError, LivesElsewhere, NotSetUp, TenantNeeded, UnknownTenant
 from fencewatch.workitems.identifiers import check_operation_id, check_tenant_id
 from fencewatch.workitems.jobs import routes
-from fencewatch.workitems.jobs.stores import PostgresPayloads, digest_of, payload_store
+from fencewatch.workitems.jobs.payloads.storage import OTHER_BYTES
+from fencewatch.workitems.jobs.repeats import spellings
+from fencewatch.workitems.jobs.stores import PayloadStore, PostgresPayloads, digest_of, payload_store
 from fencewatch.workitems.protocol import Answer, Enqueued
 from fencewatch.workitems.protocol.enqueue import binary_cursor, check_time
 from fencewatch.workitems.states import State
 from fencewatch.workitems.telemetry import traces
 
 _SUBMIT = (
-    "SELECT outcome, state, outcome_code, op_digest FROM fencewatch.submit("
-    "%b::text, %b::text[], %b::bytea[], %b::text[], %b::timestamptz[], %b::bytea[], %b::text)"
+    "SELECT outcome, state, outcome_code, op_digest, defaults::text FROM fencewatch.submit_calls("
+    "%b::text, %b::text[], %b::bytea[], %b::text[], %b::timestamptz[], %b::bytea[], %b::text,"
+    " %b::text[], %b::text, %b::text, %b::bytea[])"
 )
 _ERRORS: dict[str, type[FencewatchError]] = {
     "FW001": UnknownTenant,
@@ -43,12 +47,17 @@ _request: ContextVar[Any] = ContextVar("fencewatch_request", default=None)
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Call:
-    """One job to enqueue: its operation id, job type and payload bytes."""
+    """One job to enqueue: its operation id, job type and payload bytes.
+
+    The id of a renamed job, `job type/key`, may be stored with another of the job's names (names.sql).
+    """
 
     operation_id: str
     job_type: str
     body: bytes
     at: datetime | None = None
+    former_names: tuple[str, ...] = ()
+    defaults: Mapping[str, str] = field(default_factory=dict)  # the canonical JSON of each argument's default
 
 
 def submit(calls: Sequence[Call], *, tenant: str | None, using: str | None = None) -> list[Enqueued]:
@@ -61,6 +70,8 @@ def submit(calls: Sequence[Call], *, tenant: str | None, using: str | None = Non
     """
     for call in calls:
         check_operation_id(call.operation_id)
+        for name in call.former_names:
+            check_operation_id(name + call.operation_id.removeprefix(call.job_type))
         check_time(call.at, name="at")
     tenant = present_tenant(tenant)
     if queue := stand_in.current():
@@ -95,33 +106,62 @@ def database_of(tenant: str) -> str:
 
 
 def _submit(calls: Sequence[Call], tenant: str | None, alias: str) -> list[Enqueued]:
-    bodies: list[bytes | None] = [call.body for call in calls]
     store = payload_store(alias)
-    if not isinstance(store, PostgresPayloads):
+    has_bodies = isinstance(store, PostgresPayloads)
+    references = [call.operation_id for call in calls]
+    if not has_bodies:
         ((tenant,),) = ask("SELECT fencewatch.tenant_of(%b::text)", [tenant], using=alias)
-        for call in calls:
-            store.put(tenant_id=str(tenant), payload_ref=call.operation_id, body=call.body)
-        bodies = [None] * len(calls)
-    job_types = [call.job_type for call in calls]
-    with traces.enqueue(job_types) as span:
-        rows = ask(
-            _SUBMIT,
-            [
+        references = [_upload(call, store, str(tenant)) for call in calls]
+    with traces.enqueue([call.job_type for call in calls]) as span:
+
+        def send(some: Sequence[Call], stored_as: list[str], same_hashes: list[bytes] | None) -> list[tuple[Any, ...]]:
+            parameters = [
                 tenant,
-                [call.operation_id for call in calls],
-                [digest_of(call.body) for call in calls],
-                job_types,
-                [call.at for call in calls],
-                bodies,
+                [call.operation_id for call in some],
+                [digest_of(call.body) for call in some],
+                [call.job_type for call in some],
+                [call.at for call in some],
+                [call.body if has_bodies else None for call in some],
                 traces.traceparent(span),
-            ],
-            using=alias,
-        )
+                stored_as,
+                _json({call.job_type: call.former_names for call in some if call.former_names}),
+                _json({call.job_type: dict(call.defaults) for call in some if call.defaults}),
+                same_hashes,
+            ]
+            return ask(_SUBMIT, parameters, using=alias)
+
+        rows = []
+        for call, reference, row in zip(calls, references, send(calls, references, None), strict=True):
+            *answer, defaults = row
+            if defaults is not None:  # the database has only a hash to compare the call with
+                ((*answer, _),) = send([call], [reference], spellings(call.body, json.loads(defaults)))
+            rows.append(tuple(answer))
         traces.answered(span, rows)
     return [
         Enqueued(outcome=Answer(outcome), state=State(state), outcome_code=code, op_digest=bytes(digest))
         for outcome, state, code, digest in rows
     ]
+
+
+def _json(by_job_type: Mapping[str, Any]) -> str | None:
+    return json.dumps(by_job_type) if by_job_type else None
+
+
+def _upload(call: Call, store: PayloadStore, tenant: str) -> str:
+    """Put a call's payload into an external store, and return its reference.
+
+    If the usual reference holds other bytes, use another. Only the database can tell whether this is a conflict: the
+    bytes may spell the same call, or be left from a transaction that rolled back.
+    """
+    reference = call.operation_id
+    try:
+        store.put(tenant_id=tenant, payload_ref=reference, body=call.body)
+    except BadItem as error:
+        if str(error) != OTHER_BYTES:
+            raise
+        reference += f"#{digest_of(call.body).hex()[:32]}"
+        store.put(tenant_id=tenant, payload_ref=reference, body=call.body)
+    return reference
 
 
 def tenant_is(tenant_id: str) -> AbstractContextManager[None]:

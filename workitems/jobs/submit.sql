@@ -48,24 +48,150 @@ BEGIN
     RETURN tenants[1];
 END $$;
 
--- Enqueue jobs, and store each payload under its operation id. A null body is in another store. The results are those
--- of enqueue_many (protocol/enqueue.sql). `trace` is the caller's traceparent.
+-- Return what is known of an operation, from its item or else its tombstone. No row: it is new.
+CREATE OR REPLACE FUNCTION fencewatch.known_operation(of_tenant text, of_operation text)
+RETURNS TABLE (job_type text, payload_hash bytea, payload_ref text, state text, outcome_code text)
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off ROWS 1 AS $$
+BEGIN
+    RETURN QUERY SELECT w.job_type, w.payload_hash, w.payload_ref, w.state, w.outcome_code FROM fencewatch.items() w
+                  WHERE w.tenant_id = of_tenant AND w.operation_id = of_operation;
+    IF NOT FOUND THEN
+        RETURN QUERY SELECT b.job_type, b.payload_hash, NULL::text, b.state, b.outcome_code
+                       FROM fencewatch.tombstone_of(of_tenant, of_operation) b;
+    END IF;
+END $$;
+
+-- Return the operation id and the job type under which to enqueue a call of a renamed job (names.sql).
+--
+-- The id is that of an earlier call with this key, under whichever name, or else has the job's prefix. The job type is
+-- the caller's, once a worker has registered the rename. Until then it is that of the running code, which knows no
+-- other, and whose workers and rules are in place.
+CREATE OR REPLACE FUNCTION fencewatch.renamed_call(
+    of_tenant text, of_hash bytea, former text[], INOUT operation text, INOUT of_type text)
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    names text[] := fencewatch.names_of(of_type, former);
+    registered text[] := fencewatch.registered_names(names);
+    key text := substr(operation, char_length(of_type) + 1);
+BEGIN
+    IF starts_with(operation, of_type || '/') THEN
+        operation := coalesce((SELECT n.name
+                                 FROM unnest(names) WITH ORDINALITY AS n (name, place)
+                                CROSS JOIN LATERAL fencewatch.known_operation(of_tenant, n.name || key) k
+                                -- There are two if a release renamed the job without saying so.
+                                ORDER BY k.payload_hash = of_hash DESC, n.place
+                                LIMIT 1), names[1]) || key;
+    END IF;
+    IF of_type <> ALL (registered) OR NOT names <@ fencewatch.names_of(of_type) THEN
+        of_type := coalesce(registered[1], names[1]);
+    END IF;
+END $$;
+
+-- Return whether two payloads are equal once the defaults, which are JSON texts, are filled in. Null: a payload is
+-- missing, or is no JSON that PostgreSQL reads.
+CREATE OR REPLACE FUNCTION fencewatch.is_same_call(one bytea, other bytea, defaults jsonb) RETURNS boolean
+LANGUAGE plpgsql STABLE STRICT SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    usual jsonb;
+BEGIN
+    usual := (SELECT jsonb_object_agg(d.key, d.value::jsonb) FROM jsonb_each_text(defaults) d);
+    RETURN usual || convert_from(one, 'UTF8')::jsonb = usual || convert_from(other, 'UTF8')::jsonb;
+EXCEPTION WHEN data_exception OR feature_not_supported THEN
+    RETURN NULL;
+END $$;
+
+-- Enqueue jobs, and store each payload under its reference. A null body is in another store. The results are those of
+-- enqueue_many (protocol/enqueue.sql). `trace` is the caller's traceparent.
+--
+-- `former_names` and `new_defaults` are JSON objects with an entry for each job type that has any. A call is a replay
+-- if it differs from the stored one only in the job's name, or in omitting an argument that the other passes with its
+-- default. For an argument to which the caller gives no default, the one that the database remembers counts.
+--
+-- That comparison needs both payloads. Without them, the result is a conflict that is not yet recorded, and has the
+-- `defaults`. The caller then repeats the call with `same_hashes`, those of its other spellings (repeats.py).
+CREATE OR REPLACE FUNCTION fencewatch.submit_calls(
+    of_tenant text, new_operations text[], new_hashes bytea[], new_types text[], not_before timestamptz[],
+    bodies bytea[], trace text, new_refs text[], former_names text, new_defaults text, same_hashes bytea[])
+RETURNS TABLE (place bigint, outcome text, state text, outcome_code text, op_digest bytea, defaults jsonb)
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan AS $$
+DECLARE
+    tenant text := fencewatch.tenant_of(of_tenant);
+    size int[] := ARRAY[cardinality(new_operations)];
+    operations text[] := new_operations;
+    types text[] := new_types;
+    former jsonb := former_names::jsonb;
+    noted text := coalesce(current_setting('fencewatch.conflicts', true), '');
+    names text[];
+    known record;
+    is_same boolean;
+BEGIN
+    IF size = '{0}' THEN
+        RETURN;
+    END IF;
+    IF former IS NOT NULL
+       OR EXISTS (SELECT FROM fencewatch.job_name n WHERE n.name = ANY (new_types) AND n.prefix IS NOT NULL) THEN
+        SELECT array_agg(r.operation ORDER BY c.number), array_agg(r.of_type ORDER BY c.number) INTO operations, types
+          FROM unnest(new_operations, new_hashes, new_types) WITH ORDINALITY AS c (operation, hash, job_type, number)
+         CROSS JOIN LATERAL fencewatch.renamed_call(tenant, c.hash,
+                                                    ARRAY(SELECT jsonb_array_elements_text(former -> c.job_type)),
+                                                    c.operation, c.job_type) r;
+    END IF;
+    -- With this count note_conflict records nothing, until the loop has looked at each conflict.
+    PERFORM set_config('fencewatch.conflicts', '1000000', true);
+    FOR place, outcome, state, outcome_code, op_digest IN
+        SELECT t.place, t.outcome, t.state, t.outcome_code, t.op_digest
+          FROM fencewatch.take_in(array_fill(tenant, size), operations, new_hashes, new_refs, types, not_before, bodies,
+                                  NULL, NULL, CASE WHEN trace IS NOT NULL THEN array_fill(trace, size) END) t
+         ORDER BY t.place
+    LOOP
+        IF place = 1 THEN
+            PERFORM set_config('fencewatch.conflicts', noted, true);
+        END IF;
+        defaults := NULL;
+        IF outcome = 'conflict' THEN
+            names := fencewatch.names_of(new_types[place],
+                                         ARRAY(SELECT jsonb_array_elements_text(former -> new_types[place])));
+            SELECT * INTO known FROM fencewatch.known_operation(tenant, operations[place]);
+            state := known.state;
+            outcome_code := known.outcome_code;
+            is_same := false;
+            IF known.job_type = ANY (names) THEN
+                defaults := coalesce((SELECT jsonb_object_agg(d.key, d.value ORDER BY n.name = new_types[place], n.name)
+                                        FROM fencewatch.job_name n, jsonb_each(n.defaults) d
+                                       WHERE n.name = ANY (names)), '{}')
+                            || coalesce(new_defaults::jsonb -> new_types[place], '{}');
+                is_same := known.payload_hash = ANY (same_hashes || ARRAY[new_hashes[place], ''])   -- '': erased
+                    OR defaults <> '{}'
+                       AND fencewatch.is_same_call((SELECT p.body FROM fencewatch.payload p
+                                                     WHERE p.tenant_id = tenant AND p.payload_ref = known.payload_ref
+                                                       AND sha256(p.body) = known.payload_hash),
+                                                   bodies[place], defaults);
+            END IF;
+            IF is_same IS NOT NULL OR same_hashes IS NOT NULL THEN
+                defaults := NULL;
+                outcome := CASE WHEN is_same THEN 'replay'
+                                ELSE fencewatch.note_conflict(tenant, operations[place], new_hashes[place]) END;
+            END IF;
+        END IF;
+        RETURN NEXT;
+    END LOOP;
+END $$;
+
+-- Enqueue jobs, and store each payload under its operation id. Releases up to schema 6 call this, with all defaults
+-- filled in.
 CREATE OR REPLACE FUNCTION fencewatch.submit(
     of_tenant text, new_operations text[], new_hashes bytea[], new_types text[], not_before timestamptz[],
     bodies bytea[], trace text DEFAULT NULL)
 RETURNS TABLE (place bigint, outcome text, state text, outcome_code text, op_digest bytea)
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT t.place, t.outcome, t.state, t.outcome_code, t.op_digest
-      FROM fencewatch.take_in(array_fill(fencewatch.tenant_of(of_tenant), ARRAY[cardinality(new_operations)]),
-                              new_operations, new_hashes, new_operations, new_types, not_before, bodies,
-                              NULL, NULL,
-                              CASE WHEN trace IS NOT NULL
-                                   THEN array_fill(trace, ARRAY[cardinality(new_operations)]) END) t
+      FROM fencewatch.submit_calls(of_tenant, new_operations, new_hashes, new_types, not_before, bodies, trace,
+                                   new_operations, NULL, NULL, '{}') t
      ORDER BY t.place
 $$;
 
 GRANT EXECUTE ON FUNCTION fencewatch.takes_work(text), fencewatch.holds_payload(text, text, bytea)
     TO fencewatch_worker;
-GRANT EXECUTE ON FUNCTION fencewatch.tenant_of(text),
+GRANT EXECUTE ON FUNCTION fencewatch.tenant_of(text), fencewatch.submit_calls,
     fencewatch.submit(text, text[], bytea[], text[], timestamptz[], bytea[], text)
     TO fencewatch_producer, fencewatch_worker;

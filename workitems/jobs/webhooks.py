@@ -1,6 +1,7 @@
 """Settling of jobs from provider webhooks, on the application's own database connection."""
 
 import logging
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Literal
 
@@ -17,7 +18,8 @@ from fencewatch.workitems.states import State
 log = logging.getLogger(__name__)
 
 _SETTLE = (
-    "SELECT outcome, because, state FROM fencewatch.settle(%b::text, %b::text, %b::text, %b::text, %b::text, %b::text)"
+    "SELECT outcome, because, state"
+    " FROM fencewatch.settle_job(%b::text, %b::text, %b::text, %b::text, %b::text, %b::text, %b::text[])"
 )
 _ENDS = {
     "succeeded": (State.SUCCEEDED, "settled_by_webhook"),
@@ -41,9 +43,10 @@ class Settled:
 
 
 def settle(
-    job_type: str, result: str, *, key: str | None, reference: str | None, tenant: str | None, code: str | None
+    names: Sequence[str], result: str, *, key: str | None, reference: str | None, tenant: str | None, code: str | None
 ) -> Settled:
-    """Apply a webhook's result to an item of this job type. See `Job.settle`."""
+    """Apply a webhook's result to an item of the job type with these `names`, the present one first. See `Job.settle`."""
+    job_type, *former = names
     if result not in _ENDS:
         raise BadItem('a webhook settles a job as "succeeded" or "failed".')
     if not (key or reference):
@@ -61,7 +64,9 @@ def settle(
     if queue := stand_in.current():
         rows = [queue.settle(*arguments)]
     else:
-        rows = routes.send(tenant, lambda alias: ask(_SETTLE, arguments, using=alias), using=options.DATABASE)
+        rows = routes.send(
+            tenant, lambda alias: ask(_SETTLE, [*arguments, former], using=alias), using=options.DATABASE
+        )
     ((outcome, because, state_now),) = rows
     if because:
         log.warning("a webhook for %s was refused: %s", job_type, because)

@@ -19,30 +19,31 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = o
      WHERE w.state = 'unknown' AND w.closed AND w.job_type = of_type AND w.tenant_digest = t.tenant_digest
 $$;
 
--- Find the operations of a tenant and job type that have this reference. A reference from before schema 3 does not name
--- its operation, and is found only while its item is claimed or unknown.
-CREATE OR REPLACE FUNCTION fencewatch.with_reference(t fencewatch.tenant, of_type text, of_reference text)
+-- Find the operations of a tenant and job that have this reference. A reference from before schema 3 does not name its
+-- operation, and is found only while its item is claimed or unknown. `names` are the job's names (names.sql).
+CREATE OR REPLACE FUNCTION fencewatch.with_reference(t fencewatch.tenant, names text[], of_reference text)
 RETURNS text[]
 LANGUAGE sql STABLE STRICT SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
     SELECT array_agg(found.operation_id)
       FROM fencewatch.provider_reference p
      CROSS JOIN LATERAL (SELECT w.operation_id FROM fencewatch.items() w
                           WHERE w.tenant_id = t.tenant_id AND w.operation_id = p.operation_id
-                            AND w.item_id = p.item_id AND w.job_type || '' = of_type   -- by the primary key
+                            AND w.item_id = p.item_id AND w.job_type || '' = ANY (names)   -- by the primary key
                          UNION ALL
-                         SELECT u.operation_id FROM fencewatch.undecided_items(t, of_type) u
+                         SELECT u.operation_id FROM unnest(names) n, fencewatch.undecided_items(t, n) u
                           WHERE p.operation_id IS NULL AND u.item_id = p.item_id) found
      WHERE p.reference = of_reference
 $$;
 
--- Find operations by enqueue key or idempotency key. Keys of the old form have no index, so they are compared only with
--- claimed, unknown, pending and recently finished items.
-CREATE OR REPLACE FUNCTION fencewatch.with_key(t fencewatch.tenant, of_type text, of_key text) RETURNS text[]
+-- Find a job type's operations by enqueue key or idempotency key. Their ids begin with any of the job's `names`. Keys of
+-- the old form have no index, so they are compared only with claimed, unknown, pending and recently finished items.
+CREATE OR REPLACE FUNCTION fencewatch.with_key(t fencewatch.tenant, of_type text, names text[], of_key text)
+RETURNS text[]
 LANGUAGE plpgsql STABLE STRICT SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
 DECLARE
     found text[] := ARRAY(SELECT w.operation_id FROM fencewatch.items() w
-                           WHERE w.tenant_id = t.tenant_id AND w.operation_id = of_type || '/' || of_key
-                             AND w.job_type || '' = of_type);
+                           WHERE w.tenant_id = t.tenant_id AND w.job_type || '' = of_type
+                             AND w.operation_id = ANY (ARRAY(SELECT n || '/' || of_key FROM unnest(names) n)));
 BEGIN
     IF of_key ~* '^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$' THEN
         found := found || ARRAY(SELECT w.operation_id FROM fencewatch.work_item w
@@ -157,15 +158,17 @@ $$;
 --   replay   it had already finished that way;
 --   kept     no item has this reference yet: see fencewatch.apply_early_webhook;
 --   refused  nothing changed, because: ambiguous, no_such_item, not_sent, or contradicts.
-CREATE OR REPLACE FUNCTION fencewatch.settle(
-    of_tenant text, of_type text, of_key text, of_reference text, next_state text, code text,
+CREATE OR REPLACE FUNCTION fencewatch.settle_job(
+    of_tenant text, of_type text, of_key text, of_reference text, next_state text, code text, former_names text[],
     OUT outcome text, OUT because text, OUT state text)
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     tenant text := fencewatch.tenant_of(of_tenant);
     t fencewatch.tenant := (SELECT n FROM fencewatch.tenant n WHERE n.tenant_id = tenant);
-    by_key text[] := fencewatch.with_key(t, of_type, of_key);
-    operations text[] := ARRAY(SELECT DISTINCT unnest(by_key || fencewatch.with_reference(t, of_type, of_reference)));
+    names text[] := fencewatch.names_of(of_type, former_names);
+    by_key text[] := CASE WHEN of_key IS NOT NULL
+                          THEN ARRAY(SELECT unnest(fencewatch.with_key(t, n, names, of_key)) FROM unnest(names) n) END;
+    operations text[] := ARRAY(SELECT DISTINCT unnest(by_key || fencewatch.with_reference(t, names, of_reference)));
 BEGIN
     PERFORM fencewatch.require_sight(ARRAY[tenant]);
     IF coalesce(next_state NOT IN ('succeeded', 'failed_terminal') OR code !~ '^[A-Za-z0-9][A-Za-z0-9_.:-]{0,99}$'
@@ -174,7 +177,7 @@ BEGIN
             USING ERRCODE = 'FW002';
     END IF;
     IF of_key IS NULL AND operations = '{}' THEN
-        PERFORM fencewatch.keep_webhook(fencewatch.reference_hash(t.tenant_digest, of_type, of_reference), next_state,
+        PERFORM fencewatch.keep_webhook(fencewatch.reference_hash(t.tenant_digest, names[1], of_reference), next_state,
                                         code);
         outcome := 'kept';
     ELSIF by_key = '{}' OR cardinality(operations) > 1
@@ -194,6 +197,14 @@ BEGIN
     END IF;
 END $$;
 
+-- Settle an item of a job that lists no former names.
+CREATE OR REPLACE FUNCTION fencewatch.settle(
+    of_tenant text, of_type text, of_key text, of_reference text, next_state text, code text,
+    OUT outcome text, OUT because text, OUT state text)
+LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT * FROM fencewatch.settle_job(of_tenant, of_type, of_key, of_reference, next_state, code, NULL)
+$$;
+
 -- Apply a webhook that arrived before its reference was recorded. A worker calls this after leaving an item pending or
 -- unknown. Return the new state, or null if there was no webhook.
 CREATE OR REPLACE FUNCTION fencewatch.apply_early_webhook(of_tenant text, of_operation text) RETURNS text
@@ -203,16 +214,18 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_s
           FROM fencewatch.work_item w
           JOIN fencewatch.tenant t ON t.tenant_id = w.tenant_id
           JOIN fencewatch.provider_reference p ON p.item_id = w.item_id
+         CROSS JOIN LATERAL fencewatch.names_of(w.job_type) names
+         CROSS JOIN LATERAL unnest(names) name
           JOIN fencewatch.early_webhook e
-            ON e.reference_hash = fencewatch.reference_hash(w.tenant_digest, w.job_type, p.reference)
+            ON e.reference_hash = fencewatch.reference_hash(w.tenant_digest, name, p.reference)
          WHERE w.tenant_id = of_tenant
            AND w.operation_id = of_operation
            AND w.state || '' IN ('queued', 'unknown')
            AND fencewatch.worker_may(of_tenant)
         HAVING count(DISTINCT e.state) = 1
-           AND bool_and(e.state IS NOT NULL AND cardinality(fencewatch.with_reference(t, w.job_type, p.reference)) = 1))
+           AND bool_and(e.state IS NOT NULL AND cardinality(fencewatch.with_reference(t, names, p.reference)) = 1))
     SELECT ended.state FROM early e, fencewatch.end_by_webhook(of_tenant, of_operation, e.state, e.code) ended
 $$;
 
-GRANT EXECUTE ON FUNCTION fencewatch.settle TO fencewatch_producer, fencewatch_worker;
+GRANT EXECUTE ON FUNCTION fencewatch.settle, fencewatch.settle_job TO fencewatch_producer, fencewatch_worker;
 GRANT EXECUTE ON FUNCTION fencewatch.apply_early_webhook TO fencewatch_worker;

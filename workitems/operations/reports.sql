@@ -34,6 +34,15 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
      WHERE of_tenant IS NULL OR t.digest = of_tenant
 $$;
 
+-- The job types whose items a report covers: all names of its job, as far as they act at the same system.
+CREATE OR REPLACE FUNCTION fencewatch.types_of_report(of_type text) RETURNS text[]
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT array_agg(o.name)
+      FROM fencewatch.job_type t
+      JOIN fencewatch.job_type o ON o.system = t.system
+     WHERE t.name = of_type AND o.name = ANY (fencewatch.names_of(of_type))
+$$;
+
 -- Store one encrypted chunk of a report.
 CREATE OR REPLACE FUNCTION fencewatch.keep_report_part(of_report uuid, of_number int, of_sealed bytea) RETURNS void
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -105,10 +114,11 @@ LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp S
 SET jit = off AS $$
 DECLARE
     tenants bytea[] := fencewatch.tenants_of_report(of_tenant);
+    types text[] := fencewatch.types_of_report(of_type);
 BEGIN
     RETURN QUERY
     SELECT k.place, i.is_reference, i.state = 'succeeded', i.first_at, i.last_at
-      FROM fencewatch.items_at_provider(ARRAY[of_type], tenants, since, until, 50000) i
+      FROM fencewatch.items_at_provider(types, tenants, since, until, 50000) i
       JOIN unnest(keys) WITH ORDINALITY AS k (key, place) ON k.key = i.key;
 END $$;
 
@@ -206,6 +216,7 @@ LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mod
 AS $$
 DECLARE
     of_tenants bytea[] := fencewatch.tenants_of_report(r.tenant_digest);
+    types text[] := fencewatch.types_of_report(r.job_type);
     -- Lines without a zone reach further than the time that they cover.
     earliest timestamptz := since - interval '2 days';
     latest timestamptz := until + interval '2 days';
@@ -217,7 +228,7 @@ BEGIN
                CASE WHEN i.item_id IS NULL AND l.number > 0 THEN l.key END AS strange_key,
                i.state <> 'unknown' AND i.first_at > since + interval '15 minutes'
                    AND i.last_at < until - interval '15 minutes' AS is_due
-          FROM fencewatch.items_at_provider(ARRAY[r.job_type], of_tenants, earliest, latest, 1000001) i
+          FROM fencewatch.items_at_provider(types, of_tenants, earliest, latest, 1000001) i
           FULL JOIN unnest(keys, says, numbers) AS l (key, says, number) ON l.key = i.key),
     due AS (SELECT bool_or(p.is_named) AS is_named FROM pair p WHERE p.is_due GROUP BY p.item_id)
     SELECT (SELECT count(*) FROM due), (SELECT count(*) FROM due d WHERE NOT d.is_named),
@@ -327,7 +338,8 @@ BEGIN
                                          THEN fencewatch.late_outcome_of(w.item_id) END
                              OFFSET 0) late (tried)
          CROSS JOIN LATERAL fencewatch.names_at_provider(w.tenant_id, w.operation_id, w.idempotency_key, w.item_id) k
-         WHERE w.state = 'unknown' AND NOT w.closed AND w.job_type = r.job_type AND w.tenant_digest = ANY (tenants))
+         WHERE w.state = 'unknown' AND NOT w.closed AND w.tenant_digest = ANY (tenants)
+           AND w.job_type = ANY ((SELECT fencewatch.types_of_report(r.job_type))::text[]))
     INSERT INTO fencewatch.report_item (report_id, op_digest, tenant_digest, unknown_since, lines, finding)
     SELECT r.report_id, i.op_digest, i.tenant_digest, i.updated_at, count(l.key),
            fencewatch.finding(count(*) FILTER (WHERE l.says = 'happened'),

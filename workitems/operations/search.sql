@@ -37,7 +37,9 @@ DECLARE
                                             FROM fencewatch.tenant t
                                             JOIN fencewatch.tenant_key k USING (tenant_id)
                                            WHERE t.tenant_digest = ANY (tenants));
-    prefixes text[] := ARRAY(SELECT j.name || '/' FROM fencewatch.job_type j);
+    prefixes text[] := ARRAY(SELECT j.name || '/' FROM fencewatch.job_type j
+                              UNION
+                             SELECT n.name || '/' FROM fencewatch.job_name n);
 BEGIN
     IF NOT with_keys OR cardinality(prefixes) * cardinality(tenants) > 2000 THEN
         prefixes := '{}';

@@ -86,6 +86,15 @@ def test_each_item_gets_what_its_lines_say_together(ada: Any, superuser: Any, te
     }
 
 
+def test_a_report_covers_the_items_of_former_names(ada: Any, superuser: Any, tenants: tuple[str, str]) -> None:
+    keys = unknown_payments(superuser, tenants[0], "old", "old and absent", job_type="test.former")
+    keys |= unknown_payments(superuser, tenants[0], "other", job_type="test.other")
+    keys |= unknown_payments(superuser, tenants[0], "new")
+    superuser.execute("SELECT fencewatch.remember_job('test.job', '{test.former}', '{}')")
+    found = findings(superuser, compare(ada, covering(line(keys["old"]), line(keys["new"]))))
+    assert found == {"old": "happened", "old and absent": "absent", "new": "happened"}
+
+
 def test_items_are_found_by_the_providers_reference_too(ada: Any, superuser: Any, tenants: tuple[str, str]) -> None:
     unknown_payments(superuser, tenants[0], "op-1", "op-2", "op-3")
     superuser.execute(

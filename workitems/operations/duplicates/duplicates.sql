@@ -1,5 +1,6 @@
 -- Suspected duplicates (twins): items with an earlier item's tenant, job type and payload but another operation id,
--- usually because a client retried with a new id. Both may be intended, so nothing here refuses an item.
+-- usually because a client retried with a new id. Both may be intended, so nothing here refuses an item. All names of a
+-- renamed job count as one job type, by their common prefix (jobs/names.sql).
 
 -- Hold new items for approval if the same payload was enqueued recently. The enqueuing statement calls this for job
 -- types with `hold_twins` (db/guards/history.sql).
@@ -9,17 +10,18 @@
 CREATE OR REPLACE FUNCTION fencewatch.hold_twins(of_tenants text[], of_operations text[]) RETURNS void
 LANGUAGE sql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
     WITH fresh AS MATERIALIZED (
-        SELECT w.*, clock_timestamp() + make_interval(secs => t.hold_twins_seconds) AS until
+        SELECT w.*, clock_timestamp() + make_interval(secs => t.hold_twins_seconds) AS until,
+               coalesce((SELECT n.prefix FROM fencewatch.job_name n WHERE n.name = t.name), t.name) AS job
           FROM unnest(of_tenants, of_operations) AS u (tenant_id, operation_id)
           JOIN fencewatch.work_item w USING (tenant_id, operation_id)
           JOIN fencewatch.job_type t ON t.name = w.job_type AND t.hold_twins_seconds > 0
          WHERE w.state || '' = 'queued' AND w.payload_ref NOT LIKE 'replacement/%'),   -- a person decided about these
     seen AS (
         INSERT INTO fencewatch.payload_seen AS s (tenant_digest, job_type, payload_hash, op_digest, until)
-        SELECT DISTINCT ON (f.tenant_digest, f.job_type, f.payload_hash)
-               f.tenant_digest, f.job_type, f.payload_hash, f.op_digest, f.until
+        SELECT DISTINCT ON (f.tenant_digest, f.job, f.payload_hash)
+               f.tenant_digest, f.job, f.payload_hash, f.op_digest, f.until
           FROM fresh f
-         ORDER BY f.tenant_digest, f.job_type, f.payload_hash, f.item_id   -- so that two callers do not deadlock
+         ORDER BY f.tenant_digest, f.job, f.payload_hash, f.item_id   -- so that two callers do not deadlock
         ON CONFLICT (tenant_digest, job_type, payload_hash) DO UPDATE
            SET op_digest = CASE WHEN s.until < clock_timestamp() THEN excluded.op_digest ELSE s.op_digest END,
                until = excluded.until
@@ -28,7 +30,7 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $
         INSERT INTO fencewatch.twin (op_digest, first_digest, tenant_digest, job_type, at)
         SELECT f.op_digest, s.op_digest, f.tenant_digest, f.job_type, f.enqueued_at
           FROM fresh f
-          JOIN seen s USING (tenant_digest, job_type, payload_hash)
+          JOIN seen s ON (s.tenant_digest, s.job_type, s.payload_hash) = (f.tenant_digest, f.job, f.payload_hash)
          WHERE f.op_digest <> s.op_digest
         RETURNING op_digest)
     UPDATE fencewatch.work_item w
@@ -85,9 +87,11 @@ BEGIN
                w.enqueued_at - lag(w.enqueued_at) OVER same AS later
           FROM again a
           JOIN fencewatch.work_item w USING (payload_hash)
+          LEFT JOIN fencewatch.job_name n ON n.name = w.job_type
          WHERE w.updated_at > since AND w.enqueued_at > since AND w.job_type <> ALL (harmless)
            AND w.payload_ref NOT LIKE 'replacement/%'
-        WINDOW same AS (PARTITION BY w.tenant_digest, w.job_type, w.payload_hash ORDER BY w.enqueued_at, w.item_id))
+        WINDOW same AS (PARTITION BY w.tenant_digest, coalesce(n.prefix, w.job_type), w.payload_hash
+                        ORDER BY w.enqueued_at, w.item_id))
     INSERT INTO fencewatch.twin (op_digest, first_digest, tenant_digest, job_type, at)
     SELECT a.op_digest, coalesce(t.first_digest, a.first_digest), a.tenant_digest, a.job_type, a.enqueued_at
       FROM alike a

@@ -14,10 +14,8 @@ from django.db import IntegrityError, transaction
 from fencewatch.workitems import protocol
 from fencewatch.workitems.db.statements import fetch_all, fetch_row, fetch_value
 from fencewatch.workitems.db.tenancy import add_tenant
-from fencewatch.workitems.errors import BadItem
 from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.jobs.job_type_table import sync
-from fencewatch.workitems.jobs.payloads.storage import OTHER_BYTES
 from fencewatch.workitems.jobs.producer import Call, submit
 from fencewatch.workitems.protocol import Answer
 from fencewatch.workitems.readiness.drill.processes import CannotDrill
@@ -67,12 +65,7 @@ class Sandbox:
     def enqueue(self, operation: Operation, body: bytes) -> Answer:
         """Enqueue a drill's operation with the payload `body`. Return the outcome, such as a replay or a conflict."""
         call = Call(operation_id=operation.operation_id, job_type=self.copy.name, body=body)
-        try:
-            (answer,) = submit([call], tenant=operation.tenant_id, using="worker")
-        except BadItem as error:
-            if str(error) == OTHER_BYTES:  # an S3 payload store detects the conflict before the database does
-                return Answer.CONFLICT
-            raise
+        (answer,) = submit([call], tenant=operation.tenant_id, using="worker")
         return answer.outcome
 
     def outcome(self, operation: Operation) -> tuple[State | None, str]:
