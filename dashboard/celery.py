@@ -4,9 +4,12 @@ Start it with `celery -A fencewatch.dashboard worker` and `celery -A fencewatch.
 """
 
 import logging
+import multiprocessing
 import os
+import signal
 import sys
 from multiprocessing.sharedctypes import RawArray, RawValue
+from threading import current_thread, main_thread
 from typing import Any
 
 import click
@@ -140,11 +143,21 @@ def start_presence(instance: Any, **_: Any) -> None:
 def start_process(**_: Any) -> None:
     """Start the trace export and the watchdog, which interrupts overdue handlers, in a process of Celery's pool."""
     # The watchdog can interrupt a handler only if Celery's pool consists of processes.
+    from fencewatch.workitems.jobs import cycle
     from fencewatch.workitems.jobs.watchdog import watchdog
     from fencewatch.workitems.telemetry import export as trace_export
 
     watchdog.start()
+    cycle.prepare_process()
+    multiprocessing.current_process().daemon = False  # otherwise jobs could not use `multiprocessing`
     trace_export.start("worker")
+
+
+@signals.task_prerun.connect
+def catch_ctrl_c(**_: Any) -> None:
+    """Catch and drop SIGINT in a pool process that ignores it. The programs that jobs start would ignore it too."""
+    if signal.getsignal(signal.SIGINT) is signal.SIG_IGN and current_thread() is main_thread():
+        signal.signal(signal.SIGINT, lambda *_: None)
 
 
 @signals.worker_process_shutdown.connect

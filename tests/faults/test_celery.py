@@ -258,3 +258,20 @@ def test_a_warm_shutdown_finishes_the_current_item(
 
     assert states(superuser) == {"succeeded": 1, "queued": 2}
     assert len(bank.effects) == 1
+
+
+@pytest.mark.long
+def test_a_job_may_have_children_that_obey_signals(
+    start_celery: StartProcess, tenants: tuple[str, str], superuser: Any
+) -> None:
+    with isolated():
+        from tests.faults.parent_jobs import parent
+    sync({parent.name: parent})
+    enqueue(tenants[0], job=parent)
+    variables = {"FENCEWATCH_JOB_MODULES": "tests.faults.parent_jobs", "FENCEWATCH_WAKE_EVERY_SECONDS": "1"}
+    start_celery("beat", **variables)
+    start_celery("worker", "--concurrency", "1", **variables)
+
+    wait_until(lambda: not states(superuser).keys() & {"queued", "claimed"}, what="the job ended")
+
+    assert row(tenants[0])["outcome_code"] == f"ended:{-signal.SIGTERM}:{-signal.SIGINT}"
