@@ -5,8 +5,6 @@ from collections.abc import Callable
 from functools import update_wrapper
 from typing import Any, cast
 
-from django.utils import timezone, translation
-
 from fencewatch.workitems.errors import InDoubt
 from fencewatch.workitems.jobs.arguments import arguments_of
 from fencewatch.workitems.jobs.classification.classifier import classify
@@ -27,14 +25,10 @@ def handler_of(function: Callable[..., Any], target: Target) -> Callable[[Any], 
 
     def handle(work: Any) -> str:
         with tenant_is(work.tenant_id):
-            try:
-                if not begins:
-                    return _end(work, call(work, **arguments_of(work)))
-                with work.effect():
-                    return _end(work, call(work, **arguments_of(work)))
-            finally:  # do not leak the language or time zone into this thread's next job
-                translation.deactivate()
-                timezone.deactivate()
+            if not begins:
+                return _end(work, call(work, **arguments_of(work)))
+            with work.effect():
+                return _end(work, call(work, **arguments_of(work)))
 
     async def handle_async(work: Any) -> str:
         with tenant_is(work.tenant_id):

@@ -2,8 +2,8 @@
 
 import inspect
 import json
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, contextmanager
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import AbstractContextManager
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from datetime import datetime
@@ -166,21 +166,25 @@ def _upload(call: Call, store: PayloadStore, tenant: str) -> str:
 
 def tenant_is(tenant_id: str) -> AbstractContextManager[None]:
     """Make this tenant the default for jobs enqueued within the block."""
-    return _temporarily(_of_running_job, tenant_id)
+    return _Temporarily(_of_running_job, tenant_id)
 
 
 def request_is(request: Any) -> AbstractContextManager[None]:
     """Set the current HTTP request within the block. The function that the option TENANT names may receive it."""
-    return _temporarily(_request, request)
+    return _Temporarily(_request, request)
 
 
-@contextmanager
-def _temporarily(variable: ContextVar[Any], value: Any) -> Iterator[None]:
-    before = variable.set(value)
-    try:
-        yield
-    finally:
-        variable.reset(before)
+class _Temporarily:
+    """A context manager that sets a context variable. It runs for every job, and a generator would be slower."""
+
+    def __init__(self, variable: ContextVar[Any], value: Any) -> None:
+        self._variable, self._value = variable, value
+
+    def __enter__(self) -> None:
+        self._before = self._variable.set(self._value)
+
+    def __exit__(self, *_: object) -> None:
+        self._variable.reset(self._before)
 
 
 def ask(statement: str, parameters: Sequence[Any], *, using: str) -> list[tuple[Any, ...]]:
