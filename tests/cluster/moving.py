@@ -116,6 +116,11 @@ def fill_every_table(superuser: Any) -> None:
             " SELECT op_digest, tenant_digest, job_type, 2 FROM work_item WHERE (tenant_id, operation_id) = (%s, %s)",
             [tenant, "succeeded"],
         )
+        superuser.execute(
+            "INSERT INTO task_attempt (item_id, fence, worker, returned)"
+            " SELECT item_id, fence, 'worker', '[1.0]' FROM items() WHERE tenant_id = %s AND state = 'succeeded'",
+            [tenant],
+        )
         rotate(tenant)
 
 

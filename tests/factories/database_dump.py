@@ -16,6 +16,7 @@ RAW = {
     "producer_token": {"tenant_id"},
     "outbox": {"tenant_id", "operation_id"},
     "handler_error": {"text"},
+    "task_attempt": {"returned", "traceback"},
     "provider_reference": {"operation_id", "reference"},
 }
 

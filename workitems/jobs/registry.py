@@ -173,6 +173,12 @@ def job_types() -> Mapping[str, JobType]:
     return dict(_registered)
 
 
+def remove(job: JobType) -> None:
+    """Unregister a job type under all its names, so that it can be defined anew."""
+    for name in job.names:
+        _registered.pop(name, None)
+
+
 def load(modules: Iterable[str]) -> Mapping[str, JobType]:
     """Import the modules that define job types, and return the registry. Raise BadJobType for a bad module."""
     for module in modules:

@@ -43,6 +43,8 @@ BEGIN
         DELETE FROM fencewatch.reconcile_run r USING deleted g WHERE r.item_id = g.item_id),
     without_errors AS (
         DELETE FROM fencewatch.handler_error e USING deleted g WHERE e.item_id = g.item_id),
+    without_attempts AS (
+        DELETE FROM fencewatch.task_attempt a USING deleted g WHERE a.item_id = g.item_id),
     without_references AS (
         DELETE FROM fencewatch.provider_reference p USING deleted g WHERE p.item_id = g.item_id),
     without_checks AS (

@@ -117,6 +117,7 @@ BEGIN
            ended_at = excluded.ended_at, item_stays = false;
     DELETE FROM fencewatch.reconcile_run r WHERE r.item_id = ANY (items);
     DELETE FROM fencewatch.handler_error e WHERE e.item_id = ANY (items);
+    DELETE FROM fencewatch.task_attempt a WHERE a.item_id = ANY (items);
     DELETE FROM fencewatch.provider_reference p WHERE p.item_id = ANY (items);
     DELETE FROM fencewatch.payload_check c WHERE c.item_id = ANY (items);
     DELETE FROM fencewatch.second_person_request r WHERE r.op_digest = ANY (digests);

@@ -116,6 +116,7 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $
         SELECT r.replaced_digest FROM with_replaced d JOIN fencewatch.replacement r ON r.new_digest = d.digest),
     events AS (DELETE FROM fencewatch.work_event e WHERE e.item_id = ANY (of_items) RETURNING 1),
     errors AS (DELETE FROM fencewatch.handler_error e WHERE e.item_id = ANY (of_items) RETURNING 1),
+    attempts AS (DELETE FROM fencewatch.task_attempt a WHERE a.item_id = ANY (of_items)),
     refs AS (DELETE FROM fencewatch.provider_reference p WHERE p.item_id = ANY (of_items) RETURNING 1),
     runs AS (DELETE FROM fencewatch.reconcile_run r WHERE r.item_id = ANY (of_items) RETURNING 1),
     checks AS (DELETE FROM fencewatch.payload_check c WHERE c.item_id = ANY (of_items) RETURNING 1),

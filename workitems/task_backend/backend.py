@@ -18,6 +18,8 @@ from fencewatch.workitems.states import State
 from fencewatch.workitems.task_backend import catalogue, discovery, frameworks, options, payload, records, results
 from fencewatch.workitems.task_backend.running import with_alias
 
+_OF_PATTERNS = "A pattern matches a task's module and function, as in billing.tasks.send_receipt."
+_NO_PRIORITY = "Its priority is ignored: tasks run in the order in which they are due."
 # Celery imports the `tasks` module of every app, also in a project that has neither framework.
 _Base: Any = frameworks.installed()[0].module("backends.base").BaseTaskBackend if frameworks.installed() else object
 
@@ -120,17 +122,13 @@ class Backend(_Base):  # type: ignore[misc]
         except BadJobType as error:
             return [checks.Error(str(error), id="fencewatch.E003")]
         unused = [one for one in patterns if not any(fnmatchcase(task.module_path, one) for task in tasks)]
-        hint = "A pattern matches the task's module and function, as in billing.tasks.send_receipt."
+        ranked = [task.module_path for task in tasks if task.priority and task.backend in options.aliases()]
         return [
-            *(checks.Warning(f"{one} in TASKS matches no task.", hint=hint, id="fencewatch.W030") for one in unused),
             *(
-                checks.Warning(
-                    "Its priority is ignored: tasks run in the order in which they are due.",
-                    obj=path,
-                    id="fencewatch.W031",
-                )
-                for path in (task.module_path for task in tasks if task.priority and task.backend in options.aliases())
+                checks.Warning(f"{one} in TASKS matches no task.", hint=_OF_PATTERNS, id="fencewatch.W030")
+                for one in unused
             ),
+            *(checks.Warning(_NO_PRIORITY, obj=path, id="fencewatch.W031") for path in ranked),
         ]
 
 

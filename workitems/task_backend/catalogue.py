@@ -3,6 +3,7 @@
 import hashlib
 import re
 import sys
+from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 from string import Formatter
 from threading import RLock
@@ -69,12 +70,25 @@ def job_of(task: Any) -> TaskJob:
 def jobs() -> list[TaskJob]:
     """Return the job types of all tasks that have been imported, and register them. Raise BadJobType."""
     with _lock:
-        return [job_of(task) for task in list(_declared.values())]
+        # After a failed import, a task would run without the rest of its module.
+        return [job_of(task) for task in list(_declared.values()) if task.func.__module__ in sys.modules]
 
 
 def task_named(job_type: str) -> Any:
     """Return the imported task whose job type has or had this name, or None."""
     return next((one.task for one in jobs() if any(job_type in kind.names for kind in one.by_queue.values())), None)
+
+
+def in_queues(job_types: Iterable[JobType], queues: Collection[str]) -> list[JobType]:
+    """Return the job types of these queues, or all if there is none. Jobs that are no tasks are in the queue `default`.
+
+    Raises: BadJobType for a queue without job types, which is probably a misspelling.
+    """
+    of_job = [(job, getattr(job.handler, "queue", options.DEFAULT_QUEUE)) for job in job_types]
+    known = {queue for _, queue in of_job}
+    for queue in sorted(set(queues) - known):
+        raise BadJobType(f"No task is in the queue {queue}. The queues are: {', '.join(sorted(known))}.")
+    return [job for job, queue in of_job if not queues or queue in queues]
 
 
 def _register(task: Any) -> TaskJob:
@@ -95,7 +109,7 @@ def _register(task: Any) -> TaskJob:
         suffix = f".on_{queue}" if by_queue else ""
         names = {"name": _name(name + suffix), "former_names": [_name(former + suffix) for former in formers]}
         definition = job(**defaults | given | names)(running.function_of(task, fails_on)).definition
-        vars(definition.handler).update(function=task.func, queue=queue)  # for `JobType.reach` and `JobType.queue`
+        vars(definition.handler).update(function=task.func, queue=queue)  # for `JobType.reach` and `in_queues`
         by_queue[queue] = definition
     return TaskJob(task=task, by_queue=by_queue, key=key, tenant=tenant)
 

@@ -16,6 +16,7 @@ from fencewatch.workitems.jobs.arguments import VERSION
 
 # records.sql tells tasks from other jobs by this first key, and by this title of their schema.
 USING, TITLE = "@task", "task"
+START = b'{"@task":'
 CHANGEABLE = ("backend", "priority", "queue_name", "run_after")
 _BROKEN_RULES = {
     "depth": f"are nested deeper than {payloads.LIMIT_DEPTH} levels",
@@ -93,15 +94,25 @@ def _by_name(bound: inspect.BoundArguments) -> tuple[Sequence[Any], Mapping[str,
     return bound.args[:places], dict(zip(list(parameters)[places:], bound.args[places:], strict=False)) | bound.kwargs
 
 
+def arguments_in(task: Any, stored: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the arguments in a task's parsed payload by the names of its parameters, with its defaults."""
+    try:
+        bound = signature_of(task, follow_wrapped=True).bind(*stored["args"], **stored["kwargs"])
+    except TypeError:  # a decorator changes the arguments
+        bound = signature_of(task).bind(*stored["args"], **stored["kwargs"])
+    bound.apply_defaults()
+    parameters = bound.signature.parameters
+    named = {name: value for name, value in bound.arguments.items() if parameters[name].kind is not _Kind.VAR_KEYWORD}
+    return {name: list(value) if isinstance(value, tuple) else value for name, value in named.items()} | bound.kwargs
+
+
 def filled(task: Any, option: str, rule: str | Callable[..., Any], args: Any, kwargs: Any) -> str:
     """Compute the option `key` or `tenant` of a call, from its format string or function. Raise BadItem if empty."""
     if callable(rule):
         value = rule(*args, **kwargs)
     else:
-        bound = signature_of(task, follow_wrapped=True).bind_partial(*args, **kwargs)
-        bound.apply_defaults()
         try:
-            value = rule.format_map(bound.kwargs | bound.arguments)
+            value = rule.format_map(arguments_in(task, {"args": args, "kwargs": kwargs}))
         except (LookupError, AttributeError, TypeError) as error:
             kind = type(error).__name__
             raise BadItem(f"the {option} {rule!r} does not fit the arguments of {task.module_path} ({kind}).") from None

@@ -107,10 +107,6 @@ BEGIN
                                  WHERE t.name = w.job_type AND t.schemas #>> '{1,title}' IS DISTINCT FROM 'task'));
 END $$;
 
-ALTER TABLE task_attempt ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
-CREATE POLICY owner_all ON task_attempt TO fencewatch_owner USING (true) WITH CHECK (true);
-CREATE POLICY keeping_all ON task_attempt TO fencewatch_keeping USING (true);
-GRANT SELECT (item_id), DELETE ON task_attempt TO fencewatch_keeping;
 GRANT EXECUTE ON FUNCTION fencewatch.start_task(text, text, bigint, text),
     fencewatch.end_task(text, text, bigint, text, text, text, text) TO fencewatch_worker;
 GRANT EXECUTE ON FUNCTION fencewatch.task_result(bytea, text, boolean) TO fencewatch_producer, fencewatch_worker;

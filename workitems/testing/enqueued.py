@@ -14,6 +14,7 @@ from fencewatch.workitems.jobs import registry
 from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.onboarding.project.host import job_modules
 from fencewatch.workitems.states import State
+from fencewatch.workitems.task_backend import catalogue, frameworks, payload
 from fencewatch.workitems.testing.item import Item
 from fencewatch.workitems.testing.queue import queue
 
@@ -45,17 +46,16 @@ class EnqueuedJob:
 def enqueued_jobs(job: Any = None, /, **expected: Any) -> list[EnqueuedJob]:
     """Return the jobs that this test has enqueued, oldest first, whether or not they have run.
 
-    `job` is a job or its name. `expected` takes what `enqueue` takes: `key`, `tenant`, `at` and the job's arguments.
-    Whatever is left out matches any value.
+    `job` is a job, its name or a task. `expected` takes what `enqueue` takes: `key`, `tenant`, `at` and the job's
+    arguments. Whatever is left out matches any value.
 
     Raises: TypeError for an argument that the job does not have, since nothing could match it.
     """
     definition = None if job is None else definition_of(job)
     if definition is not None:
         _refuse_unknown(definition, expected)
-    if expected.get("key") is not None and not isinstance(expected["key"], str):
-        expected["key"] = str(expected["key"])  # as `enqueue` does
-    found = [snapshot(item) for item in items() if definition is None or item.job_type == definition.name]
+    names = None if job is None else names_of(job)
+    found = [snapshot(item) for item in items() if names is None or item.job_type in names]
     return [one for one in found if _matches(one, expected)]
 
 
@@ -92,13 +92,21 @@ def items() -> list[Item]:
 
 
 def definition_of(job: Any) -> JobType:
-    """Return the job type of a `@job` function or of a name. Raise TypeError for anything else."""
+    """Return the job type of a `@job` function, of a task or of a name. Raise TypeError for anything else."""
+    if frameworks.of_task(job):
+        return catalogue.job_of(job).definition(job.queue_name)
     if isinstance(job, str):
         return registry.job_types().get(job) or _import_job(job)
     definition = getattr(job, "definition", job)
     if not isinstance(definition, JobType):
         raise TypeError(f"{job!r} is no job. Pass a function that is decorated with @job, or its name.")
     return definition
+
+
+def names_of(job: Any) -> list[str]:
+    """Return the job type names that `definition_of` stands for: a task has one for each queue."""
+    definitions = catalogue.job_of(job).by_queue.values() if frameworks.of_task(job) else [definition_of(job)]
+    return [definition.name for definition in definitions]
 
 
 def _import_job(name: str) -> JobType:
@@ -136,6 +144,8 @@ def listed(jobs: list[EnqueuedJob]) -> str:
 
 
 def _arguments_of(item: Item) -> dict[str, Any]:
+    if item.body.startswith(payload.START) and (task := catalogue.task_named(item.job_type)):
+        return payload.arguments_in(task, json.loads(item.body))
     try:
         return {name: value for name, value in json.loads(item.body or b"").items() if name != "version"}
     except (ValueError, AttributeError):  # `fencewatch.enqueue` takes any bytes
@@ -143,7 +153,9 @@ def _arguments_of(item: Item) -> dict[str, Any]:
 
 
 def _matches(job: EnqueuedJob, expected: Mapping[str, Any]) -> bool:
-    has = {**job.arguments, **{name: getattr(job, name) for name in _OF_ENQUEUE}}
+    if expected.get("key") is not None and "key" not in job.arguments:  # a task's argument may have any name
+        expected = {**expected, "key": str(expected["key"])}  # as `enqueue` does
+    has = {**{name: getattr(job, name) for name in _OF_ENQUEUE}, **job.arguments}
     return all(name in has and _as_sent(value) == has[name] for name, value in expected.items())
 
 
@@ -156,6 +168,7 @@ def _as_sent(value: Any) -> Any:
 
 def _refuse_unknown(job: JobType, expected: Mapping[str, Any]) -> None:
     schemas: list[Any] = list(job.schema.values())
+    schemas = [one["properties"]["kwargs"] if payload.USING in one.get("properties", ()) else one for one in schemas]
     if any(schema.get("additionalProperties", True) for schema in schemas):
         return
     known = {name for schema in schemas for name in schema.get("properties", ())} - {"version"} | {*_OF_ENQUEUE}

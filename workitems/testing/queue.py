@@ -12,7 +12,7 @@ from fencewatch.workitems.jobs.producer import Call
 from fencewatch.workitems.onboarding.project.upgrade import TEST_TENANT
 from fencewatch.workitems.protocol import Answer, Enqueued, NewItem
 from fencewatch.workitems.states import State
-from fencewatch.workitems.testing import table
+from fencewatch.workitems.testing import table, task_records
 from fencewatch.workitems.testing.item import KIND, Item, Payloads
 
 _WEBHOOK = "webhook"
@@ -25,6 +25,7 @@ class Queue:
 
     def __init__(self) -> None:
         self.payloads = Payloads()
+        self.tasks = task_records
         self.tenants: Sequence[str] | None = None  # None: every tenant that a test names exists
 
     def tenant_of(self, named: str | None) -> str:

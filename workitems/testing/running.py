@@ -25,7 +25,7 @@ from fencewatch.workitems.jobs.work import Work, kind_of
 from fencewatch.workitems.protocol import Write
 from fencewatch.workitems.states import State, Target
 from fencewatch.workitems.testing.claim import InlineWork, connected, sweep
-from fencewatch.workitems.testing.enqueued import EnqueuedJob, definition_of, items, listed, snapshot
+from fencewatch.workitems.testing.enqueued import EnqueuedJob, definition_of, items, listed, names_of, snapshot
 from fencewatch.workitems.testing.item import Item, clock
 from fencewatch.workitems.testing.provider import no_network
 from fencewatch.workitems.testing.queue import queue
@@ -56,7 +56,7 @@ def run_jobs(
 
     Raises: AssertionError for a longer chain, and for a call to a provider without a scripted reply.
     """
-    name = None if job is None else definition_of(job).name
+    names = None if job is None else names_of(job)
     if isinstance(scheduled, datetime) and scheduled.tzinfo is None:
         raise TypeError("scheduled must carry its time zone.")
     until = scheduled.timestamp() if isinstance(scheduled, datetime) else float("inf") if scheduled else 0
@@ -65,7 +65,7 @@ def run_jobs(
     while due := [
         item
         for item in items()
-        if name in (None, item.job_type) and item.op_digest not in ran and _is_due(item, until=until)
+        if (names is None or item.job_type in names) and item.op_digest not in ran and _is_due(item, until=until)
     ]:
         _say_limits(connections[options.DATABASE].vendor)
         if (links := links + 1) > limit:
@@ -123,6 +123,8 @@ def _run(item: Item) -> BaseException | None:
         # As in a worker, the job sees nothing of the caller's language, time zone or other context variables.
         error = Context().run(_attempt, work)
         item.save()
+        if work.observer is not None:
+            work.observer.ended()
     if isinstance(error, InDoubt) and error.__cause__ and error.kind == kind_of(error.__cause__):
         return error.__cause__  # the job's own exception, which `work.effect` wrapped
     return error

@@ -14,7 +14,7 @@ from tests.docs.reference import summary, table
 JOBS = "fencewatch.workitems.jobs"
 TARGETS = ("same_database", "conditional_store", "idempotent_api", "plain_external", "celery_task", "sent_once")
 MODULES = (
-    *("fencewatch", "fencewatch.providers", "fencewatch.testing", "fencewatch.middleware"),
+    *("fencewatch", "fencewatch.providers", "fencewatch.tasks", "fencewatch.testing", "fencewatch.middleware"),
     *(f"{JOBS}.{name}" for name in ("backfill", "payloads", "stores", "s3_payloads")),
     *(f"{JOBS}.targets.{name}" for name in TARGETS),
     *(f"{JOBS}.tasks", "fencewatch.workitems.protocol"),

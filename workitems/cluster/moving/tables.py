@@ -41,6 +41,7 @@ MOVED = (
     HISTORY,
     Table("handler_error", ("error_id",), BY_ITEM, number="error_id"),
     Table("provider_reference", ("item_id", "reference"), BY_ITEM),
+    Table("task_attempt", ("item_id", "fence"), BY_ITEM),
     Table("reconcile_run", ("run_id",), number="run_id"),
     Table("payload_check", ("check_id",), number="check_id"),
     # An approval is valid only in the transaction `ended_xid`, which would be a different one on another server.

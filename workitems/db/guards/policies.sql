@@ -94,6 +94,12 @@ CREATE POLICY owner_all ON handler_error TO fencewatch_owner USING (true) WITH C
 CREATE POLICY keeping_remove ON handler_error FOR DELETE TO fencewatch_keeping USING (true);
 CREATE POLICY keeping_read ON handler_error FOR SELECT TO fencewatch_keeping USING (true);
 
+-- So are the attempts at tasks, with their return values and tracebacks.
+ALTER TABLE task_attempt ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
+CREATE POLICY owner_all ON task_attempt TO fencewatch_owner USING (true) WITH CHECK (true);
+CREATE POLICY keeping_all ON task_attempt TO fencewatch_keeping USING (true);
+GRANT SELECT (item_id), DELETE ON task_attempt TO fencewatch_keeping;
+
 -- Providers' ids for effects are written and returned only through functions.
 ALTER TABLE provider_reference ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
 CREATE POLICY owner_all ON provider_reference TO fencewatch_owner USING (true) WITH CHECK (true);

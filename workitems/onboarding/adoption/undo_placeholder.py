@@ -17,7 +17,7 @@ from fencewatch.workitems.migrating.tables import AddIndex, AlterTable, OnlineOp
 OF_ITEMS = (
     *("work_event", "item_key", "deleted_key", "handler_error", "provider_reference", "reconcile_run", "payload_check"),
     *("second_person_request", "enqueue_conflict", "twin", "payload_seen", "waiting_count", "retention_count"),
-    "double_effect",
+    *("double_effect", "task_attempt"),
 )
 
 
