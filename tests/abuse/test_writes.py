@@ -336,7 +336,7 @@ def test_the_role_of_another_project_can_enqueue_and_settle_and_nothing_else(
         ).fetchall()
         assert ({name for (name,) in may_call}, may_touch) == (
             {"submit", "tenant_of", "database_of", "needs_payload", "settle", "unproven_look_ups"}
-            | {"names_of", "settle_job", "submit_calls"},
+            | {"names_of", "settle_job", "submit_calls", "lock_claims", "complete_claims"},
             [],
         )
     finally:

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from textwrap import dedent
 from typing import Any
 
-from fencewatch.workitems.jobs.targets import same_database
+from fencewatch.workitems.jobs import aliases
 from fencewatch.workitems.protocol.lease import Claim
 from fencewatch.workitems.worker import attempt
 
@@ -52,8 +52,8 @@ FAULTS = [
     Fault(
         "a write by another alias stays when the item's transaction is undone",
         (
-            (same_database._all_aliases_mean, "_leads_to(other, fenced)", "False"),
-            (same_database._only_read, "not _READS.match(str(sql))", "False"),
+            (aliases.all_mean, "_leads_to(other, fenced)", "False"),
+            (aliases._only_read, "not _READS.match(str(sql))", "False"),
         ),
     ),
 ]

@@ -45,6 +45,13 @@ CARRY_EVERY_SECONDS = 3
 # Enqueues use a connection of the host project, with the project's own database role.
 DATABASE = environment.text("FENCEWATCH_DATABASE", "producers: database alias for enqueues", "default")
 TENANT = environment.text("FENCEWATCH_TENANT", "producers: path of a function or ContextVar with the current tenant")
+SAME_DATABASE_ROLE = environment.text(
+    "FENCEWATCH_SAME_DATABASE_ROLE",
+    "workers: the database role of `same_database` jobs, `project` or `worker`; set-up writes `project`",
+    "worker",
+)
+if SAME_DATABASE_ROLE not in ("project", "worker"):
+    raise ImproperlyConfigured("FENCEWATCH_SAME_DATABASE_ROLE must be project or worker.")
 
 PAYLOADS = environment.payloads("FENCEWATCH_PAYLOADS", "workers, producers: `postgresql` or `s3://bucket/prefix`")
 PAYLOADS_ENDPOINT = environment.address(

@@ -69,7 +69,7 @@ def around(*works: Work) -> Iterator[list[str]]:
             with JobThread():
                 yield rolled_back
         finally:
-            rolled_back += _finish(is_fenced=is_fenced)
+            rolled_back += _finish()
             _of_thread.caches = {alias: caches[alias] for alias in caches if hasattr(caches._connections, alias)}  # type: ignore[attr-defined]
 
 
@@ -108,8 +108,8 @@ def _set_script_prefix() -> None:
         set_script_prefix(settings.FORCE_SCRIPT_NAME)
 
 
-def _finish(*, is_fenced: bool = False) -> list[str]:
-    rolled_back = job_connections.discard_changed(is_fenced=is_fenced)
+def _finish() -> list[str]:
+    rolled_back = job_connections.discard_changed()
     # Django closes old connections and caches on this signal, and libraries clear their thread-locals.
     # `request_started` is not sent, because its receivers expect an HTTP request.
     request_finished.send_robust(sender=Work)

@@ -13,7 +13,6 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.signals import connection_created
 from psycopg.pq import TransactionStatus
 
-from fencewatch.workitems.conf import options
 from fencewatch.workitems.conf.databases import NAME_KEY
 
 # Statements, in lower case, whose effect outlasts their transaction and would meet the connection's next job.
@@ -24,13 +23,18 @@ _CHANGES_SESSION = re.compile(
 )
 
 
+def changes_session(sql: object) -> bool:
+    """Return whether a statement looks as if its effect on the session outlasts its transaction."""
+    return bool(_CHANGES_SESSION.search(str(sql).lower()))
+
+
 class _SessionWatch:
     """An execute wrapper that notices statements which change their connection's session."""
 
     is_changed = False
 
     def __call__(self, execute: Callable[..., Any], sql: object, *rest: Any) -> Any:
-        if not self.is_changed and _CHANGES_SESSION.search(str(sql).lower()):
+        if not self.is_changed and changes_session(sql):
             self.is_changed = True
         return execute(sql, *rest)
 
@@ -64,11 +68,10 @@ def renew(kept: Iterable[BaseDatabaseWrapper], *, is_fenced: bool) -> None:
             connection.health_check_done = True
 
 
-def discard_changed(*, is_fenced: bool) -> list[str]:
+def discard_changed() -> list[str]:
     """Discard this thread's connections on which a job left a transaction open or changed the session.
 
-    Return the aliases of those on which uncommitted writes were lost. With `is_fenced`, the session of the job's own
-    transaction is left to targets/same_database.py.
+    Return the aliases of those on which uncommitted writes were lost.
     """
     rolled_back = []
     for connection in connections.all(initialized_only=True):
@@ -77,15 +80,14 @@ def discard_changed(*, is_fenced: bool) -> list[str]:
         is_open = connection.in_atomic_block or _status(connection) in _IN_TRANSACTION
         if is_open and _has_written(connection):
             rolled_back.append(connection.alias)
-        is_reset = is_fenced and connection.alias.partition("@")[0] == options.DATABASE
-        if is_open or (not is_reset and any(getattr(one, "is_changed", False) for one in connection.execute_wrappers)):
+        if is_open or any(getattr(one, "is_changed", False) for one in connection.execute_wrappers):
             _discard(connection)
     return rolled_back
 
 
 def close() -> None:
     """Close all connections of this thread. Only those that a job has not changed go back to Django's pool."""
-    discard_changed(is_fenced=False)
+    discard_changed()
     for connection in connections.all(initialized_only=True):
         with suppress(Error):
             connection.close()

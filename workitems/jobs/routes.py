@@ -32,8 +32,13 @@ def routes(using: str) -> dict[str, str]:
     for role in ("worker", using):  # handlers may use the worker's aliases if the project has none
         if role in connections.settings:
             found |= {name: f"{role}@{name}" for of_role, _, name in others if of_role == role}
-            found[connections[role].settings_dict.get(NAME_KEY, MAIN)] = role
+            found[shard_of(connections[role])] = role
     return found if len(found) > 1 else {}
+
+
+def shard_of(connection: Any) -> str:
+    """Return the name of the shard that a Django connection, ours or the project's, leads to."""
+    return str(connection.settings_dict.get(NAME_KEY) or connection.alias.partition("@")[2] or MAIN)
 
 
 def of_transaction(using: str) -> str | None:

@@ -10,7 +10,6 @@ import psycopg
 from django.db import DatabaseError, InterfaceError, OperationalError, connections
 from psycopg.pq import TransactionStatus
 
-from fencewatch.workitems import protocol
 from fencewatch.workitems.errors import InDoubt, InputRefused, OwnershipLost, Terminal
 from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.jobs import async_work, children, cycle, handler_errors, pauses
@@ -20,7 +19,7 @@ from fencewatch.workitems.jobs.raised import ordinary, unwrapped
 from fencewatch.workitems.jobs.reconcile import ask, clearance_holds, earlier_effect_possible, may_send_again
 from fencewatch.workitems.jobs.stores import StoreUnreachable
 from fencewatch.workitems.jobs.targets.celery_task import BrokerAway
-from fencewatch.workitems.jobs.targets.same_database import cursors_of_project, fenced_transaction
+from fencewatch.workitems.jobs.targets.same_database import run_and_complete
 from fencewatch.workitems.jobs.watchdog import StoodStill, watchdog
 from fencewatch.workitems.jobs.work import BadHandler, PayloadRefused, Work, is_code, kind_of
 from fencewatch.workitems.protocol import Verb, Write
@@ -126,15 +125,15 @@ def _is_readable(work: Work) -> bool:
 
 def _in_transaction(works: Sequence[Work]) -> list[Work]:
     """Run a same-database handler and complete its items in one commit. Return the items whose claims still held."""
-    with cycle.around(*works), fenced_transaction(works) as held:
+
+    def run(held: list[Work]) -> str:
         for work in held:
             work.start()
         handler: Any = works[0].job.handler
-        with cursors_of_project(works[0].using):
-            code = _code(children.call(handler, held if works[0].job.together else held[0]))
-        states = protocol.send([Write(Verb.COMPLETE, work.claim, code) for work in held], using=works[0].using)
-        if None in states:
-            raise OwnershipLost
+        return _code(children.call(handler, held if works[0].job.together else held[0]))
+
+    with cycle.around(*works):
+        held, code = run_and_complete(works, run)
     for work in held:
         traces.outcome(work, code)
     return held

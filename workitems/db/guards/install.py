@@ -30,6 +30,7 @@ FILES = (
     "db/restore/foreign_rows.sql",
     "protocol/keys.sql",
     "protocol/notes.sql",
+    "protocol/project_lock.sql",
     "protocol/late_outcomes.sql",
     "protocol/providers.sql",
     "protocol/tombstones.sql",

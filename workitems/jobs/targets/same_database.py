@@ -4,31 +4,47 @@ No reconciler is needed, because the effect exists if and only if the completion
 commit, neither exists; during the commit it still holds the row lock.
 """
 
+import logging
+import operator
 import re
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
-from typing import Any
+from typing import Any, NoReturn
 
-from django.db import connections, transaction
-from django.db.backends.base.base import BaseDatabaseWrapper
+from django.db import DatabaseError, OperationalError, ProgrammingError, connections
 from django.db.backends.postgresql.base import Cursor
+from psycopg.errors import ActiveSqlTransaction, InsufficientPrivilege
+from psycopg.pq import TransactionStatus
 
-from fencewatch.workitems import protocol
 from fencewatch.workitems.conf import options
-from fencewatch.workitems.conf.databases import MAIN, NAME_KEY
+from fencewatch.workitems.conf.databases import MAIN
+from fencewatch.workitems.identifiers import show
+from fencewatch.workitems.jobs import aliases, children
+from fencewatch.workitems.jobs.routes import shard_of
+from fencewatch.workitems.jobs.sessions import Session, wrapped
 from fencewatch.workitems.jobs.watchdog import GRACE_SECONDS
 from fencewatch.workitems.jobs.work import BadHandler, Work
+from fencewatch.workitems.protocol.locks import ProjectLock, WorkerLock
 
-# The statements that a type A handler may send to another database: reads, and Django's connection and transaction
-# set-up. `WITH … INSERT` starts like a read but writes, so it does not match.
-_READS = re.compile(
-    r"[\s(]*(SELECT|WITH|SHOW|SET|SAVEPOINT|RELEASE|ROLLBACK)\b(?!.*[()]\s*(INSERT|UPDATE|DELETE|MERGE)\b)",
-    re.IGNORECASE | re.DOTALL,
+__all__ = ["cursors_of_project", "fenced_transaction"]
+
+log = logging.getLogger(__name__)
+
+_ENDS_TRANSACTION = re.compile(
+    r"\s*(COMMIT|END|ABORT|PREPARE\s+TRANSACTION|ROLLBACK(?!(\s+(WORK|TRANSACTION))?\s+TO\b))\b", re.IGNORECASE
+)
+_ONE_TRANSACTION = (
+    "a same_database job runs inside a transaction that has already begun, and that only the worker ends. Do this in"
+    " transaction.on_commit(), or in a job of another kind."
+)
+_WORKERS_ROLE = (
+    "this job runs under the workers' database role, which may do less than your project's. To run it as a view runs,"
+    " add FENCEWATCH_SAME_DATABASE_ROLE=project to fencewatch.env and restart the workers."
 )
 
 
-_PLACE = ("ENGINE", "HOST", "PORT", "NAME")
-_SESSION = re.compile(r"\s*(SET|RESET|DISCARD)\s+(?!LOCAL\b|TRANSACTION\b|CONSTRAINTS\b)", re.IGNORECASE)
+class HooksOfSeveralTenants(Exception):
+    """A handler for items of several tenants has registered on_commit hooks, whose tenant is thus unknown."""
 
 
 @contextmanager
@@ -38,42 +54,102 @@ def fenced_transaction(works: Sequence[Work]) -> Iterator[list[Work]]:
     All of this thread's Django access to this database joins the transaction, under every alias: models, cursors,
     `transaction.atomic()` and `on_commit`. Threads that the handler starts do not. Each statement, and each gap between
     two, may take as long as the lease. Check your business row's state too: the fence decides who may write, not
-    whether the write still makes sense.
+    whether the write still makes sense. The transaction has the worker's database role.
 
     Raises: OwnershipLost, after rolling back, if no claim holds. BadHandler for a write to another database in the
     block.
 
     See docs/start/concepts.md, "Target types".
     """
-    using, lease = works[0].using, works[0].claim.lease_seconds
-    with _session_ends_if_changed(connections[using]), transaction.atomic(using=using):
-        # The server's idle timeout is longer than the worker's own. It covers workers whose machine has died.
-        held = protocol.lock(*(work.claim for work in works), silence=lease + GRACE_SECONDS, using=using)
-        with _all_aliases_mean(connections[using]), _moves_on_with_statements(works):
-            yield [work for work, holds in zip(works, held, strict=True) if holds]
+    with _transaction(works, _lock(works, using=works[0].using)) as held:
+        yield held
+
+
+def run_and_complete(works: Sequence[Work], run: Callable[[list[Work]], str]) -> tuple[list[Work], str]:
+    """Call `run` with the items whose claims hold, and complete them in the same commit with the code that it returns.
+
+    Return those items and the code. The option SAME_DATABASE_ROLE selects the connection.
+
+    Raises: what `run` and `fenced_transaction` raise. OperationalError, before `run`, if the connection is unfit.
+    """
+    using = alias_of(works[0].using)
+    if using not in connections.settings:
+        _unfit(f"DATABASES has no alias {using}. Add it; see docs/scale/sharding.md.")
+    lock = _lock(works, using=using)
+    with ExitStack() as until_the_end:
+        try:
+            held = until_the_end.enter_context(_transaction(works, lock))
+        except ProgrammingError as error:
+            _unfit(
+                f"the alias {using} cannot lock an item ({type(error.__cause__).__name__}). It must lead to the workers'"
+                " database, with a role that is a member of fencewatch_producer. Run `fencewatch doctor`."
+            )
+        with cursors_of_project(using), _explained(lock):
+            code = run(held)
+        if connections[using].run_on_commit and len({work.tenant_id for work in works}) > 1:
+            raise HooksOfSeveralTenants  # the worker then runs the items one by one
+        lock.complete([work.claim for work in held], code)
+    return held, code
+
+
+def alias_of(using: str) -> str:
+    """Return the Django alias that holds the transaction of a job whose item was claimed by the alias `using`."""
+    if options.is_own_project() or options.SAME_DATABASE_ROLE == "worker":
+        return using
+    shard = shard_of(connections[using])
+    return options.DATABASE if shard == MAIN else f"{options.DATABASE}@{shard}"
+
+
+def _lock(works: Sequence[Work], *, using: str) -> WorkerLock:
+    kind = WorkerLock if using == works[0].using else ProjectLock
+    # The server's idle timeout is longer than the worker's own. It covers workers whose machine has died.
+    return kind([work.claim for work in works], silence=works[0].claim.lease_seconds + GRACE_SECONDS, using=using)
+
+
+def _unfit(why: str) -> NoReturn:
+    """Log why the project's connection cannot hold a job, and raise an error that costs the item no attempt."""
+    log.error("same_database jobs wait: %s", why)
+    raise OperationalError(why)
 
 
 @contextmanager
-def _session_ends_if_changed(connection: BaseDatabaseWrapper) -> Iterator[None]:
-    """Close `connection` after the block if a handler changed a session setting in it, such as the time zone."""
-    changed: list[bool] = []
-
-    def note(execute: Callable[..., Any], sql: object, *rest: Any) -> Any:
-        if _SESSION.match(str(sql)):
-            changed.append(True)
-        return execute(sql, *rest)
-
+def _transaction(works: Sequence[Work], lock: WorkerLock) -> Iterator[list[Work]]:
+    """Yield the items whose claims hold inside the transaction of `lock`, then run its hooks and clean the session."""
+    connection: Any = connections[lock.using]
+    session, commits = Session(connection), not connection.in_atomic_block
+    hooks: list[Any] = []
     try:
-        with connection.execute_wrapper(note):
-            yield
+        with session.watched():
+            with lock.transaction() as holds:
+                held = [work for work, is_held in zip(works, holds, strict=True) if is_held]
+                with aliases.all_mean(connection, of_worker=works[0].using), _statements(works):
+                    yield held
+                if commits:  # Django would raise a hook's error as if the commit had failed
+                    hooks, connection.run_on_commit = connection.run_on_commit, []
+            if hooks:
+                with aliases.project_on_shard_of(connection), wrapped(connection, _progress(works)):
+                    _run_hooks([hook for _, hook, _ in hooks], held)
     finally:
-        if changed:
-            connection.close()
+        session.end(may_reset=lock.is_direct and not options.is_own_project())
 
 
-@contextmanager
-def _moves_on_with_statements(works: Sequence[Work]) -> Iterator[None]:
-    """Count each SQL statement in the block as progress on the items `works`, so that their handler is not stopped."""
+def _run_hooks(hooks: Sequence[Callable[[], object]], held: Sequence[Work]) -> None:
+    """Call each on_commit hook once. Only log an error, because the items have succeeded."""
+    for hook in hooks:
+        for work in held:
+            work.moves_on()
+        try:
+            children.call(operator.call, hook)
+        except KeyboardInterrupt:
+            raise
+        except BaseException as error:
+            item, name = show(held[0].claim.op_digest), held[0].job.name
+            extra = {"item": item, "job_type": name}
+            log.error("%s of %s succeeded, but an on_commit hook raised", item, name, exc_info=error, extra=extra)
+
+
+def _progress(works: Sequence[Work]) -> Callable[..., Any]:
+    """Return an execute wrapper that counts each statement as progress, so that the items' handler is not stopped."""
 
     def send(execute: Callable[..., Any], *statement: Any) -> Any:
         try:
@@ -84,26 +160,42 @@ def _moves_on_with_statements(works: Sequence[Work]) -> Iterator[None]:
             for work in works:
                 work.moves_on()
 
-    with connections[works[0].using].execute_wrapper(send):
+    return send
+
+
+@contextmanager
+def _statements(works: Sequence[Work]) -> Iterator[None]:
+    """Count the statements in the block as progress, and refuse those that would end the transaction."""
+    connection = connections[works[0].using]
+
+    def keep_open(execute: Callable[..., Any], sql: object, *rest: Any) -> Any:
+        if not _ENDS_TRANSACTION.match(str(sql)):
+            result = execute(sql, *rest)
+            if connection.connection.info.transaction_status != TransactionStatus.IDLE:
+                return result
+        connection.needs_rollback = True  # even if the handler catches the error
+        raise BadHandler(_ONE_TRANSACTION)
+
+    with wrapped(connection, _progress(works)), wrapped(connection, keep_open):
         yield
 
 
 @contextmanager
-def _all_aliases_mean(fenced: BaseDatabaseWrapper) -> Iterator[None]:
-    """Within the block, make this thread's Django aliases for the job's database use the connection `fenced`.
-
-    `fenced` holds the job's transaction. Connections to other databases become read-only.
-    """
-    with ExitStack() as until_the_end:
-        for alias in connections:
-            other = connections[alias]
-            if other is fenced:
-                continue
-            until_the_end.enter_context(other.execute_wrapper(_only_read))
-            if _leads_to(other, fenced):
-                connections[alias] = fenced
-                until_the_end.callback(connections.__setitem__, alias, other)
+def _explained(lock: WorkerLock) -> Iterator[None]:
+    """Raise BadHandler, with the remedy, for errors in the block that the same code does not meet in a view."""
+    try:
         yield
+    except DatabaseError as error:
+        if isinstance(error.__cause__, ActiveSqlTransaction):
+            raise BadHandler(_ONE_TRANSACTION) from error
+        is_workers = not (isinstance(lock, ProjectLock) or options.is_own_project())
+        if is_workers and isinstance(error.__cause__, InsufficientPrivilege):
+            raise BadHandler(_WORKERS_ROLE) from error
+        raise
+    except RuntimeError as error:
+        if str(error).startswith("A durable atomic block"):
+            raise BadHandler(_ONE_TRANSACTION) from error
+        raise
 
 
 @contextmanager
@@ -113,7 +205,8 @@ def cursors_of_project(using: str) -> Iterator[None]:
     The worker's cursors bind parameters on the server, which does not work for every query that Django generates.
     """
     connection, given = connections[using].connection, connections.settings[options.DATABASE]
-    if options.is_own_project() or given["OPTIONS"].get("server_side_binding"):
+    is_projects = connections[using].alias.partition("@")[0] == options.DATABASE
+    if options.is_own_project() or is_projects or given["OPTIONS"].get("server_side_binding"):
         yield
         return
     ours, connection.cursor_factory = connection.cursor_factory, Cursor
@@ -121,32 +214,3 @@ def cursors_of_project(using: str) -> Iterator[None]:
         yield
     finally:
         connection.cursor_factory = ours
-
-
-def _leads_to(other: BaseDatabaseWrapper, fenced: BaseDatabaseWrapper) -> bool:
-    """Return whether the Django connection `other` points to the same database as `fenced`, the worker's connection."""
-    # A host project declares this through the option DATABASE, and the DSNs may differ.
-    if other.alias in (options.DATABASE, f"{options.DATABASE}@{fenced.settings_dict.get(NAME_KEY, MAIN)}"):
-        return True
-    if options.is_own_project() or _place(other) is None:
-        return _place(other) in (_place(fenced), None)
-    # In a host project, another alias for the same database may use another schema.
-    given = connections.settings[options.DATABASE]
-    session = (other.settings_dict["OPTIONS"].get("options"), *(_place(other) or ()))
-    return session == (given["OPTIONS"].get("options"), *(str(given[part]) for part in _PLACE))
-
-
-def _place(connection: BaseDatabaseWrapper) -> tuple[str, ...] | None:
-    """Return a connection's engine, host, port and database name, or None if it has no database."""
-    settings = connection.settings_dict
-    return tuple(str(settings[part]) for part in _PLACE) if settings["NAME"] else None
-
-
-def _only_read(execute: Callable[..., Any], sql: object, *rest: Any) -> Any:
-    if not _READS.match(str(sql)):
-        raise BadHandler(
-            "a type A handler wrote by a connection that its transaction does not cover: in the settings, its HOST,"
-            " PORT or NAME differs from that of the work table. If it is the same database, write them alike; otherwise"
-            " write there in a job type of another target."
-        )
-    return execute(sql, *rest)

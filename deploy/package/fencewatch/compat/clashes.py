@@ -25,18 +25,19 @@ _TRANSACTION, _CLAIM, _WORK, _TASK = (partial(warn, old, new, in_code=True) for 
 
 def _same_database(module: Any) -> None:
     present = module.fenced_transaction
+    protocol = import_module("fencewatch.workitems.protocol")
 
     @wraps(present)
     def fenced_transaction(*arguments: Any, **options: Any) -> Any:
-        if "claim" in options or (arguments and isinstance(arguments[0], module.protocol.Claim)):
+        if "claim" in options or (arguments and isinstance(arguments[0], protocol.Claim)):
             _TRANSACTION()
             return of_claim(*arguments, **options)
         return present(*arguments, **options)
 
     @contextmanager
     def of_claim(claim: Any, *, using: str = "worker") -> Iterator[None]:
-        with module.transaction.atomic(using=using):
-            module.protocol.lock(claim, using=using)
+        with import_module("django.db.transaction").atomic(using=using):
+            protocol.lock(claim, using=using)
             yield
 
     module.fenced_transaction = fenced_transaction

@@ -1,0 +1,128 @@
+"""The project's role can lock and complete an item of target A whose whole claim it knows, and no other item."""
+
+import secrets
+from collections.abc import Iterator
+from typing import Any
+
+import psycopg
+import pytest
+from django.db import connections
+
+from fencewatch.workitems import protocol
+from fencewatch.workitems.jobs import Target
+from fencewatch.workitems.protocol import Claim
+from tests.factories.items import let_leases_run_out, row
+from tests.factories.jobs import define_and_sync, enqueue, state_and_outcome
+
+pytestmark = pytest.mark.usefixtures("own_job_types")
+CLAIM = "ARRAY[%s], ARRAY[%s], ARRAY[%s::bigint], ARRAY[%s], ARRAY[%s::text]"
+
+
+@pytest.fixture
+def project(superuser: Any) -> Iterator[Any]:
+    """A second session, as a role that is only a producer."""
+    role = f"project_{secrets.token_hex(4)}"
+    superuser.execute(f"CREATE ROLE {role}; GRANT fencewatch_producer TO {role} WITH INHERIT TRUE, SET FALSE")
+    with psycopg.connect(superuser.info.dsn, password=superuser.info.password, autocommit=True) as connection:
+        connection.execute(f"SET SESSION AUTHORIZATION {role}".encode())
+        yield connection
+    superuser.execute(f"DROP ROLE {role}")
+
+
+def claimed(tenant: str, target: Target = Target.A) -> Claim:
+    job = define_and_sync(target)
+    enqueue(tenant, job=job)
+    (claim,) = protocol.claim(job_type=job.name, worker="first")
+    return claim
+
+
+def place_of(superuser: Any) -> str:
+    return str(superuser.execute("SELECT ctid::text FROM fencewatch.work_item").fetchone()[0])
+
+
+def lock(project: Any, claim: Claim, hint: str | None = None) -> Any:
+    keys = [claim.tenant_id, claim.operation_id, claim.fence, claim.worker, hint]
+    return project.execute(f"SELECT (fencewatch.lock_claims({CLAIM}))[1]", keys).fetchone()[0]
+
+
+def complete(project: Any, claim: Claim, place: str, code: str | None = "done") -> Any:
+    keys = [claim.tenant_id, claim.operation_id, claim.fence, claim.worker, place, code]
+    return project.execute(f"SELECT fencewatch.complete_claims({CLAIM}, %s)", keys).fetchone()[0]
+
+
+@pytest.mark.parametrize("hint", [None, "(0,1)", "(99,1)"])
+def test_a_claim_is_completed_once_with_its_history(
+    tenants: tuple[str, str], project: Any, superuser: Any, hint: str | None
+) -> None:
+    claim = claimed(tenants[0])
+
+    with project.transaction():
+        assert complete(project, claim, lock(project, claim, hint)) == 1
+
+    assert state_and_outcome(tenants[0]) == ("succeeded", "done")
+    events = superuser.execute("SELECT worker, db_role FROM fencewatch.work_event WHERE verb = 'complete'").fetchall()
+    assert events == [("first", project.execute("SELECT session_user").fetchone()[0])]
+    assert (lock(project, claim), complete(project, claim, place_of(superuser))) == (None, 0)
+
+
+@pytest.mark.parametrize("part", ["tenant_id", "operation_id", "fence", "worker"])
+def test_every_part_of_the_claim_must_match(tenants: tuple[str, str], project: Any, superuser: Any, part: str) -> None:
+    claim = claimed(tenants[0])
+    wrong: Any = {"tenant_id": tenants[1], "operation_id": "other", "fence": claim.fence - 1, "worker": "second"}
+    for value in (wrong[part], None):
+        other, place = claim._replace(**{part: value}), place_of(superuser)
+
+        assert (lock(project, other), lock(project, other, place), complete(project, other, place)) == (None, None, 0)
+    assert row(tenants[0])["state"] == "claimed"
+
+
+@pytest.mark.parametrize("target", [Target.C, Target.D])
+def test_items_of_other_targets_are_out_of_reach(
+    tenants: tuple[str, str], project: Any, superuser: Any, target: Target
+) -> None:
+    claim = claimed(tenants[0], target)
+
+    assert (lock(project, claim), complete(project, claim, place_of(superuser))) == (None, 0)
+
+
+def test_a_stale_worker_can_neither_lock_nor_complete(tenants: tuple[str, str], project: Any, superuser: Any) -> None:
+    claim = claimed(tenants[0])
+    let_leases_run_out(superuser)
+    assert protocol.claim(job_type=claim.job_type, worker="first")
+
+    assert (lock(project, claim), complete(project, claim, place_of(superuser))) == (None, 0)
+
+
+def test_a_locked_item_is_not_taken_over(tenants: tuple[str, str], project: Any, superuser: Any) -> None:
+    claim = claimed(tenants[0])
+    let_leases_run_out(superuser)
+
+    with project.transaction():
+        assert lock(project, claim)
+        assert protocol.claim(job_type=claim.job_type, worker="second") == []
+    assert protocol.claim(job_type=claim.job_type, worker="second")
+
+
+def test_a_claim_from_before_a_restore_is_lost(tenants: tuple[str, str], project: Any, superuser: Any) -> None:
+    claim = claimed(tenants[0])
+    connections["owner"].cursor().execute(
+        "SELECT fencewatch.start_epoch((SELECT max(number) FROM fencewatch.epoch), 'lossy', '0', NULL)"
+    )
+
+    assert (lock(project, claim), complete(project, claim, place_of(superuser))) == (None, 0)
+
+
+def test_a_role_with_a_worker_scope_keeps_to_it(tenants: tuple[str, str], project: Any, superuser: Any) -> None:
+    claim = claimed(tenants[0])
+    (role,) = project.execute("SELECT session_user").fetchone()
+    superuser.execute(f"GRANT fencewatch_worker TO {role} WITH INHERIT TRUE, SET FALSE")
+
+    assert (lock(project, claim), complete(project, claim, place_of(superuser))) == (None, 0)
+
+
+@pytest.mark.parametrize("code", [None, "", "two words"])
+def test_a_completion_needs_a_code(tenants: tuple[str, str], project: Any, code: str | None) -> None:
+    claim = claimed(tenants[0])
+
+    with pytest.raises(psycopg.Error, match="outcome code"):
+        complete(project, claim, lock(project, claim), code)

@@ -1,0 +1,91 @@
+"""Rebinding of a thread's Django aliases, so that all of a same-database job's queries join its transaction."""
+
+import re
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from typing import Any
+
+from django.db import connections
+from django.db.backends.base.base import BaseDatabaseWrapper
+
+from fencewatch.workitems.conf import options
+from fencewatch.workitems.conf.databases import MAIN, NAME_KEY
+from fencewatch.workitems.errors import BadHandler
+from fencewatch.workitems.jobs.routes import shard_of
+from fencewatch.workitems.jobs.sessions import wrapped
+
+# The statements that a type A handler may send to another database: reads, and Django's connection and transaction
+# set-up. `WITH … INSERT` starts like a read but writes, so it does not match.
+_READS = re.compile(
+    r"[\s(]*(SELECT|WITH|SHOW|SET|SAVEPOINT|RELEASE|ROLLBACK)\b(?!.*[()]\s*(INSERT|UPDATE|DELETE|MERGE)\b)",
+    re.IGNORECASE | re.DOTALL,
+)
+_PLACE = ("ENGINE", "HOST", "PORT", "NAME")
+
+
+@contextmanager
+def all_mean(fenced: BaseDatabaseWrapper, *, of_worker: str) -> Iterator[None]:
+    """Within the block, make the aliases for the job's database, and `of_worker`, use the connection `fenced`.
+
+    `fenced` holds the job's transaction. All other connections become read-only.
+    """
+    with ExitStack() as until_the_end:
+        for alias in connections:
+            other = connections[alias]
+            if other is fenced:
+                continue
+            until_the_end.enter_context(wrapped(other, _only_read))
+            if alias == of_worker or _leads_to(other, fenced):
+                until_the_end.enter_context(_means(alias, fenced))
+        yield
+
+
+@contextmanager
+def project_on_shard_of(fenced: BaseDatabaseWrapper) -> Iterator[None]:
+    """Within the block, make the host project's alias, such as `default`, lead to the same shard as `fenced`."""
+    with ExitStack() as until_the_end:
+        if not options.is_own_project() and shard_of(fenced) != MAIN:
+            until_the_end.enter_context(_means(options.DATABASE, fenced))
+        yield
+
+
+@contextmanager
+def _means(alias: str, connection: BaseDatabaseWrapper) -> Iterator[None]:
+    before, connections[alias] = connections[alias], connection
+    try:
+        yield
+    finally:
+        connections[alias] = before
+
+
+def _leads_to(other: BaseDatabaseWrapper, fenced: BaseDatabaseWrapper) -> bool:
+    """Return whether the connection `fenced` can stand in for the connection `other`."""
+    # A host project declares this through the option DATABASE, and the DSNs may differ.
+    if other.alias in (options.DATABASE, f"{options.DATABASE}@{shard_of(fenced)}"):
+        return True
+    if options.is_own_project() or (not other.settings_dict["NAME"] and not other.settings_dict["OPTIONS"]):
+        return not other.settings_dict["NAME"] or _place(other.settings_dict) == _place(fenced.settings_dict)
+    # In a host project, another alias for the same database may use another schema, or a role that sees other rows.
+    has_role = NAME_KEY not in fenced.settings_dict
+    given = connections.settings[options.DATABASE]
+    return _session(other.settings_dict, has_role) == _session(given, has_role)
+
+
+def _place(settings: dict[str, Any]) -> tuple[str, ...]:
+    return tuple(str(settings[part]) for part in _PLACE)
+
+
+def _session(settings: dict[str, Any], with_role: bool) -> tuple[object, ...]:
+    given = settings["OPTIONS"]
+    role = (settings["USER"], given.get("assume_role")) if with_role else ()
+    return (*_place(settings), given.get("service"), given.get("options"), *role)
+
+
+def _only_read(execute: Callable[..., Any], sql: object, *rest: Any) -> Any:
+    if not _READS.match(str(sql)):
+        raise BadHandler(
+            "a type A handler wrote by a connection that its transaction does not cover: in the settings, its HOST,"
+            " PORT, NAME, USER or OPTIONS differ from those of the job's database. If it is the same database, write"
+            " them alike; otherwise write there in a job type of another target."
+        )
+    return execute(sql, *rest)

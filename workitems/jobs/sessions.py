@@ -1,0 +1,99 @@
+"""Cleaning of a database session after a same-database job, so that the next job can use it without reconnecting."""
+
+import logging
+import re
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from typing import Any
+
+from django.db import Error
+from django.db.backends.signals import connection_created
+from psycopg.pq import TransactionStatus
+
+from fencewatch.workitems.jobs.job_connections import changes_session
+
+log = logging.getLogger(__name__)
+
+KEEP_SECONDS = 60
+# DISCARD ALL would also drop the plans of the guard's triggers, which take longer to make than a job takes to run.
+_RESET = (
+    "RESET ALL; CLOSE ALL; SET SESSION AUTHORIZATION DEFAULT; RESET ROLE; UNLISTEN *; DISCARD TEMP; DISCARD SEQUENCES;"
+    " SELECT pg_catalog.pg_advisory_unlock_all()"
+)
+# A session never forgets a custom setting such as app.tenant: after a reset it is empty, and in a new session null.
+_DEFINES_SETTING = re.compile(r"""(^|;)\s*set\s+(\w+\s+)?"?\w+"?\.|set_config\s*\(\s*(?!'\w+')""")
+
+
+class Session:
+    """The use of a Django connection by one job."""
+
+    def __init__(self, connection: Any) -> None:
+        self._connection = connection
+        self._is_changed = self._has_setting = False
+
+    @contextmanager
+    def watched(self) -> Iterator[None]:
+        """Note whether the statements in the block look as if they outlast their transaction."""
+
+        def note(execute: Callable[..., Any], sql: object, *rest: Any) -> Any:
+            self._is_changed = self._is_changed or changes_session(sql)
+            self._has_setting |= bool(_DEFINES_SETTING.search(str(sql).lower()))
+            return execute(sql, *rest)
+
+        with wrapped(self._connection, note):
+            yield
+
+    def end(self, *, may_reset: bool) -> None:
+        """Reset the session, or else close the connection if the job has changed it. Never raise a database error.
+
+        `may_reset` must be false behind a pooler, where the reset could reach another client's session.
+        """
+        connection = self._connection
+        if connection.connection is None or connection.in_atomic_block:
+            return
+        # Another backend may set up its sessions in ways that cannot be repeated.
+        if may_reset and connection.settings_dict["ENGINE"].startswith("django.") and reset(connection):
+            is_single_use = connection.settings_dict["CONN_MAX_AGE"] == 0 and not connection.pool
+            if is_single_use:
+                connection.close_at = time.monotonic() + (0 if self._has_setting else KEEP_SECONDS)
+        elif self._is_changed or not _is_idle(connection):
+            _close(connection)
+
+
+@contextmanager
+def wrapped(connection: Any, wrapper: Callable[..., Any]) -> Iterator[None]:
+    """Do as `connection.execute_wrapper`, but leave in place the wrappers that `connection_created` adds meanwhile."""
+    connection.execute_wrappers.append(wrapper)
+    try:
+        yield
+    finally:
+        connection.execute_wrappers.remove(wrapper)
+
+
+def reset(connection: Any) -> bool:
+    """Make the session of an open Django connection like a new one. If that fails, close it and return False."""
+    try:
+        if _is_idle(connection):
+            session = connection.connection
+            connection.set_autocommit(True)
+            session.execute(_RESET + ("; DEALLOCATE ALL" if session.prepare_threshold is None else ""), prepare=False)
+            connection._configure_connection(session)  # the time zone and assume_role, also for a pool's connection
+            connection_created.send(sender=type(connection), connection=connection)
+            connection.set_autocommit(connection.settings_dict["AUTOCOMMIT"])
+            return True
+    except Exception as error:  # noqa: BLE001 - receivers are foreign code, and the job may have committed
+        log.info("a connection is closed, because it could not be reset (%s)", type(error).__name__)
+    _close(connection)
+    return False
+
+
+def _close(connection: Any) -> None:
+    if connection.connection is not None:
+        connection.connection.close()  # or a pool would hand it out again
+    with suppress(Error):
+        connection.close()
+
+
+def _is_idle(connection: Any) -> bool:
+    return connection.connection is None or connection.connection.info.transaction_status == TransactionStatus.IDLE

@@ -1,0 +1,75 @@
+-- The row lock and the completion of a same-database job (target A) whose transaction runs under the project's role.
+-- That role has no privileges on the work table and cannot read a claim. The caller must know all of it: tenant,
+-- operation, fence and lease owner. The conditions are those of `lock` and `finish` in protocol.sql.
+--
+-- Both functions can reach a row by its ctid. Under SERIALIZABLE, reading the primary key would take a predicate lock
+-- on an index page that neighbouring items share, and unrelated jobs would abort each other. The triggers inherit
+-- enable_seqscan = off, whose cost penalty would turn on JIT before PostgreSQL 18.
+
+-- Return whether an item is under this claim, is of target A, and may be worked on by the connected role.
+CREATE OR REPLACE FUNCTION fencewatch.is_under_claim(
+    w fencewatch.work_item, of_tenant text, of_operation text, of_fence bigint, of_owner text) RETURNS boolean
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN w.tenant_id = of_tenant
+       AND w.operation_id = of_operation
+       AND w.fence = of_fence
+       AND w.state = 'claimed'
+       AND w.lease_owner = of_owner
+       AND EXISTS (SELECT FROM fencewatch.job_type t WHERE t.name = w.job_type AND t.target = 'A')
+       AND (NOT pg_has_role(session_user, 'fencewatch_worker', 'USAGE') OR fencewatch.worker_may(of_tenant))
+       AND ((w.fence >> 32) - w.timeline_shift >= fencewatch.timeline()
+            OR NOT fencewatch.may_be_lost((w.fence >> 32) - w.timeline_shift, fencewatch.timeline()));
+END $$;
+
+-- Lock claimed items until the caller's transaction ends, in the order of the arrays. Return each one's ctid, or null
+-- if its claim is lost. `hints` may hold the ctids from an earlier call.
+CREATE OR REPLACE FUNCTION fencewatch.lock_claims(
+    tenants text[], operations text[], fences bigint[], owners text[], hints text[]) RETURNS text[]
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off
+SET plan_cache_mode = force_generic_plan AS $$
+DECLARE
+    places text[] := '{}';
+    place tid;
+BEGIN
+    FOR n IN 1..cardinality(tenants) LOOP
+        place := hints[n];
+        IF place IS NOT NULL THEN
+            SELECT w.ctid INTO place FROM fencewatch.work_item w
+             WHERE w.ctid = place AND fencewatch.is_under_claim(w, tenants[n], operations[n], fences[n], owners[n])
+               FOR UPDATE;
+        END IF;
+        IF place IS NULL THEN
+            SELECT w.ctid INTO place FROM fencewatch.work_item w
+             WHERE w.tenant_id = tenants[n] AND w.operation_id = operations[n]
+               AND fencewatch.is_under_claim(w, tenants[n], operations[n], fences[n], owners[n])
+               FOR UPDATE;
+        END IF;
+        places[n] := place;
+    END LOOP;
+    RETURN places;
+END $$;
+
+-- Mark items as succeeded, and return how many. `places` are the ctids from lock_claims, which the lock keeps valid.
+CREATE OR REPLACE FUNCTION fencewatch.complete_claims(
+    tenants text[], operations text[], fences bigint[], owners text[], places text[], code text) RETURNS int
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off
+SET plan_cache_mode = force_generic_plan AS $$
+DECLARE
+    ctids tid[] := places;
+    completed int;
+BEGIN
+    IF (code ~ '^[A-Za-z0-9_.:-]{1,100}$') IS NOT TRUE THEN
+        RAISE EXCEPTION 'a completion needs an outcome code' USING ERRCODE = 'FW002';
+    END IF;
+    UPDATE fencewatch.work_item w
+       SET state = 'succeeded', outcome_code = code, lease_owner = NULL, lease_expires_at = NULL
+     WHERE w.ctid = ANY (ctids)
+       AND fencewatch.is_under_claim(w, tenants[array_position(ctids, w.ctid)],
+                                     operations[array_position(ctids, w.ctid)], fences[array_position(ctids, w.ctid)],
+                                     owners[array_position(ctids, w.ctid)]);
+    GET DIAGNOSTICS completed = ROW_COUNT;
+    RETURN completed;
+END $$;
+
+GRANT EXECUTE ON FUNCTION fencewatch.lock_claims, fencewatch.complete_claims TO fencewatch_producer;
