@@ -149,6 +149,7 @@ MAY_CALL: dict[str, set[str]] = {
             *("withdraw_stamp", "defer", "pause_job_type", "known_effects", "was_redriven", "for_old_worker"),
             *("settle", "apply_early_webhook", "unproven_look_ups"),
             *("names_of", "settle_job", "submit_calls"),
+            *("start_task", "end_task", "task_result"),
             "tombstone_of",
             "note_conflict",
             "reject_intake",
@@ -336,7 +337,7 @@ def test_the_role_of_another_project_can_enqueue_and_settle_and_nothing_else(
         ).fetchall()
         assert ({name for (name,) in may_call}, may_touch) == (
             {"submit", "tenant_of", "database_of", "needs_payload", "settle", "unproven_look_ups"}
-            | {"names_of", "settle_job", "submit_calls", "lock_claims", "complete_claims"},
+            | {"names_of", "settle_job", "submit_calls", "lock_claims", "complete_claims", "task_result"},
             [],
         )
     finally:

@@ -74,6 +74,7 @@ FILES = (
     "messages/intake.sql",
     "jobs/submit.sql",
     "jobs/webhooks.sql",
+    "task_backend/records.sql",
     "messages/outbox.sql",
     "messages/http/producers.sql",
     "retention/forgetting.sql",
