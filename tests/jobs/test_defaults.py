@@ -134,6 +134,11 @@ def test_a_passed_value_arrives_although_the_default_has_changed(releases, tenan
     assert ran == [("passed", False), ("omitted", True)]
 
 
+def test_a_default_that_the_jobs_own_schema_requires_is_stored(tenants, superuser):
+    Release(tenants[0], SIGNATURES["three"], schema={1: {"type": "object", "required": ["tries"]}}).enqueue(n=7)
+    assert payloads(superuser) == [{"n": 7, "tries": 1, "version": 1}]
+
+
 def test_one_statement_answers_unless_only_a_hash_is_left(releases, superuser, monkeypatch):
     statements, ask, code = [], producer.ask, releases["one"].start_workers()
     monkeypatch.setattr(producer, "ask", lambda *given, **more: statements.append(given) or ask(*given, **more))

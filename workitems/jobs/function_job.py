@@ -19,6 +19,7 @@ from fencewatch.workitems.jobs.function_handler import handler_of
 from fencewatch.workitems.jobs.producer import Call, submit
 from fencewatch.workitems.jobs.providers.api import Api
 from fencewatch.workitems.jobs.registry import job_type
+from fencewatch.workitems.jobs.repeats import with_defaults
 from fencewatch.workitems.jobs.webhooks import Settled
 from fencewatch.workitems.protocol import Answer, Enqueued
 from fencewatch.workitems.states import SideEffect, Target
@@ -94,7 +95,9 @@ class Job:
 
     def body(self, given: Mapping[str, Any]) -> bytes:
         """Return the canonical JSON payload for the job arguments `given`. Raise BadItem if they are invalid."""
-        return body_of(self._function, given, name=self.definition.name)
+        required = self.definition.schema.get(VERSION, {}).get("required", ())  # a job's own schema may need a default
+        defaults = {name: text for name, text in self.definition.defaults.items() if name in required}
+        return body_of(self._function, with_defaults(given, defaults), name=self.definition.name)
 
 
 def job(

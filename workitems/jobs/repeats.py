@@ -15,6 +15,11 @@ from fencewatch.workitems.jobs.payloads import canonical
 MAX_SPELLINGS = 1_024  # all spellings of a call with ten arguments at their defaults
 
 
+def with_defaults(payload: Mapping[str, Any], defaults: Mapping[str, str]) -> dict[str, Any]:
+    """Return `payload`, followed by a fresh copy of each default that it omits."""
+    return {**payload, **{name: json.loads(text) for name, text in defaults.items() if name not in payload}}
+
+
 def is_same_call(stored: bytes, call: Any) -> bool:
     """Return whether the payload `stored` means the same as that of `call`, a `producer.Call`."""
     return hashlib.sha256(stored).digest() in spellings(call.body, call.defaults)

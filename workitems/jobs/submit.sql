@@ -50,14 +50,13 @@ END $$;
 
 -- Return what is known of an operation, from its item or else its tombstone. No row: it is new.
 CREATE OR REPLACE FUNCTION fencewatch.known_operation(of_tenant text, of_operation text)
-RETURNS TABLE (job_type text, payload_hash bytea, payload_ref text, state text, outcome_code text)
+RETURNS TABLE (job_type text, payload_hash bytea, payload_ref text)
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off ROWS 1 AS $$
 BEGIN
-    RETURN QUERY SELECT w.job_type, w.payload_hash, w.payload_ref, w.state, w.outcome_code FROM fencewatch.items() w
+    RETURN QUERY SELECT w.job_type, w.payload_hash, w.payload_ref FROM fencewatch.items() w
                   WHERE w.tenant_id = of_tenant AND w.operation_id = of_operation;
     IF NOT FOUND THEN
-        RETURN QUERY SELECT b.job_type, b.payload_hash, NULL::text, b.state, b.outcome_code
-                       FROM fencewatch.tombstone_of(of_tenant, of_operation) b;
+        RETURN QUERY SELECT b.job_type, b.payload_hash, NULL::text FROM fencewatch.tombstone_of(of_tenant, of_operation) b;
     END IF;
 END $$;
 
@@ -121,6 +120,7 @@ DECLARE
     types text[] := new_types;
     former jsonb := former_names::jsonb;
     noted text := coalesce(current_setting('fencewatch.conflicts', true), '');
+    ignored text;   -- an assignment is faster than PERFORM
     names text[];
     known record;
     is_same boolean;
@@ -137,23 +137,24 @@ BEGIN
                                                     c.operation, c.job_type) r;
     END IF;
     -- With this count note_conflict records nothing, until the loop has looked at each conflict.
-    PERFORM set_config('fencewatch.conflicts', '1000000', true);
+    ignored := set_config('fencewatch.conflicts', '1000000', true);
     FOR place, outcome, state, outcome_code, op_digest IN
-        SELECT t.place, t.outcome, t.state, t.outcome_code, t.op_digest
-          FROM fencewatch.take_in(array_fill(tenant, size), operations, new_hashes, new_refs, types, not_before, bodies,
-                                  NULL, NULL, CASE WHEN trace IS NOT NULL THEN array_fill(trace, size) END) t
-         ORDER BY t.place
+        SELECT e.place, e.outcome, e.state, e.outcome_code, e.op_digest
+          FROM fencewatch.enqueue_many(array_fill(tenant, size), operations, new_hashes, new_refs, types, not_before,
+                                       traces => CASE WHEN trace IS NOT NULL THEN array_fill(trace, size) END) e
     LOOP
         IF place = 1 THEN
-            PERFORM set_config('fencewatch.conflicts', noted, true);
+            ignored := set_config('fencewatch.conflicts', noted, true);
         END IF;
         defaults := NULL;
-        IF outcome = 'conflict' THEN
+        IF outcome = 'enqueued' AND bodies[place] IS NOT NULL THEN
+            INSERT INTO fencewatch.payload (tenant_id, payload_ref, body) VALUES (tenant, new_refs[place], bodies[place])
+            -- Retention leaves a payload that is locked, also if it was there before.
+            ON CONFLICT (tenant_id, payload_ref) DO UPDATE SET stored_at = excluded.stored_at;
+        ELSIF outcome = 'conflict' THEN
             names := fencewatch.names_of(new_types[place],
                                          ARRAY(SELECT jsonb_array_elements_text(former -> new_types[place])));
             SELECT * INTO known FROM fencewatch.known_operation(tenant, operations[place]);
-            state := known.state;
-            outcome_code := known.outcome_code;
             is_same := false;
             IF known.job_type = ANY (names) THEN
                 defaults := coalesce((SELECT jsonb_object_agg(d.key, d.value ORDER BY n.name = new_types[place], n.name)

@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 from difflib import get_close_matches
+from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
@@ -17,6 +18,7 @@ from fencewatch.workitems.db import stand_in
 from fencewatch.workitems.errors import BadJobType, NotSetUp, TenantNeeded, UnknownTenant
 from fencewatch.workitems.jobs import producer, registry
 from fencewatch.workitems.jobs.api_checks import gaps, unproven_look_ups
+from fencewatch.workitems.jobs.names import reused_names
 from fencewatch.workitems.onboarding.project.host import job_modules
 
 
@@ -77,6 +79,19 @@ def check_database(*, databases: Sequence[str] | None = None, **ignored: Any) ->
             )
         ]
     return []
+
+
+@register(Tags.database)
+def check_names(*, databases: Sequence[str] | None = None, **ignored: Any) -> list[CheckMessage]:
+    """Django system check: report a job that has taken a name which a renamed job had."""
+    if options.DATABASE not in (databases or ()) or stand_in.current():
+        return []
+    try:
+        jobs = list(registry.load(job_modules()).values())
+        faults = list(reused_names(jobs, partial(producer.ask, using=options.DATABASE)))
+    except (BadJobType, ImproperlyConfigured, NotSetUp):  # the checks above report these
+        return []
+    return [Error(fault, id="fencewatch.E010") for fault in faults]
 
 
 @register(Tags.database)

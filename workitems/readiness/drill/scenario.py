@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from fencewatch.workitems.jobs.payloads import parse
+from fencewatch.workitems.jobs.repeats import with_defaults
 from fencewatch.workitems.protocol import Answer
 from fencewatch.workitems.readiness.drill import workers
 from fencewatch.workitems.readiness.drill.processes import TIMEOUT_SECONDS, CannotDrill, Process, in_child_process
@@ -77,7 +78,8 @@ class Scenario:
         """Create the operations and payloads with which the drill tests `fault`, one per entry of `tenants`."""
         made = [self.sandbox.operation(fault, tenant=tenant) for tenant in tenants]
         bodies = in_child_process(lambda: [self.sample.body(operation) for operation in made])
-        operations = [replace(one, payload=parse(body)) for one, body in zip(made, bodies, strict=True)]
+        payloads = [with_defaults(parse(body), self.sandbox.job.defaults) for body in bodies]
+        operations = [replace(one, payload=payload) for one, payload in zip(made, payloads, strict=True)]
         self.trials[fault] = Trial(operations=operations, bodies=bodies)
         return self.trials[fault]
 
