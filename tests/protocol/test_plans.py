@@ -111,6 +111,7 @@ MANY = {
     "lock": lambda n: {"statement": "60s", "silence": "60s"},
     "begin": lambda n: {"systems": ["C payments.example"] * n},
     "heartbeat": lambda n: {"leases": [60] * n, "progress": [1] * n},
+    "extend": lambda n: {"seconds": [5.0] * n},
     "finish": lambda n: {"states": ["succeeded"] * n, "codes": ["done"] * n, "faults": [""] * n},
     "release": lambda n: {"waiting": [False] * n, "away": [None] * n},
 }

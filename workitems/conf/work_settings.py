@@ -13,6 +13,9 @@ JOB_MODULES = environment.words("FENCEWATCH_JOB_MODULES", "workers: modules with
 WORKER_CONCURRENCY = environment.number(
     "FENCEWATCH_WORKER_CONCURRENCY", "workers: concurrent handlers per process", 50, most=10_000
 )
+WORKER_CONNECTIONS = environment.number(
+    "FENCEWATCH_WORKER_CONNECTIONS", "workers: handlers per process that may use a database at once", 10, most=10_000
+)
 # A soft limit: the worker finishes its current item.
 WAKE_BUDGET_SECONDS = environment.number(
     "FENCEWATCH_WAKE_BUDGET_SECONDS", "workers: seconds of work per Celery wake-up, before other tasks can run", 10

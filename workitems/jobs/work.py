@@ -214,6 +214,10 @@ class Work(BaseWork):
         """Update the local lease deadline after a successful heartbeat that was sent at the monotonic time `since`."""
         self._deadline, self._mark = since + self.claim.lease_seconds, heartbeat.progress
 
+    def lasts_until(self, deadline: float) -> None:
+        """Move the local lease deadline to the monotonic time `deadline`, after the worker has extended the lease."""
+        self._deadline = max(self._deadline, deadline)
+
     def _beat(self, heartbeat: Write) -> None:
         before = time.monotonic()
         self._own(heartbeat)

@@ -9,8 +9,9 @@ from collections.abc import Callable, Collection
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.maintenance.leader_election import LeaderElection
-from fencewatch.workitems.maintenance.periodic_tasks import tasks_of
+from fencewatch.workitems.maintenance.periodic_tasks import PeriodicTask, tasks_of
 from fencewatch.workitems.maintenance.scheduler import Scheduler
+from fencewatch.workitems.worker.budget import ALWAYS, OWN
 from fencewatch.workitems.worker.engine import Engine
 from fencewatch.workitems.worker.presence import Presence
 from fencewatch.workitems.worker.runner import end_rescuers, start_rescuer, worker_name
@@ -22,8 +23,7 @@ def run_worker(jobs: Collection[JobType], *, concurrency: int, say: Callable[[st
     # Reconciles need the job types' code, so only workers with the same job types share an election.
     known = " ".join(sorted(f"{job.name}/{job.fingerprint}" for job in jobs))
     name, election = worker_name(), LeaderElection(f"worker/{hashlib.sha256(known.encode()).hexdigest()[:16]}")
-    tasks = tasks_of("worker" if options.is_own_project() else "embedded worker")
-    scheduler = Scheduler(tasks, is_leader=election.is_leader)
+    scheduler = Scheduler(_tasks(), is_leader=election.is_leader)
     presence = Presence(name, jobs, slots=concurrency)
     engine = Engine(jobs, concurrency=concurrency, worker=name, overdue=start_rescuer, presence=presence)
 
@@ -37,7 +37,12 @@ def run_worker(jobs: Collection[JobType], *, concurrency: int, say: Callable[[st
         signal.signal(number, end)
     election.start()
     scheduler.start()
-    say(f"This worker is {name}. It runs {len(jobs)} job types, {concurrency} items at once.")
+    places = min(concurrency, options.WORKER_CONNECTIONS)
+    say(
+        f"This worker is {name}. It runs {len(jobs)} job types, {concurrency} items at once. {places} of them may use"
+        f" the database. It opens up to {connections_of_worker(places)} connections, and {connections_of_leader()} more"
+        " as the leader."
+    )
 
     def stop() -> bool:
         if stopped:
@@ -50,3 +55,17 @@ def run_worker(jobs: Collection[JobType], *, concurrency: int, say: Callable[[st
     engine.run(seconds=float("inf"), stop=stop, until_idle=False)
     scheduler.stop()
     end_rescuers()
+
+
+def connections_of_worker(places: int) -> int:
+    """Return the most connections to its database that a worker needs, if `places` of its jobs use that at once."""
+    return ALWAYS + OWN + places
+
+
+def connections_of_leader() -> int:
+    """Return the most connections that the periodic tasks open, in the one worker that runs them."""
+    return sum(task.is_configured() for task in _tasks())
+
+
+def _tasks() -> list[PeriodicTask]:
+    return tasks_of("worker" if options.is_own_project() else "embedded worker")

@@ -198,6 +198,30 @@ UPDATE fencewatch.work_item w
    AND w.state = 'claimed'
 RETURNING mine.place, w.state, (pg_current_wal_insert_lsn() - '0/0')::bigint;
 
+-- name: extend
+-- Give claims back the time for which their own worker held them up (worker/delays.py). This reports no progress and
+-- never shortens a lease. A row is missing from the result if its claim is lost.
+WITH mine AS MATERIALIZED (
+    SELECT w.ctid AS at, w.tenant_id, w.operation_id, w.fence, mine.seconds, mine.place
+      FROM unnest(%(tenants)b::text[], %(operations)b::text[], %(fences)b::bigint[], %(owners)b::text[],
+                  %(seconds)b::float8[])
+           WITH ORDINALITY AS mine (tenant_id, operation_id, fence, lease_owner, seconds, place)
+      JOIN fencewatch.work_item w
+        ON w.tenant_id = mine.tenant_id
+       AND w.operation_id = mine.operation_id
+       AND w.fence = mine.fence
+       AND w.state = 'claimed'
+       AND w.lease_owner = mine.lease_owner
+     ORDER BY mine.place
+       FOR UPDATE OF w SKIP LOCKED)
+UPDATE fencewatch.work_item w
+   SET lease_expires_at = greatest(w.lease_expires_at, clock_timestamp() + make_interval(secs => mine.seconds))
+  FROM mine
+ WHERE w.ctid = mine.at
+   AND w.fence = mine.fence
+   AND w.state = 'claimed'
+RETURNING mine.place, w.state;
+
 -- name: finish
 -- End claims as succeeded, failed_terminal, unknown or quarantined (`fault` names the path and rule). A row is missing
 -- from the result if its claim is lost; if it would fail after a failover that may have lost a later claim that acted;

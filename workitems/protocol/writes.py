@@ -20,6 +20,7 @@ class Verb(StrEnum):
 
     BEGIN = "begin"
     HEARTBEAT = "heartbeat"
+    EXTEND = "extend"
     COMPLETE = "complete"
     FAIL = "fail"
     PARK = "park"
@@ -50,7 +51,7 @@ class Write:
     waiting: bool = False  # release: the handler never started
     away: str | None = None  # release: the dependency that was unavailable
     reference: str = ""  # refer
-    seconds: float = 0  # defer: until the item is due again
+    seconds: float = 0  # defer: until the item is due again; extend: until the lease ends
     is_unseen: bool = False  # begin: the handler may act without our idempotency key
 
 
@@ -134,6 +135,7 @@ _MORE: dict[str, Callable[[Sequence[Write]], dict[str, list[Any]]]] = {
         "leases": [write.claim.lease_seconds for write in group],
         "progress": [write.progress for write in group],
     },
+    "extend": lambda group: {"seconds": [float(write.seconds) for write in group]},
     "finish": lambda group: {
         "states": [ENDS_IN[write.verb] for write in group],
         "codes": [write.outcome_code for write in group],

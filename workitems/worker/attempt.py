@@ -26,6 +26,7 @@ from fencewatch.workitems.protocol import Verb, Write
 from fencewatch.workitems.states import Target, Verdict
 from fencewatch.workitems.telemetry import traces
 from fencewatch.workitems.worker import late_reports, provider_steps
+from fencewatch.workitems.worker.budget import NoPlace, Run, budget
 from fencewatch.workitems.worker.final_write import ClaimOutcome as ClaimOutcome
 from fencewatch.workitems.worker.final_write import write
 
@@ -71,7 +72,9 @@ def _run(work: Work) -> ClaimOutcome:
         if work.job.target == Target.A:
             _in_transaction([work])
             return ClaimOutcome.COMPLETED
-        return write(work, outcome(work, cycle.run(_start, work)))
+        with Run((work,)):
+            returned = cycle.run(_start, work)
+        return write(work, outcome(work, returned))
     except Exception as error:  # noqa: BLE001 - `settle` handles every kind of failure
         return settle(error, work)
 
@@ -132,7 +135,8 @@ def _in_transaction(works: Sequence[Work]) -> list[Work]:
         handler: Any = works[0].job.handler
         return _code(children.call(handler, held if works[0].job.together else held[0]))
 
-    with cycle.around(*works):
+    with Run(works), cycle.around(*works):
+        budget.admit()
         held, code = run_and_complete(works, run)
     for work in held:
         traces.outcome(work, code)
@@ -140,6 +144,7 @@ def _in_transaction(works: Sequence[Work]) -> list[Work]:
 
 
 def _start(work: Work) -> object:
+    budget.admit()
     work.start()
     return _call(work)
 
@@ -184,6 +189,8 @@ def settle(error: Exception, work: Work) -> ClaimOutcome:
     try:
         if isinstance(error, OwnershipLost):
             raise error
+        if isinstance(error, NoPlace):
+            return write(work, Write(Verb.RELEASE, work.claim, waiting=True))
         if isinstance(error, PayloadRefused):
             return _quarantine(work, error.fault)
         if isinstance(error, InputRefused):
@@ -261,7 +268,8 @@ def _run_to_the_end(work: Work) -> ClaimOutcome:
     """
     work.call = ApiCall(found=work.call.found, stamps=work.call.stamps)
     try:
-        last = outcome(work, cycle.run(_call, work))
+        with Run((work,)):
+            last = outcome(work, cycle.run(_call, work))
     except OwnershipLost:
         raise
     except Terminal as error:

@@ -5,40 +5,54 @@ Writes that a running handler waits for, such as `begin` and heartbeats, use a s
 """
 
 from collections.abc import Callable
-from contextlib import suppress
+from concurrent.futures import Future
 from functools import partial
 from queue import SimpleQueue
 from threading import Lock, Thread
 
 from django.db import DatabaseError, InterfaceError, connections
+from django.db.backends.base.base import BaseDatabaseWrapper
 
 from fencewatch.workitems import protocol
 from fencewatch.workitems.db.statements import is_cut_off
-from fencewatch.workitems.jobs.threads import Threads
 from fencewatch.workitems.protocol import Verb, Write
 from fencewatch.workitems.states import State
+from fencewatch.workitems.worker.budget import BudgetedThreads
 
 type Reply = Callable[[State | Exception], None]
-type Inbox = SimpleQueue[tuple[Write, Reply] | None]
+type Inbox = SimpleQueue[tuple[Write, Reply] | Future[None] | None]  # a future asks the thread to connect
 
 MAX_BATCH = 1_000  # writes in one commit
-_HANDLERS_WAIT = frozenset({Verb.BEGIN, Verb.HEARTBEAT, Verb.REFER})
+_HANDLERS_WAIT = frozenset({Verb.BEGIN, Verb.HEARTBEAT, Verb.EXTEND, Verb.REFER})
 
 
 class BatchWriter:
     """A group of threads that send handlers' database writes in batches. `connects` makes them connect at once."""
 
     def __init__(self, *, using: str, connects: bool = False) -> None:
-        self._connects = connects
+        self._connections: dict[Inbox, BaseDatabaseWrapper] = {}
         self._urgent: Inbox = SimpleQueue()
         self._endings: Inbox = SimpleQueue()
         # These writes go one by one, because each may wait for a row lock.
-        self._single: Threads[tuple[Write, Reply]] = Threads(slots=8, run=partial(self._write_singly, using))
+        self._single = BudgetedThreads[tuple[Write, Reply]](slots=8, run=partial(self._write_singly, using))
         self._threads = [
             Thread(target=self._write_many, args=(box, using), daemon=True) for box in (self._urgent, self._endings)
         ]
         for thread in self._threads:
             thread.start()
+        for inbox in (self._urgent, self._endings) if connects else ():
+            inbox.put(Future())
+
+    def connect(self) -> None:
+        """Make sure that the writer is connected, so that a full server cannot refuse a stamp or an outcome.
+
+        Raises: django.db.Error.
+        """
+        for inbox in (self._urgent, self._endings):
+            if inbox not in self._connections or self._connections[inbox].connection is None:
+                connected: Future[None] = Future()
+                inbox.put(connected)
+                connected.result()
 
     def send(self, write: Write) -> State:
         """Queue a write to an item, wait for it, and return the item's state. Raise the errors of `protocol.write`."""
@@ -74,17 +88,25 @@ class BatchWriter:
         self._single.close(waits=True)
 
     def _write_many(self, inbox: Inbox, using: str) -> None:
-        if self._connects:
-            with suppress(DatabaseError, InterfaceError):  # the first write tries again
-                connections[using].ensure_connection()
         is_open = True
         while is_open:
             asked = [inbox.get()]
             asked += [inbox.get() for _ in range(min(inbox.qsize(), MAX_BATCH - 1))]  # this is the only consumer
             is_open = None not in asked
-            if batch := [one for one in asked if one is not None]:
+            if batch := [one for one in asked if isinstance(one, tuple)]:
                 self._write_batch(batch, using)
+            for connected in (one for one in asked if isinstance(one, Future)) if len(batch) < len(asked) else ():
+                self._connect(inbox, using, connected)
         connections.close_all()
+
+    def _connect(self, inbox: Inbox, using: str, connected: Future[None]) -> None:
+        try:
+            self._connections[inbox] = connections[using]
+            connections[using].ensure_connection()
+        except Exception as error:  # noqa: BLE001 - it is passed to the caller
+            connected.set_exception(error)
+        else:
+            connected.set_result(None)
 
     def _write_batch(self, batch: list[tuple[Write, Reply]], using: str) -> None:
         try:

@@ -22,9 +22,11 @@ from fencewatch.workitems.states import State, Target
 from fencewatch.workitems.telemetry import traces
 from fencewatch.workitems.worker.attempt import ClaimOutcome, settle
 from fencewatch.workitems.worker.batch_writer import BatchWriter
+from fencewatch.workitems.worker.budget import WAIT_SECONDS, budget
 from fencewatch.workitems.worker.event_loop import Loop
 from fencewatch.workitems.worker.final_write import write_late
 from fencewatch.workitems.worker.lane import Lane
+from fencewatch.workitems.worker.needs import need_of
 from fencewatch.workitems.worker.wakeup import Wakeup
 
 log = logging.getLogger(__name__)
@@ -40,6 +42,7 @@ class Claims:
     def __init__(self, *, writer: BatchWriter, wakeup: Wakeup) -> None:
         self.held: set[Work] = set()
         self.notify_at = -1  # wake the main thread when at most this many claims are held
+        self.is_loop_dead = False  # the event loop is blocked, and is not expected to turn again
         self._writer = writer
         self._wakeup = wakeup
         self._lane_of: dict[str, Lane] = {}
@@ -80,12 +83,20 @@ class Claims:
         """Return how many of the worker's concurrency slots are blocked by handlers that hang beyond their lease."""
         return len({work.slot for work in tuple(self._stuck)})
 
+    @property
+    def stuck_places(self) -> int:
+        """Return how many places of the connection budget are blocked by handlers that hang beyond their lease."""
+        return len({work.slot for work in tuple(self._stuck) if need_of(work.job).is_expected})
+
     def watch(self, loop: Loop | None) -> None:
         """Cancel or abandon handlers whose lease has expired. Call this every half second."""
         now = time.monotonic()
         for work, since in tuple(self._settling.items()):
             if now - since > GRACE_SECONDS:
                 self.end(work, ClaimOutcome.LEFT)
+        self._watch_waits(now)
+        if self.is_loop_dead:
+            self._leave_loop()
         # After the whole process was paused, every lease may have expired. Each handler gets one more check to notice.
         late = {work for work in tuple(self.held) if work.seconds_left() < -SPARE_SECONDS} - self._settling.keys()
         before, self._late = self._late, late
@@ -98,6 +109,26 @@ class Claims:
                 self._give_up(work)
             elif work.seconds_left() < -GRACE_SECONDS:
                 self.end(work, ClaimOutcome.LEFT)  # the final write is hanging
+
+    def _watch_waits(self, now: float) -> None:
+        """Return the items to the queue that have waited long for a connection. Another worker may have one."""
+        budget.watch()
+        is_hopeless = self.stuck_places >= budget.size
+        for work, since in budget.waiting.copy().items():
+            if work in self.held and (is_hopeless or (now - since > WAIT_SECONDS and not work.has_started)):
+                budget.dismiss([work])
+                if work.slot == 0:
+                    self.give_back(work)
+
+    def _leave_loop(self) -> None:
+        """End the claims of all async handlers. Only those that may have acted are left in doubt."""
+        for work in tuple(self.held):
+            if not work.job.is_async or work.slot == RETURNED or work in self._settling:
+                continue
+            if work.has_begun or (work.has_started and work.job.target == Target.D):
+                self._give_up(work, hangs=False)
+            else:
+                self.give_back(work)
 
     def write_late(self) -> None:
         """Retry writing each outcome whose lease expired during a database outage. Call this every half second."""
@@ -116,6 +147,7 @@ class Claims:
     def give_back(self, work: Work) -> None:
         """Put a claimed item whose handler has not started back in the queue."""
         work.is_lost, work.slot = True, RETURNED
+        budget.dismiss([work])
         self._writer.ask(Write(Verb.RELEASE, work.claim, waiting=True), partial(self._released, work))
 
     def _released(self, work: Work, answer: State | Exception) -> None:
@@ -124,7 +156,7 @@ class Claims:
         else:
             self.end(work, ClaimOutcome.RELEASED)
 
-    def _give_up(self, work: Work) -> None:
+    def _give_up(self, work: Work, *, hangs: bool = True) -> None:
         """Stop waiting for a hung handler and treat it as timed out. Its thread runs on, but its writes are refused."""
         duplicate = copy.copy(work)
         work.is_lost = True
@@ -135,8 +167,9 @@ class Claims:
             self.held.add(duplicate)
             self._settling[duplicate] = time.monotonic()
             self._stuck.add(work)
-        log.error("the handler of %s does not return; it keeps its slot", show(work.claim.op_digest))
-        faulthandler.dump_traceback(file=2)
+        if hangs:
+            log.error("the handler of %s does not return; it keeps its slot", show(work.claim.op_digest))
+            faulthandler.dump_traceback(file=2)
         Thread(target=self._settle, args=(duplicate,), daemon=True).start()
 
     def _settle(self, work: Work) -> None:
@@ -144,10 +177,10 @@ class Claims:
         try:
             # At target A the transaction locks the item. The server times it out, and a later claim reruns the item.
             if work.job.target != Target.A:
-                ended = settle(StoodStill(), work)
+                with budget.thread():
+                    ended = settle(StoodStill(), work)
         finally:
             self.end(work, ended)
-            connections.close_all()
 
 
 def _only_worker_knows(work: Work) -> bool:

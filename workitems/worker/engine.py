@@ -7,29 +7,34 @@ import logging
 import time
 from collections import Counter
 from collections.abc import Callable, Iterable
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from itertools import batched, chain, count
+from threading import Semaphore
 
 import psycopg
 from django.db import DatabaseError, InterfaceError, connections
 
 from fencewatch.workitems import protocol
+from fencewatch.workitems.conf import options
 from fencewatch.workitems.db.restore import marks
 from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.jobs import job_type_table
 from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.jobs.stores import PayloadStore, PostgresPayloads, payload_store
-from fencewatch.workitems.jobs.threads import SLOTS, Threads
+from fencewatch.workitems.jobs.threads import SLOTS
 from fencewatch.workitems.jobs.watchdog import GRACE_SECONDS, watchdog
 from fencewatch.workitems.jobs.work import Work
 from fencewatch.workitems.protocol import Claim
 from fencewatch.workitems.states import Target
 from fencewatch.workitems.worker.attempt import ClaimOutcome, carry_out_in_worker, carry_out_together
 from fencewatch.workitems.worker.batch_writer import BatchWriter
+from fencewatch.workitems.worker.budget import BudgetedThreads, budget
 from fencewatch.workitems.worker.claim_cursor import ClaimCursor
 from fencewatch.workitems.worker.claims import Claims
+from fencewatch.workitems.worker.delays import Delays
 from fencewatch.workitems.worker.event_loop import Loop
 from fencewatch.workitems.worker.lane import Lane
+from fencewatch.workitems.worker.needs import need_of
 from fencewatch.workitems.worker.presence import Presence
 from fencewatch.workitems.worker.wakeup import Wakeup
 
@@ -41,13 +46,14 @@ IDLE_SECONDS = 0.04  # after this long without work, a worker listens for notifi
 WATCH_SECONDS = 0.5
 OVERDUE_SECONDS = 2.0
 TOGETHER = 200  # items in one transaction
-CONNECTIONS = 10  # one for each running handler of target A
 
 _claim_numbers = count(1)
 
 
 class Engine:
     """A single-use loop that runs items of the given job types, up to `concurrency` handlers at once.
+
+    Of these, WORKER_CONNECTIONS may use a database (budget.py).
 
     It calls `overdue` when it finds expired leases, so that a separate process can take those items over. Such an item
     may have crashed its last worker, and so must not run alongside others.
@@ -73,13 +79,17 @@ class Engine:
         self._presence = presence
         self._store = store or payload_store(using)  # before claiming, so that a failure loses no claim
         self._cursor = cursor or ClaimCursor()
+        budget.open(options.WORKER_CONNECTIONS)
         self._wakeup = Wakeup()
         self._writer = BatchWriter(using=using, connects=presence is not None)
         self._claims = Claims(writer=self._writer, wakeup=self._wakeup)
         self._watched_at = self._poll_due_at = 0.0
         self._pause, self._idle = POLL_SECONDS[0], 0.0  # seconds: the next pause, and the sum of the last ones
-        self._threads = Threads(slots=concurrency, run=self._run)
-        self._transactions = Threads(slots=min(concurrency, CONNECTIONS), run=self._run)  # type A
+        self._delays = Delays(claims=self._claims, writer=self._writer)
+        self._threads = BudgetedThreads(slots=concurrency, run=self._run)
+        # Jobs that use a database have their own threads, which can stay connected from one job to the next.
+        self._connected = BudgetedThreads(slots=min(concurrency, budget.size), run=self._run)
+        self._running = Semaphore(concurrency)  # for both pools together
         self._loop: Loop | None = None
 
     def run(self, *, seconds: float, stop: Callable[[], bool], until_idle: bool) -> Counter[ClaimOutcome]:
@@ -92,13 +102,14 @@ class Engine:
         longest = max((lane.job.lease for lane in self.lanes.values()), default=0)
         with watchdog.pulse(within=longest + GRACE_SECONDS):
             self._work(ends_at, stop=stop, until_idle=until_idle)
-        if self._claims.stuck_slots:
+        if self._claims.stuck_slots or self._claims.is_loop_dead:
             watchdog.end_process()  # nothing else frees the threads that hang
         return sum((lane.ended for lane in self.lanes.values()), Counter())
 
     def _work(self, ends_at: float, *, stop: Callable[[], bool], until_idle: bool) -> None:
+        self._delays.start()
         try:
-            while not stop() and time.monotonic() < ends_at and self._claims.stuck_slots < self.slots:
+            while not stop() and time.monotonic() < ends_at and not self._is_stuck():
                 try:
                     self._watch()
                     if time.monotonic() >= self._poll_due_at:
@@ -123,6 +134,11 @@ class Engine:
         finally:
             self._finish()
 
+    def _is_stuck(self) -> bool:
+        """Return whether handlers that hang have taken all slots, all connections or the event loop."""
+        claims = self._claims
+        return claims.stuck_slots >= self.slots or claims.stuck_places >= budget.size or claims.is_loop_dead
+
     def wake(self) -> None:
         """Wake the worker's main loop, so that it notices a stop request. Safe in any thread or signal handler."""
         self._wakeup.notify()
@@ -133,6 +149,7 @@ class Engine:
             limit = lane.limit(self._free(lane))
             if limit < 1:
                 continue
+            self._writer.connect()
             lane.last_claim = next(_claim_numbers)
             claims = protocol.claim(
                 job_type=lane.job.name,
@@ -155,39 +172,54 @@ class Engine:
         return False
 
     def _free(self, lane: Lane) -> int:
-        """Return how many more handlers the job type of `lane` may start, leaving one slot for any other job types."""
-        others = len(self._claims.held) - lane.held
+        """Return how many more handlers the job type of `lane` may start. It never gets the last slot or connection."""
+        free = self._share(lane, self.slots, held=len(self._claims.held), stuck=self._claims.stuck_slots)
+        if not need_of(lane.job).is_expected:
+            return free
+        held = sum(one.held for one in self.lanes.values() if one.held and need_of(one.job).is_expected)
+        return min(free, self._share(lane, budget.available, held=held, stuck=self._claims.stuck_places))
+
+    def _share(self, lane: Lane, size: int, *, held: int, stuck: int) -> int:
+        """Return how many more of `size` slots or connections `lane` may take, when `held` claims want one."""
+        others = held - lane.held
         if self.slots > 1:
-            others = min(others, self.slots - 1)  # some of them are only waiting for a slot
-        free = self.slots - lane.held - others - self._claims.stuck_slots
-        if lane.job.target == Target.A:
-            free = min(free, CONNECTIONS - sum(one.held for one in self.lanes.values() if one.job.target == Target.A))
-        return min(free, self.slots - 1 - lane.held) if len(self.lanes) > 1 and self.slots > 1 else free
+            others = min(others, max(size - 1 - stuck, 0))  # some of them are only waiting
+        free = size - lane.held - others - stuck
+        return min(free, size - 1 - lane.held) if len(self.lanes) > 1 and size > 1 else free
 
     def _start(self, lane: Lane, claims: list[Claim]) -> None:
         works = [
             Work(claim, lane.job, store=self._store, using=self._using, send=self._writer.send) for claim in claims
         ]
         self._claims.add(lane, works)
-        if lane.job.target == Target.A:
-            self._transactions.add(batched(works, TOGETHER) if lane.job.together else [(work,) for work in works])
-            return
-        if not lane.job.is_async:
+        if lane.job.is_async:
+            if self._loop is None:
+                self._delays.watch_loop()
+                self._loop = Loop(slots=self.slots, writer=self._writer, ended=self._claims.end)
+            self._loop.add(works)
+        elif need_of(lane.job).is_expected:
+            budget.expect(works)
+            self._connected.add(batched(works, TOGETHER if lane.job.together else 1))
+        else:
             self._threads.add((work,) for work in works)
-            return
-        if self._loop is None:
-            self._loop = Loop(slots=self.slots, writer=self._writer, ended=self._claims.end)
-        self._loop.add(works)
 
     def _run(self, works: tuple[Work, ...]) -> None:
+        with nullcontext() if works[0].job.target == Target.A else self._running:
+            budget.dismiss(works)
+            if works := tuple(work for work in works if not work.is_lost):  # the others are back in the queue
+                self._carry_out(works)
+
+    def _carry_out(self, works: tuple[Work, ...]) -> None:
         ended, slot = [ClaimOutcome.LEFT] * len(works), next(SLOTS)
         for work in works:
             work.slot = slot
+        self._delays.note_thread(works)
         try:
             ended = carry_out_together(works) if works[0].job.together else [carry_out_in_worker(works[0])]
         except BaseException as error:  # the thread must live on
             log.error("%s of %s ended its thread", show(works[0].claim.op_digest), works[0].job.name, exc_info=error)
         finally:
+            self._delays.note_thread(())
             if works[0].job.target != Target.A:
                 connections[self._using].close()  # such handlers rarely need it
             for work, how in zip(works, ended, strict=True):
@@ -196,7 +228,8 @@ class Engine:
     def _waiting(self) -> list[Lane]:
         """Return this worker's state object (`Lane`) for each job type that has due items and is not paused."""
         now = time.monotonic()
-        return [lane for lane in self.lanes.values() if lane.is_due and lane.paused_until <= now]
+        due = [lane for lane in self.lanes.values() if lane.is_due and lane.paused_until <= now]
+        return [lane for lane in due if not lane.job.is_async] if self._delays.is_loop_blocked else due
 
     def _poll(self, *, until_idle: bool) -> bool:
         """Query which job types have due items, and return whether any has."""
@@ -271,16 +304,18 @@ class Engine:
         Under Celery, dashboard/celery.py makes `stop` true when Celery starts to shut down.
         """
         for work in [
-            *chain(*self._threads.drain(), *self._transactions.drain()),
+            *chain(*self._threads.drain(), *self._connected.drain()),
             *(self._loop.drain() if self._loop else []),
         ]:
             self._claims.give_back(work)
         while self._claims.held:
+            budget.dismiss([work for work in tuple(self._claims.held) if not work.has_started])
             with suppress(DatabaseError, InterfaceError):
                 self._watch()
             self._claims.notify_at = 0
             self._wakeup.wait(WATCH_SECONDS if self._claims.held else 0)
-        for part in (self._threads, self._transactions, self._loop):
+        self._delays.stop()
+        for part in (self._threads, self._connected, self._loop):
             if part is not None:
                 part.close(waits=not self._claims.stuck_slots)
         if self._presence is not None:

@@ -8,11 +8,13 @@ from contextvars import Context, copy_context
 from functools import partial
 from typing import Any
 
+from asgiref.sync import sync_to_async
+
 from fencewatch.workitems.errors import OwnershipLost
 from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.jobs import cycle
 from fencewatch.workitems.jobs.async_work import AsyncWork, event_loop
-from fencewatch.workitems.jobs.threads import RETURNED, SLOTS, Threads
+from fencewatch.workitems.jobs.threads import RETURNED, SLOTS
 from fencewatch.workitems.jobs.watchdog import StoodStill
 from fencewatch.workitems.jobs.work import Work
 from fencewatch.workitems.protocol import Verb, Write
@@ -20,7 +22,9 @@ from fencewatch.workitems.states import State, Target
 from fencewatch.workitems.telemetry import traces
 from fencewatch.workitems.worker.attempt import outcome, reconcile_first, settle
 from fencewatch.workitems.worker.batch_writer import BatchWriter
+from fencewatch.workitems.worker.budget import BudgetedThreads, Run, budget
 from fencewatch.workitems.worker.final_write import ClaimOutcome, ends_as, write
+from fencewatch.workitems.worker.needs import need_of
 
 log = logging.getLogger(__name__)
 
@@ -33,7 +37,7 @@ class Loop:
         self._free = slots
         self._writer = writer
         # for blocking steps: lookups, error handling, large payloads
-        self._blocking: Threads[Callable[[], None]] = Threads(slots=8, run=lambda task: task())
+        self._blocking = BudgetedThreads[Callable[[], None]](slots=8, run=lambda task: task())
         self._ended = ended
         self._waiting: deque[Work] = deque()
         self._tasks: dict[Work, asyncio.Task[None]] = {}
@@ -77,8 +81,10 @@ class Loop:
 
     def _fill(self) -> None:
         while self._free > 0 and self._waiting:
-            self._free -= 1
             work = self._waiting.popleft()
+            if work.is_lost:  # it is back in the queue
+                continue
+            self._free -= 1
             task = asyncio.Task(self._run(work), loop=self._loop, context=Context(), eager_start=True)
             if not task.done():
                 self._tasks[work] = task
@@ -113,7 +119,8 @@ class Loop:
             if claim.payload is None:
                 await self._in_thread(getattr, work, "payload")
             _ = work.payload
-            last = outcome(work, await cycle.run_async(self._start, work))
+            with Run((work,)):
+                last = outcome(work, await cycle.run_async(self._start, work))
         except asyncio.CancelledError:
             return await self._in_thread(settle, StoodStill(), work)
         except Exception as error:  # noqa: BLE001 - `settle` handles every kind of failure
@@ -126,6 +133,8 @@ class Loop:
         return None
 
     async def _start(self, work: Work) -> object:
+        if need_of(work.job).is_expected:
+            await sync_to_async(budget.admit)()  # in the thread that will run the job's queries
         if work.job.target == Target.D or not work.job.reach.is_only_work:  # `start` writes to the database
             await self._in_thread(work.start)
         else:

@@ -81,7 +81,7 @@ def reach_of(function: Callable[..., Any]) -> Reach:
     """Find the HTTP clients and unanalysable code that a function can reach. Its module must be fully imported."""
     attributes: set[str] = set()
     while True:  # repeat to a fixed point: only attributes that the code names are followed, and they may name more
-        walk = _Walk(package=str(getattr(function, "__module__", "")).partition(".")[0], attributes=attributes)
+        walk = Walk(package=str(getattr(function, "__module__", "")).partition(".")[0], attributes=attributes)
         try:
             walk.value(function, getattr(function, "__name__", "the function"))
         except Exception as error:  # noqa: BLE001 - inspecting a foreign object may run its code
@@ -105,11 +105,12 @@ def ignores_key(function: Callable[..., Any]) -> bool:
     return code.co_varnames[place] not in used and all(step.argval != "identity_key" for step in steps)
 
 
-def _within(path: str, modules: Any) -> str | None:
+def within(path: str, modules: Any) -> str | None:
+    """Return the first of `modules` that contains the dotted `path`, or None."""
     return next((name for name in modules if f"{path}.".startswith(f"{name}.")), None)
 
 
-class _Walk:
+class Walk:
     """One pass over a handler's bytecode and all that it references. It collects the HTTP clients in `found`."""
 
     def __init__(self, *, package: str, attributes: set[str]) -> None:
@@ -122,6 +123,7 @@ class _Walk:
         self._has_reply = False
 
     def value(self, value: Any, name: str) -> None:
+        """Analyse `value`, which the code knows as `name`, and all that it references."""
         if issubclass(type(value), _DATA) or (id(value), self._is_after_call) in self._seen:
             return
         self._seen[id(value), self._is_after_call] = value
@@ -136,7 +138,7 @@ class _Walk:
             self.found.unknown.add("too much code")
         elif issubclass(kind, Model | Manager | QuerySet):
             self._models()
-        elif isinstance(value, FunctionType) and self._is_of_project(value):
+        elif isinstance(value, FunctionType) and self.is_of_project(value):
             self.value((value.__defaults__, value.__kwdefaults__), name)
             self._code(value.__code__, value)
         elif (parts := self._parts(value, kind)) is not None:
@@ -148,9 +150,9 @@ class _Walk:
                 self.value(getattr(value, "__wrapped__", None), name)
 
     def _library(self, path: str, name: str) -> None:
-        if _within(path, _HARMLESS):
+        if within(path, _HARMLESS):
             return
-        if client := _within(path, _HTTP):
+        if client := within(path, _HTTP):
             self.found.clients.add(client)
             self.found.has_client_before_call |= not self._is_after_call
         else:
@@ -158,7 +160,7 @@ class _Walk:
 
     def _parts(self, value: Any, kind: type) -> list[Any] | None:
         """Return the values to analyse inside a container, a wrapper or an object of a project's class, else None."""
-        if isinstance(value, Mapping | list | tuple | set | frozenset | deque) and not self._is_of_project(kind):
+        if isinstance(value, Mapping | list | tuple | set | frozenset | deque) and not self.is_of_project(kind):
             return [*(value.values() if isinstance(value, Mapping) else value), getattr(value, "default_factory", None)]
         if isinstance(value, functional.cached_property):
             return [vars(value).get("real_func")]
@@ -170,17 +172,18 @@ class _Walk:
             return [value.func, value.args, value.keywords]
         if isinstance(value, property | cached_property | classmethod | staticmethod):
             return [getattr(value, name, None) for name in ("fget", "func", "__func__")]
-        if kind is SimpleNamespace or (self._is_of_project(kind) and not issubclass(kind, BaseException)):
-            special = [vars(one).get(name) for one in kind.__mro__ if self._is_of_project(one) for name in _SPECIAL]
+        if kind is SimpleNamespace or (self.is_of_project(kind) and not issubclass(kind, BaseException)):
+            special = [vars(one).get(name) for one in kind.__mro__ if self.is_of_project(one) for name in _SPECIAL]
             named = [inspect.getattr_static(value, name, None) for name in self._attributes]
-            bases = [base for base in kind.__mro__[1:] if not self._is_of_project(base)]
+            bases = [base for base in kind.__mro__[1:] if not self.is_of_project(base)]
             held = list(value.values() if isinstance(value, dict) else value if isinstance(value, tuple | list) else ())
             return [*filter(_is_written, special), *named, *bases, *held]
-        if _within(kind.__module__, ("fencewatch", "functools")) and hasattr(value, "__wrapped__"):
+        if within(kind.__module__, ("fencewatch", "functools")) and hasattr(value, "__wrapped__"):
             return [value.__wrapped__]  # a job that is called as a function, or a cached function
         return None
 
-    def _is_of_project(self, defined: Any) -> bool:
+    def is_of_project(self, defined: Any) -> bool:
+        """Return whether a function or class belongs to the project, and not to a library."""
         module = inspect.getmodule(defined)
         file = defined.__code__.co_filename if isinstance(defined, FunctionType) else getattr(module, "__file__", "")
         # A library's wrapper has the `__module__` of the wrapped function, but its own globals.
@@ -247,7 +250,7 @@ class _Walk:
             if not issubclass(type(value), LazySettings | ModuleType):
                 break
             is_plain = inspect.ismodule(value) and attribute != "Terminal"
-            if is_plain and _within(f"{value.__name__}.{attribute}", _HARMLESS):
+            if is_plain and within(f"{value.__name__}.{attribute}", _HARMLESS):
                 return
             name, value, following = f"{name}.{attribute}", getattr(value, attribute, None), following[1:]
         if value is Terminal and following[0].opname not in ("CHECK_EXC_MATCH", "BUILD_TUPLE"):
