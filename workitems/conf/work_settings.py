@@ -10,6 +10,9 @@ def _interval(name: str, of: str, default: int, *, most: int = 3600, read_by: st
 
 
 JOB_MODULES = environment.words("FENCEWATCH_JOB_MODULES", "workers: modules with job types, comma separated")
+WORKER_QUEUES = environment.words(
+    "FENCEWATCH_WORKER_QUEUES", "workers: the queues of django.tasks to serve, comma separated; empty for all"
+)
 WORKER_CONCURRENCY = environment.number(
     "FENCEWATCH_WORKER_CONCURRENCY", "workers: concurrent handlers per process", 50, most=10_000
 )

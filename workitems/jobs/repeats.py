@@ -30,6 +30,8 @@ def spellings(body: bytes, defaults: Mapping[str, str]) -> list[bytes]:
 
     `defaults` has the canonical JSON of each argument's default.
     """
+    if not defaults:  # such as a task, whose payload is not canonical
+        return [hashlib.sha256(body).digest()]
     given = {name: canonical(value) for name, value in json.loads(body).items()}
     usual = {name: text.encode() for name, text in defaults.items()}
     optional = frozenset(name for name, value in usual.items() if given.get(name, value) == value)

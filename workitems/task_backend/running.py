@@ -62,6 +62,7 @@ class Attempt:
 
     def run(self, call: Callable[[Work], Any], fails_on: tuple[type[Exception], ...]) -> Any:
         """Call the task, and store its return value. Return only a value that cannot be stored, for `@job` to judge."""
+        self._error = None  # a task with an API runs again in the same claim, once a lookup has found its effect
         self._send("task_started")
         try:
             returned = call(self._work)

@@ -59,9 +59,12 @@ def _run_in_worker(work: Work) -> ClaimOutcome:
 def _attempt(work: Work, run: Callable[[Work], ClaimOutcome]) -> ClaimOutcome:
     with traces.attempt(work):
         try:
-            return watchdog.over(lambda: run(work), seconds_left=work.seconds_left, lease=work.claim.lease_seconds)
+            ended = watchdog.over(lambda: run(work), seconds_left=work.seconds_left, lease=work.claim.lease_seconds)
         except StoodStill:  # while the outcome was being written
             return ClaimOutcome.LEFT
+        if work.observer is not None and ended not in (ClaimOutcome.LOST, ClaimOutcome.LEFT):
+            work.observer.ended()
+        return ended
 
 
 def _run(work: Work) -> ClaimOutcome:
@@ -191,6 +194,8 @@ def settle(error: Exception, work: Work) -> ClaimOutcome:
             raise error
         if isinstance(error, NoPlace):
             return write(work, Write(Verb.RELEASE, work.claim, waiting=True))
+        if work.observer is not None and work.has_started and not provider_steps.is_asked_to_wait(work):
+            work.observer.raised(error)
         if isinstance(error, PayloadRefused):
             return _quarantine(work, error.fault)
         if isinstance(error, InputRefused):
