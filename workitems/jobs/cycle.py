@@ -6,7 +6,7 @@ context variables start from their defaults. This module does the rest. See docs
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from threading import local
 from typing import Any
 
@@ -14,7 +14,6 @@ from asgiref.sync import sync_to_async
 from django.conf import settings
 from django.core.cache import caches
 from django.core.signals import request_finished
-from django.db import connections
 from django.urls import set_script_prefix
 
 from fencewatch.workitems.errors import BadHandler
@@ -55,13 +54,11 @@ def around(*works: Work) -> Iterator[list[str]]:
     """
     rolled_back: list[str] = []
     with _tenant_of(works):
-        _set_script_prefix()
-        kept = connections.all(initialized_only=True)
-        if any(connection.in_atomic_block for connection in kept):  # a test runs the job inside its own transaction
+        apply_script_name()
+        if any(connection.in_atomic_block for connection in job_connections.used()):  # the transaction of a test
             yield rolled_back
             return
-        is_fenced = works[0].job.target == Target.A
-        job_connections.renew(kept, is_fenced=is_fenced)
+        job_connections.renew(is_fenced=works[0].job.target == Target.A)
         # Django stores cache backends in the context. Hand them on, so that they keep their sockets as under WSGI.
         for alias, backend in getattr(_of_thread, "caches", {}).items():
             caches[alias] = backend
@@ -70,7 +67,7 @@ def around(*works: Work) -> Iterator[list[str]]:
                 yield rolled_back
         finally:
             rolled_back += _finish()
-            _of_thread.caches = {alias: caches[alias] for alias in caches if hasattr(caches._connections, alias)}  # type: ignore[attr-defined]
+            _of_thread.caches = _caches_in_use()
 
 
 async def run_async[T](function: Callable[[Work], Awaitable[T]], work: Work) -> T:
@@ -80,7 +77,7 @@ async def run_async[T](function: Callable[[Work], Awaitable[T]], work: Work) -> 
     """
     rolled_back: list[str] = []
     with tenant_is(work.tenant_id), JobThread() as thread:
-        _set_script_prefix()
+        apply_script_name()
         try:
             returned = await function(work)
         except Exception:
@@ -97,15 +94,21 @@ async def run_async[T](function: Callable[[Work], Awaitable[T]], work: Work) -> 
     return returned
 
 
-def _tenant_of(works: tuple[Work, ...]) -> Any:
+def _tenant_of(works: tuple[Work, ...]) -> AbstractContextManager[None]:
     """Return a context manager that makes the tenant of `works` the default for `enqueue`, if they have only one."""
     tenants = {work.tenant_id for work in works}
     return tenant_is(tenants.pop() if len(tenants) == 1 else "")
 
 
-def _set_script_prefix() -> None:
+def apply_script_name() -> None:
+    """Make `reverse()` honour FORCE_SCRIPT_NAME in this context. Django does so only in the one that started it."""
     if settings.FORCE_SCRIPT_NAME:
         set_script_prefix(settings.FORCE_SCRIPT_NAME)
+
+
+def _caches_in_use() -> dict[str, Any]:
+    made = caches._connections  # type: ignore[attr-defined]  # `caches.all` does not tell the aliases
+    return {alias: getattr(made, alias) for alias in caches if hasattr(made, alias)}
 
 
 def _finish() -> list[str]:

@@ -2,9 +2,10 @@
 
 import re
 import select
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from contextlib import suppress
 from functools import cache
+from threading import local
 from typing import Any
 
 import psycopg
@@ -21,6 +22,14 @@ _CHANGES_SESSION = re.compile(
     r"|advisory_lock"
     r"|set_config\s*\((?!(?:[^()]|\([^()]*\))*,\s*true\s*\))"
 )
+_IN_TRANSACTION = (TransactionStatus.INTRANS, TransactionStatus.INERROR)
+
+
+class _OfThread(local):
+    used: list[BaseDatabaseWrapper] | None = None  # None: ask Django again, which is slow
+
+
+_thread = _OfThread()
 
 
 def changes_session(sql: object) -> bool:
@@ -50,13 +59,26 @@ def check_before_use() -> None:
         connection.health_check_enabled = True
 
 
-def renew(kept: Iterable[BaseDatabaseWrapper], *, is_fenced: bool) -> None:
-    """Close the connections among `kept` that are broken or too old. Django checks the others at their first use.
+def used() -> list[BaseDatabaseWrapper]:
+    """Return Django's connection objects of this thread, at least those that have ever connected."""
+    if _thread.used is None:
+        _watch_new_connections()
+        _thread.used = list(connections.all(initialized_only=True))
+    return _thread.used
+
+
+def close_if_ended(connection: BaseDatabaseWrapper) -> None:
+    """Close an idle connection if its server has ended the session. A sound connection costs no round trip."""
+    if connection.connection is not None and not _is_quiet(connection) and not connection.is_usable():
+        connection.close()
+
+
+def renew(*, is_fenced: bool = False) -> None:
+    """Close this thread's connections that are broken or too old. Django checks the others at their first use.
 
     `is_fenced` says that the next job is of target A.
     """
-    _watch_new_connections()
-    for connection in kept:
+    for connection in used():
         if not connection.force_debug_cursor:
             connection.queries_log.clear()
         if connection.connection is None:
@@ -74,7 +96,7 @@ def discard_changed() -> list[str]:
     Return the aliases of those on which uncommitted writes were lost.
     """
     rolled_back = []
-    for connection in connections.all(initialized_only=True):
+    for connection in used():
         if connection.connection is None and not connection.in_atomic_block:
             continue
         is_open = connection.in_atomic_block or _status(connection) in _IN_TRANSACTION
@@ -88,12 +110,9 @@ def discard_changed() -> list[str]:
 def close() -> None:
     """Close all connections of this thread. Only those that a job has not changed go back to Django's pool."""
     discard_changed()
-    for connection in connections.all(initialized_only=True):
+    for connection in used():
         with suppress(Error):
             connection.close()
-
-
-_IN_TRANSACTION = (TransactionStatus.INTRANS, TransactionStatus.INERROR)
 
 
 def _status(connection: BaseDatabaseWrapper) -> TransactionStatus | None:
@@ -126,15 +145,22 @@ def _discard(connection: BaseDatabaseWrapper) -> None:
     with suppress(Error):
         connection.close()
     del connections[connection.alias]  # Django's object has state too, such as its open atomic blocks
+    _thread.used = None
 
 
 @cache
 def _watch_new_connections() -> None:
     # Connected at the first job, so that it runs after the project's receivers and does not count their settings.
-    connection_created.connect(_watch)
+    connection_created.connect(_on_connect)
 
 
-def _watch(connection: BaseDatabaseWrapper, **_: Any) -> None:
+def _on_connect(connection: BaseDatabaseWrapper, **_: Any) -> None:
+    if connection not in (_thread.used or ()):
+        _thread.used = None
+    _watch(connection)
+
+
+def _watch(connection: BaseDatabaseWrapper) -> None:
     """Take the present session of a project's connection as its normal state, and watch for changes."""
     if NAME_KEY in connection.settings_dict:
         return

@@ -77,7 +77,7 @@ class SharedThreads(ThreadPoolExecutor):
 
 
 def _serve(inbox: Inbox) -> None:
-    job_connections.renew((), is_fenced=False)
+    job_connections.renew()
     while (asked := inbox.get()) is not None:
         future, call = asked
         if future.set_running_or_notify_cancel():

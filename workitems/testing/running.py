@@ -18,6 +18,7 @@ from fencewatch.workitems.conf import options
 from fencewatch.workitems.errors import InDoubt
 from fencewatch.workitems.jobs import async_work
 from fencewatch.workitems.jobs.async_work import AsyncWork
+from fencewatch.workitems.jobs.cycle import apply_script_name
 from fencewatch.workitems.jobs.payloads import canonical
 from fencewatch.workitems.jobs.producer import tenant_is
 from fencewatch.workitems.jobs.raised import ordinary
@@ -133,6 +134,7 @@ def _run(item: Item) -> BaseException | None:
 def _attempt(work: InlineWork) -> Exception | None:
     """Take the steps of `attempt.carry_out`, with the test's connection in place of the worker's."""
     hooks: list[_Hook] = []
+    apply_script_name()
     with tenant_is(work.tenant_id):
         try:
             if attempt.reconcile_first(work) is not None:

@@ -84,8 +84,11 @@ def run_and_complete(works: Sequence[Work], run: Callable[[list[Work]], str]) ->
                 f"the alias {using} cannot lock an item ({type(error.__cause__).__name__}). It must lead to the workers'"
                 " database, with a role that is a member of fencewatch_producer. Run `fencewatch doctor`."
             )
+        depth = len(connections[using].savepoint_ids)
         with cursors_of_project(using), _explained(lock):
             code = run(held)
+        if len(connections[using].savepoint_ids) > depth:  # the worker's commit would only end that block
+            raise BadHandler("the job returned inside an atomic block that it had not left, so it was rolled back.")
         if connections[using].run_on_commit and len({work.tenant_id for work in works}) > 1:
             raise HooksOfSeveralTenants  # the worker then runs the items one by one
         lock.complete([work.claim for work in held], code)
