@@ -134,6 +134,20 @@ def test_a_passed_value_arrives_although_the_default_has_changed(releases, tenan
     assert ran == [("passed", False), ("omitted", True)]
 
 
+def test_each_run_gets_a_fresh_default_also_in_its_payload(tenants):
+    seen = []
+
+    def collect(work, tags=[]):  # noqa: B006
+        seen.append((list(tags), list(work.payload["tags"])))
+        tags.append(work.key)
+
+    code = Release(tenants[0], collect).start_workers()
+    for key in "12":
+        code.enqueue(key)
+        code.run()
+    assert seen == [([], [])] * 2
+
+
 def test_a_default_that_the_jobs_own_schema_requires_is_stored(tenants, superuser):
     Release(tenants[0], SIGNATURES["three"], schema={1: {"type": "object", "required": ["tries"]}}).enqueue(n=7)
     assert payloads(superuser) == [{"n": 7, "tries": 1, "version": 1}]

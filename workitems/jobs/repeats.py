@@ -20,11 +20,6 @@ def with_defaults(payload: Mapping[str, Any], defaults: Mapping[str, str]) -> di
     return {**payload, **{name: json.loads(text) for name, text in defaults.items() if name not in payload}}
 
 
-def is_same_call(stored: bytes, call: Any) -> bool:
-    """Return whether the payload `stored` means the same as that of `call`, a `producer.Call`."""
-    return hashlib.sha256(stored).digest() in spellings(call.body, call.defaults)
-
-
 def spellings(body: bytes, defaults: Mapping[str, str]) -> list[bytes]:
     """Return the hashes of the payloads that mean the same call as `body`, at most MAX_SPELLINGS.
 

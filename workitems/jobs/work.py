@@ -21,6 +21,7 @@ from fencewatch.workitems.jobs.codes import refusal_of, secrets_in
 from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.jobs.payloads import NotUnderstood
 from fencewatch.workitems.jobs.references import References
+from fencewatch.workitems.jobs.repeats import with_defaults
 from fencewatch.workitems.jobs.stores import PayloadStore
 from fencewatch.workitems.protocol import Claim, Verb, Write
 from fencewatch.workitems.states import State, Target
@@ -109,7 +110,7 @@ class Work(BaseWork):
 
     @property
     def payload(self) -> Mapping[str, Any]:
-        """Return the parsed payload, verified against its hash and its version's schema.
+        """Return the parsed payload, verified against its hash and its version's schema, with a job's defaults.
 
         Raises: PayloadRefused, which makes the worker quarantine the item. Do not catch it.
         """
@@ -118,6 +119,8 @@ class Work(BaseWork):
             if body is None:
                 body = self._store.get(tenant_id=self.claim.tenant_id, payload_ref=self.claim.payload_ref)
             self._payload = payloads.check(body=body, payload_hash=self.claim.payload_hash, schemas=self.job.schema)
+            if self.job.defaults and not isinstance(self._payload, NotUnderstood):
+                self._payload = with_defaults(self._payload, self.job.defaults)
         if isinstance(self._payload, NotUnderstood):
             raise PayloadRefused(self._payload)
         return self._payload

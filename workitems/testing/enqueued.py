@@ -12,6 +12,7 @@ from fencewatch.workitems.conf import options
 from fencewatch.workitems.db import stand_in
 from fencewatch.workitems.jobs import registry
 from fencewatch.workitems.jobs.definition import JobType
+from fencewatch.workitems.jobs.repeats import with_defaults
 from fencewatch.workitems.onboarding.project.host import job_modules
 from fencewatch.workitems.states import State
 from fencewatch.workitems.task_backend import catalogue, frameworks, payload
@@ -146,9 +147,11 @@ def listed(jobs: list[EnqueuedJob]) -> str:
 def _arguments_of(item: Item) -> dict[str, Any]:
     if item.body.startswith(payload.START) and (task := catalogue.task_named(item.job_type)):
         return payload.arguments_in(task, json.loads(item.body))
+    job = registry.job_types().get(item.job_type)
     try:
-        return {name: value for name, value in json.loads(item.body or b"").items() if name != "version"}
-    except (ValueError, AttributeError):  # `fencewatch.enqueue` takes any bytes
+        given = with_defaults(json.loads(item.body or b""), job.defaults if job else {})
+        return {name: value for name, value in given.items() if name != "version"}
+    except (ValueError, TypeError):  # `fencewatch.enqueue` takes any bytes
         return {}
 
 

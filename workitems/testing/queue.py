@@ -1,6 +1,6 @@
 """The stand-in queue's side for producers: what jobs/submit.sql and jobs/webhooks.sql do in production."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import astuple
 from datetime import datetime
@@ -9,6 +9,7 @@ from typing import Any
 from fencewatch.workitems.errors import TenantNeeded, UnknownTenant
 from fencewatch.workitems.identifiers import check_tenant_id
 from fencewatch.workitems.jobs.producer import Call
+from fencewatch.workitems.jobs.repeats import spellings
 from fencewatch.workitems.onboarding.project.upgrade import TEST_TENANT
 from fencewatch.workitems.protocol import Answer, Enqueued, NewItem
 from fencewatch.workitems.states import State
@@ -46,7 +47,7 @@ class Queue:
             Item.with_body(call.body, tenant_id=tenant, operation_id=call.operation_id, job_type=call.job_type)
             for call in calls
         ]
-        return [self._add(item, call.at) for item, call in zip(items, calls, strict=True)]
+        return [self._add(item, call.at, call.defaults) for item, call in zip(items, calls, strict=True)]
 
     def enqueue_many(self, new: Sequence[NewItem]) -> list[tuple[Any, ...]]:
         """Enqueue operations whose payloads are in the store, and return the rows of the SQL function of this name."""
@@ -60,15 +61,16 @@ class Queue:
             )
             for one in new
         ]
-        return [astuple(self._add(item, one.available_at)) for item, one in zip(items, new, strict=True)]
+        return [astuple(self._add(item, one.available_at, {})) for item, one in zip(items, new, strict=True)]
 
-    def _add(self, new: Item, at: datetime | None) -> Enqueued:
+    def _add(self, new: Item, at: datetime | None, defaults: Mapping[str, str]) -> Enqueued:
         if at is not None:
             new.at, new.available_at = at.isoformat(), at.timestamp()
         item, outcome = new, Answer.ENQUEUED
         if not new.add():
             item = self.find(new.tenant_id, new.operation_id) or new
-            is_same = (item.job_type, item.payload_hash) == (new.job_type, new.payload_hash)
+            hashes = [one.hex() for one in spellings(new.body or b"", defaults)] if defaults else [new.payload_hash]
+            is_same = item.job_type == new.job_type and item.payload_hash in hashes
             outcome = Answer.REPLAY if is_same else Answer.CONFLICT
         return Enqueued(
             outcome=outcome, state=State(item.state), outcome_code=item.outcome_code, op_digest=item.op_digest

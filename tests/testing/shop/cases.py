@@ -56,6 +56,13 @@ class Everywhere:
             raise KeyError
         assert assert_enqueued(note).key == "1"
 
+    def test_omitting_a_default_and_passing_it_are_one_call(self):
+        note.enqueue(key="1", text="a")
+        assert note.enqueue(key="1", text="a", items=None).outcome == "replay"
+        assert_enqueued(note, items=None)
+        with self.assertRaises(Conflict):
+            note.enqueue(key="1", text="a", items=[])
+
     def test_follow_ups_and_hooks_run_for_the_tenant_and_not_in_the_language_of_the_test(self):
         add.enqueue(key="1", tenant="north", name="ada")
         with translation.override("de"):
