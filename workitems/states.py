@@ -108,6 +108,7 @@ AWAY: dict[str, str] = {
     "away:payloads": "The payload store did not answer",
     "away:database": "The database did not answer the worker",
     "away:code": "The worker's code lacks a module that the handler imports",
+    "away:release": "It needs another release of the job's code than the worker had",
     "away:broker": "The broker of the Celery task did not answer",
 }
 """The outcome codes for an unavailable dependency of the worker, with their descriptions."""

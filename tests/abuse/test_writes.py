@@ -147,7 +147,7 @@ MAY_CALL: dict[str, set[str]] = {
             "refer",
             "references_of",
             *("withdraw_stamp", "defer", "pause_job_type", "known_effects", "was_redriven", "for_old_worker"),
-            *("settle", "apply_early_webhook", "unproven_look_ups"),
+            *("settle", "apply_early_webhook", "job_types_without_code", "unproven_look_ups"),
             *("names_of", "settle_job", "submit_calls"),
             *("start_task", "end_task", "task_result"),
             "tombstone_of",
@@ -336,7 +336,15 @@ def test_the_role_of_another_project_can_enqueue_and_settle_and_nothing_else(
             {"role": role},
         ).fetchall()
         assert ({name for (name,) in may_call}, may_touch) == (
-            {"submit", "tenant_of", "database_of", "needs_payload", "settle", "unproven_look_ups"}
+            {
+                "submit",
+                "tenant_of",
+                "database_of",
+                "needs_payload",
+                "settle",
+                "job_types_without_code",
+                "unproven_look_ups",
+            }
             | {"names_of", "settle_job", "submit_calls", "lock_claims", "complete_claims", "task_result"},
             [],
         )

@@ -25,7 +25,15 @@ from tests.retention.erasing import agree, digest, keeper_works, paid_with_trace
 # These are about no tenant.
 NOT_OF_TENANTS = {
     *("adoption", "context_key", "counted", "duration_total", "event_total", "installed", "intake_delivery"),
-    *("job_type", "job_type_presence", "lossless_failover", "notice", "notice_channel", "personal_token"),
+    *(
+        "job_type",
+        "job_type_presence",
+        "job_type_version",
+        "lossless_failover",
+        "notice",
+        "notice_channel",
+        "personal_token",
+    ),
     *("replaced_task", "report_columns", "retention_count", "retention_round", "retention_rule", "sign_in_failure"),
     *("archive_round", "sign_in_limit", "history_part", "history_round", "held_snapshot"),
     *("team_member", "teams_decide", "this_database", "turn", "verb_right", "worker_presence"),

@@ -18,7 +18,7 @@ _SDK = "work.call_sdk(lambda key: ...)"
 
 def gaps(job: JobType) -> Iterator[checks.Warning]:
     """Yield warnings about how a job calls its API, judging only by its definition and code, with no queries."""
-    if job.api is None:
+    if job.api is None or job.is_former_name:
         return
     if not (job.api.drops_repeats or sends_no_key(job)):
         yield checks.Warning(
@@ -55,7 +55,7 @@ def sends_no_key(job: JobType) -> bool:
 
 def unproven_look_ups(jobs: Iterable[JobType], *, using: str) -> list[checks.Warning]:
     """Return a warning for each job whose lookup at its provider is not yet known to work. May raise NotSetUp."""
-    names = [job.name for job in jobs if job.reconcile is not None]
+    names = [job.name for job in jobs if job.reconcile is not None and not job.is_former_name]
     if not names:
         return []
     found = ask("SELECT job_type, says FROM fencewatch.unproven_look_ups(%b::text[])", [names], using=using)

@@ -3,7 +3,7 @@
 import hashlib
 import json
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import date, timedelta
 from functools import cached_property
 from inspect import iscoroutinefunction
@@ -116,6 +116,19 @@ class JobType:
             return Reach()
         found = reach_of(getattr(self.handler, "function", self.handler))
         return Reach(judges_reply=found.judges_reply, words=found.words) if self.only_through_work else found
+
+    @property
+    def is_former_name(self) -> bool:
+        """Return whether this is one of a renamed job type's `copies`."""
+        return self.name in self.former_names
+
+    @cached_property
+    def copies(self) -> "tuple[JobType, ...]":
+        """Return this definition under each former name. Workers run the items of those names with them."""
+        return tuple(
+            replace(self, name=name, former=self.former and replace(self.former, name=name))
+            for name in self.former_names
+        )
 
     @property
     def definitions(self) -> "tuple[JobType, ...]":

@@ -1,5 +1,6 @@
 """Comparison and synchronisation of the job types in the code with the job_type table."""
 
+import inspect
 import json
 import logging
 import time
@@ -9,7 +10,7 @@ from datetime import datetime
 from threading import Lock
 
 from fencewatch.workitems.db.audit_context import audit_context
-from fencewatch.workitems.db.statements import fetch_all, fetch_value
+from fencewatch.workitems.db.statements import execute, fetch_all, fetch_value
 from fencewatch.workitems.errors import JobTypesDiffer
 from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.jobs.names import remember
@@ -18,10 +19,12 @@ from fencewatch.workitems.jobs.sql import SQL
 log = logging.getLogger(__name__)
 
 CACHE_SECONDS = 5.0
+LOG_SECONDS = 60.0
 STILL_A_TASK = "%s still runs as a Celery task. Cut it over before you remove `instead_of`."
 
 _cache: dict[str, tuple[float, Mapping[str, str]]] = {}
 _cache_lock = Lock()
+_logged_at: dict[str, float] = {}
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -31,8 +34,9 @@ class Difference:
     added: Sequence[str]
     changed: Sequence[str]
     unchanged: Sequence[str]
-    gone: Sequence[str]  # rows without code; they stay, since items and history refer to them
+    gone: Sequence[str]  # rows without code that are not retired; they stay, since items refer to them
     refused: Sequence[str] = ()  # by `sync`: see STILL_A_TASK
+    outdated: Sequence[str] = ()  # by `sync`: running workers have a newer definition, which stays in force
 
     @property
     def is_none(self) -> bool:
@@ -48,37 +52,53 @@ def difference(job_types: Mapping[str, JobType], *, using: str = "owner") -> Dif
         added=[name for name in ours if name not in known],
         changed=[name for name, found in ours.items() if name in known and known[name] != found],
         unchanged=[name for name, found in ours.items() if known.get(name) == found],
-        gone=sorted(known.keys() - job_types.keys()),
+        gone=sorted(name for name in known.keys() - job_types.keys() if known[name] is not None),
     )
 
 
-def sync(job_types: Mapping[str, JobType], *, reason: str = "", using: str = "owner") -> Difference:
+def sync(
+    job_types: Mapping[str, JobType], *, reason: str = "", by_worker: bool = False, using: str = "owner"
+) -> Difference:
     """Write each changed job type definition to the job_type table, with audit entries, and return the differences.
 
     Operators' pauses (holds) are kept, and so are rows whose code is gone. Workers notice the change within seconds.
     Syncing never switches between a job and the Celery task that it replaces; only an operator's cut-over does.
+    With `by_worker`, a definition that was replaced earlier waits until the workers of the newer one have stopped.
     """
-    refused = []
+    answers = {}
+    present = [job for job in job_types.values() if not job.is_former_name]
+    names = {name: list(job.names) for job in present for name in job.names}
     with audit_context(reason=reason, using=using):
+        execute("SELECT fencewatch.lock_job_types()", using=using)
         remember(job_types.values(), using=using)
         found = difference(job_types, using=using)
-        # `drops_repeats` is not in the fingerprint, so API jobs are always sent. The database skips unchanged rows.
-        with_api = [name for name in found.unchanged if job_types[name].api is not None]
-        for name in sorted((*found.added, *found.changed, *with_api)):  # workers write in this order too
-            job = job_types[name]
-            former = job.former and _definition(job.former)
-            if (
-                fetch_value(SQL["put_job_type"], {"definition": _definition(job), "former": former}, using=using)
-                is None
-            ):
-                refused.append(name)
+        for name, job in sorted(job_types.items()):
+            module = getattr(inspect.unwrap(job.handler), "__module__", None)
+            given = {
+                "definition": _definition(job, module),
+                "former": job.former and _definition(job.former, module),
+                "names": names.get(name, [name]),
+                # `drops_repeats` is not in the fingerprint. The database skips unchanged rows.
+                "differs": name not in found.unchanged or job.api is not None,
+                "by_worker": by_worker,
+            }
+            answers[name] = fetch_value(SQL["register_job_type"], given, using=using)
+        for job in present:
+            execute(SQL["link_former_names"], {"name": job.name, "former_names": list(job.former_names)}, using=using)
     forget()
-    return replace(found, changed=[name for name in found.changed if name not in refused], refused=refused)
+    _logged_at.clear()
+    return replace(
+        found,
+        added=[name for name in found.added if answers[name] == "applied"],
+        changed=[name for name in found.changed if answers[name] == "applied"],
+        refused=[name for name, answer in answers.items() if answer == "refused"],
+        outdated=[name for name, answer in answers.items() if answer == "outdated"],
+    )
 
 
-def _definition(job: JobType) -> str:
-    drops_repeats = None if job.api is None else job.api.drops_repeats
-    return json.dumps({**job.row, "fingerprint": job.fingerprint, "drops_repeats": drops_repeats}, default=str)
+def _definition(job: JobType, module: str | None) -> str:
+    more = {"module": module, "drops_repeats": None if job.api is None else job.api.drops_repeats}
+    return json.dumps({**job.row, "fingerprint": job.fingerprint, **more}, default=str)
 
 
 def hold(name: str, *, until: datetime, reason: str, using: str = "owner") -> bool:
@@ -112,13 +132,15 @@ def require(job: JobType, *, using: str = "worker") -> JobType:
 
 
 def matching(job_types: Mapping[str, JobType], *, using: str) -> dict[str, JobType]:
-    """Return the definitions that match the job_type table, by name, and log the job types that do not."""
+    """Return the definitions that match the job_type table, by name. Log each other one once a minute."""
     current = {}
     for name, job in job_types.items():
         try:
             current[name] = require(job, using=using)
-        except JobTypesDiffer as error:
-            log.error("%s", error)
+        except JobTypesDiffer as error:  # only a warning, since every deploy leaves the old workers in this state
+            if time.monotonic() - _logged_at.get(name, -LOG_SECONDS) >= LOG_SECONDS:
+                _logged_at[name] = time.monotonic()
+                log.warning("%s", error)
     return current
 
 

@@ -31,18 +31,25 @@ SELECT fencewatch.holds_payload(%(tenant_id)s, %(payload_ref)s, %(body)s);
 SELECT t.name, t.fingerprint FROM fencewatch.job_type t WHERE t.name <> 'legacy';
 
 -- name: definitions
--- List the fingerprints of each job type that is defined in code: two if it replaces a Celery task.
-SELECT t.name, array_remove(ARRAY[coalesce(r.new_definition ->> 'fingerprint', t.fingerprint),
-                                  r.old_definition ->> 'fingerprint'], NULL)
+-- List the fingerprints of each job type that is defined in code: two if it replaces a Celery task. Null: it is
+-- retired.
+SELECT t.name, CASE WHEN t.retired_at IS NULL
+                    THEN array_remove(ARRAY[coalesce(r.new_definition ->> 'fingerprint', t.fingerprint),
+                                            r.old_definition ->> 'fingerprint'], NULL) END
   FROM fencewatch.job_type t
   LEFT JOIN fencewatch.replaced_task r ON r.job_type = t.name
  WHERE t.name <> 'legacy' AND t.declared_at IS NULL;
 
--- name: put_job_type
--- Write a definition and its audit entry (operations/administration.sql), keeping operators' decisions about the job
--- type. `former` is the definition for the Celery task that it replaces. Null: such a definition is in force, but the
--- code has none.
-SELECT fencewatch.put_job_type(%(definition)s::jsonb, %(former)s::jsonb);
+-- name: register_job_type
+-- Write a definition and its audit entry (operations/deploys.sql), keeping operators' decisions about the job type.
+-- `former` is the definition for the Celery task that it replaces. `refused`: such a definition is in force, but the
+-- code has none. `outdated`: a newer definition stays in force.
+SELECT fencewatch.register_job_type(%(definition)s::jsonb, %(former)s::jsonb, %(names)s::text[], %(differs)s,
+                                    %(by_worker)s);
+
+-- name: link_former_names
+-- Link a job type to the rows of its former names, and unlink those that it no longer lists.
+SELECT fencewatch.link_former_names(%(name)s, %(former_names)s::text[]);
 
 -- name: hold_job_type
 -- Put a job type on hold, so that no worker claims it. Null: there is no such job type.

@@ -169,8 +169,8 @@ def _system(key: KeyRecord | None, system_owner: str) -> str:
 
 
 def job_types() -> Mapping[str, JobType]:
-    """Return all registered job types by name, in order of registration."""
-    return dict(_registered)
+    """Return all registered job types by name, in order of registration. A renamed one has a copy for each name."""
+    return {one.name: one for job in _registered.values() for one in (job, *job.copies)}
 
 
 def remove(job: JobType) -> None:

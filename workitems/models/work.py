@@ -107,6 +107,8 @@ class JobType(ReadOnlyModel):
     operation_prefix = models.TextField(null=True)
     payload_ref_prefix = models.TextField(null=True)
     reads_payloads = models.BooleanField(null=True)
+    renamed_to = models.TextField(null=True)
+    retired_at = models.DateTimeField(null=True)
 
     objects = JobTypes()
 

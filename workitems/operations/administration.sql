@@ -167,7 +167,7 @@ BEGIN
             reconciles, no_reconciler_because, foreign_claims, reasons, second_person, approve_first_run,
             hold_twins_seconds, publish_outcomes, runbook, key_window_seconds, key_scope, key_mismatch, key_source,
             key_verified_on, key_verified_by, key_expires_on, schemas, fingerprint, moved_at, drops_repeats,
-            declared_at, operation_prefix, payload_ref_prefix, reads_payloads)
+            declared_at, operation_prefix, payload_ref_prefix, reads_payloads, module, renamed_to, retired_at)
          = (excluded.target, excluded.side_effect, excluded.owner, excluded.producer_team, excluded.system_owner,
             excluded.system, excluded.lease_seconds, excluded.progress_seconds, excluded.max_attempts,
             excluded.attempts_ceiling, excluded.auto_redrives, excluded.backoff_seconds, excluded.answer_valid_seconds,
@@ -177,7 +177,8 @@ BEGIN
             excluded.key_window_seconds, excluded.key_scope, excluded.key_mismatch,
             excluded.key_source, excluded.key_verified_on, excluded.key_verified_by, excluded.key_expires_on,
             excluded.schemas, excluded.fingerprint, excluded.moved_at, excluded.drops_repeats, excluded.declared_at,
-            excluded.operation_prefix, excluded.payload_ref_prefix, excluded.reads_payloads)
+            excluded.operation_prefix, excluded.payload_ref_prefix, excluded.reads_payloads, excluded.module,
+            excluded.renamed_to, excluded.retired_at)
      WHERE to_jsonb(t) - left_alone <> to_jsonb(excluded) - left_alone;
     RETURN FOUND;
 END $$;
@@ -233,6 +234,7 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
                                         WHEN now_is ->> 'revoked_at' IS NOT NULL THEN 'producer_revoke'
                                         ELSE 'producer_change' END
         ELSE CASE WHEN operation = 'DELETE' THEN 'job_type_remove'
+                  WHEN was ->> 'retired_at' IS NULL AND now_is ->> 'retired_at' IS NOT NULL THEN 'job_type_retire'
                   WHEN was ->> 'target' = 'F' AND now_is ->> 'target' <> 'F' THEN 'cut_over'
                   WHEN was ->> 'target' <> 'F' AND now_is ->> 'target' = 'F' THEN 'switch_back'
                   WHEN operation = 'INSERT' OR was -> 'held_until' = now_is -> 'held_until' THEN 'job_type_put'

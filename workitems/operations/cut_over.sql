@@ -43,6 +43,13 @@ BEGIN
     PERFORM set_config('fencewatch.reason', why, true),
             set_config('fencewatch.missing', CASE WHEN to_old THEN '' ELSE array_to_string(missing, ', ') END, true);
     PERFORM fencewatch.write_job_type(definition);
+    FOR definition IN UPDATE fencewatch.replaced_task r   -- a renamed job switches under all of its names
+                         SET switched_at = clock_timestamp()
+                        FROM fencewatch.namesakes(of_type) t
+                       WHERE r.job_type = t.name AND (t.target = 'F') <> to_old
+                      RETURNING CASE WHEN to_old THEN r.old_definition ELSE r.new_definition END LOOP
+        PERFORM fencewatch.write_job_type(definition);
+    END LOOP;
     PERFORM set_config('fencewatch.reason', '', true), set_config('fencewatch.missing', '', true);
     RETURN NULL;
 END $$;

@@ -4,6 +4,7 @@
 -- worker's row stays, to show since when none has been running.
 CREATE OR REPLACE FUNCTION fencewatch.keep_presence(with_types jsonb) RETURNS void
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    SELECT fencewatch.follow_worker(with_types);   -- first: a sync also locks job types before their presence
     INSERT INTO fencewatch.job_type_presence (job_type)
     SELECT j.name
       FROM fencewatch.job_type j

@@ -66,6 +66,8 @@ class JobFacts:
     operation_prefix: str | None = None
     payload_ref_prefix: str | None = None
     reads_payloads: bool | None = None
+    renamed_to: str | None = None  # the job type that lists this one among its former names
+    retired_at: datetime.datetime | None = None
 
     @property
     def is_foreign(self) -> bool:

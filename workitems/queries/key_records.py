@@ -39,7 +39,7 @@ class EndingKey:
 
 def ending_facts(*, at: datetime.datetime, using: str = DASHBOARD) -> list[JobFacts]:
     """Return the job types whose provider's idempotency guarantee needs rechecking within 30 days, earliest first."""
-    ending = JobType.objects.using(using).filter(key_expires_on__lte=at.date() + WARN_BEFORE)
+    ending = JobType.objects.using(using).filter(key_expires_on__lte=at.date() + WARN_BEFORE, retired_at=None)
     return [facts_of(row.name, row) for row in ending.order_by("key_expires_on", "name")]
 
 

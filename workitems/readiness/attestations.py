@@ -64,7 +64,7 @@ def questions(
     time). With `job_type`, return that job type's fields, due or not. Job types with equal prefills share a field.
     """
     stated = newest(job_type=job_type)
-    of_code = JobType.objects.filter(declared_at=None).exclude(name=LEGACY)
+    of_code = JobType.objects.filter(declared_at=None, retired_at=None).exclude(name=LEGACY)
     rows = JobType.objects.filter(name=job_type) if job_type else of_code.order_by("name")
     keepers = {rule.job_type: rule.owner for rule in RetentionRule.objects.filter(kind="work").exclude(owner="")}
     fields: dict[tuple[str, str], list[str]] = {}
@@ -147,9 +147,9 @@ def expiring(*, at: datetime.datetime, using: str = DASHBOARD) -> Expiring | Non
     soon = [one for one in newest(using=using).values() if today - WARN_BEFORE < one.expires_on <= today + WARN_BEFORE]
     if not soon:
         return None
-    known = JobType.objects.using(using).filter(name__in={one.job_type for one in soon}).order_by("owner", "name")
-    owners = dict(known.values_list("name", "owner"))
-    soon = [one for one in soon if one.job_type in owners]  # the other job types were renamed or removed
+    known = JobType.objects.using(using).filter(name__in={one.job_type for one in soon}, retired_at=None)
+    owners = dict(known.order_by("owner", "name").values_list("name", "owner"))
+    soon = [one for one in soon if one.job_type in owners]  # the other job types were retired or removed
     if not soon:
         return None
     first_on = min(one.expires_on for one in soon)

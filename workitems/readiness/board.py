@@ -41,6 +41,7 @@ SELECT t.name, t.target, t.side_effect, t.owner, clock_timestamp() AS clock,
        EXISTS (SELECT FROM fencewatch.drill d WHERE d.job_type = t.name) AS was_drilled
   FROM fencewatch.job_type t
  WHERE t.name = coalesce(%s, t.name) AND t.name <> 'legacy' AND t.declared_at IS NULL AND t.name NOT LIKE '%% (drill)'
+   AND t.retired_at IS NULL
 """
 _CHECKS = (
     "SELECT job_type, code, passed, says, looked_at, since FROM fencewatch.control_check WHERE job_type = ANY (%s)"

@@ -25,7 +25,7 @@ from fencewatch.workitems.jobs.work import BadHandler, PayloadRefused, Work, is_
 from fencewatch.workitems.protocol import Verb, Write
 from fencewatch.workitems.states import Target, Verdict
 from fencewatch.workitems.telemetry import traces
-from fencewatch.workitems.worker import late_reports, provider_steps
+from fencewatch.workitems.worker import late_reports, other_release, provider_steps
 from fencewatch.workitems.worker.budget import NoPlace, Run, budget
 from fencewatch.workitems.worker.final_write import ClaimOutcome as ClaimOutcome
 from fencewatch.workitems.worker.final_write import write
@@ -91,6 +91,8 @@ def reconcile_first(work: Work) -> ClaimOutcome | None:
         last = provider_steps.pending(work) if is_pending else Write(Verb.PARK, work.claim, "no_reconciler")
         return None if provider_steps.asks_by_repeat(work) else write(work, last)
     answer = ask(work.job.reconcile, work)
+    if answer.verdict == Verdict.CANNOT_TELL and (ended := other_release.wait_if_unread(work)):
+        return ended
     if answer.verdict == Verdict.HAPPENED:
         # With `work.call.found`, the handler runs again to finish, and sends nothing.
         if work.call.found is not None:
@@ -197,6 +199,8 @@ def settle(error: Exception, work: Work) -> ClaimOutcome:
         if work.observer is not None and work.has_started and not provider_steps.is_asked_to_wait(work):
             work.observer.raised(error)
         if isinstance(error, PayloadRefused):
+            if other_release.may_understand(work, error.fault):
+                return other_release.wait(work, error.fault)
             return _quarantine(work, error.fault)
         if isinstance(error, InputRefused):
             provider_steps.before_quarantine(work)

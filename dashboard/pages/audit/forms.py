@@ -22,7 +22,7 @@ ADMINISTRATION = (
     *("search", "member_add", "member_remove", "team_add", "team_remove", "tokens_end", "right_give", "right_take"),
     *("decisions_lost", "rights_limit", "adopt_again", "adopt_undo"),
     *("suspend", "restored", "seals_lost", "end_resend_period"),
-    *("job_type_put", "propose_lossless", "confirm_lossless", "withdraw_lossless"),
+    *("job_type_put", "job_type_retire", "propose_lossless", "confirm_lossless", "withdraw_lossless"),
     *("move_begin", "move_out", "move_in", "move_undo", "move_erase", "tenant_lost", "tenant_recover"),
     *("rotate_key", "redigest", "retire_key", "export_audit", "end_export", "drill_record"),
 )

@@ -63,7 +63,7 @@ ONE_JOB_TYPE = {
     "no_code": Description(
         title="No worker can run {job_type}",
         meanwhile="No running worker has its code. Other job types are not affected.",
-        next_step=("Start a worker that has its code. If its function was renamed, give it the old name by `name=`."),
+        next_step="Start a worker that has its code. If its function was renamed, add this name to `former_names`.",
     ),
     "differs": Description(
         title="No worker can run {job_type}",
@@ -78,7 +78,7 @@ ONE_JOB_TYPE = {
     "unserved": Description(
         title="No worker runs {job_type}",
         meanwhile="No running worker has this code in the registered version. Other job types are not affected.",
-        next_step="Start a worker with this code. For a retired job type do nothing: this message ends after a week.",
+        next_step="Start a worker with this code. If the code is gone for good, run `fencewatch job_type retire`.",
     ),
     "check_failed": Description(
         title="A failed check has stopped {job_type}",

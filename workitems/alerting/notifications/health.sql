@@ -135,7 +135,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
       FROM fencewatch.present_workers() p
 $$;
 
--- Return the job types that no worker has served for 5 minutes, although workers run. After a week they count as
+-- Return the job types that no worker has served for 5 minutes, although workers run, for a week or until they are
 -- retired. Job types of foreign workers are omitted, because those workers do not report.
 CREATE OR REPLACE FUNCTION fencewatch.unserved_types() RETURNS SETOF fencewatch.job_type_presence
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -145,6 +145,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
      WHERE s.seen_at < (SELECT fencewatch.page_clock()) - interval '5 minutes'
        AND s.seen_at > (SELECT clock_timestamp()) - interval '7 days'
        AND NOT j.foreign_claims
+       AND j.retired_at IS NULL
        AND EXISTS (SELECT FROM fencewatch.present_workers())
 $$;
 

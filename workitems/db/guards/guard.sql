@@ -176,7 +176,8 @@ END $$;
 
 -- Validate an update that keeps state and fence. For a claimed item this is a heartbeat or an effect stamp. Any other
 -- item can only be postponed (fencewatch.hold_first_runs, fencewatch.put_off), except by a superuser, who could disable
--- the guard anyway. Programs that use an adopted table may also change max_attempts and their own columns.
+-- the guard anyway. Only the wait for another release can be cut short (operations/deploys.sql). Programs that use an
+-- adopted table may also change max_attempts and their own columns.
 CREATE OR REPLACE FUNCTION fencewatch.guard_heartbeat() RETURNS trigger
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -185,7 +186,8 @@ BEGIN
     IF OLD.state <> 'claimed' THEN
         IF current_setting('is_superuser') = 'on'
            OR NEW.job_type <> OLD.job_type   -- guard_identity judges this
-           OR current_user = 'fencewatch_owner' AND OLD.state = 'queued' AND NEW.available_at > OLD.available_at
+           OR current_user = 'fencewatch_owner' AND OLD.state = 'queued'
+              AND (NEW.available_at > OLD.available_at OR OLD.outcome_code = 'away:release')
               AND (NEW.start_when_approved IS NOT DISTINCT FROM OLD.start_when_approved
                    OR OLD.fence = 0 AND OLD.start_when_approved IS NULL AND NEW.start_when_approved = OLD.available_at)
               AND NOT fencewatch.changes_more(OLD, NEW, '{available_at,start_when_approved}') THEN
@@ -319,7 +321,11 @@ BEGIN
        OR OLD.state = 'succeeded'
        OR OLD.state = 'claimed' AND NEW.state NOT IN ('queued', 'unknown')
        OR current_user <> 'fencewatch_actions'
-          AND (current_user <> 'fencewatch_reconciling' OR OLD.state <> 'unknown') THEN
+          AND (current_user <> 'fencewatch_reconciling' OR OLD.state <> 'unknown')
+          -- fencewatch.abandon_items
+          AND (current_user = 'fencewatch_owner' AND by_verb IN ('revoke', 'abandon', 'reject')
+               AND NOT EXISTS (SELECT FROM fencewatch.job_type t WHERE t.name = OLD.job_type AND t.retired_at IS NULL))
+              IS NOT TRUE THEN
         RAISE EXCEPTION 'only a claim moves the fence' USING ERRCODE = 'FW002';
     ELSIF NOT fencewatch.verb_may(by_verb, NEW.state, OLD.op_digest, OLD.fence) THEN
         RAISE EXCEPTION 'no arrow from % to % by this verb, as the item stands', OLD.state, NEW.state

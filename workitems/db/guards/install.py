@@ -94,6 +94,7 @@ FILES = (
     "alerting/metrics/counting.sql",
     "alerting/metrics/waiting.sql",
     "alerting/metrics/gauges.sql",
+    "operations/deploys.sql",
     "cluster/moving/move.sql",
     "cluster/moving/unfinished.sql",
     "db/guards/triggers.sql",

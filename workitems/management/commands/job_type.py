@@ -1,4 +1,4 @@
-"""`fencewatch job_type`: pause or resume a job type, attest facts about it, replace a Celery task, or use UUID keys."""
+"""`fencewatch job_type`: hold or retire a job type, attest facts about it, replace a Celery task, or use UUID keys."""
 
 from argparse import ArgumentParser, ArgumentTypeError
 from datetime import UTC, datetime, timedelta
@@ -14,6 +14,7 @@ from fencewatch.workitems.models import JobType
 from fencewatch.workitems.onboarding.upgrades.uuid_keys import is_registered, use_uuid_keys
 from fencewatch.workitems.operations.cut_over import switch_by_command
 from fencewatch.workitems.operations.messages import refusal_message
+from fencewatch.workitems.operations.retirement import listed, retire
 from fencewatch.workitems.readiness.attestations import USUAL_TERM, Attestation, confirm_by_command
 from fencewatch.workitems.readiness.controls import ATTESTATIONS
 from fencewatch.workitems.states import LEGACY
@@ -29,7 +30,7 @@ was sent before now, it gets another key when it is enqueued again, and the prov
 class Command(MainShardCommand):
     help = (
         "Hold or release a job type, record its readiness attestations, cut over from the Celery task that it replaces"
-        " and back, or switch it to UUID idempotency keys (as the owner role). Claimed items keep running."
+        " and back, switch it to UUID idempotency keys, or retire it (as the owner role). Claimed items keep running."
     )
     expected_errors = (FencewatchError,)
 
@@ -60,6 +61,12 @@ class Command(MainShardCommand):
         subparser = verbs.add_parser("switch-back", help="run the Celery task again")
         subparser.add_argument("name")
         subparser.add_argument("--reason", required=True)
+        subparser = verbs.add_parser("retire", help="declare that a job type's code is gone; its keys stay remembered")
+        subparser.add_argument("name")
+        subparser.add_argument(
+            "--abandon", action="store_true", help="end its open items: as failed, or as unknown if they may have acted"
+        )
+        subparser.add_argument("--reason", required=True)
         subparser = verbs.add_parser("uuid-keys", help="after an upgrade: give new items UUIDs as idempotency keys")
         subparser.add_argument("name")
         subparser.add_argument("--reason", default="new items get UUIDs as idempotency keys")
@@ -75,6 +82,9 @@ class Command(MainShardCommand):
             self._confirm(options)
             return
         required_reason(options)
+        if options["verb"] == "retire":
+            self._retire(options["name"], options["reason"], abandon=options["abandon"])
+            return
         if options["verb"] == "uuid-keys":
             self._uuid_keys(options["name"], options["reason"])
             return
@@ -93,7 +103,7 @@ class Command(MainShardCommand):
         self.stdout.write("done" if found else "it was not on hold")
 
     def _confirm(self, options: dict[str, Any]) -> None:
-        of_code = JobType.objects.using("owner").filter(declared_at=None).exclude(name=LEGACY)
+        of_code = JobType.objects.using("owner").filter(declared_at=None, retired_at=None).exclude(name=LEGACY)
         names = options["names"] or list(of_code.order_by("name").values_list("name", flat=True))
         given = {kind: options[kind].strip() for kind in ATTESTATIONS if options[kind] is not None}
         said = [Attestation(job_type=name, kind=kind, says=says) for name in names for kind, says in given.items()]
@@ -103,6 +113,19 @@ class Command(MainShardCommand):
         if because:
             raise CommandError(refusal_message(because))
         self.stdout.write(f"stated for {', '.join(names)}")
+
+    def _retire(self, name: str, reason: str, *, abandon: bool) -> None:
+        before, left = retire(name, reason=reason, abandon=abandon)
+        self.stdout.write(f"{name} is retired. Its finished items and its keys stay.")
+        if before:
+            self.stdout.write(f"Open before: {listed(before)}. Open now: {listed(left) or 'none'}.")
+        if left.pop("unknown", 0):
+            self.stdout.write("The unknown items may have acted. Record a verdict for each on the dashboard.")
+        if left:
+            raise CommandError(
+                f"not ended: {listed(left)}. Such items need a second approver on the dashboard, or have a lease that"
+                " has not expired: then run this again later."
+            )
 
     def _uuid_keys(self, name: str, reason: str) -> None:
         is_new = use_uuid_keys(name, reason=reason)

@@ -19,6 +19,7 @@ from fencewatch.workitems.jobs import cycle, registry
 from fencewatch.workitems.jobs.api_checks import gaps, unproven_look_ups
 from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.jobs.job_type_table import STILL_A_TASK, sync
+from fencewatch.workitems.jobs.orphans import orphans
 from fencewatch.workitems.jobs.watchdog import watchdog
 from fencewatch.workitems.maintenance.config_files import bad_files
 from fencewatch.workitems.maintenance.per_shard import run_in_each, served
@@ -93,6 +94,7 @@ class Command(PlainCommand):
         found = [gap for job in jobs for gap in gaps(job)]
         with suppress(DatabaseError, NotSetUp):  # a worker also starts while its database is unreachable
             found += unproven_look_ups(jobs, using="worker")
+            found += [orphan.warning for orphan in orphans([job.name for job in jobs], using="worker")]
         for gap in found:
             if not gap.is_silenced():
                 self.stderr.write(f"{gap.obj}: ({gap.id}) {gap.msg} {gap.hint or ''}".strip())
@@ -115,8 +117,13 @@ class Command(PlainCommand):
         give_up_owner()
 
     def _write(self, job_types: Mapping[str, JobType]) -> None:
-        found = sync(job_types, reason="a worker with this code started")
+        found = sync(job_types, reason="a worker with this code started", by_worker=True)
         for name in (*found.added, *found.changed):
             self.stdout.write(f"The database now knows this version of {name}.")
+        for name in found.outdated:
+            self.stdout.write(
+                f"Other workers run a newer version of {name}. This one takes over when they have stopped, or at once"
+                " after `fencewatch sync_job_types`."
+            )
         for name in found.refused:
             self.stderr.write(STILL_A_TASK % name)

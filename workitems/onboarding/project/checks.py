@@ -19,6 +19,7 @@ from fencewatch.workitems.errors import BadJobType, NotSetUp, TenantNeeded, Unkn
 from fencewatch.workitems.jobs import producer, registry
 from fencewatch.workitems.jobs.api_checks import gaps, unproven_look_ups
 from fencewatch.workitems.jobs.names import reused_names
+from fencewatch.workitems.jobs.orphans import orphans
 from fencewatch.workitems.onboarding.project.host import job_modules
 
 
@@ -101,5 +102,18 @@ def check_look_ups(*, databases: Sequence[str] | None = None, **ignored: Any) ->
         return []
     try:
         return [*unproven_look_ups(registry.load(job_modules()).values(), using=options.DATABASE)]
+    except (BadJobType, ImproperlyConfigured, NotSetUp):  # the checks above report these
+        return []
+
+
+@register(Tags.database)
+def check_orphans(*, databases: Sequence[str] | None = None, **ignored: Any) -> list[CheckMessage]:
+    """Django system check: warn of job types that have items or remembered keys, but no code."""
+    if options.DATABASE not in (databases or ()) or stand_in.current():
+        return []
+    if connections[options.DATABASE].vendor != "postgresql":
+        return []
+    try:
+        return [orphan.warning for orphan in orphans(registry.load(job_modules()), using=options.DATABASE)]
     except (BadJobType, ImproperlyConfigured, NotSetUp):  # the checks above report these
         return []

@@ -25,7 +25,7 @@ from fencewatch.workitems.onboarding.project.table_grants import quoted
 from fencewatch.workitems.readiness.doctor.backups import backups
 from fencewatch.workitems.readiness.doctor.findings import PLACE, Finding, Findings, ask, some
 from fencewatch.workitems.readiness.doctor.restores import restore
-from fencewatch.workitems.readiness.doctor.workers import attestations, double_effects, key_records, workers
+from fencewatch.workitems.readiness.doctor.workers import attestations, double_effects, job_types, key_records, workers
 from fencewatch.workitems.retention.rules import LATE, OTHER_KINDS, rules
 
 CLOCKS_DIFFER_SECONDS = 5.0
@@ -279,6 +279,7 @@ CHECKS = (
     Check("project", _project, "may enqueue, and workers may use its tables"),
     Check("backup", backups, "pg_dump needs a superuser, or a role from `fencewatch backup allow`"),
     Check("workers", workers, "run, and have the code of each job type"),
+    Check("job types", job_types, "each one that has items is in the code, or retired"),
     Check("double effects", double_effects, "none is open"),
     Check("key records", key_records, "none expires within 30 days"),
     Check("attestations", attestations, "none expires within 30 days"),

@@ -2,6 +2,10 @@
 
 from fencewatch.workitems.alerting.notifications.descriptions import SUSPENDED
 from fencewatch.workitems.alerting.notifications.health import health_problems
+from fencewatch.workitems.db.shards import current_shard
+from fencewatch.workitems.jobs import registry
+from fencewatch.workitems.jobs.orphans import Orphan, orphans
+from fencewatch.workitems.onboarding.project import host, orphaned_jobs
 from fencewatch.workitems.queries.double_effects import open_doubles
 from fencewatch.workitems.queries.key_records import ending_facts
 from fencewatch.workitems.queries.scope import Scope
@@ -28,6 +32,19 @@ def workers() -> Findings:
             f"{problem.title}{since}. {problem.next_step}",
             {"no_worker": "fencewatch worker", "no_seal": "fencewatch keeper"}.get(problem.kind, ""),
         )
+
+
+def job_types() -> Findings:
+    """Report job types that have items or remembered keys, but no code."""
+    if settings := host.settings_module():
+        found = [Orphan(**fields) for fields in orphaned_jobs.read(settings, current_shard())]
+    elif modules := host.job_modules():
+        found = orphans(registry.load(modules), using="owner")
+    else:
+        yield Finding("ok", "there is no code here to compare with the database")
+        return
+    for orphan in found:
+        yield Finding("WRONG" if orphan.has_waiting else "note", f"{orphan.says} {orphan.remedies}")
 
 
 def double_effects() -> Findings:
