@@ -10,6 +10,7 @@ from typing import Any
 from django.db import Error
 from django.db.backends.signals import connection_created
 from psycopg.pq import TransactionStatus
+from psycopg.sql import Literal
 
 from fencewatch.workitems.jobs.job_connections import changes_session
 
@@ -75,10 +76,8 @@ def reset(connection: Any) -> bool:
     """Make the session of an open Django connection like a new one. If that fails, close it and return False."""
     try:
         if _is_idle(connection):
-            session = connection.connection
             connection.set_autocommit(True)
-            session.execute(_RESET + ("; DEALLOCATE ALL" if session.prepare_threshold is None else ""), prepare=False)
-            connection._configure_connection(session)  # the time zone and assume_role, also for a pool's connection
+            connection.connection.execute(_reset_of(connection), prepare=False)
             connection_created.send(sender=type(connection), connection=connection)
             connection.set_autocommit(connection.settings_dict["AUTOCOMMIT"])
             return True
@@ -86,6 +85,18 @@ def reset(connection: Any) -> bool:
         log.info("a connection is closed, because it could not be reset (%s)", type(error).__name__)
     _close(connection)
     return False
+
+
+def _reset_of(connection: Any) -> str:
+    """Return the statements that clear a session, and then set what Django sets on a new connection."""
+    statements = [_RESET]
+    if connection.connection.prepare_threshold is None:  # otherwise the prepared statements are psycopg's
+        statements.append("DEALLOCATE ALL")
+    role = connection.settings_dict["OPTIONS"].get("assume_role")
+    for name, value in (("TIME ZONE", connection.timezone_name), ("ROLE", role)):
+        if value:
+            statements.append(f"SET {name} {Literal(value).as_string(connection.connection)}")
+    return "; ".join(statements)
 
 
 def _close(connection: Any) -> None:

@@ -8,12 +8,12 @@ from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from typing import Any
 
+import psycopg
 from django.db import InterfaceError, OperationalError, connections, transaction
 from psycopg.errors import SerializationFailure
 
 from fencewatch.workitems.db.statements import is_cut_off
 from fencewatch.workitems.errors import OwnershipLost
-from fencewatch.workitems.protocol.enqueue import binary_cursor
 from fencewatch.workitems.protocol.fence import lock
 from fencewatch.workitems.protocol.lease import Claim
 from fencewatch.workitems.protocol.writes import Verb, Write, keys_of, send
@@ -37,7 +37,6 @@ class WorkerLock:
 
     def __init__(self, claims: Sequence[Claim], *, silence: float, using: str) -> None:
         self.claims, self.silence, self.using = claims, silence, using
-        self.is_direct = True  # no pooler is between the connection and the server
 
     @contextmanager
     def transaction(self) -> Iterator[list[bool]]:
@@ -56,7 +55,7 @@ class ProjectLock(WorkerLock):
 
     def __init__(self, claims: Sequence[Claim], *, silence: float, using: str) -> None:
         super().__init__(claims, silence=silence, using=using)
-        self.is_direct = False
+        self.is_direct = False  # whether the lock has shown that no pooler is in between
         self._role = ""
         self._places: dict[Claim, str | None] = {}  # each item's ctid, or None if its claim is lost
 
@@ -111,6 +110,8 @@ class ProjectLock(WorkerLock):
 
     def _ask(self, statement: str, /, **parameters: Any) -> Any:
         # Django's own cursor would write the raw ids into the statement, where pg_stat_activity shows them.
-        with binary_cursor(self.using) as cursor:
-            cursor.execute(statement, parameters)
-            return cursor.fetchone()
+        # It would also hand them to the project's query logs.
+        connection = connections[self.using]
+        connection.validate_no_broken_transaction()
+        with connection.wrap_database_errors:
+            return psycopg.Cursor(connection.connection).execute(statement.encode(), parameters).fetchone()

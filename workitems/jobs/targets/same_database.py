@@ -133,7 +133,7 @@ def _transaction(works: Sequence[Work], lock: WorkerLock) -> Iterator[list[Work]
                 with aliases.project_on_shard_of(connection), wrapped(connection, _progress(works)):
                     _run_hooks([hook for _, hook, _ in hooks], held)
     finally:
-        session.end(may_reset=lock.is_direct and not options.is_own_project())
+        session.end(may_reset=isinstance(lock, ProjectLock) and lock.is_direct)
 
 
 def _run_hooks(hooks: Sequence[Callable[[], object]], held: Sequence[Work]) -> None:
