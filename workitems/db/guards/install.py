@@ -21,6 +21,7 @@ FILES = (
     "db/guards/rights.sql",
     "db/guards/worker_scope.sql",
     "cluster/moving/gate.sql",
+    "jobs/names.sql",
     "db/guards/foreign.sql",
     "db/guards/guard.sql",
     "db/guards/history.sql",
