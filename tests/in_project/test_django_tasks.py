@@ -45,7 +45,7 @@ def project(shared_host: Host) -> Host:
         "billing/assigned.py", START + "def assigned(): return 'assigned'\nassigned = task(backend='now')(assigned)"
     )
     host.write("billing/broken.py", START + TASK.format("broken") + "import missing_dependency")
-    host.write("billing/trap.py", TRAP)
+    host.write("billing/trap.py", f'"""Write\n@task\nabove a function."""\n{START}{TRAP}')
     host.write("billing/tests/test_it.py", START + TRAP + TASK.format("of_tests"))
     host.write("billing/optional/apps.py", "from django.apps import AppConfig")
     host.write("billing/optional/tasks.py", START + TRAP + TASK.format("of_other_app"))

@@ -3,6 +3,7 @@
 It covers the installed apps, the project's own packages, and the libraries that depend on Django and are no apps.
 """
 
+import ast
 import logging
 import os
 import re
@@ -24,7 +25,7 @@ from fencewatch.workitems.task_backend import catalogue, frameworks
 log = logging.getLogger(__name__)
 
 _USES_FRAMEWORK = re.compile(rb"^[ \t]*(from|import) django([._]tasks\b| import .*\btasks\b)", re.MULTILINE)
-_DECLARES = re.compile(rb"^([ \t]*@[\w.]*task\b|[ \t]*\w+ = ([\w.]+\.)?task\(|.*\btask as \w)", re.MULTILINE)
+_MAY_DECLARE = re.compile(rb"^([ \t]*@[\w.]*task\b|[ \t]*\w+ = ([\w.]+\.)?task\(|.*\btask as \w)", re.MULTILINE)
 _NEEDS_DJANGO = re.compile(r"django([-_]tasks)?(?![\w.-])", re.IGNORECASE)
 _SKIPPED = re.compile(r"tests?|test_.*|.*_tests?|conftest|migrations|setup|manage|__main__")
 _NOT_SEARCHED = frozenset({"django", "django_tasks", "fencewatch"})
@@ -68,7 +69,30 @@ def modules_with_tasks(installed: dict[str, Path]) -> Iterator[str]:
     for files in sources.values():
         texts = {name: text for name, file in files.items() if b"task" in (text := _read(file))}
         if any(_USES_FRAMEWORK.search(text) for text in texts.values()):
-            yield from sorted(name for name, text in texts.items() if _DECLARES.search(text))
+            yield from sorted(name for name, text in texts.items() if _MAY_DECLARE.search(text) and _declares(text))
+
+
+def _declares(source: bytes) -> bool:
+    """Return whether a module's source uses `task` or a decorator such as `@my_task` when it is imported."""
+    try:
+        nodes: list[ast.AST] = [ast.parse(source)]
+    except (SyntaxError, ValueError):
+        return True  # the import reports it
+    names, called, decorators = {"task"}, set(), set()
+    for node in nodes:  # it grows
+        decorators |= {_last_word(one) for one in getattr(node, "decorator_list", ())}
+        if isinstance(node, ast.alias) and node.name == "task":
+            names.add(node.asname or "task")
+        elif isinstance(node, ast.Call):
+            called.add(_last_word(node))
+        if not isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef | ast.Lambda):
+            nodes.extend(ast.iter_child_nodes(node))
+    return bool(names & (called | decorators)) or any(name.endswith("_task") for name in decorators)
+
+
+def _last_word(node: ast.AST) -> str:
+    """Return `task` for the expressions `task`, `tasks.task` and `task(...)`."""
+    return _last_word(node.func) if isinstance(node, ast.Call) else getattr(node, "attr", getattr(node, "id", ""))
 
 
 def _of_project() -> dict[str, Path]:
