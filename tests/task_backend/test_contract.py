@@ -17,6 +17,7 @@ from fencewatch.workitems.errors import BadItem, BadJobType, TenantNeeded
 from fencewatch.workitems.jobs import registry
 from fencewatch.workitems.jobs.producer import tenant_is
 from fencewatch.workitems.task_backend import catalogue
+from fencewatch.workitems.worker.runner import worker_name
 from tests.task_backend import tasks
 from tests.task_backend.tasks import CALLS, OURS, add, echo, refund, work
 
@@ -43,6 +44,7 @@ def test_a_result_has_every_field_and_the_signals_of_djangos_own_backend(heard: 
             assert getattr(found, field) == getattr(expected, field), field
         assert (found.task, found.backend, found.id) == (add, "default", result.id)
         assert found.enqueued_at < found.started_at == found.last_attempted_at < found.finished_at
+    assert result.worker_ids == [worker_name().rpartition("/")[0]]
     assert heard == of_django == [("enqueued", "READY"), ("started", "RUNNING"), ("finished", "SUCCESSFUL")]
 
 

@@ -11,13 +11,16 @@ from django.test import override_settings
 from fencewatch import Terminal, job
 from fencewatch.tasks import state_of
 from fencewatch.workitems.jobs.producer import Call, submit, tenant_is
+from fencewatch.workitems.jobs.s3_payloads import S3Payloads
 from fencewatch.workitems.operations.rotation import redigest, rotate_tenant_key
 from fencewatch.workitems.task_backend import records, results
+from tests.cluster.moving import move
 from tests.factories.actions import act, seen
 from tests.factories.archive import archive_items
 from tests.factories.items import let_leases_run_out
 from tests.factories.people import add_person
 from tests.factories.tombstones import age_items, hour_goes_by
+from tests.fixtures.several import Three
 from tests.task_backend.tasks import OURS, add, in_database, once, picky, raising, refund, twice, work
 
 
@@ -164,3 +167,30 @@ def test_a_result_outlives_the_archive_and_a_new_key_and_goes_with_its_item(nort
         result.refresh()
     assert superuser.execute("SELECT count(*) FROM task_attempt").fetchone() == (0,)
     assert (refund.enqueue(north, 7).status, work(refund)) == ("SUCCESSFUL", None)
+
+
+def test_arguments_come_from_a_bucket_too_but_not_those_of_another_job(
+    bucket: S3Payloads, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    @job(owner="billing", name="billing.pay")
+    def pay(work: Any) -> None: ...
+
+    for module in ("jobs.producer", "worker.runner", "task_backend.records"):
+        monkeypatch.setattr(f"fencewatch.workitems.{module}.payload_store", lambda _: bucket)
+    result = add.enqueue(2, b=3)
+    assert work(add) == "completed"
+    found = add.get_result(result.id)
+    assert (found.args, found.kwargs, found.return_value) == ([2], {"b": 3}, 5)
+    assert records.find(pay.enqueue(key="1").op_digest, tenant=None, with_payload=True) is None
+
+
+def test_a_result_moves_with_its_tenant_and_is_found_on_any_shard(three: Three, north: str) -> None:
+    before = refund.enqueue(north, 7)
+    work(refund)
+    move("east")
+    after = refund.enqueue(north, 8)
+    assert three.superusers["east"].execute("SELECT count(*) FROM work_item").fetchone() == (2,)
+    for tenant in (north, ""):
+        with tenant_is(tenant):
+            assert (refund.get_result(before.id).return_value, refund.get_result(after.id).status) == (7, "READY")
+    assert refund.enqueue(north, 7).id == before.id

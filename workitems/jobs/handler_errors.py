@@ -161,4 +161,5 @@ def _line(error: BaseException, file: str) -> str:
 
 
 def _file_of(code: Any) -> str:
-    return getattr(getattr(inspect.unwrap(code), "__code__", None), "co_filename", "")
+    function = inspect.unwrap(getattr(code, "function", code))  # a task's handler does not wrap its function
+    return getattr(getattr(function, "__code__", None), "co_filename", "")

@@ -15,7 +15,7 @@ from fencewatch.workitems.db.statements import fetch_value, is_cut_off
 from fencewatch.workitems.errors import UnknownTenant
 from fencewatch.workitems.jobs import routes
 from fencewatch.workitems.jobs.producer import ask, database_of
-from fencewatch.workitems.jobs.stores import payload_store
+from fencewatch.workitems.jobs.stores import PostgresPayloads, payload_store
 from fencewatch.workitems.jobs.work import Work
 
 type Record = dict[str, Any]  # as `task_record` returns it
@@ -39,8 +39,9 @@ def find(digest: bytes, *, tenant: str | None, with_payload: bool) -> Record | N
             fault = error
             continue
         for record, body, tenant_id, payload_ref in rows:
-            if with_payload and body is None:
-                body = payload_store(alias).get(tenant_id=tenant_id, payload_ref=payload_ref)
+            store = payload_store(alias) if with_payload and body is None else None
+            if store is not None and not isinstance(store, PostgresPayloads):  # whose table the caller may not read
+                body = store.get(tenant_id=tenant_id, payload_ref=payload_ref)
             return dict(json.loads(record), body=body)
     if fault is not None:
         raise fault

@@ -55,7 +55,9 @@ BEGIN
     IF of_item IS NULL THEN
         RETURN NULL;
     END IF;
-    INSERT INTO fencewatch.task_attempt (item_id, fence, worker) VALUES (of_item, my_fence, my_lease_owner)
+    -- Results show the worker's host and process. The random end of its name would let their readers act as it.
+    INSERT INTO fencewatch.task_attempt (item_id, fence, worker)
+    VALUES (of_item, my_fence, regexp_replace(my_lease_owner, '/[^/]*$', ''))
     ON CONFLICT DO NOTHING;
     DELETE FROM fencewatch.task_attempt a
      WHERE a.item_id = of_item
