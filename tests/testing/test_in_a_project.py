@@ -1,11 +1,14 @@
 """A project's own tests, in shop/, pass wherever the project runs them. Outside tests, nothing is dropped."""
 
 import shutil
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
 
 from tests.fixtures.host import Host
+from tests.fixtures.warm import RUN_SECONDS
 
 SHOP = Path(__file__).with_name("shop")
 ON_SQLITE = """
@@ -13,6 +16,7 @@ ON_SQLITE = """
     DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": BASE_DIR / "shop.sqlite3"}}
 """
 SEVERAL_DATABASES = """
+    import warnings; warnings.simplefilter("error")
     from shop.settings import *
     DATABASES["replica"] = {**DATABASES["default"], "TEST": {"MIRROR": "default"}}
     DATABASES["archive"] = {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}
@@ -33,10 +37,15 @@ ENQUEUE = """
 """
 
 
+def add_the_tests(host: Host) -> Host:
+    shutil.copy(SHOP / "jobs.py", host.folder / "billing/jobs.py")
+    shutil.copy(SHOP / "cases.py", host.folder / "billing/tests.py")
+    return host
+
+
 @pytest.fixture(scope="module")
 def shop(shared_host: Host) -> Host:
-    shutil.copy(SHOP / "jobs.py", shared_host.folder / "billing/jobs.py")
-    shutil.copy(SHOP / "cases.py", shared_host.folder / "billing/tests.py")
+    add_the_tests(shared_host)
     shared_host.write("accounts/jobs.py", "raise RuntimeError('the jobs.py of another library')")
     shared_host.write("shop/on_sqlite.py", ON_SQLITE)
     shared_host.write("shop/several.py", SEVERAL_DATABASES)
@@ -45,13 +54,26 @@ def shop(shared_host: Host) -> Host:
 
 
 def test_in_parallel_beside_a_real_installation_that_stays_untouched(shop: Host) -> None:
-    shop.run("-W", "error", "manage.py", "test", "billing", "--parallel", "2", "--settings", "shop.several")
+    shop.manage("test", "billing", "--parallel", "2", "--settings", "shop.several")
     assert shop.states() == {}
 
 
 def test_on_sqlite_without_the_environment_file(shop: Host) -> None:
     said = shop.manage("test", "billing", "--settings", "shop.on_sqlite", FENCEWATCH_ENV_FILE="missing.env")
     assert said.count("on SQLite, tests cannot check row locks") == 1
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("settings", ["shop.settings", "shop.on_sqlite"])
+def test_in_spawned_processes_as_on_macos(shop: Host, settings: str) -> None:
+    code = """if __name__ == "__main__":
+        import multiprocessing, django.core.management
+        multiprocessing.set_start_method("spawn")
+        django.core.management.execute_from_command_line("manage.py test billing --parallel 2".split())
+    """
+    shop.write("spawn.py", code)
+    environment = shop.environment | {"DJANGO_SETTINGS_MODULE": settings}
+    subprocess.run([sys.executable, "spawn.py"], cwd=shop.folder, env=environment, check=True, timeout=RUN_SECONDS)
 
 
 @pytest.mark.long
@@ -72,15 +94,14 @@ def test_neither_the_test_environment_nor_the_name_of_a_database_makes_a_test(sh
 
 
 def test_outside_tests_sqlite_takes_no_jobs(host: Host) -> None:
-    shutil.copy(SHOP / "jobs.py", host.folder / "billing/jobs.py")
-    host.append("shop/settings.py", ON_SQLITE.strip().splitlines()[1].strip())
+    add_the_tests(host).append("shop/settings.py", ON_SQLITE.strip().splitlines()[1].strip())
     assert "fencewatch.W010" in host.manage("migrate")
     assert "refused: Outside tests, Fencewatch needs PostgreSQL" in host.as_view(ENQUEUE)
 
 
 @pytest.mark.long
-def test_the_real_schema_on_request(shop: Host) -> None:
-    shop.write(
+def test_the_real_schema_on_request(host: Host) -> None:
+    add_the_tests(host).write(
         "billing/real.py",
         """
         from django.db import connection
@@ -96,8 +117,5 @@ def test_the_real_schema_on_request(shop: Host) -> None:
                 self.assertRaisesMessage(AssertionError, "TEST_SCHEMA", tests.run_jobs)
         """,
     )
-    shop.sql("ALTER ROLE shop SUPERUSER")
-    try:
-        assert "Ran 5 tests" in shop.manage("test", "billing.real", FENCEWATCH_TEST_SCHEMA="1")
-    finally:
-        shop.sql("ALTER ROLE shop NOSUPERUSER")
+    host.sql("ALTER ROLE shop SUPERUSER")
+    assert "Ran 5 tests" in host.manage("test", "billing.real", FENCEWATCH_TEST_SCHEMA="1")

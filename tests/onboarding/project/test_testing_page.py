@@ -40,7 +40,8 @@ def test_with_the_oldest_django_and_pytest(tmp_path: Path, server: Server, oldes
 @pytest.mark.long
 def test_all_cases_with_the_oldest_django(tmp_path: Path, server: Server, oldest: Path) -> None:
     shop = follow_the_page(tmp_path, server, oldest)
-    shutil.copy(ROOT / "tests/testing/shop/jobs.py", shop.folder / "billing/jobs.py")
+    with (shop.folder / "billing/jobs.py").open("a") as jobs:
+        jobs.write((ROOT / "tests/testing/shop/jobs.py").read_text())
     shutil.copy(ROOT / "tests/testing/shop/cases.py", shop.folder / "billing/cases.py")
     shop.run("python", "manage.py", "test", "billing.cases", "--parallel", "2")
     for _ in range(2):
