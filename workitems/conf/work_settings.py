@@ -51,6 +51,7 @@ CARRY_EVERY_SECONDS = 3
 # Enqueues use a connection of the host project, with the project's own database role.
 DATABASE = environment.text("FENCEWATCH_DATABASE", "producers: database alias for enqueues", "default")
 TENANT = environment.text("FENCEWATCH_TENANT", "producers: path of a function or ContextVar with the current tenant")
+TEST_SCHEMA = environment.flag("FENCEWATCH_TEST_SCHEMA", "producers: 1 installs the real schema in a test database")
 SAME_DATABASE_ROLE = environment.text(
     "FENCEWATCH_SAME_DATABASE_ROLE",
     "workers: the database role of `same_database` jobs, `project` or `worker`; set-up writes `project`",

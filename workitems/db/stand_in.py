@@ -6,7 +6,7 @@ from typing import Any
 from django.db import connections
 from django.utils.module_loading import import_string
 
-from fencewatch.workitems.conf import environment, options
+from fencewatch.workitems.conf import options
 
 _configured: dict[str, str] = {}  # the name of each database in the settings, before a test runner replaced it
 
@@ -35,14 +35,9 @@ def in_test_database() -> bool:
     return name != _configured.get(options.DATABASE) or name == str(database["TEST"].get("NAME"))
 
 
-def uses_schema() -> bool:
-    """Return whether the project wants the real schema in its test database."""
-    return environment.flag("FENCEWATCH_TEST_SCHEMA")
-
-
 def current() -> Any:
     """Return the stand-in queue (testing/queue.py) if it takes the enqueues of this process, and otherwise None."""
-    if not in_test_database() or uses_schema():
+    if not in_test_database() or options.TEST_SCHEMA:
         return None
     return import_string("fencewatch.workitems.testing.queue.queue")  # only tests pay for this import
 

@@ -16,6 +16,7 @@ from django.core.cache import caches
 from django.core.signals import request_finished
 from django.urls import set_script_prefix
 
+from fencewatch.workitems.db import stand_in
 from fencewatch.workitems.errors import BadHandler
 from fencewatch.workitems.jobs import children, job_connections
 from fencewatch.workitems.jobs.job_thread import JobThread
@@ -55,7 +56,8 @@ def around(*works: Work) -> Iterator[list[str]]:
     rolled_back: list[str] = []
     with _tenant_of(works):
         apply_script_name()
-        if any(connection.in_atomic_block for connection in job_connections.used()):  # the transaction of a test
+        # A test's connections and its transaction are not the job's to close.
+        if stand_in.current() or any(connection.in_atomic_block for connection in job_connections.used()):
             yield rolled_back
             return
         job_connections.renew(is_fenced=works[0].job.target == Target.A)

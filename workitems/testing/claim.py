@@ -3,7 +3,7 @@
 import math
 import re
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from datetime import UTC, datetime
 from typing import Any, Self
 
@@ -169,11 +169,17 @@ class _Connection:
                 raise AssertionError(f"The queue of the tests cannot run this statement of a worker: {statement}")
 
 
-@contextmanager
-def connected(work: InlineWork) -> Iterator[None]:
+def connected(work: InlineWork) -> AbstractContextManager[None]:
     """Within the block, answer the queries that the worker's code sends about this claim."""
-    connections[ALIAS] = _Connection(work.item)  # type: ignore[assignment]
+    return as_workers(_Connection(work.item))
+
+
+@contextmanager
+def as_workers(connection: Any) -> Iterator[None]:
+    """Within the block, make `work.using` name this connection."""
+    before: Any = getattr(connections._connections, ALIAS, None)  # type: ignore[attr-defined]
+    connections[ALIAS] = connection
     try:
         yield
     finally:
-        del connections[ALIAS]
+        connections[ALIAS] = before

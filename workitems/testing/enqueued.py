@@ -87,7 +87,7 @@ def assert_not_enqueued(job: Any = None, /, **expected: Any) -> None:
 def items() -> list[Item]:
     """Return the items of the stand-in queue. Raise AssertionError, with the fix, if enqueues do not go there."""
     stand_in.require_test_database()
-    if stand_in.uses_schema():
+    if options.TEST_SCHEMA:
         raise AssertionError("With the option TEST_SCHEMA, jobs go to the real tables. Turn it off for these helpers.")
     return queue.items()
 
@@ -145,11 +145,12 @@ def listed(jobs: list[EnqueuedJob]) -> str:
 
 
 def _arguments_of(item: Item) -> dict[str, Any]:
-    if item.body.startswith(payload.START) and (task := catalogue.task_named(item.job_type)):
-        return payload.arguments_in(task, json.loads(item.body))
+    body = item.body or b""
+    if body.startswith(payload.START) and (task := catalogue.task_named(item.job_type)):
+        return payload.arguments_in(task, json.loads(body))
     job = registry.job_types().get(item.job_type)
     try:
-        given = with_defaults(json.loads(item.body or b""), job.defaults if job else {})
+        given = with_defaults(json.loads(body), job.defaults if job else {})
         return {name: value for name, value in given.items() if name != "version"}
     except (ValueError, TypeError):  # `fencewatch.enqueue` takes any bytes
         return {}

@@ -1,10 +1,11 @@
 """The stand-in queue's side for producers: what jobs/submit.sql and jobs/webhooks.sql do in production."""
 
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections.abc import Mapping, Sequence
 from dataclasses import astuple
 from datetime import datetime
 from typing import Any
+
+from django.test.utils import TestContextDecorator
 
 from fencewatch.workitems.errors import TenantNeeded, UnknownTenant
 from fencewatch.workitems.identifiers import check_tenant_id
@@ -128,16 +129,23 @@ class Queue:
 queue = Queue()
 
 
-@contextmanager
-def only_tenants(*tenants: str) -> Iterator[None]:
-    """Make these the only tenants within a block or a decorated test, so that `enqueue` is as strict as in production.
+class _OnlyTenants(TestContextDecorator):
+    def __init__(self, tenants: Sequence[str]) -> None:
+        super().__init__()
+        self._tenants = tenants
+
+    def enable(self) -> None:
+        self._before, queue.tenants = queue.tenants, self._tenants
+
+    def disable(self) -> None:
+        queue.tenants = self._before
+
+
+def only_tenants(*tenants: str) -> TestContextDecorator:
+    """Make these the only tenants in a block, a test or a `TestCase`, so that `enqueue` is as strict as in production.
 
     Another tenant raises UnknownTenant. If there are several, an enqueue without a tenant raises TenantNeeded.
     """
     for tenant in tenants:
         check_tenant_id(tenant)
-    before, queue.tenants = queue.tenants, tuple(dict.fromkeys(tenants))
-    try:
-        yield
-    finally:
-        queue.tenants = before
+    return _OnlyTenants(tuple(dict.fromkeys(tenants)))

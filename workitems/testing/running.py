@@ -16,16 +16,16 @@ from psycopg.pq import TransactionStatus
 
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.errors import InDoubt
-from fencewatch.workitems.jobs import async_work
+from fencewatch.workitems.jobs import aliases, async_work
 from fencewatch.workitems.jobs.async_work import AsyncWork
 from fencewatch.workitems.jobs.cycle import apply_script_name
 from fencewatch.workitems.jobs.payloads import canonical
 from fencewatch.workitems.jobs.producer import tenant_is
-from fencewatch.workitems.jobs.raised import ordinary
+from fencewatch.workitems.jobs.raised import Aborted, ordinary
 from fencewatch.workitems.jobs.work import Work, kind_of
 from fencewatch.workitems.protocol import Write
 from fencewatch.workitems.states import State, Target
-from fencewatch.workitems.testing.claim import InlineWork, connected, sweep
+from fencewatch.workitems.testing.claim import ALIAS, InlineWork, as_workers, connected, sweep
 from fencewatch.workitems.testing.enqueued import EnqueuedJob, definition_of, items, listed, names_of, snapshot
 from fencewatch.workitems.testing.item import Item, clock
 from fencewatch.workitems.testing.provider import no_network
@@ -77,8 +77,8 @@ def run_jobs(
         for seen in due:
             item = queue.find(seen.tenant_id, seen.operation_id)  # an earlier job may have settled it
             if item is not None and item.is_waiting:
-                error = _run(item)
-                if error is not None and (raises or isinstance(error, AssertionError)):
+                error = _run(item, raises=raises)
+                if error is not None and raises:
                     error.add_note(f"Raised by the job {snapshot(item)!r}")
                     raise error
                 ran[item.op_digest] = snapshot(item, error)
@@ -113,22 +113,34 @@ def _say_limits(vendor: str) -> None:
         sys.stderr.write(f"\n{ON_SQLITE}\n")
 
 
-def _run(item: Item) -> BaseException | None:
+def _run(item: Item, *, raises: bool) -> BaseException | None:
     """Make one attempt at an item and save its outcome. Return the exception that the test should hear of, if any."""
     job = definition_of(item.job_type)
     if sweep(item, job):
         item.save()
         return None
     work = InlineWork(item, job)
-    with no_network(job.api), connected(work), mock.patch.object(async_work, "run", _run_async):
-        # As in a worker, the job sees nothing of the caller's language, time zone or other context variables.
-        error = Context().run(_attempt, work)
-        item.save()
-        if work.observer is not None:
-            work.observer.ended()
-    if isinstance(error, InDoubt) and error.__cause__ and error.kind == kind_of(error.__cause__):
-        return error.__cause__  # the job's own exception, which `work.effect` wrapped
+    call, error = work.call, None
+    try:
+        with no_network(job.api), connected(work), mock.patch.object(async_work, "run", _run_async):
+            # As in a worker, the job sees nothing of the caller's language, time zone or other context variables.
+            error = _own(Context().run(_attempt, work))
+            item.save()
+            if work.observer is not None:
+                work.observer.ended()
+    except AssertionError as unscripted:
+        if not raises or error is None or error is unscripted or call.error is not None:
+            raise
+        # The job raised after its call, so the worker asked the provider. The job's exception matters more.
+        error.add_note(f"Afterwards: {unscripted}")
     return error
+
+
+def _own(error: BaseException | None) -> BaseException | None:
+    """Return the job's own exception, if the worker has wrapped it in `error`."""
+    cause = error.__cause__ if error else None
+    is_wrapped = isinstance(error, Aborted) or (isinstance(error, InDoubt) and cause and error.kind == kind_of(cause))
+    return cause if is_wrapped else error
 
 
 def _attempt(work: InlineWork) -> Exception | None:
@@ -151,10 +163,10 @@ def _attempt(work: InlineWork) -> Exception | None:
             write(work, last)
         except (Exception, SystemExit) as raised:  # noqa: BLE001 - `settle` handles every kind of failure
             error = ordinary(raised)
-            is_no_error = error is work.call.error and provider_steps.is_asked_to_wait(work)
+            is_providers, must_wait = error is work.call.error, provider_steps.is_asked_to_wait(work)
             with _as_in_autocommit():  # it may run the handler again
                 attempt.settle(error, work)
-            return None if is_no_error or work.item.state == State.SUCCEEDED else error
+            return None if is_providers and (must_wait or work.item.state == State.SUCCEEDED) else error
         work.item.save()
         return _run_hooks(hooks)
 
@@ -186,7 +198,8 @@ def _one_transaction(hooks: list[_Hook]) -> Iterator[None]:
     connection: Any = connections[options.DATABASE]
     is_nested, before = connection.in_atomic_block, len(connection.run_on_commit)
     with transaction.atomic(using=options.DATABASE):
-        yield
+        with aliases.all_mean(connection, of_worker=ALIAS), as_workers(connection):
+            yield
         if connection.needs_rollback:
             raise transaction.TransactionManagementError("The job returned, but its transaction cannot commit.")
         if is_nested:  # a commit would check the deferred constraints

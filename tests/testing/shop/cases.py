@@ -31,7 +31,7 @@ from fencewatch.testing import (
     only_tenants,
     run_jobs,
 )
-from fencewatch.workitems.errors import TenantNeeded, UnknownTenant
+from fencewatch.workitems.errors import BadHandler, TenantNeeded, UnknownTenant
 from fencewatch.workitems.jobs.stores import store
 
 PAID = {"id": "re_1", "status": "succeeded"}
@@ -183,6 +183,18 @@ class RolledBack(Everywhere, TestCase):
             run_jobs(raises=False)
         assert jobs.seen == ["caught"]
 
+    def test_an_exception_after_the_call_is_not_hidden_by_the_lookup(self):
+        jobs.pay_and_stumble.enqueue(key="1")
+        with ScriptedProvider(jobs.stripe) as stripe, self.assertRaisesMessage(KeyError, "missing"):
+            stripe.reply(PAID)
+            run_jobs()
+        assert [one.method for one in stripe.requests] == ["POST", "GET"]
+
+    def test_a_job_that_exits(self):
+        once.enqueue(key="1", then="exit")
+        (ran,) = run_jobs(raises=False)
+        assert (type(ran.error), ran.state) == (SystemExit, "unknown")
+
     def test_a_pending_call_raises_nothing_and_a_webhook_settles_it(self):
         jobs.pay_async.enqueue(key="1")
         with ScriptedProvider(jobs.stripe) as stripe:
@@ -247,6 +259,18 @@ class FewApps(Twice, TransactionTestCase):
 
 class AllDatabases(Twice, TransactionTestCase):
     databases = "__all__"
+
+    @skipUnless("archive" in connections, "there is one database")
+    def test_a_same_database_job_may_not_write_to_another(self):
+        add.enqueue(key="1", name="ada", then="elsewhere")
+        self.assertRaisesMessage(BadHandler, "its transaction does not cover", run_jobs)
+
+
+@only_tenants("north")
+class OneTenant(TestCase):
+    def test_it_is_the_default(self):
+        note.enqueue(key="1", text="a")
+        assert_enqueued(note, tenant="north")
 
 
 class SharedData(TestCase):

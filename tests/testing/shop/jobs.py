@@ -3,7 +3,7 @@
 from datetime import timedelta
 
 from billing.models import Invoice, Tenant
-from django.db import connection, transaction
+from django.db import connection, connections, transaction
 from django.utils import timezone, translation
 
 from fencewatch import Api, SideEffect, Target, job, job_type
@@ -24,6 +24,8 @@ def add(work, name, then=""):
     if then == "raise":
         note.enqueue(key="before", text="")
         raise ValueError("no stock")
+    if then == "elsewhere":
+        Tenant.objects.using("archive").create()
     if then == "dangle":
         Invoice.objects.create(tenant_id=0, amount=1)
     if then == "hook raises":
@@ -42,6 +44,8 @@ def once(work, then=""):
         transaction.on_commit(lambda: seen.append("hook"))
     if then == "raise":
         raise KeyError("gone")
+    if then == "exit":
+        raise SystemExit(3)
     if then == "bad query":
         connection.cursor().execute("SELECT nothing")
 
@@ -77,6 +81,11 @@ async def pay_async(work):
     return await work.post("/v1/refunds", data={"metadata": {"order": 7}})
 
 
+@job(api=stripe, owner="billing")
+def pay_and_stumble(work):
+    return work.post("/v1/refunds").json()["missing"]
+
+
 @job(api=paypal, owner="billing")
 def pay_paypal(work):
     return work.post("/v2/payments/captures/1/refund", json={})
@@ -108,4 +117,6 @@ async def pay_sdk_async(work):
     schema={1: {"type": "object", "required": ["version", "name"]}},
 )
 def long_form(works):
-    return works[0].payload["name"]
+    with connections[works[0].using].cursor() as cursor:
+        cursor.execute("SELECT %s", [works[0].payload["name"]])
+        return cursor.fetchone()[0]
