@@ -186,16 +186,18 @@ def refuse_logins(shop):
 def test_jobs_wait_beyond_their_lease_for_a_database_that_refuses_them(shop, exhaust):
     shop.append("fencewatch.env", "FENCEWATCH_SAME_DATABASE_ROLE=project")
     worker = start(shop)
+    shop.wait(lambda: connected(shop, "fencewatch_worker") >= 3, "the worker has its own connections")
     worker.send_signal(signal.SIGSTOP)
     enqueue(shop, 1, "brief", "brief_async", "brief_transaction")
-    free = exhaust(shop)
-    worker.send_signal(signal.SIGCONT)
     outlived = """SELECT count(*) FROM fencewatch.work_item WHERE claimed_at < clock_timestamp() - interval '3.5 s'
                    AND lease_expires_at > clock_timestamp()"""
-    shop.wait(lambda: shop.sql(outlived) == [(3,)], "all have waited longer than their lease")
-    assert begun(shop) == 0
+    with psycopg.connect(shop.url(), autocommit=True) as admin:
+        free = exhaust(shop)
+        worker.send_signal(signal.SIGCONT)
+        shop.wait(lambda: admin.execute(outlived).fetchone() == (3,), "all have waited longer than their lease")
+        assert admin.execute("SELECT count(effect_fence) FROM fencewatch.work_item").fetchone() == (0,)
+        free()
     assert shop.log.count("jobs wait for a connection to the database default") == 1
-    free()
     assert shop.final_states() == {"succeeded": 3}
     assert shop.sql("SELECT DISTINCT attempts FROM fencewatch.work_item") == [(1,)]
 

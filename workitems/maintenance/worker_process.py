@@ -6,6 +6,8 @@ import os
 import signal
 from collections.abc import Callable, Collection
 
+from django.db import connections
+
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.maintenance.leader_election import LeaderElection
@@ -19,6 +21,7 @@ from fencewatch.workitems.worker.runner import end_rescuers, start_rescuer, work
 
 def run_worker(jobs: Collection[JobType], *, concurrency: int, say: Callable[[str], None]) -> None:
     """Run items until SIGTERM or SIGINT, and then wait for running handlers. A second signal exits at once."""
+    connections.close_all()  # those of the start, such as a query at import, would stay open outside the budget
     stopped: list[int] = []
     # Reconciles need the job types' code, so only workers with the same job types share an election.
     known = " ".join(sorted(f"{job.name}/{job.fingerprint}" for job in jobs))

@@ -149,11 +149,11 @@ class Budget:
         is_over = idle >= IDLE_SECONDS
         if _thread.own is not None and (is_over or self._own.is_wanted or _thread.own.connection is None):
             self._close_own()
-        for connection in connections.all(initialized_only=True):
+        opened = [one for one in connections.all(initialized_only=True) if one.connection is not None]
+        for connection in opened:
             if connection.errors_occurred:
                 with suppress(Error):
                     connection.close_if_unusable_or_obsolete()
-        opened = [one for one in connections.all(initialized_only=True) if one.connection is not None]
         if not _thread.has_place or is_over or self.places.is_wanted or not opened:
             for connection in opened:
                 if connection is not _thread.own:
@@ -196,10 +196,11 @@ class Budget:
         run = None if run is None or run.is_over else run
         is_of_project = NAME_KEY not in connection.settings_dict
         if run is None or (run.thread is None and not is_of_project):
+            if not (is_of_project and _thread.has_place):  # such as a reconciler's query
+                self._take_own(connection)
             if is_of_project:
                 self._retry(connection, connect, None, is_patient=False)
             else:
-                self._take_own(connection)
                 connect()
         else:
             run.used.add(connection.alias)
@@ -248,7 +249,8 @@ class Budget:
             ends_at = time.monotonic() + OWN_WAIT_SECONDS
             if not self._own.take(waits=lambda: time.monotonic() < ends_at):
                 self._own.overdraw()
-        _thread.own = connection
+        if _thread.own is None or _thread.own.connection is None:
+            _thread.own = connection
 
     def _retry(
         self, connection: BaseDatabaseWrapper, connect: Callable[[], None], run: Run | None, *, is_patient: bool

@@ -134,8 +134,8 @@ class Loop:
 
     async def _start(self, work: Work) -> object:
         if need_of(work.job).is_expected:
-            await sync_to_async(budget.admit)()  # in the thread that will run the job's queries
-        if work.job.target == Target.D or not work.job.reach.is_only_work:  # `start` writes to the database
+            await sync_to_async(_admit_and_start)(work)  # in the thread that will run the job's queries
+        elif work.job.target == Target.D or not work.job.reach.is_only_work:  # `start` writes to the database
             await self._in_thread(work.start)
         else:
             work.start()
@@ -195,3 +195,8 @@ class Loop:
                 future.set_exception(answer)
             else:
                 future.set_result(answer)
+
+
+def _admit_and_start(work: Work) -> None:
+    budget.admit()
+    work.start()
