@@ -1,5 +1,6 @@
 """`fencewatch worker`: run the job types of this project."""
 
+import os
 from argparse import ArgumentParser
 from collections.abc import Collection, Mapping
 from contextlib import suppress
@@ -28,6 +29,7 @@ from fencewatch.workitems.maintenance.worker_process import run_worker
 from fencewatch.workitems.management.cross_shard import give_up_owner
 from fencewatch.workitems.management.terminal import PlainCommand
 from fencewatch.workitems.onboarding.project.host import NO_JOBS, job_modules
+from fencewatch.workitems.task_backend.catalogue import in_queues
 from fencewatch.workitems.telemetry import export as trace_export
 from fencewatch.workitems.worker.runner import rescue
 
@@ -46,6 +48,11 @@ class Command(PlainCommand):
             type=int,
             default=options.WORKER_CONCURRENCY,
             help="the number of concurrent handlers (default: %(default)s, from FENCEWATCH_WORKER_CONCURRENCY)",
+        )
+        parser.add_argument(
+            "--queue",
+            action="append",
+            help="run only this queue of django.tasks; may be repeated (default: all, or FENCEWATCH_WORKER_QUEUES)",
         )
         parser.add_argument("--overdue", action="store_true", help="run items with expired leases one by one, and exit")
         commands.add_scope_verbs(parser)
@@ -70,20 +77,22 @@ class Command(PlainCommand):
         job_types = registry.load(job_modules())
         if not job_types:
             raise CommandError(NO_JOBS)
+        if more["queue"]:  # for the processes that this one starts
+            os.environ["FENCEWATCH_WORKER_QUEUES"] = ",".join(more["queue"])
+        jobs = in_queues(job_types.values(), more["queue"] or options.WORKER_QUEUES)
         if is_sharded:
             run_in_each("worker", f"--concurrency={concurrency}", tell=self.stderr.write)
             return
         if "owner" in connections.settings:
             self._sync({} if overdue else job_types)
         trace_export.start("worker")  # after the project has set up its own traces, if it has any
-        jobs = job_types.values()
         watchdog.start()
         cycle.prepare_process()
         if overdue:
             stopped = catch_stop_signals()
             rescue(jobs, stop=lambda: bool(stopped))
             return
-        self._warn(jobs)
+        self._warn(job_types.values())
         run_worker(jobs, concurrency=concurrency, say=self.stdout.write)
 
     def _warn(self, jobs: Collection[JobType]) -> None:
