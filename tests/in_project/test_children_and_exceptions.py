@@ -2,7 +2,6 @@
 
 import os
 import signal
-from typing import Any
 
 import psycopg
 import pytest
@@ -85,7 +84,7 @@ def exits(work):
 @job(owner="billing")
 def slow(work):
     child = subprocess.Popen(["sh", "-c", "until [ -e go ]; do sleep 0.05; done"], start_new_session=True)
-    record("waits", status=None)
+    record("waits")
     record("waited", status=child.wait())
 """
 AS_IN_ANY_PROGRAM = {
@@ -259,8 +258,9 @@ for name in ("exits", "plain", "fenced", "awaited"):
     assert host.records("plain") == host.records("fenced") == [AS_IN_ANY_PROGRAM]
 
 
-@pytest.mark.parametrize("number", [signal.SIGINT, pytest.param(signal.SIGTERM, marks=pytest.mark.long)])
-def test_a_signal_to_the_process_group_lets_a_job_finish(host: Host, number: Any) -> None:
+@pytest.mark.long
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+def test_a_signal_to_the_process_group_lets_a_job_finish(host: Host, number: signal.Signals) -> None:
     host.write_jobs(CHILDREN)
     worker = host.start_worker()
     host.as_view("slow.enqueue(key='1')")

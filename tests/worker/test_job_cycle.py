@@ -115,3 +115,33 @@ def test_a_same_database_job_that_leaves_an_atomic_block_open_runs_again(tenants
 
     assert work_until_idle([job], seconds=60) == {ClaimOutcome.RELEASED: 1}
     assert state_and_outcome(tenants[0]) == ("queued", None)
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_no_job_is_in_doubt_because_the_workers_idle_connections_were_ended(
+    tenants: tuple[str, str], superuser: Any, is_async: bool
+) -> None:
+    def end_connections() -> None:
+        superuser.execute(
+            "SELECT pg_terminate_backend(pid, 30000) FROM pg_stat_activity"
+            " WHERE datname = current_database() AND usename = 'fencewatch_worker' AND pid <> %s",
+            [main],
+        )
+
+    def handler(work: Work) -> str:
+        work.heartbeat(1)
+        end_connections()
+        work.begin()
+        return "done"
+
+    async def async_handler(work: AsyncWork) -> str:
+        await work.heartbeat(1)
+        end_connections()
+        await work.begin()
+        return "done"
+
+    job = define_and_sync(Target.B, async_handler if is_async else handler)
+    enqueue(tenants[0], job=job)
+    main = connections["worker"].connection.info.backend_pid
+
+    assert work_until_idle([job], seconds=60, concurrency=2) == {ClaimOutcome.COMPLETED: 1}

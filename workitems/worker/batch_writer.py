@@ -15,6 +15,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from fencewatch.workitems import protocol
 from fencewatch.workitems.db.statements import is_cut_off
+from fencewatch.workitems.jobs.job_connections import close_if_ended
 from fencewatch.workitems.protocol import Verb, Write
 from fencewatch.workitems.states import State
 from fencewatch.workitems.worker.budget import BudgetedThreads
@@ -110,6 +111,7 @@ class BatchWriter:
 
     def _write_batch(self, batch: list[tuple[Write, Reply]], using: str) -> None:
         try:
+            close_if_ended(connections[using])  # a failed `begin` would put its item in doubt
             states = protocol.send([write for write, _ in batch], using=using, waits=False)
         except Exception as error:  # noqa: BLE001 - it is passed to the callers
             cut_off = is_cut_off(error)
@@ -128,6 +130,7 @@ class BatchWriter:
     def _write_singly(self, using: str, asked: tuple[Write, Reply]) -> None:
         write, reply = asked
         try:
+            close_if_ended(connections[using])
             reply(protocol.write(write, using=using))
         except Exception as error:  # noqa: BLE001 - it is passed to the caller
             if isinstance(error, DatabaseError | InterfaceError):
