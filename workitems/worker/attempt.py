@@ -25,7 +25,7 @@ from fencewatch.workitems.jobs.work import BadHandler, PayloadRefused, Work, is_
 from fencewatch.workitems.protocol import Verb, Write
 from fencewatch.workitems.states import Target, Verdict
 from fencewatch.workitems.telemetry import traces
-from fencewatch.workitems.worker import late_reports, other_release, provider_steps
+from fencewatch.workitems.worker import failures, late_reports, other_release, provider_steps
 from fencewatch.workitems.worker.budget import NoPlace, Run, budget
 from fencewatch.workitems.worker.final_write import ClaimOutcome as ClaimOutcome
 from fencewatch.workitems.worker.final_write import write
@@ -191,6 +191,7 @@ def settle(error: Exception, work: Work) -> ClaimOutcome:
     """
     if not work.has_begun:
         error = unwrapped(error)
+    work.error = error
     try:
         if isinstance(error, OwnershipLost):
             raise error
@@ -207,10 +208,13 @@ def settle(error: Exception, work: Work) -> ClaimOutcome:
             return _quarantine(work, work.refusal(error))
         if isinstance(work.call.error, Terminal) and not isinstance(error, Terminal):
             error = work.call.error  # the provider's refusal overrides what the handler raised
-        return _after(error, work)
+        ended = _after(error, work)
     except OwnershipLost:
         late_reports.keep_loss(work)
         return ClaimOutcome.LOST
+    if ended == ClaimOutcome.LEFT:
+        failures.report_left(work)
+    return ended
 
 
 def _after(error: Exception, work: Work) -> ClaimOutcome:

@@ -25,6 +25,10 @@ class WithoutMessages(logging.Formatter):
     def __init__(self) -> None:
         super().__init__("{asctime} {levelname} {message}", style="{")
 
+    def format(self, record: logging.LogRecord) -> str:
+        """Format a copy, because a record caches the exception's text for all handlers."""
+        return super().format(logging.makeLogRecord({**vars(record), "exc_text": None}))
+
     def formatMessage(self, record: logging.LogRecord) -> str:
         """Escape control characters and indent continuation lines, so that logged text cannot forge a log entry."""
         return re.sub(r"\n(?! )", "\n  ", escaped(super().formatMessage(record)))
