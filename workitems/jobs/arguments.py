@@ -6,6 +6,7 @@ from contextlib import suppress
 from typing import Any
 
 from fencewatch.workitems.errors import BadItem, BadJobType
+from fencewatch.workitems.jobs.argument_types import TYPES, from_json, to_json
 from fencewatch.workitems.jobs.payloads import canonical
 
 VERSION = 1
@@ -20,7 +21,7 @@ def body_of(function: Callable[..., Any], given: Mapping[str, Any], *, name: str
     except TypeError as error:
         raise BadItem(f"{name} does not take these arguments: {error}.") from None
     # No defaults are filled in, because a worker of the previous release may not know the argument (see repeats.py).
-    arguments = given
+    arguments = to_json(function, given, job=name)
     try:
         return canonical({"version": VERSION, **arguments})
     except BadItem:
@@ -29,9 +30,10 @@ def body_of(function: Callable[..., Any], given: Mapping[str, Any], *, name: str
                 canonical({argument: value})
             except BadItem as error:
                 what = f"the argument {argument} of {name} ({type(value).__name__})"
-                raise BadItem(
-                    f"{what} cannot be sent: {error} Send text, such as str({argument}), or the key of a model."
-                ) from None
+                advice = f"Send text, such as str({argument}), or the key of a model."
+                if kind := next((kind for kind in TYPES if isinstance(value, kind)), None):
+                    advice = f"Annotate it as `{argument}: {kind.__name__}`, or send str({argument})."
+                raise BadItem(f"{what} cannot be sent: {error} {advice}") from None
         raise
 
 
@@ -41,13 +43,14 @@ def defaults_of(function: Callable[..., Any]) -> dict[str, str]:
     for parameter in list(inspect.signature(function).parameters.values())[1:]:
         if parameter.default is not parameter.empty:
             with suppress(BadItem):
-                defaults[parameter.name] = canonical(parameter.default).decode()
+                default = to_json(function, {parameter.name: parameter.default}, job="")
+                defaults[parameter.name] = canonical(default[parameter.name]).decode()
     return defaults
 
 
-def arguments_of(work: Any) -> dict[str, Any]:
+def arguments_of(function: Callable[..., Any], work: Any) -> dict[str, Any]:
     """Return the keyword arguments of a job function, from the payload of its item."""
-    return {name: value for name, value in work.payload.items() if name != "version"}
+    return from_json(function, {name: value for name, value in work.payload.items() if name != "version"})
 
 
 def schema_of(function: Callable[..., Any], name: str) -> dict[str, Any]:

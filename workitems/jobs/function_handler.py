@@ -26,16 +26,16 @@ def handler_of(function: Callable[..., Any], target: Target) -> Callable[[Any], 
     def handle(work: Any) -> str:
         with tenant_is(work.tenant_id):
             if not begins:
-                return _end(work, call(work, **arguments_of(work)))
+                return _end(work, call(work, **arguments_of(function, work)))
             with work.effect():
-                return _end(work, call(work, **arguments_of(work)))
+                return _end(work, call(work, **arguments_of(function, work)))
 
     async def handle_async(work: Any) -> str:
         with tenant_is(work.tenant_id):
             if not begins:
-                return _end(work.sync, await finish_async(function(work, **arguments_of(work))))
+                return _end(work.sync, await finish_async(function(work, **arguments_of(function, work))))
             async with work.effect():
-                return _end(work.sync, await finish_async(function(work, **arguments_of(work))))
+                return _end(work.sync, await finish_async(function(work, **arguments_of(function, work))))
 
     chosen: Any = handle_async if is_async(function) else handle
     update_wrapper(chosen, function)

@@ -6,7 +6,7 @@ Workers discover jobs in each app's `jobs.py`. `fencewatch.job_type` is the lowe
 from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime
 from functools import update_wrapper
-from typing import Any, Literal
+from typing import TYPE_CHECKING, Any, Concatenate, Generic, Literal, ParamSpec
 
 from asgiref.sync import sync_to_async
 from django.apps import apps
@@ -24,8 +24,15 @@ from fencewatch.workitems.jobs.webhooks import Settled
 from fencewatch.workitems.protocol import Answer, Enqueued
 from fencewatch.workitems.states import SideEffect, Target
 
+if TYPE_CHECKING:
+    import typing_extensions
 
-class Job:
+    Arguments = typing_extensions.ParamSpec("Arguments", default=...)  # so that a plain `Job` is a valid annotation
+else:
+    Arguments = ParamSpec("Arguments")
+
+
+class Job(Generic[Arguments]):  # noqa: UP046 - Python 3.12 has no syntax for the default
     """A function decorated with `@job`. Call it like the function to test it."""
 
     def __init__(self, function: Callable[..., Any], definition: JobType) -> None:
@@ -39,18 +46,52 @@ class Job:
     def __repr__(self) -> str:
         return f"<Job {self.definition.name}>"
 
-    def enqueue(self, *, key: str, tenant: str | None = None, at: datetime | None = None, **arguments: Any) -> Enqueued:
-        """Enqueue this job with these arguments, inside the caller's transaction if there is one.
+    if TYPE_CHECKING:  # a ParamSpec cannot follow keyword-only parameters, so these signatures allow positions too
 
-        `key` names the business intent, such as `refund-17`; derive it from your data, never from a clock or a random
-        number. Repeating the call enqueues nothing: it returns `replay` with the state of the existing item. `tenant`
-        is optional while there is only one. `at` is the earliest time to run. Arguments must be JSON values: strings,
-        integers, booleans, None, lists and dicts. Send money as a string.
+        def enqueue(
+            self,
+            key: str,
+            tenant: str | None = None,
+            at: datetime | None = None,
+            *args: Arguments.args,
+            **arguments: Arguments.kwargs,
+        ) -> Enqueued:
+            """Enqueue this job, inside the caller's transaction if there is one. Pass all arguments by name."""
 
-        Raises: Conflict if the key was used with other arguments; BadItem for invalid arguments; TenantNeeded,
-        UnknownTenant or NotSetUp. With sharding, LivesElsewhere or TwoTransactions if the job cannot commit with the
-        caller's transaction.
-        """
+        async def aenqueue(
+            self,
+            key: str,
+            tenant: str | None = None,
+            at: datetime | None = None,
+            *args: Arguments.args,
+            **arguments: Arguments.kwargs,
+        ) -> Enqueued:
+            """Enqueue this job from async code. Pass all arguments by name."""
+
+    else:
+
+        def enqueue(
+            self, *, key: str, tenant: str | None = None, at: datetime | None = None, **arguments: Any
+        ) -> Enqueued:
+            """Enqueue this job with these arguments, inside the caller's transaction if there is one.
+
+            `key` names the business intent, such as `refund-17`; derive it from your data, never from a clock or a
+            random number. Repeating the call enqueues nothing: it returns `replay` with the state of the existing item.
+            `tenant` is optional while there is only one. `at` is the earliest time to run. Arguments are strings,
+            numbers, booleans, None, lists and dicts; or UUID, Decimal, date and aware datetime, if the function
+            annotates them so.
+
+            Raises: Conflict if the key was used with other arguments; BadItem for invalid arguments; TenantNeeded,
+            UnknownTenant or NotSetUp. With sharding, LivesElsewhere or TwoTransactions if the job cannot commit with
+            the caller's transaction.
+            """
+            return self._enqueue(key, tenant, at, arguments)
+
+        async def aenqueue(self, **arguments: Any) -> Enqueued:
+            """Enqueue this job from async code. See `enqueue`."""
+            return await sync_to_async(self.enqueue)(**arguments)
+
+    def _enqueue(self, key: object, tenant: str | None, at: datetime | None, arguments: Mapping[str, Any]) -> Enqueued:
         if key in ("", None):
             raise BadItem("key must name the business intent, such as refund-17.")
         call = Call(
@@ -65,10 +106,6 @@ class Job:
         if answer.outcome == Answer.CONFLICT:
             raise Conflict
         return answer
-
-    async def aenqueue(self, **arguments: Any) -> Enqueued:
-        """Enqueue this job from async code. See `enqueue`."""
-        return await sync_to_async(self.enqueue)(**arguments)
 
     def settle(
         self,
@@ -110,7 +147,7 @@ def job(
     harmless: bool = False,
     lease: int = 60,
     **more: Any,
-) -> Callable[[Callable[..., Any]], Job]:
+) -> Callable[[Callable[Concatenate[Any, Arguments], Any]], Job[Arguments]]:
     """Turn a function into a job. Its first parameter receives the `Work`, the others the arguments of `enqueue`.
 
     Declare where the job acts, so that it can be retried safely:
