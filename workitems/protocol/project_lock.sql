@@ -64,9 +64,11 @@ BEGIN
     END IF;
     UPDATE fencewatch.work_item w
        SET state = 'succeeded', outcome_code = code, lease_owner = NULL, lease_expires_at = NULL
-     WHERE w.ctid = ANY (ctids)
-       AND fencewatch.is_under_claim(w, tenants[array_position(ctids, w.ctid)],
-                                     operations[array_position(ctids, w.ctid)], fences[array_position(ctids, w.ctid)],
+     WHERE w.ctid = ANY (ctids)   -- no other condition suits an index, so no statistics can change the plan
+       AND w.tenant_id = tenants[array_position(ctids, w.ctid)]
+       AND w.fence = fences[array_position(ctids, w.ctid)]
+       AND w.state || '' = 'claimed'
+       AND fencewatch.is_under_claim(w, w.tenant_id, operations[array_position(ctids, w.ctid)], w.fence,
                                      owners[array_position(ctids, w.ctid)]);
     GET DIAGNOSTICS completed = ROW_COUNT;
     RETURN completed;
