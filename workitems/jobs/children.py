@@ -8,9 +8,13 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import cache
 from threading import local
-from typing import NoReturn
+from typing import Any, NoReturn
 
-_PLAIN = {signal.SIGINT: signal.default_int_handler, signal.SIGTERM: signal.SIG_DFL, signal.SIGALRM: signal.SIG_DFL}
+_PLAIN: dict[int, Any] = {
+    signal.SIGINT: signal.default_int_handler,
+    signal.SIGTERM: signal.SIG_DFL,
+    signal.SIGALRM: signal.SIG_DFL,
+}
 _forking = local()
 
 

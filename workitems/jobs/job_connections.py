@@ -56,7 +56,7 @@ def check_before_use() -> None:
     for database in connections.settings.values():
         database["CONN_HEALTH_CHECKS"] = True
     for connection in connections.all(initialized_only=True):
-        connection.health_check_enabled = True
+        connection.health_check_enabled = True  # type: ignore[attr-defined]
 
 
 def used() -> list[BaseDatabaseWrapper]:
@@ -87,7 +87,7 @@ def renew(*, is_fenced: bool = False) -> None:
             connection.close_if_unusable_or_obsolete()
         _watch(connection)
         if is_fenced and _is_quiet(connection):  # saves a round trip; such a job is simply retried if this was wrong
-            connection.health_check_done = True
+            connection.health_check_done = True  # type: ignore[attr-defined]
 
 
 def discard_changed() -> list[str]:

@@ -27,8 +27,8 @@ class JobThread(Executor):
     _is_over = False
 
     def __enter__(self) -> Self:
-        context = ThreadSensitiveContext()  # type: ignore[no-untyped-call]
-        SyncToAsync.context_to_thread_executor[context] = self  # type: ignore[assignment]
+        context = ThreadSensitiveContext()
+        SyncToAsync.context_to_thread_executor[context] = self
         self._token: Any = SyncToAsync.thread_sensitive_context.set(context)
         return self
 
