@@ -15,6 +15,7 @@ from fencewatch.workitems.jobs.s3_payloads import S3Payloads
 from fencewatch.workitems.operations.rotation import redigest, rotate_tenant_key
 from fencewatch.workitems.task_backend import records, results
 from tests.cluster.moving import move
+from tests.factories import second_person
 from tests.factories.actions import act, seen
 from tests.factories.archive import archive_items
 from tests.factories.items import let_leases_run_out
@@ -120,6 +121,16 @@ def test_the_result_follows_an_operators_decision(north: str, superuser: Any) ->
         work(once, raising(TimeoutError()))
         decide(happened, "verdict", verdict="happened")
         assert (*now(happened), happened.return_value) == ("succeeded", "SUCCESSFUL", ["TimeoutError"], None)
+
+        redriven = once.enqueue()
+        work(once, raising(TimeoutError()))
+        decide(redriven, "verdict", verdict="did_not_happen")
+        (operation,) = superuser.execute("SELECT operation_id FROM work_item WHERE state = 'unknown'").fetchone()
+        request = second_person.request_verb(ada, "redrive", north, operation)
+        assert second_person.decide(add_person("otto", north), request).because is None
+        assert now(redriven) == ("queued", "READY", ["TimeoutError"])
+        work(once, lambda context: context.attempt)
+        assert (*now(redriven), redriven.return_value) == ("succeeded", "SUCCESSFUL", ["TimeoutError"], 2)
 
         revoked = once.enqueue()
         assert work(once, lambda _: decide(revoked, "revoke")) == "lost"

@@ -73,7 +73,7 @@ def sync(
         remember(job_types.values(), using=using)
         found = difference(job_types, using=using)
         for name, job in sorted(job_types.items()):
-            module = getattr(inspect.unwrap(job.handler), "__module__", None)
+            module = getattr(inspect.unwrap(getattr(job.handler, "function", job.handler)), "__module__", None)
             given = {
                 "definition": _definition(job, module),
                 "former": job.former and _definition(job.former, module),

@@ -46,7 +46,7 @@ _lock = RLock()
 def declare(task: Any) -> None:
     """Remember a task as its module declares it. Later copies, which `Task.using` makes, change nothing."""
     path = task.module_path
-    named = vars(sys.modules.get(task.func.__module__, sys)).get(task.func.__name__)
+    named: Any = vars(sys.modules.get(task.func.__module__, sys)).get(task.func.__name__)
     with _lock:
         if path not in _declared or _declared[path].func is not task.func:
             _forget(path)  # its module was reloaded
@@ -55,23 +55,24 @@ def declare(task: Any) -> None:
 
 def job_of(task: Any) -> TaskJob:
     """Return a task's job types, and register them at the first call. Raise BadJobType if its options are invalid."""
-    with _lock:
-        path = task.module_path
-        if _declared.setdefault(path, task).func is not task.func:
-            raise BadJobType(f"{path}: two tasks have this name, so a worker cannot tell them apart; rename one.")
-        if path not in _jobs:
-            try:
-                _jobs[path] = _register(_declared[path])
-            except TypeError as error:  # an unknown option
-                raise BadJobType(f"{path}: its job options are invalid: {error}.") from None
+    path = task.module_path
+    declared = _declared.setdefault(path, task)
+    if declared.func is not task.func:
+        raise BadJobType(f"{path}: two tasks have this name, so a worker cannot tell them apart; rename one.")
+    if path in _jobs:
         return _jobs[path]
+    given = options.options_of(declared)  # outside the lock, because it may import modules that declare tasks
+    with _lock:
+        try:
+            return _jobs.get(path) or _jobs.setdefault(path, _register(declared, given))
+        except TypeError as error:  # an unknown option
+            raise BadJobType(f"{path}: its job options are invalid: {error}.") from None
 
 
 def jobs() -> list[TaskJob]:
     """Return the job types of all tasks that have been imported, and register them. Raise BadJobType."""
-    with _lock:
-        # After a failed import, a task would run without the rest of its module.
-        return [job_of(task) for task in list(_declared.values()) if task.func.__module__ in sys.modules]
+    # After a failed import, a task would run without the rest of its module.
+    return [job_of(task) for task in list(_declared.values()) if task.func.__module__ in sys.modules]
 
 
 def task_named(job_type: str) -> Any:
@@ -91,8 +92,7 @@ def in_queues(job_types: Iterable[JobType], queues: Collection[str]) -> list[Job
     return [job for job, queue in of_job if not queues or queue in queues]
 
 
-def _register(task: Any) -> TaskJob:
-    given = options.options_of(task)
+def _register(task: Any, given: dict[str, Any]) -> TaskJob:
     key, tenant, fails_on = given.pop("key", None), given.pop("tenant", None), given.pop("fails_on")
     _check(task, given, key=key, tenant=tenant)
     name, formers = given.pop("name", None) or _name(task.module_path), given.pop("former_names", ())
