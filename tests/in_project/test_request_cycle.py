@@ -120,6 +120,15 @@ def own_loop(work, code):
 
 
 @job(owner="billing")
+def with_threads(work, code):
+    if os.path.exists("has-run"):
+        thread = threading.Thread(target=step, args=(work, code))
+        thread.start(), thread.join()
+    else:
+        open("has-run", "w").close(), step(work, code)
+
+
+@job(owner="billing")
 def there_and_back(work, code):
     async def call():
         await sync_to_async(step)(work, code)
@@ -279,6 +288,11 @@ def test_a_job_that_never_commits_does_not_succeed(shop: Host, kind: str, how: s
     assert shop.sql("SELECT name FROM public.tenant WHERE name IN ('lost', %s)", name) == [(name,)]
     assert {"name": name} in shop.records("saved")
     assert f"open transaction on the database {alias}" in shop.log
+
+
+def test_a_thread_of_a_job_gets_the_pools_last_connection(shop: Host) -> None:
+    for _ in range(3):  # the worker learns which databases the job type needs, and reserves a connection
+        assert run(shop, "with_threads", "ask('SELECT 1', 'pooled')") == 1
 
 
 EVERY_DATABASE = "[ask('SELECT 1', alias) for alias in ('default', 'kept', 'pooled')]"

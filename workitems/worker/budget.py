@@ -29,6 +29,7 @@ from fencewatch.workitems.jobs.targets.same_database import alias_of
 from fencewatch.workitems.jobs.threads import Threads
 from fencewatch.workitems.jobs.work import Work
 from fencewatch.workitems.states import Target
+from fencewatch.workitems.worker import reservations
 from fencewatch.workitems.worker.needs import need_of
 from fencewatch.workitems.worker.places import Places
 
@@ -80,6 +81,7 @@ class Run:
             self.is_over = True
             if self.has_place:
                 budget.places.give_back()
+        reservations.cancel(self)
         if self.works[0].has_started:
             self.need.note(self.used)
 
@@ -134,6 +136,10 @@ class Budget:
                     connection.close_if_health_check_failed()
                 while closed := [connection for connection in wanted if connection.connection is None]:
                     closed[0].ensure_connection()
+                for connection in wanted if work.slot else ():
+                    reservations.reserve(run, connection)
+                if run.is_over:  # an async job was cancelled while it waited
+                    reservations.cancel(run)
         run.used.clear()
 
     def _close_own(self, *, but: str = "") -> None:
@@ -195,7 +201,9 @@ class Budget:
             return
         run = None if run is None or run.is_over else run
         is_of_project = NAME_KEY not in connection.settings_dict
-        if run is None or (run.thread is None and not is_of_project):
+        if (run is not None or not _thread.is_budgeted) and reservations.use(run, connection, connect):
+            pass  # the job has waited for it already
+        elif run is None or (run.thread is None and not is_of_project):
             if not (is_of_project and _thread.has_place):  # such as a reconciler's query
                 self._take_own(connection)
             if is_of_project:
