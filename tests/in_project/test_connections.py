@@ -244,3 +244,26 @@ def test_a_burst_of_failures_stays_within_the_stated_number_and_idle_connections
     enqueue(shop, 5, "in_thread", "in_transaction", gate="manage.py")
     assert shop.final_states("in_%") == {"succeeded": 10}
     shop.wait(lambda: (connected(shop), connected(shop, "fencewatch_worker")) == (0, 3), "idle connections are closed")
+
+
+@pytest.mark.long
+def test_a_worker_claims_nothing_until_it_can_write_stamps_and_outcomes(shop):
+    shop.sql("ALTER ROLE fencewatch_worker CONNECTION LIMIT 2")
+    enqueue(shop, 3, "without_database", gate="manage.py")
+    start(shop)
+    shop.wait(lambda: "the worker cannot claim now" in shop.log, "the worker was refused")
+    assert shop.sql("SELECT DISTINCT attempts FROM fencewatch.work_item") == [(0,)]
+    shop.sql("ALTER ROLE fencewatch_worker CONNECTION LIMIT -1")
+    assert shop.final_states() == {"succeeded": 3}
+
+
+@pytest.mark.long
+def test_doctor_compares_the_workers_connections_with_the_limit_of_the_server(shop):
+    assert re.search(
+        r"ok +connections: one worker may open \d\d of the server's 97\n", shop.fencewatch("doctor", status=None)
+    )
+    for _ in range(2):
+        shop.start_worker()
+    shop.wait(lambda: len(shop.sql("SELECT FROM fencewatch.worker_presence")) == 2, "both have reported")
+    said = shop.fencewatch("doctor", status=None, FENCEWATCH_WORKER_CONNECTIONS="40")
+    assert re.search(r"note +connections: 2 workers may open 1\d\d .* Lower FENCEWATCH_WORKER_CONNECTIONS", said)
