@@ -10,11 +10,12 @@ from django.test import override_settings
 
 from fencewatch import Terminal, job
 from fencewatch.tasks import state_of
+from fencewatch.workitems.cluster.moving.move import Move
+from fencewatch.workitems.cluster.sharding import metadata_sync
 from fencewatch.workitems.jobs.producer import Call, submit, tenant_is
 from fencewatch.workitems.jobs.s3_payloads import S3Payloads
 from fencewatch.workitems.operations.rotation import redigest, rotate_tenant_key
 from fencewatch.workitems.task_backend import records, results
-from tests.cluster.moving import move
 from tests.factories import second_person
 from tests.factories.actions import act, seen
 from tests.factories.archive import archive_items
@@ -198,7 +199,8 @@ def test_arguments_come_from_a_bucket_too_but_not_those_of_another_job(
 def test_a_result_moves_with_its_tenant_and_is_found_on_any_shard(three: Three, north: str) -> None:
     before = refund.enqueue(north, 7)
     work(refund)
-    move("east")
+    metadata_sync.sync()
+    Move(tenant_id=north, to="east", reason="main is full", patience=0, say=lambda _: None).run()
     after = refund.enqueue(north, 8)
     assert three.superusers["east"].execute("SELECT count(*) FROM work_item").fetchone() == (2,)
     for tenant in (north, ""):
