@@ -11,6 +11,7 @@ from django.db import connections
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.db import stand_in
 from fencewatch.workitems.jobs import registry
+from fencewatch.workitems.jobs.argument_types import from_json
 from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.jobs.repeats import with_defaults
 from fencewatch.workitems.onboarding.project.host import job_modules
@@ -151,9 +152,11 @@ def _arguments_of(item: Item) -> dict[str, Any]:
     job = registry.job_types().get(item.job_type)
     try:
         given = with_defaults(json.loads(body), job.defaults if job else {})
-        return {name: value for name, value in given.items() if name != "version"}
+        arguments = {name: value for name, value in given.items() if name != "version"}
     except (ValueError, TypeError):  # `fencewatch.enqueue` takes any bytes
         return {}
+    function = getattr(job.handler, "function", None) if job else None
+    return from_json(function, arguments) if function else arguments
 
 
 def _matches(job: EnqueuedJob, expected: Mapping[str, Any]) -> bool:

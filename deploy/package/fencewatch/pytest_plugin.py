@@ -10,11 +10,26 @@ from typing import Any
 import pytest
 
 
+def pytest_configure(config: pytest.Config) -> None:
+    """Let `drill` depend on pytest-django's `transactional_db`, if that plugin is active."""
+    if config.pluginmanager.hasplugin("django"):
+        config.pluginmanager.register(_WithDjango())
+
+
 @pytest.fixture
-def drill(request: pytest.FixtureRequest) -> Callable[[str], None]:
+def _fencewatch_database() -> None:
+    """Leave the test database to the project."""
+
+
+class _WithDjango:
+    @pytest.fixture
+    def _fencewatch_database(self, transactional_db: None) -> None:
+        """Commit the test's rows for the drill's workers. pytest-django must see this dependency at collection."""
+
+
+@pytest.fixture
+def drill(request: pytest.FixtureRequest, _fencewatch_database: None) -> Callable[[str], None]:
     """Return a function that drills a job type by name, and fails the test on any problem (docs/guides/drills.md)."""
-    if request.config.pluginmanager.hasplugin("django"):
-        request.getfixturevalue("transactional_db")  # workers are processes, and see only what is committed
     from fencewatch.testing import drill_in_tests
 
     return drill_in_tests

@@ -35,6 +35,7 @@ def test_with_the_oldest_django_and_pytest(tmp_path: Path, server: Server, oldes
     said = shop.run(*PYTEST, "-rs", "billing/tests")
     assert "5 passed, 1 skipped" in said
     assert "a drill needs PostgreSQL, and the roles of `fencewatch setup`" in said
+    assert "1 skipped" in shop.run(*PYTEST, "billing/tests/test_drills.py")  # it gets a test database by itself
 
 
 @pytest.mark.long

@@ -5,6 +5,7 @@
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from datetime import timedelta
+from decimal import Decimal
 from io import StringIO
 from unittest import mock, skipUnless
 
@@ -130,6 +131,13 @@ class RolledBack(Everywhere, TestCase):
         assert assert_enqueued(note, items=None).key == "2"
         with self.assertRaisesMessage(AssertionError, "but 2 were enqueued"):
             assert_enqueued(note, text="a")
+
+    def test_arguments_keep_their_types(self):
+        due = timezone.localtime()
+        jobs.typed.enqueue(key="1", amount=Decimal("1.50"), due=due)
+        assert_enqueued(jobs.typed, amount=Decimal("1.5"), due=due)
+        run_jobs()
+        assert jobs.seen == [(Decimal("1.50"), due)]
 
     def test_a_misspelt_assertion_does_not_pass(self):
         with self.assertRaisesMessage(TypeError, "billing.note has no argument txet"):

@@ -1,6 +1,7 @@
 """The jobs that cases.py tests. Both files are copied into the app `billing` of tests/host_project."""
 
-from datetime import timedelta
+from datetime import datetime, timedelta
+from decimal import Decimal
 
 from billing.models import Invoice, Tenant
 from django.db import connection, connections, transaction
@@ -35,6 +36,11 @@ def add(work, name, then=""):
 @job(harmless=True, owner="billing")
 def note(work, text, items=None):
     seen.append((work.tenant_id, text, translation.get_language()))
+
+
+@job(harmless=True, owner="billing")
+def typed(work, amount: Decimal, due: datetime):
+    seen.append((amount, due))
 
 
 @job(owner="billing")

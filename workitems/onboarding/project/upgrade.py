@@ -11,7 +11,7 @@ from psycopg.conninfo import conninfo_to_dict
 
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.db import stand_in
-from fencewatch.workitems.db.statements import execute
+from fencewatch.workitems.db.statements import unpooled_cursor
 from fencewatch.workitems.onboarding.project import environment_file, table_grants
 from fencewatch.workitems.onboarding.project.database_setup import VARIABLES, addresses
 from fencewatch.workitems.onboarding.project.description import describe
@@ -48,7 +48,8 @@ def install() -> None:
     is_test = _is_test_database(connection)
     if is_test:  # an administrator grants this in the real database, but the project's role owns the test database
         name = table_grants.quoted(connection.settings_dict["NAME"])
-        execute(f"GRANT CREATE ON DATABASE {name} TO fencewatch_owner", using=options.DATABASE)
+        with unpooled_cursor(options.DATABASE) as cursor:  # it commits, also inside a TestCase
+            cursor.execute(f"GRANT CREATE ON DATABASE {name} TO fencewatch_owner")
     done = run_here("migrate", "--verbosity", "0", *(["--as-template"] if is_test else []))
     if done.returncode:
         raise CommandError(f"The tables of Fencewatch are not up to date: {done.stderr.strip() or done.stdout.strip()}")
