@@ -112,3 +112,4 @@ def test_a_rolling_deploy_with_a_rename_and_a_new_argument_has_one_effect_for_ea
     assert all(one["notify"] == one["key"].startswith("notify") for one in paid)
     by_old, by_new = ({one["key"] for one in sent if one["release"] == release} for release in ("old", "new"))
     assert by_old & by_new
+    assert "W020" not in host.log

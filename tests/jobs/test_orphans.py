@@ -95,6 +95,17 @@ def test_job_types_of_other_workers_are_no_orphans(
     assert (NAME in found("billing.other")) is is_orphan
 
 
+def test_the_old_release_names_a_new_name_only_after_a_rollback(tenants: tuple[str, str]) -> None:
+    new = release(refund, former_names=["billing.pay_back"])
+    worker = start(new, "new")
+    enqueue(tenants[0], job=new[NAME])
+    assert found("billing.pay_back") == {}
+
+    worker.leave()
+
+    assert found("billing.pay_back") == {NAME: True}
+
+
 def test_retiring_ends_the_warning_and_the_alarm_until_the_code_returns(
     tenants: tuple[str, str], superuser: Any
 ) -> None:

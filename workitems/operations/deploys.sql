@@ -262,6 +262,9 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = of
         SELECT t.name, t.module, t.retired_at IS NULL AS keys_count
           FROM fencewatch.job_type t
          WHERE t.name <> ALL (known) AND NOT t.foreign_claims
+           -- The caller is the old release of a rename, and the new one runs.
+           AND NOT (EXISTS (SELECT FROM fencewatch.job_type f WHERE f.renamed_to = t.name AND f.name = ANY (known))
+                    AND EXISTS (SELECT FROM fencewatch.code_of_workers() c WHERE c ? t.name))
          UNION ALL
         SELECT h.kind, NULL, false
           FROM fencewatch.queue_heads() h
