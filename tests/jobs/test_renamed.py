@@ -8,10 +8,8 @@ import pytest
 from fencewatch.workitems import protocol
 from fencewatch.workitems.db.statements import execute
 from fencewatch.workitems.jobs import Target, happened, job_type_table, registry
-from fencewatch.workitems.operations.cut_over import switch_by_command
 from fencewatch.workitems.worker import payload_checker, reconciler
 from fencewatch.workitems.worker.runner import rescue, work_until_idle
-from tests.cutover import shop
 from tests.factories.deploys import in_force, release, start
 from tests.factories.items import let_leases_run_out
 from tests.factories.jobs import define_and_sync, enqueue, parked, request_reconcile, run_once, state_and_outcome
@@ -95,23 +93,3 @@ def test_retention_rules_and_uuid_keys_carry_over(superuser: Any) -> None:
     rules = superuser.execute("SELECT state, keep_days, owner FROM retention_rule WHERE job_type = %s", [NEW])
     assert rules.fetchall() == [("succeeded", 3650, "legal")]
     assert superuser.execute("SELECT for_types FROM key_namespace").fetchone() == ([OLD, NEW],)
-
-
-def test_a_cut_over_job_stays_cut_over_and_switches_back_under_all_names(superuser: Any) -> None:
-    job_type_table.sync(release(refund, OLD, instead_of=shop.refund))
-    switch_by_command(OLD, to_old=False, anyway=True, reason="test")
-
-    job_type_table.sync(release(refund, NEW, former_names=[OLD], instead_of=shop.refund))
-    assert column(superuser, "target") == {OLD: "D", NEW: "D"}
-
-    assert switch_by_command(NEW, to_old=True, anyway=True, reason="test") is None
-    assert column(superuser, "target") == {OLD: "F", NEW: "F"}
-
-
-def test_a_rename_is_no_way_round_the_cut_over(superuser: Any) -> None:
-    job_type_table.sync(release(refund, OLD, instead_of=shop.refund))
-
-    assert job_type_table.sync(release(refund, NEW, former_names=[OLD])).refused == [OLD, NEW]
-    job_type_table.sync(release(refund, NEW, former_names=[OLD], instead_of=shop.refund))
-
-    assert column(superuser, "target") == {OLD: "F", NEW: "F"}

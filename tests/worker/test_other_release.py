@@ -1,12 +1,14 @@
 """An item that needs another release waits for it, and the newest release that has a running worker claims."""
 
 import json
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from fencewatch.workitems import protocol
 from fencewatch.workitems.jobs import Target, cannot_tell, job_type_table
+from fencewatch.workitems.task_backend.payload import schema_of
 from fencewatch.workitems.worker import other_release
 from fencewatch.workitems.worker.runner import ClaimOutcome, run_one, work_until_idle
 from tests.factories.deploys import Release, in_force, release, report, start
@@ -126,6 +128,17 @@ def test_with_a_written_schema_only_the_next_version_waits(
     run_once(job)
 
     assert state_and_outcome(tenants[0]) == ends
+
+
+@pytest.mark.parametrize("call", [{"args": [1, 2], "kwargs": {}}, {"args": [1], "kwargs": {"notify": True}}])
+def test_a_new_argument_of_a_task_waits(tenants: tuple[str, str], call: dict[str, Any]) -> None:
+    task = SimpleNamespace(func=lambda invoice: None, takes_context=False)
+    job = define_and_sync(Target.D, schema={1: schema_of(task)})
+    enqueue(tenants[0], job=job, body=json.dumps({"version": 1, "@task": {}, **call}).encode())
+
+    run_once(job)
+
+    assert state_and_outcome(tenants[0]) == WAITS
 
 
 def test_a_lookup_that_cannot_read_the_payload_does_not_make_the_item_unknown(

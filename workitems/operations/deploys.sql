@@ -57,7 +57,8 @@ BEGIN
     IF of_type NOT LIKE '% (drill)' THEN
         differs := differs OR in_force <> of_fingerprint
                    OR NOT EXISTS (SELECT FROM fencewatch.job_type t
-                                   WHERE t.name = of_type AND t.module IS NOT DISTINCT FROM new_definition ->> 'module');
+                                   WHERE t.name = of_type
+                                     AND t.module IS NOT DISTINCT FROM new_definition ->> 'module');
         INSERT INTO fencewatch.job_type_version AS v (job_type, fingerprint, definition, former)
         VALUES (of_type, of_fingerprint, new_definition, new_former)
         ON CONFLICT (job_type, fingerprint) DO UPDATE
@@ -114,7 +115,8 @@ BEGIN
         RETURN;
     END IF;
     BEGIN
-        PERFORM fencewatch.lock_job_types(), set_config('fencewatch.reason', 'a worker with this code is running', true);
+        PERFORM fencewatch.lock_job_types(),
+                set_config('fencewatch.reason', 'a worker with this code is running', true);
         PERFORM fencewatch.put_job_type(v.definition, v.former) FROM fencewatch.versions_due(with_types) v;
         PERFORM fencewatch.mark_retired(t.name, false)
            FROM fencewatch.job_type t
