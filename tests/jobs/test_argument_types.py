@@ -22,7 +22,6 @@ from fencewatch.workitems.worker.runner import run_one
 from tests.factories.jobs import make_due
 from tests.factories.payment_provider import provider, reply
 from tests.fixtures.processes import ROOT
-from tests.onboarding.project.shop import at_address
 
 ID = UUID("0f8fad5b-d9cb-469f-a165-70867728950e")
 NOON = datetime(2026, 3, 1, 12, 0, 0, 5, tzinfo=UTC)
@@ -162,6 +161,7 @@ def test_a_type_checker_knows_the_arguments_of_enqueue():
 
 def test_the_example_of_the_guide_runs_later_with_its_headers(tenants, superuser):
     (code,) = re.findall(r"```python\n(.*?)```", (ROOT / "docs/guides/enqueueing.md").read_text(), re.DOTALL)
+    assert re.findall(r"https?://[^\"]+", code) == ["https://payments.example"]
     example, sent = {"__name__": "billing.jobs"}, []
 
     def answer(handler, bank, key, content):
@@ -169,7 +169,7 @@ def test_the_example_of_the_guide_runs_later_with_its_headers(tenants, superuser
         reply(handler, 200, {"id": "pay_1"})
 
     with provider() as bank, override_settings(BANK_TOKEN="s3cret"), tenant_is(tenants[0]):
-        exec(at_address(code, bank.url), example)  # noqa: S102
+        exec(code.replace("https://payments.example", bank.url), example)  # noqa: S102
         sync(job_types())
         answers = [example["close_day"](ID, Decimal("10.50"), date(2026, 3, 1)).outcome for _ in range(2)]
         assert (answers, run_one(example["pay_seller"].definition)) == (["enqueued", "replay"], None)
