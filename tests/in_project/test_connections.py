@@ -82,6 +82,20 @@ def greedy(work):
 
 
 @job(owner="billing")
+async def in_other_thread(work, gate):
+    record(gate)
+    await asyncio.to_thread(wait_for, gate)
+    await asyncio.to_thread(Invoice.objects.count)
+
+
+@job(owner="billing")
+def queries_late(work, gate):
+    record(gate)
+    wait_for(gate)
+    Invoice.objects.count()
+
+
+@job(owner="billing")
 def fails(work):
     record("fails")
     wait_for("fail")
@@ -267,3 +281,20 @@ def test_doctor_compares_the_workers_connections_with_the_limit_of_the_server(sh
     shop.wait(lambda: len(shop.sql("SELECT FROM fencewatch.worker_presence")) == 2, "both have reported")
     said = shop.fencewatch("doctor", status=None, FENCEWATCH_WORKER_CONNECTIONS="40")
     assert re.search(r"note +connections: 2 workers may open 1\d\d .* Lower FENCEWATCH_WORKER_CONNECTIONS", said)
+
+
+@pytest.mark.long
+def test_the_connection_that_a_job_waited_for_serves_any_of_its_threads_and_is_replaced_if_it_ends(shop):
+    start(shop)
+    enqueue(shop, 1, "queries_late", gate="first")
+    shop.wait(lambda: shop.records("first"), "the job runs")
+    ended = shop.sql("SELECT pg_terminate_backend(pid, 30000) FROM pg_stat_activity WHERE usename = 'shop'")
+    assert (True,) in ended
+    shop.write("first", "")
+    assert shop.final_states() == {"succeeded": 1}
+
+    enqueue(shop, 4, "in_other_thread", gate="second")
+    shop.wait(lambda: len(shop.records("second")) == connected(shop) == PLACES - 1, "each job has its connection")
+    shop.sql(f"ALTER ROLE shop CONNECTION LIMIT {PLACES - 1}")
+    shop.write("second", "")
+    assert shop.final_states() == {"succeeded": 5}

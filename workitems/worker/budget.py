@@ -134,9 +134,10 @@ class Budget:
                 wanted = [connections[alias] for alias in run.need.aliases]
                 for connection in wanted:
                     connection.close_if_health_check_failed()
+                new = [connection for connection in wanted if connection.connection is None]
                 while closed := [connection for connection in wanted if connection.connection is None]:
                     closed[0].ensure_connection()
-                for connection in wanted if work.slot else ():
+                for connection in new if work.slot else ():
                     reservations.reserve(run, connection)
                 if run.is_over:  # an async job was cancelled while it waited
                     reservations.cancel(run)

@@ -1,26 +1,29 @@
-"""Connections of Django's pool that are reserved for a job, and go to whichever of its threads first needs one.
+"""Connections that are reserved for a job, and go to whichever of its threads first needs one.
 
-If the job's first thread kept its reservation, jobs that query in another thread would use up the pool and then all
-wait for a second connection.
+If the job's first thread kept its reservation, jobs that query in another thread would use up a pool or a role's limit,
+and then all wait for a second connection.
 """
 
+import select
 from collections.abc import Callable
 from threading import Lock
 from typing import Any
 
-_reserved: dict[tuple[object, str], Any] = {}  # psycopg's connections, by job and alias
+import psycopg
+
+_reserved: dict[tuple[object, str], tuple[Any, Any]] = {}  # by job and alias: psycopg's connection, and Django's
 _lock = Lock()
 
 
 def reserve(job: object, connection: Any) -> None:
-    """Move the session of an open Django connection into a reservation for `job`, if it came from a pool."""
-    if getattr(connection, "pool", None) and not connection.in_atomic_block:
+    """Move the session of a Django connection to PostgreSQL that was just opened into a reservation for `job`."""
+    if isinstance(connection.connection, psycopg.Connection) and not connection.in_atomic_block:
         with _lock:
-            _reserved[job, connection.alias], connection.connection = connection.connection, None
+            _reserved[job, connection.alias], connection.connection = (connection.connection, connection), None
 
 
 def use(job: object | None, connection: Any, connect: Callable[[], None]) -> bool:
-    """Let Django's `connect` open `connection` with the session reserved for `job`. Return False if there is none.
+    """Open `connection`, whose own method is `connect`, with the session reserved for `job`. Return False without one.
 
     A thread that a job has started may not know its job. It takes the oldest reservation.
     """
@@ -28,7 +31,14 @@ def use(job: object | None, connection: Any, connect: Callable[[], None]) -> boo
         key = next((key for key in _reserved if key[1] == connection.alias and job in (key[0], None)), None)
         if key is None:
             return False
-        session = _reserved.pop(key)
+        session, opener = _reserved.pop(key)
+    if _has_ended(session):
+        session.close()
+        _give_back(session)
+        return False
+    if opener is connection:  # it has set the session up already
+        connection.connection = session
+        return True
     connection.get_new_connection = lambda _: session
     try:
         connect()
@@ -40,14 +50,24 @@ def use(job: object | None, connection: Any, connect: Callable[[], None]) -> boo
 
 
 def cancel(job: object) -> None:
-    """Return the connections that `job` has not used to their pools."""
+    """Close the connections that `job` has not used, or return them to their pools."""
     if not _reserved:
         return
     with _lock:
-        sessions = [_reserved.pop(key) for key in list(_reserved) if key[0] is job]
+        sessions = [_reserved.pop(key)[0] for key in list(_reserved) if key[0] is job]
     for session in sessions:
         _give_back(session)
 
 
+def _has_ended(session: Any) -> bool:
+    """Return whether an idle session has something to read, which is the server's notice that it has ended it."""
+    poll = select.poll()
+    poll.register(session, select.POLLIN)
+    return bool(poll.poll(0))
+
+
 def _give_back(session: Any) -> None:
-    session._pool.putconn(session)
+    if pool := getattr(session, "_pool", None):
+        pool.putconn(session)
+    else:
+        session.close()
