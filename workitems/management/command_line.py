@@ -12,6 +12,7 @@ from django.utils.connection import ConnectionDoesNotExist
 
 from fencewatch.compat import variables
 from fencewatch.version import __version__
+from fencewatch.workitems.db import poolers
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.management import extras
 from fencewatch.workitems.management.arguments import hidden_characters
@@ -149,6 +150,8 @@ def _error_message(error: Exception) -> str | None:
         return f"A database URL is missing. Run this in the directory with {file}, which `fencewatch setup` writes."
     if not isinstance(error, OperationalError):
         return f"Fencewatch cannot start: {error}"
+    if poolers.has_refused(error):
+        return f"The database was not reached: {poolers.advice('a ..._DATABASE_URL that this command needs')}"
     text = str(error).strip().partition("\n")[0].removeprefix("connection failed: ").rstrip(".")
     state = getattr(error.__cause__, "sqlstate", None) or ""
     if state in REFUSED_CONNECTION or (not state and "connect" in text):

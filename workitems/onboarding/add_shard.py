@@ -2,22 +2,28 @@
 
 import os
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Any
 
 import psycopg
 from django.core.management import call_command
 from django.db import connections
-from psycopg.conninfo import make_conninfo
+from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
-from fencewatch.workitems.cluster.sharding import joining
+from fencewatch.workitems.cluster.sharding import joining, metadata_sync
 from fencewatch.workitems.conf import databases
-from fencewatch.workitems.db import shards
+from fencewatch.workitems.db import poolers, shards
 from fencewatch.workitems.db.shards import MAIN
+from fencewatch.workitems.db.statements import fetch_all
 from fencewatch.workitems.errors import FencewatchError
-from fencewatch.workitems.onboarding.project import database_setup, environment_file
+from fencewatch.workitems.onboarding.project import database_setup, environment_file, role_plan, setup_checks, sign_in
+from fencewatch.workitems.onboarding.project.database_setup import CannotSetUp
 
 OTHERS = "FENCEWATCH_OTHER_DATABASES"
+_IS_ANOTHER = """
+SELECT name <> %s AND (EXISTS (SELECT FROM fencewatch.tenant) OR EXISTS (SELECT FROM fencewatch.auth_user))
+  FROM fencewatch.this_database
+"""
 
 
 def role_scripts(name: str) -> list[str]:
@@ -37,34 +43,47 @@ def add_shard(
     name: str, *, at: str | None, admin_url: str | None, new_passwords: bool, say: Callable[[str], None]
 ) -> None:
     """Create Fencewatch's roles and tables in an empty database, and register it as the shard `name`. Idempotent."""
-    scripts = role_scripts(name)
+    role_scripts(name)  # checks the name and the variables
     address = _register(name, at, admin_url)
-    _create_roles(address, scripts, admin_url=admin_url, new_passwords=new_passwords, say=say)
+    stored = _with_shard(environment_file.read(), name)
+    if stored != environment_file.read():
+        environment_file.require_writable()
+    _create_roles(name, address, admin_url=admin_url, new_passwords=new_passwords, say=say)
     joining.require_free(name)
     say("Making the tables ...")
     with shards.on_shard(name):
         call_command("migrate", verbosity=0)
     joining.join(name)
-    if known := environment_file.read():
-        environment_file.write(known | {OTHERS: os.environ[OTHERS]})
+    if stored:
+        environment_file.write(stored)
     say(
         f"The database {name} is ready. Every host needs this line"
-        f"{f', which {environment_file.path()} has now' if known else ''}:\n\n"
+        f"{f', which {environment_file.path()} has now' if stored else ''}:\n\n"
         f'  {OTHERS}="{os.environ[OTHERS]}"\n\n'
         f"Restart the dashboard, workers, keepers and intakes. Then: fencewatch tenant add ID --to {name}"
     )
 
 
+def _with_shard(stored: dict[str, str], name: str) -> dict[str, str]:
+    """Return the variables of fencewatch.env with the shard `name`. Its addresses stay, whatever the environment has."""
+    if not stored or name in _shards_in(stored):
+        return stored
+    return stored | {OTHERS: " ".join(map("=".join, (_shards_in(os.environ) | _shards_in(stored)).items()))}
+
+
+def _shards_in(variables: Mapping[str, str]) -> dict[str, str]:
+    return dict(word.partition("=")[::2] for word in variables.get(OTHERS, "").strip('"').split())
+
+
 def _create_roles(
-    address: dict[str, Any],
-    scripts: list[str],
-    *,
-    admin_url: str | None,
-    new_passwords: bool,
-    say: Callable[[str], None],
+    name: str, address: dict[str, Any], *, admin_url: str | None, new_passwords: bool, say: Callable[[str], None]
 ) -> None:
+    """Prepare the roles for the shard `name` at `address`, unless that is done. A refusal changes nothing."""
     place = {"port": "", "hostaddr": "", **address}
-    there = {name: make_conninfo(os.environ[name], **place) for name in database_setup.VARIABLES.values()}
+    there = {one: make_conninfo(os.environ[one], **place) for one in database_setup.VARIABLES.values()}
+    owner_url = there[database_setup.VARIABLES["migrator"]]
+    if poolers.is_pooler(owner_url):
+        raise FencewatchError(poolers.advice(f"the address of {name}"))
     if database_setup.is_prepared(there, None):
         return
     if not admin_url:
@@ -75,30 +94,57 @@ def _create_roles(
     try:
         with psycopg.connect(admin_url, connect_timeout=5, autocommit=True) as connection:
             owner = database_setup.check(connection, knows_passwords=True)
-            if not new_passwords and _has_other_roles(connection, there["FENCEWATCH_OWNER_DATABASE_URL"]):
+            at = {part: str(value) for part, value in conninfo_to_dict(admin_url).items()}
+            if connection.info.dbname != address["dbname"]:
+                raise CannotSetUp(f"--admin-url names another database than the address of {name}.")
+            # Other hosts may reach the server at another address than this administrator does.
+            servers = {sign_in.address(at), sign_in.address(address)}
+            refused = sign_in.forecast(there, servers=servers, warn=say).need_passwords
+            state = role_plan.read(at, None, owner_url)
+            if not new_passwords and any(f"fencewatch_{role}" in state.roles for role in refused):
                 raise FencewatchError(
-                    "this server has the roles of Fencewatch, but ours cannot sign in. Another installation may use"
-                    " them. If none does, check pg_hba.conf, and repeat this with --new-passwords."
+                    "this server has the roles of Fencewatch, with other passwords. Another installation may use them."
+                    " If none does, repeat this with --new-passwords."
                 )
-            say(f"Making the roles, as {connection.info.user} ...")
-            passwords = database_setup.passwords(os.environ)
-            for remark in database_setup.commit(connection, scripts, as_member_of=owner, passwords=passwords):
-                say(f"  note: {remark}")
+            say(f"Making the roles, as {connection.info.user}. The script grants:")
+            say("".join(f"  - {grant}.\n" for grant in role_plan.of_roles_script(address["dbname"])))
+            remarks = database_setup.commit(
+                connection,
+                role_scripts(name),
+                as_member_of=owner,
+                passwords=role_plan.passwords_to_set(state, refused, there, known=there, may_replace=True),
+                before_commit=lambda: _require_free(name, connection),
+            )
     except psycopg.ProgrammingError as error:  # libpq would quote the password
         raise FencewatchError(
             f"PostgreSQL refused: {error}" if error.sqlstate else "--admin-url is not a PostgreSQL URL."
         ) from None
     except psycopg.Error as error:
         raise FencewatchError(f"the administrator could not make the roles: {' '.join(str(error).split())}") from None
+    for remark in remarks:
+        say(f"  note: {remark}")
     if not database_setup.is_prepared(there, None):
-        raise FencewatchError(
-            "the new roles cannot sign in. Check --at, and let pg_hba.conf accept passwords of the roles fencewatch_*."
-        )
+        raise FencewatchError("the new roles cannot sign in. Check that --at and --admin-url name the same server.")
+
+
+def _require_free(name: str, administrator: psycopg.Connection[Any]) -> None:
+    """Raise FencewatchError if the database could not join as `name`, while its new roles are still uncommitted."""
+    setup_checks.require_migratable(administrator)
+    with shards.on_shard(MAIN):
+        if metadata_sync.state().is_suspended:
+            raise FencewatchError(metadata_sync.about({MAIN: "suspended"}))
+        is_in_use = fetch_all("SELECT FROM fencewatch.tenant WHERE lives_in = %s LIMIT 1", [name], using="owner")
+    with database_setup.as_owner(administrator) as cursor:
+        if cursor.execute("SELECT to_regclass('fencewatch.this_database')").fetchone() == (None,):
+            if is_in_use:
+                raise FencewatchError(f"tenants live in {name}, but this database is empty. Restore its backup.")
+        elif cursor.execute(_IS_ANOTHER, [name]).fetchone() == (True,):
+            raise FencewatchError("this database has tenants or users of its own. Name an empty database.")
 
 
 def _register(name: str, at: str | None, admin_url: str | None) -> dict[str, Any]:
     """Add a shard at the address `at` to this process's environment and Django connections. Return its parameters."""
-    known = dict(word.split("=", 1) for word in os.environ.get(OTHERS, "").strip('"').split())
+    known = _shards_in(os.environ)
     if at and known.get(name, at) != at:
         raise FencewatchError(f"{name} is at {known[name]}. Take another name, or change the address in {OTHERS}.")
     address = at or known.get(name) or _address_in(admin_url)
@@ -114,11 +160,3 @@ def _address_in(admin_url: str | None) -> str:
     if not match or match[2] == "postgres":
         raise FencewatchError("name the new database, as in --admin-url postgresql://postgres:...@db2:5432/fencewatch.")
     return match[1]
-
-
-def _has_other_roles(administrator: psycopg.Connection[Any], ours: str) -> bool:
-    try:
-        psycopg.connect(ours, connect_timeout=5).close()
-    except psycopg.OperationalError:
-        return bool(administrator.execute("SELECT FROM pg_roles WHERE rolname = 'fencewatch_migrator'").rowcount)
-    return False

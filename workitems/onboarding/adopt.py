@@ -17,12 +17,11 @@ from fencewatch.workitems.onboarding import adoption
 from fencewatch.workitems.onboarding.adoption import hand_over, inspection
 from fencewatch.workitems.onboarding.adoption.plan import plan
 from fencewatch.workitems.onboarding.adoption.switchover import catch_up
-from fencewatch.workitems.onboarding.project import database_setup, environment_file
+from fencewatch.workitems.onboarding.project import database_setup, environment_file, first_user, sign_in
 from fencewatch.workitems.onboarding.setup_steps import SetupSteps, place_of, with_defaults
 from fencewatch.workitems.onboarding.upgrades import survey
 
 TWO_PEOPLE = "A redrive or an approval needs two users: run this command with one more --user NAME, now or later."
-LONGEST_NAME = 150  # of a username in Django's user table
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -49,7 +48,7 @@ class Adopt(SetupSteps):
             hand_over.require_other_administrator(connection, workers=workers)
             database_setup.check(connection, knows_passwords=knows_passwords)
             _check_folder()
-            database_setup.require_sign_in(variables)
+            sign_in.forecast(variables, servers=[sign_in.address(at)], warn=self.warn)
             is_untouched = self._inspect(connection, workers)
             if self.dry_run:
                 self.say(
@@ -137,10 +136,7 @@ def _check_arguments(workers: list[str], people: list[str]) -> None:
     if os.environ.get("FENCEWATCH_IN"):
         raise FencewatchError("--admin-url names the database. Run this without --in and FENCEWATCH_IN.")
     for name in people:
-        if not (0 < len(name) <= LONGEST_NAME and name.isprintable() and name == name.strip()):
-            raise FencewatchError(
-                f"--person takes 1 to {LONGEST_NAME} printable characters, with no space at either end."
-            )
+        first_user.check_name(name)
 
 
 def _check_folder() -> None:

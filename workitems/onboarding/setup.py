@@ -1,44 +1,88 @@
-"""The logic of `fencewatch setup`: create or upgrade the roles, tables, keys, first tenant and first user."""
+"""The logic of `fencewatch setup`: create or upgrade the roles, tables, keys, first tenant and first user.
+
+A run first makes a `Plan`, which changes nothing and raises every refusal. It then names the plan, and carries it out.
+"""
 
 import os
 import sys
 from collections.abc import Callable
-from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
+from importlib.util import find_spec
 from io import StringIO
 
-import psycopg
 from django.conf import settings
 from django.core.management import call_command
-from django.db import connections
-from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
+from fencewatch.workitems.accounts.host_users import user_id_of
 from fencewatch.workitems.cluster.sharding import metadata_sync
-from fencewatch.workitems.db.guards import install, placeholder
-from fencewatch.workitems.db.guards.host_user_grants import grant_statements
 from fencewatch.workitems.db.restore import marks
-from fencewatch.workitems.db.statements import fetch_value
+from fencewatch.workitems.db.statements import fetch_all, fetch_value
 from fencewatch.workitems.db.tenancy import add_tenant, install_context_key
-from fencewatch.workitems.errors import FencewatchError
+from fencewatch.workitems.errors import BadIdentifier, FencewatchError
+from fencewatch.workitems.identifiers import check_tenant_id, pads
 from fencewatch.workitems.onboarding.project import (
     backup,
     database_setup,
     description,
     environment_file,
+    first_user,
     host,
+    role_plan,
+    setup_checks,
+    sign_in,
     table_grants,
+    urls,
 )
 from fencewatch.workitems.onboarding.project.description import Project
+from fencewatch.workitems.onboarding.project.urls import OWNER
 from fencewatch.workitems.onboarding.setup_steps import ALL_ROLES, ON_THIS_MACHINE, SetupSteps, place_of, with_defaults
 from fencewatch.workitems.onboarding.upgrades import format_1, survey
 from fencewatch.workitems.onboarding.upgrades import variables as former
 from fencewatch.workitems.retention.rules import name_owner
 
-OWNER = database_setup.VARIABLES["migrator"]
+PROJECT, CONTEXT_KEY, JOBS_ROLE = "FENCEWATCH_PROJECT", "FENCEWATCH_CONTEXT_KEY", "FENCEWATCH_SAME_DATABASE_ROLE"
 NO_DATABASE = (
     "there is no manage.py in this folder. Go to the folder of your project; or name a database without one by"
     " --admin-url postgresql://postgres:...@host/database."
 )
+TWO_DRIVERS = """\
+Drivers: this environment has psycopg2, and Fencewatch has brought psycopg 3. Django prefers psycopg 3, so your project
+uses it from its next start. Before you deploy, run your tests, and check code that imports psycopg2 (its exceptions are
+no longer raised), passes a tuple to `IN %s`, or calls copy_from() or copy_expert(). See docs/start/your-project.md.
+"""
+
+
+@dataclass(kw_only=True)
+class Plan:
+    """Everything that one run of `fencewatch setup` will do."""
+
+    at: dict[str, str]  # the administrator's libpq parameters
+    project: Project | None
+    is_format_1: bool | None  # None if the database could not be reached
+    known: dict[str, str]  # the variables from before this run that still apply
+    variables: dict[str, str] = field(default_factory=dict)
+    in_environment: set[str] = field(default_factory=set)  # those of `variables` that stay out of the file
+    state: role_plan.State = field(default_factory=role_plan.State)
+    scripts: list[str] = field(default_factory=list)  # for the administrator
+    passwords: dict[str, str] = field(default_factory=dict)  # by role
+    project_script: str = ""  # for the project's role
+    grants: list[str] = field(default_factory=list)  # of both kinds of script, in words
+
+    @property
+    def database(self) -> str:
+        """The database's name on its server."""
+        return self.project.database if self.project else self.at["dbname"]
+
+    @property
+    def with_former_accounts(self) -> dict[str, str]:
+        """The variables, except that users still sign in with the accounts that they had before this run."""
+        others = {name: value for name, value in self.variables.items() if "_PEOPLE_" not in name}
+        return others | {name: value for name, value in self.known.items() if "_PEOPLE_" in name}
+
+    def stored(self, variables: dict[str, str]) -> dict[str, str]:
+        """Return those of `variables` that belong in fencewatch.env."""
+        kept = {name: value for name, value in variables.items() if name not in self.in_environment}
+        return format_1.storable(kept) if self.is_format_1 else kept
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -59,167 +103,318 @@ class Setup(SetupSteps):
 
         Return the variables of fencewatch.env, or None if the run only printed a script or only migrated.
         """
-        if os.environ.get("FENCEWATCH_IN"):
-            raise FencewatchError("set-up is for all databases. Run it without --in and FENCEWATCH_IN.")
+        if self.print_only and self.say != self.warn:  # standard output is for the script alone
+            return replace(self, say=self.warn).run()
+        self._check_flags()
         known = environment_file.read()
-        module = host.settings_module() or known.get("FENCEWATCH_PROJECT")
-        if self.people == "own" or module != known.get("FENCEWATCH_PROJECT"):
-            # Passwords and keys stay valid for another project on this server, but its user table does not.
-            known = {name: value for name, value in known.items() if "_PEOPLE_" not in name}
+        module = host.settings_module() or known.get(PROJECT)
         project = description.read(module) if module else None
         environment = former.of_environment(in_project=project is not None)
+        setup_checks.require_valid(known)
         owners = [source[OWNER] for source in (known, environment) if OWNER in source]
-        at = self._place(self.admin_url, project, owners)
-        if self.people == "project" and not (project and project.people and self.person):
-            raise FencewatchError(
-                "--accounts project needs a project with a user model, and --user with a name from there."
-            )
-        people = project.people if project and self.people == "project" else {}
-        of_project = project.connection if project else {}  # workers connect to the same host as the project
-        place = at | {name: value for name, value in of_project.items() if name not in ("user", "password")}
-        is_format_1 = survey.is_format_1(at, owners=owners)
-        if is_format_1:
-            (self.warn if self.print_only else self.say)(format_1.NEEDS_A_STOP)
-            if ON_THIS_MACHINE.items() <= known.items():  # left by a set-up of format 2 that failed
-                known = {name: value for name, value in known.items() if name not in ON_THIS_MACHINE}
-            known, to_set = former.inherit(environment, known, place=place, may_replace=self.new_passwords)
-        elif not (known or self.print_only or self.new_passwords) and _names(os.environ.get(OWNER), at):
+        at = self._administrator(project, owners)
+        plan = Plan(at=at, project=project, known=known, is_format_1=survey.is_format_1(at, owners=owners))
+        has_no_file = not (plan.is_format_1 or known or self.print_only or self.new_passwords)
+        if has_no_file and _names(os.environ.get(OWNER), plan.database):
             call_command("migrate", verbosity=0)
             self.say("The tables are up to date. Your URLs and keys stay in the environment.")
             return None
-        else:
-            if not (self.admin_url or project or OWNER in known):
-                raise FencewatchError(NO_DATABASE)
-            to_set = database_setup.passwords(known)
-        variables = {
-            **with_defaults(known),
-            **people,
-            **({"FENCEWATCH_PROJECT": module} if module else {}),
-            **database_setup.addresses(place, to_set, known=known),
-        }
-        if variables[OWNER] != known.get(OWNER):
-            variables.pop(survey.OTHERS, None)  # the file was copied from another installation
-        survey.require_others_known(variables)
-        scripts = database_setup.statements(project, to_set, database=at["dbname"])
-        if self.print_only:
-            environment_file.write(format_1.storable(variables) if is_format_1 else variables)
-            grants = table_grants.script(table_grants.of_workers(project)) if project else ""
-            script = "\n".join([*scripts, grants])
-            self.write_script(survey.unless_format_1(script) if is_format_1 is None else script)
-            self.warn(backup.BEFOREHAND)
-            self.warn(
-                f"Let a DBA run this in the database {at['dbname']}. Then run `fencewatch setup` here, without --print."
-                + (format_1.about_script(to_set) if is_format_1 else "")
-            )
-            return None
-        is_prepared = not is_format_1 and database_setup.is_prepared(variables, project)
-        if not (is_format_1 or is_prepared):
+        self._plan_variables(plan, environment)
+        self._plan_roles(plan)
+        self._plan_users(plan)
+        if find_spec("psycopg2") and project and (PROJECT not in known or not plan.state.has_schema):
+            self.warn(TWO_DRIVERS)
+        if plan.state.needs_roles_script and not plan.is_format_1:
             self.say(backup.BEFOREHAND)
-        tables = self._ask_about_tables(project, self.tables)  # before any change, so that Ctrl-C leaves all
-        if is_format_1:
-            format_1.upgrade(at, scripts, variables, project=project, may_replace=self.new_passwords, say=self.say)
-        else:
-            if not is_prepared:
-                _refuse_plain_table(at)
-                self._prepare(at, scripts, knows_passwords=bool(known) or self.new_passwords, variables=variables)
-            environment_file.write(variables)
-        format_1.forget_search_paths(variables)
-        self._connect(variables)
-        with connections["owner"].cursor() as cursor:
-            if placeholder.exists(cursor):
-                raise FencewatchError(placeholder.UNDONE)
-        self.say("Making the tables ...")
-        call_command("migrate", verbosity=0)
-        install_context_key(key=bytes.fromhex(variables["FENCEWATCH_CONTEXT_KEY"]))
-        is_new = self._first_tenant(self.tenant) or module != known.get("FENCEWATCH_PROJECT")
-        if project:
-            # A non-interactive upgrade must not override an earlier "no".
-            self._grant_tables(project, ("yes" if is_new else "no") if tables == "ask" else tables)
-        if people and project and self.person:
-            self._enable_host_users(project, self.person)
-        else:
-            self._add_person(self.person)
-        if faults := metadata_sync.sync():
-            self.warn(metadata_sync.not_yet(faults))
-        marks.check_in(using="owner", force=True)  # creates the high-water mark file
-        self._keep_out_of_git()
-        return variables
+        self._plan_tables(plan)
+        self._announce(plan)
+        if self.print_only:
+            self._print(plan)
+            return None
+        self._carry_out(plan)
+        return plan.variables
 
-    def _place(self, admin_url: str | None, project: Project | None, owners: list[str]) -> dict[str, str]:
-        """Return connection parameters from `admin_url`, or else from `project`, or else from the DSN `owners[0]`."""
-        if admin_url is None:
+    def _check_flags(self) -> None:
+        if os.environ.get("FENCEWATCH_IN"):
+            raise FencewatchError("set-up is for all databases. Run it without --in and FENCEWATCH_IN.")
+        try:
+            check_tenant_id(self.tenant)
+        except BadIdentifier:
+            raise FencewatchError("--tenant takes 1 to 100 characters, and at most 128 bytes.") from None
+        if self.person is not None:
+            first_user.check_name(self.person)
+
+    def _administrator(self, project: Project | None, owners: list[str]) -> dict[str, str]:
+        """Return connection parameters from --admin-url, or else from `project`, or else from the DSN `owners[0]`."""
+        if self.admin_url is None:
             if project is not None:
                 return project.connection
             if not owners:
                 raise FencewatchError(NO_DATABASE)
-            return {name: str(value) for name, value in conninfo_to_dict(owners[0]).items()}
-        is_there = any(_names(owner, {"dbname": "postgres"}) for owner in owners)
-        return place_of(admin_url, database=project.connection["dbname"] if project else None, takes_postgres=is_there)
+            return urls.parts(owners[0])
+        if project is None:
+            return place_of(self.admin_url, takes_postgres=any(_names(owner, "postgres") for owner in owners))
+        at = place_of(self.admin_url, database=project.database)
+        if sign_in.address(at) == sign_in.address(project.connection):  # a pooler may rename the database
+            at["dbname"] = project.connection["dbname"]
+        urls.require_one_server(at, project)
+        return at
 
-    def _first_tenant(self, tenant: str) -> bool:
-        """Create a tenant with the id `tenant` if no tenant exists yet, and return whether it was created."""
-        if fetch_value("SELECT count(*) FROM fencewatch.tenant", using="owner"):
-            return False
-        add_tenant(tenant_id=tenant)
-        self.say(f"Added the tenant {tenant}. While it is the only one, no job has to name it.")
-        return True
+    def _plan_variables(self, plan: Plan, environment: dict[str, str]) -> None:
+        """Choose the variables. Those that are in fencewatch.env keep their values."""
+        known, project = plan.known, plan.project
+        if urls.is_of_another_database(known, plan.database):
+            # Passwords and keys stay valid in a copied file. Its shards do not, nor does another project's user table.
+            is_same_project = (project and project.settings) == known.get(PROJECT)
+            stale = [survey.OTHERS] + [name for name in known if not is_same_project and _is_of_project(name)]
+            if dropped := [name for name in stale if name in known]:
+                self.say(f"  note: these belong to the other database, and will be removed: {', '.join(dropped)}")
+            known = {name: value for name, value in known.items() if name not in stale}
+        if plan.is_format_1:
+            self.say(format_1.NEEDS_A_STOP)
+            if ON_THIS_MACHINE.items() <= known.items():  # left by a set-up of format 2 that failed
+                known = {name: value for name, value in known.items() if name not in ON_THIS_MACHINE}
+            place = urls.direct_place(plan.at, project, say=self.say)
+            known, plan.passwords = former.inherit(environment, known, place=place, may_replace=self.new_passwords)
+            addresses = database_setup.addresses(place, plan.passwords, known=known)
+        else:
+            if not (self.admin_url or project or OWNER in known):
+                raise FencewatchError(NO_DATABASE)
+            if OWNER in known:  # somebody may have moved a secret from the file to the environment
+                secret = {*database_setup.VARIABLES.values(), *former.KEYS}
+                plan.in_environment = (secret & environment.keys()) - known.keys()
+                known = known | {name: environment[name] for name in plan.in_environment}
+            addresses = urls.complete(known, plan.at, project, say=self.say)
+        plan.known = known
+        plan.variables = with_defaults(known, is_repeated=OWNER in known and not plan.is_format_1) | addresses
+        plan.state = role_plan.read(plan.at, project, plan.variables[OWNER])
+        if project:
+            if plan.variables.setdefault(PROJECT, project.settings) != project.settings:
+                self.say(f"  note: {PROJECT} stays {known[PROJECT]}, although this folder has {project.settings}.")
+            if PROJECT not in known and not (plan.is_format_1 or project.same_database_role) and _is_new(plan, project):
+                plan.variables.setdefault(JOBS_ROLE, "project")
+        setup_checks.require_usable(plan.variables)
+        survey.require_others_known(plan.variables)
 
-    def _ask_about_tables(self, project: Project | None, answer: str) -> str:
-        """Ask whether workers may use the Django project's tables, if `answer` is "ask" and there is a terminal."""
-        if project is None or answer != "ask":
-            return answer
-        self.say(
-            f"\nJobs with same_database=True write the tables of {project.settings}. May workers read and write them"
-            f" ({len(project.tables)} now, and those of later migrations)?\n  {', '.join(project.tables)}"
-        )
-        try:
-            return input("[Y/n] ").strip().lower() if sys.stdin.isatty() else answer
-        except EOFError:
-            raise FencewatchError("no answer. It is safe to run `fencewatch setup` again.") from None
-
-    def _grant_tables(self, project: Project, answer: str) -> None:
-        """Grant workers access to the Django project's tables, connecting as its role, unless `answer` is "no"."""
-        grants = table_grants.of_workers(project)
-        if answer in ("n", "no"):
-            self.say("Workers got no new privileges on them. `fencewatch setup --tables yes` grants them later.")
+    def _plan_roles(self, plan: Plan) -> None:
+        """Choose the administrator's scripts and passwords, and check that the roles will be able to sign in."""
+        project, state = plan.project, plan.state
+        servers = {sign_in.address(plan.at), *([sign_in.address(project.connection)] if project else [])}
+        if plan.is_format_1:
+            plan.scripts = database_setup.statements(project, plan.passwords, database=plan.database)
+            plan.grants += role_plan.of_roles_script(plan.database) + (
+                [role_plan.of_producer(project)] if project else []
+            )
+            if not self.print_only:
+                sign_in.forecast(plan.variables, servers=servers, warn=self.warn)
             return
         try:
-            with psycopg.connect(make_conninfo(**project.connection), connect_timeout=5) as connection:
-                for statement in grants:
-                    connection.execute(statement.encode())
-        except psycopg.errors.InsufficientPrivilege as error:
-            raise FencewatchError(
-                f"{project.role} may not grant these privileges: {error}. Let the owner of the tables or a DBA run this in the"
-                f" database {project.connection['dbname']}:\n\n{table_grants.script(grants)}"
-            ) from None
-        self.say("Workers may use the tables of the project.")
+            forecast = sign_in.forecast(plan.variables, servers=servers, warn=self.warn)
+        except database_setup.CannotSetUp as error:
+            if not self.print_only:
+                if state.needs_roles_script:  # an administrator who cannot work is the first thing to mend
+                    self._check_administrator(plan)
+                raise
+            self.warn(f"  note: {str(error).removesuffix(' Nothing was changed.')}")  # for the DBA to mend
+            unknown = [role for role, name in database_setup.VARIABLES.items() if name not in plan.known]
+            forecast = sign_in.Forecast(need_passwords=unknown, owner_signs_in=False)
+        plan.passwords = role_plan.passwords_to_set(
+            state, forecast.need_passwords, plan.variables, known=plan.known, may_replace=self.new_passwords
+        )
+        if state.needs_roles_script or self.print_only:
+            plan.scripts = database_setup.statements(None, plan.passwords, database=plan.database)
+            plan.grants += role_plan.of_roles_script(plan.database)
+        if project:
+            self._plan_producer(plan, project)
+        if self.print_only:
+            return
+        if plan.scripts or plan.passwords:
+            self._check_administrator(plan)
+        else:
+            with database_setup.connect(plan.variables[OWNER]) as connection:
+                setup_checks.require_migratable(connection)
+        if forecast.owner_signs_in:
+            setup_checks.require_shards(plan.variables[OWNER])
 
-    def _enable_host_users(self, project: Project, name: str) -> None:
-        """Let the Django project's own users sign in to the dashboard, and give the user `name` all dashboard roles."""
-        grants = grant_statements(settings.PEOPLE_TABLE, settings.PEOPLE_COLUMNS)
-        with psycopg.connect(make_conninfo(**project.connection), connect_timeout=5) as connection:
-            connection.execute(grants.encode())
-        for role in ALL_ROLES:
-            call_command("member", "add", name, role, "--all-tenants", "--reason", "added by set-up", stdout=StringIO())
-        name_owner(name, reason="added by set-up")
-        self.say(
-            f"\nUsers sign in with their accounts in {settings.PEOPLE_TABLE}. {name} has all roles."
-            " If the dashboard is running, restart it."
+    def _check_administrator(self, plan: Plan) -> None:
+        with database_setup.administrator(plan.at) as connection:
+            database_setup.check(connection, knows_passwords=OWNER in plan.known or self.new_passwords)
+
+    def _plan_producer(self, plan: Plan, project: Project) -> None:
+        state = plan.state
+        statements = table_grants.of_producers(project, database=plan.database, keep_path=state.has_search_path)
+        if state.project_may_enqueue:
+            if state.has_search_path or not (plan.scripts or set(project.schemas) - {"public"}):
+                return
+        elif state.has_search_path and state.has_schema and PROJECT in plan.known:  # somebody has revoked it
+            self.warn(
+                f"  note: {project.role} may not enqueue. If it should, let an administrator run: {statements[0]};"
+            )
+            return
+        plan.scripts.append(table_grants.script(statements))
+        plan.grants.append(role_plan.of_producer(project))
+
+    def _plan_users(self, plan: Plan) -> None:
+        """Choose the accounts that users sign in with, and check that somebody will be able to."""
+        project, variables = plan.project, plan.variables
+        if self.people == "own" and first_user.TABLE in variables:
+            if plan.state.has_schema and "migrator" not in plan.passwords:
+                first_user.require_own_account(self.person, variables[OWNER])
+            plan.variables = variables = {name: value for name, value in variables.items() if "_PEOPLE_" not in name}
+        if self.people == "project":
+            if not (project and project.people and self.person):
+                raise FencewatchError(
+                    "--people project needs a project whose user table exists, and --person with a name from there."
+                )
+            if kept := [name for name, value in project.people.items() if variables.setdefault(name, value) != value]:
+                self.say(
+                    f"  note: these differ from {project.settings}, and stay as they are: {', '.join(kept)}. Remove a"
+                    " line to take the project's value."
+                )
+        if not (self.person and first_user.TABLE in variables):
+            return
+        if grants := first_user.grants_for(self.person, project, variables, by_dba=self.print_only):
+            plan.project_script += grants
+            columns, table = variables[first_user.COLUMNS], variables[first_user.TABLE]
+            plan.grants.append(f"to fencewatch_accounts: SELECT on the columns {columns} of {table}")
+
+    def _plan_tables(self, plan: Plan) -> None:
+        """Let workers use the project's tables, but only if a flag or a person says so."""
+        project = plan.project
+        if project is None or self.tables == "no":
+            return
+        is_needed = (plan.variables.get(JOBS_ROLE) or project.same_database_role) != "project"
+        closed, grantable = table_grants.access(project)
+        if self.tables == "ask":
+            if not is_needed or (plan.state.has_schema and not closed):
+                return
+            question = f"Jobs with same_database=True need this grant {table_grants.summary(project)}.\nGrant it?"
+            if self.print_only or not sys.stdin.isatty() or not self._ask(question, default=not plan.state.has_schema):
+                self.say("Workers get no new privileges on the project's tables. `--tables yes` grants them.")
+                return
+        if not self.print_only:
+            if refused := [table for table in closed if table not in grantable]:
+                raise FencewatchError(
+                    f"{project.role} may not grant privileges on {', '.join(refused)}, and nothing was changed. Repeat"
+                    " this with --tables no. Then let the owner of the tables or a DBA run this in the database"
+                    f" {plan.database}:\n\n{table_grants.script(table_grants.of_workers(project))}"
+                )
+            project = replace(project, tables=grantable)
+        plan.project_script += table_grants.script(table_grants.of_workers(project))
+        plan.grants.append(table_grants.summary(project))
+
+    def _announce(self, plan: Plan) -> None:
+        """Name what will be granted. At a terminal, wait for consent before an administrator changes anything."""
+        if plan.grants:
+            self.say(f"{'The script' if self.print_only else 'Set-up'} grants:")
+            self.say("".join(f"  - {grant}.\n" for grant in plan.grants))
+        if replaced := [name for role in plan.passwords if (name := f"fencewatch_{role}") in plan.state.roles]:
+            self.say(f"These roles get a new password: {', '.join(replaced)}.")
+        is_asking = plan.scripts and self.tables == "ask" and not self.print_only and sys.stdin.isatty()
+        if is_asking and not self._ask("Go on?", default=True):
+            raise FencewatchError("nothing was changed.")
+
+    def _ask(self, question: str, *, default: bool) -> bool:
+        self.say(question)
+        try:
+            answer = input("[Y/n] " if default else "[y/N] ").strip().lower()
+        except (EOFError, KeyboardInterrupt):
+            raise FencewatchError("no answer, and nothing was changed.") from None
+        return answer in ("y", "yes") if answer else default
+
+    def _print(self, plan: Plan) -> None:
+        """Print the SQL for a DBA, and keep its passwords in fencewatch.env. Users go on signing in as before."""
+        environment_file.write(plan.stored(plan.with_former_accounts))
+        self._keep_out_of_git()
+        script = "\n".join([*plan.scripts, plan.project_script])
+        self.write_script(survey.unless_format_1(script) if plan.is_format_1 is None else script)
+        self.warn(
+            f"Let a DBA run this in the database {plan.database}. Then repeat this command here, without --print."
+            + (format_1.about_script(plan.passwords) if plan.is_format_1 else "")
         )
 
+    def _carry_out(self, plan: Plan) -> None:
+        project, variables = plan.project, plan.variables
+        first = plan.with_former_accounts  # the accounts change last, so that an interrupted run locks nobody out
+        if first != variables:
+            environment_file.require_writable()
+        if plan.is_format_1:
+            format_1.upgrade(
+                plan.at, plan.scripts, first, project=project, may_replace=self.new_passwords, say=self.say
+            )
+        elif plan.scripts or plan.passwords:
+            self._prepare(
+                plan.at,
+                plan.scripts,
+                knows_passwords=True,
+                variables=plan.stored(first),
+                passwords=plan.passwords,
+                verify=setup_checks.require_migratable,
+            )
+        else:
+            environment_file.write(plan.stored(first))
+        self._keep_out_of_git()
+        format_1.forget_search_paths(variables)
+        self._connect(variables)
+        self.say("Making the tables ...")
+        call_command("migrate", verbosity=0)
+        self._install_key(bytes.fromhex(variables[CONTEXT_KEY]), is_new=CONTEXT_KEY not in plan.known)
+        self._first_tenant()
+        if project and plan.project_script:
+            with description.session(project) as connection:
+                connection.execute(plan.project_script.encode())
+        if first_user.TABLE not in variables:
+            self._add_person(self.person)
+        elif self.person:
+            self._add_host_user(self.person)
+        if first != variables:
+            environment_file.write(plan.stored(variables))
+            self.say("Users sign in with other accounts now. If the dashboard is running, restart it.")
+        if faults := metadata_sync.sync():
+            self.warn(metadata_sync.not_yet(faults))
+        marks.check_in(using="owner", force=True)  # creates the high-water mark file
 
-def _refuse_plain_table(at: dict[str, str]) -> None:
-    """Raise FencewatchError if the database has a work table that needs `fencewatch adopt` instead of `setup`.
+    def _install_key(self, key: bytes, *, is_new: bool) -> None:
+        """Install the dashboard's context key, unless somebody has given the database another one."""
+        rows = fetch_all("SELECT inner_pad FROM fencewatch.context_key WHERE retired_at IS NULL", using="owner")
+        if is_new or self.new_passwords or not rows:
+            install_context_key(key=key)
+        elif pads(key)[0] not in [bytes(pad) for (pad,) in rows]:
+            self.warn(
+                f"  note: the database keeps its key, which is not the {CONTEXT_KEY} of {environment_file.path()}."
+                " Correct the file, or install its key with `fencewatch context_key`."
+            )
 
-    The migrations would refuse it too, but only after the roles had been created.
-    """
-    with database_setup.administrator(at) as connection, suppress(psycopg.errors.InsufficientPrivilege):
-        if install.awaits_adoption(connection.cursor()):
-            raise FencewatchError(install.UNADOPTED)
-        if placeholder.exists(connection.cursor()):
-            raise FencewatchError(placeholder.UNDONE)
+    def _first_tenant(self) -> None:
+        if not fetch_value("SELECT count(*) FROM fencewatch.tenant", using="owner"):
+            add_tenant(tenant_id=self.tenant)
+            self.say(f"Added the tenant {self.tenant}. While it is the only one, no job has to name it.")
+
+    def _add_host_user(self, name: str) -> None:
+        """Give the project's user `name` all dashboard roles, unless somebody has chosen that user's roles."""
+        accounts = f"\nUsers sign in with their accounts in {settings.PEOPLE_TABLE}."
+        if fetch_all("SELECT FROM fencewatch.membership WHERE user_id = %s", [user_id_of(name)], using="owner"):
+            self.say(f"{accounts} {name} has roles already; `fencewatch member add` adds more.")
+            return
+        for role in ALL_ROLES:
+            call_command(
+                "member", "add", "--all-tenants", "--reason=added by set-up", "--", name, role, stdout=StringIO()
+            )
+        name_owner(name, reason="added by set-up")
+        self.say(f"{accounts} {name} has all roles.")
 
 
-def _names(address: str | None, at: dict[str, str]) -> bool:
-    """Return whether the DSN `address` is set and has the same database name as the connection parameters `at`."""
-    return conninfo_to_dict(address or "").get("dbname") == at["dbname"]
+def _is_new(plan: Plan, project: Project) -> bool:
+    """Return whether no job can depend on the workers' role yet: Fencewatch is new, or has lost only its file."""
+    if not plan.state.has_schema:
+        return True
+    return OWNER not in plan.known and len(table_grants.access(project)[0]) == len(project.tables)
+
+
+def _is_of_project(variable: str) -> bool:
+    return variable == PROJECT or "_PEOPLE_" in variable
+
+
+def _names(url: str | None, database: str) -> bool:
+    """Return whether `url` is set, and names this database."""
+    return urls.parts(url or "").get("dbname") == database

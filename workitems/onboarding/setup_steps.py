@@ -4,6 +4,7 @@ import getpass
 import os
 import secrets
 from collections.abc import Callable, Mapping
+from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -46,11 +47,20 @@ def place_of(admin_url: str, *, database: str | None = None, takes_postgres: boo
     return given
 
 
-def with_defaults(known: Mapping[str, str]) -> dict[str, str]:
+def with_defaults(known: Mapping[str, str], *, is_repeated: bool = False) -> dict[str, str]:
     """Return the fencewatch.env variables `known`, plus new secrets and localhost defaults for any missing ones."""
     defaults = LOCAL_HOSTS | ({} if known else ON_THIS_MACHINE)  # an installation that has https keeps it
     new = defaults | database_setup.new_secrets()
+    if is_repeated:  # somebody has removed the token, which turns /metrics off
+        del new["FENCEWATCH_METRICS_TOKEN"]
     return {**known, **{name: value for name, value in new.items() if name not in known}}
+
+
+def _login_name() -> str:
+    try:
+        return getpass.getuser()
+    except (KeyError, OSError):  # a container may run under a user id without a name
+        return "admin"
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -61,25 +71,44 @@ class SetupSteps:
     warn: Callable[[str], None]
 
     def _prepare(
-        self, at: dict[str, str], scripts: list[str], *, knows_passwords: bool, variables: dict[str, str]
+        self,
+        at: dict[str, str],
+        scripts: list[str],
+        *,
+        knows_passwords: bool,
+        variables: dict[str, str],
+        passwords: Mapping[str, str] | None = None,
+        verify: Callable[[psycopg.Connection[Any]], None] = lambda connection: None,
     ) -> None:
-        with database_setup.administrator(at) as connection:
+        """Run `scripts` as the administrator, set `passwords` and write `variables` to fencewatch.env, all or nothing.
+
+        By default, each role gets the password of its URL. `verify` sees the result, and may raise to prevent it.
+        """
+        with database_setup.administrator(at) as connection, ExitStack() as undo:
             owner = database_setup.check(connection, knows_passwords=knows_passwords)
             self.say(f"Making the roles, as {connection.info.user} ...")
+
+            def before_commit() -> None:
+                verify(connection)
+                undo.callback(environment_file.write(variables))  # now, so that no password is lost
+
             try:
                 remarks = database_setup.commit(
                     connection,
                     scripts,
                     as_member_of=owner,
-                    passwords=database_setup.passwords(variables),
-                    before_commit=lambda: environment_file.write(variables),  # so that no password is lost
+                    passwords=database_setup.passwords(variables) if passwords is None else passwords,
+                    before_commit=before_commit,
                 )
             except psycopg.Error as error:
-                raise FencewatchError(f"PostgreSQL refused, and nothing was changed: {error}") from None
-            except OSError as error:
-                raise FencewatchError(
-                    f"{environment_file.path()} cannot be written, and nothing was changed: {error.strerror}."
-                ) from None
+                if not connection.broken:
+                    raise FencewatchError(f"PostgreSQL refused, and nothing was changed: {error}") from None
+                undo.pop_all()  # the commit may have succeeded
+                raise FencewatchError(f"the connection was lost: {error}. Run this again.") from None
+            except KeyboardInterrupt:
+                undo.pop_all()  # likewise
+                raise
+            undo.pop_all()
         for remark in remarks:
             self.say(f"  note: {remark}")
 
@@ -107,7 +136,7 @@ class SetupSteps:
         people: Any = get_user_model()
         if name is None and people.objects.using("owner").exists():
             return False
-        name = name or getpass.getuser()
+        name = name or _login_name()
         password = "-".join(secrets.token_hex(3) for _ in range(4))  # easy to copy from a sentence
         try:
             person = people.objects.db_manager("accounts").create_user(name, password=password)
@@ -126,6 +155,11 @@ class SetupSteps:
         """Add fencewatch.env and fencewatch.mark (which detects restores) to .gitignore, if there is one."""
         ignored = Path(".gitignore")
         for name, why in ((environment_file.NAME, "it holds passwords"), ("fencewatch.mark", "it is this machine's")):
-            if ignored.is_file() and name not in (text := ignored.read_text()):
-                ignored.write_text(f"{text.rstrip()}\n{name}\n")
+            try:
+                if not ignored.is_file() or name.encode() in (text := ignored.read_bytes()):
+                    continue
+                with ignored.open("ab") as file:
+                    file.write(b"\n" * (text[-1:] not in b"\n") + f"{name}\n".encode())
                 self.say(f"Added {name} to {ignored}, because {why}.")
+            except OSError as error:
+                self.warn(f"Add {name} to {ignored}, because {why}. Set-up cannot: {error.strerror}.")

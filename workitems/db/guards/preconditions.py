@@ -47,7 +47,7 @@ def require(*, using: str) -> None:
             f"The role of FENCEWATCH_OWNER_DATABASE_URL cannot become fencewatch_owner. {ASK_DBA}"
         ) from error
     with connections[using].cursor() as cursor:
-        why = _why_not(cursor)
+        why = why_not_migrate(cursor)
     if why is not None:
         raise CommandError(why)
 
@@ -63,7 +63,8 @@ def refused_function(connection: psycopg.Connection[Any]) -> str | None:
     return None
 
 
-def _why_not(cursor: Any) -> str | None:
+def why_not_migrate(cursor: Any) -> str | None:
+    """Return why a migration could not finish, or None. The role of `cursor` must be fencewatch_owner."""
     cursor.execute("SELECT current_setting('server_version_num')::int / 10000, current_setting(%s, true)", [ADOPTING])
     server, adopting = cursor.fetchone()
     if server < OLDEST_SERVER:

@@ -1,6 +1,7 @@
 -- Creates the database roles. A DBA runs this script once in each database, as a superuser or as a role with CREATEROLE
 -- that owns the database. `fencewatch roles` prints it with passwords filled in for the {{names}}; the demo and the
--- tests run the same text. Running it again changes only the passwords that it contains.
+-- tests run the same text. Running it again sets the passwords that it contains, and restores the roles' attributes and
+-- settings. `fencewatch setup` turns fencewatch.keep_roles on for roles that exist, so that a DBA's changes stay.
 
 -- Fencing tokens and restore detection need these functions, which some managed services refuse.
 DO $functions$
@@ -70,6 +71,9 @@ BEGIN
     IF current_setting('server_version_num')::int < 160000 THEN
         RAISE EXCEPTION 'Fencewatch needs PostgreSQL 16 or newer; this server is %', current_setting('server_version');
     END IF;
+    IF current_setting('fencewatch.keep_roles', true) = 'true' THEN
+        RETURN;
+    END IF;
     PERFORM set_config('createrole_self_grant', '', true);   -- or the DBA might inherit each new role's privileges
     FOR wanted IN SELECT * FROM (VALUES
         -- role, may log in
@@ -114,6 +118,9 @@ DO $sessions$
 DECLARE
     role text;
 BEGIN
+    IF current_setting('fencewatch.keep_roles', true) = 'true' THEN
+        RETURN;
+    END IF;
     FOREACH role IN ARRAY ARRAY['fencewatch_web', 'fencewatch_accounts', 'fencewatch_worker', 'fencewatch_reconciler',
                                 'fencewatch_keeper', 'fencewatch_intake', 'fencewatch_migrator'] LOOP
         -- Under REPEATABLE READ a contended claim fails; under READ COMMITTED it takes the next row.
@@ -147,6 +154,9 @@ DO $connections$
 DECLARE
     role text;
 BEGIN
+    IF current_setting('fencewatch.keep_roles', true) = 'true' THEN
+        RETURN;
+    END IF;
     FOR role IN SELECT rolname
                   FROM pg_roles
                  WHERE rolname IN ('fencewatch_web', 'fencewatch_accounts', 'fencewatch_intake')
@@ -162,6 +172,11 @@ DO $server_log$
 DECLARE
     role text;
 BEGIN
+    IF current_setting('fencewatch.keep_roles', true) = 'true'
+       AND EXISTS (SELECT FROM pg_db_role_setting s, unnest(s.setconfig) entry
+                    WHERE s.setrole = 'fencewatch_migrator'::regrole AND entry ^@ 'log_') THEN
+        RETURN;
+    END IF;
     FOREACH role IN ARRAY ARRAY['fencewatch_web', 'fencewatch_accounts', 'fencewatch_worker', 'fencewatch_reconciler',
                                 'fencewatch_keeper', 'fencewatch_intake', 'fencewatch_migrator'] LOOP
         EXECUTE format('ALTER ROLE %I SET log_error_verbosity = terse', role);

@@ -14,6 +14,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.signals import connection_created
 
 from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.db import poolers
 from fencewatch.workitems.db.guards import versions
 from fencewatch.workitems.db.statements import unpooled_cursor
 
@@ -27,6 +28,7 @@ VARIABLES = {
     "intake": "FENCEWATCH_INTAKE_DATABASE_URL",
 }
 READERS = (DASHBOARD, "accounts")  # roles that must not write the work table
+_NEED_SESSIONS = ("worker", "reconciler", "keeper")
 
 # A member of a role counts as that role, because it could use SET ROLE. The most serious problem is reported.
 ROLE = """
@@ -60,12 +62,19 @@ _passed: set[tuple[str, ...]] = set()  # roles and databases that passed the che
 
 
 def role_problem(alias: str) -> str | None:
-    """Return why the role of this Django connection could bypass the database's rules, or None if it cannot."""
-    with unpooled_cursor(alias) as cursor:
-        return _role_problem(alias, cursor)
+    """Return why this Django connection is unsafe, or None: its role could bypass the rules, or it lacks a session."""
+    try:
+        with unpooled_cursor(alias) as cursor:
+            return _role_problem(alias, cursor)
+    except OperationalError as error:
+        if alias in _NEED_SESSIONS and poolers.has_refused(error):
+            return poolers.advice(VARIABLES[alias])
+        raise
 
 
 def _role_problem(alias: str, cursor: Any) -> str | None:
+    if alias in _NEED_SESSIONS and poolers.has_dropped_options(cursor):
+        return poolers.advice(VARIABLES[alias])
     cursor.execute(ROLE, [alias in READERS, alias == "worker"])
     role, why = cursor.fetchone()
     if why is None:

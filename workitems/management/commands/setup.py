@@ -32,7 +32,10 @@ class Command(PlainCommand):
             "--people", choices=("own", "project"), help="which accounts users sign in with (default: own)"
         )
         parser.add_argument(
-            "--tables", choices=("ask", "yes", "no"), default="ask", help="let workers use the project's tables"
+            "--tables",
+            choices=("ask", "yes", "no"),
+            default="ask",
+            help="let the workers' own role use all of the project's tables, users and sessions included",
         )
         parser.add_argument("--new-passwords", action="store_true", help="replace the passwords of existing roles")
 

@@ -3,7 +3,8 @@
 import os
 import re
 import secrets
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from itertools import cycle
 from typing import Any
 from urllib.parse import quote, urlencode
@@ -31,6 +32,12 @@ VARIABLES = {
     "intake": "FENCEWATCH_INTAKE_DATABASE_URL",
 }
 
+ROLES_EXIST = (
+    "this server has the roles of Fencewatch already, so another database uses them, or fencewatch.env was lost. Copy"
+    " the fencewatch.env of that database to this folder: its passwords are kept, and its URLs are updated. If there is"
+    " none any more, repeat this with --new-passwords."
+)
+
 _ADMINISTRATOR = """
 SELECT current_setting('server_version_num')::int / 10000, r.rolsuper, r.rolsuper OR r.rolcreaterole,
        pg_has_role(d.datdba, 'USAGE'), pg_has_role(d.datdba, 'USAGE WITH ADMIN OPTION'),
@@ -50,6 +57,16 @@ SELECT has_database_privilege(current_database(), 'CREATE')
             OR EXISTS (SELECT FROM pg_db_role_setting s JOIN pg_database d ON d.oid = s.setdatabase
                         WHERE d.datname = current_database() AND s.setrole = to_regrole('fencewatch_worker')))
 """
+
+
+# Once the roles script has run on a server, the attributes and settings of the roles are the DBA's.
+_KEEP_ROLES = f"""\
+SELECT set_config('fencewatch.keep_roles',
+                  (count(*) = {len(ROLES)} AND EXISTS (SELECT FROM pg_db_role_setting
+                                             WHERE setrole = to_regrole('fencewatch_migrator')))::text, false)
+  FROM pg_roles
+ WHERE rolname = ANY ('{{{",".join(ROLES)}}}');
+"""  # noqa: S608 - constants
 
 
 class CannotSetUp(FencewatchError):
@@ -102,12 +119,15 @@ def statements(project: Project | None, of_roles: Mapping[str, str], *, database
     `of_roles` maps each role to its password. The SQL contains only hashes of the passwords.
     """
     producers = table_grants.of_producers(project, database=database) if project else []
-    return [role_script(passwords=of_roles), table_grants.script(producers)]
+    roles = f"{_KEEP_ROLES}{role_script(passwords=of_roles)}RESET fencewatch.keep_roles;\n"
+    return [roles, table_grants.script(producers)]
 
 
 def connect(address: str) -> psycopg.Connection[Any]:
     """Open an autocommit connection, with an application_name that tells an upgrade that it is not a running worker."""
-    return psycopg.connect(address, connect_timeout=5, autocommit=True, application_name=APPLICATION)
+    return psycopg.connect(
+        address, connect_timeout=5, autocommit=True, application_name=APPLICATION, prepare_threshold=None
+    )
 
 
 def administrator(at: Mapping[str, str]) -> psycopg.Connection[Any]:
@@ -146,6 +166,14 @@ def is_prepared(variables: Mapping[str, str], project: Project | None) -> bool:
         return False
 
 
+@contextmanager
+def as_owner(connection: psycopg.Connection[Any]) -> Iterator[psycopg.Cursor[Any]]:
+    """Yield a cursor of the role fencewatch_owner, in a transaction or savepoint that is rolled back."""
+    with connection.transaction(force_rollback=True):
+        become_owner(connection)
+        yield connection.cursor()
+
+
 def check(connection: psycopg.Connection[Any], *, knows_passwords: bool, upgrades: bool = False) -> str | None:
     """Raise CannotSetUp unless the administrator on `connection` can set Fencewatch up in this database.
 
@@ -178,26 +206,8 @@ def check(connection: psycopg.Connection[Any], *, knows_passwords: bool, upgrade
     if not upgrades and (wrong_format := formats.why_not_migrate(connection.cursor())):
         raise CannotSetUp(wrong_format)
     if "fencewatch_migrator" in roles and not knows_passwords:
-        raise CannotSetUp(
-            "this server has the roles of Fencewatch already, so another database uses them, or fencewatch.env was"
-            " lost. Copy the fencewatch.env of that database to this folder: its passwords are kept, and its URLs are"
-            " updated. If there is none any more, repeat this with --new-passwords."
-        )
+        raise CannotSetUp(ROLES_EXIST)
     return None if is_superuser or owns_database else str(owner)
-
-
-def require_sign_in(variables: Mapping[str, str]) -> None:
-    """Raise CannotSetUp if pg_hba.conf rejects a Fencewatch role regardless of password. The roles need not exist."""
-    for variable in VARIABLES.values():
-        try:
-            connect(variables[variable]).close()
-        except psycopg.OperationalError as error:
-            answers = re.findall(r"FATAL: +(.*)", str(error))  # one with TLS and one without
-            if answers and all(re.search(r"pg_hba\.conf|^(Peer|Ident) auth", answer) for answer in answers):
-                raise CannotSetUp(
-                    "the roles of Fencewatch could not sign in. Let pg_hba.conf accept passwords of the roles"
-                    f" fencewatch_* (scram-sha-256): {answers[0]}"
-                ) from None
 
 
 def commit(

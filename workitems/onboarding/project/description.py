@@ -4,17 +4,33 @@ The project has its own settings, so this module runs in a subprocess and prints
 """
 
 import json
+import os
 import subprocess
 import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import asdict, dataclass, field
 from typing import Any
 
+import psycopg
 from django.core.exceptions import ImproperlyConfigured
 from django.db import OperationalError, connections
+from psycopg.conninfo import make_conninfo
 
 from fencewatch.workitems.db.statements import fetch_row
 
-_LIBPQ = ("dbname", "user", "password", "host", "port", "sslmode", "sslrootcert", "sslcert", "sslkey", "service")
+_LIBPQ = (
+    *("dbname", "user", "password", "passfile", "host", "port", "service"),
+    *("sslmode", "sslrootcert", "sslcert", "sslkey"),
+)
+_FACTS = """
+SELECT current_user, current_database(), current_schemas(false)::text[],
+       ARRAY(SELECT to_regclass(n)::text FROM unnest(%s::text[]) n WHERE to_regclass(n) IS NOT NULL ORDER BY 1),
+       ARRAY(SELECT c.oid::regclass::text FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+              WHERE n.nspname = ANY (current_schemas(false))
+                AND CASE c.relkind WHEN 'S' THEN has_sequence_privilege(c.oid, 'USAGE') END
+              ORDER BY 1)
+"""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -25,7 +41,10 @@ class Project:
     connection: dict[str, str]  # libpq parameters, including the password
     role: str
     schemas: list[str]  # the existing schemas on its search path
+    database: str = ""  # its name on the server; a pooler may offer it under another
     tables: list[str] = field(default_factory=list)  # quoted for SQL; only those that exist already
+    sequences: list[str] = field(default_factory=list)  # likewise; those in its schemas that it may use
+    same_database_role: str = ""  # the option SAME_DATABASE_ROLE, if its settings or the environment have it
     # The FENCEWATCH_PEOPLE_* options that describe its user model: table, columns and password hashers.
     people: dict[str, str] = field(default_factory=dict)
 
@@ -41,9 +60,21 @@ def read(settings: str) -> Project:
     return Project(**json.loads(asked.stdout.splitlines()[-1]))
 
 
+@contextmanager
+def session(project: Project) -> Iterator[psycopg.Connection[Any]]:
+    """Open a transaction under the project's role. It leaves no session state, so it works through a pooler."""
+    with psycopg.connect(make_conninfo(**project.connection), connect_timeout=5, prepare_threshold=None) as connection:
+        connection.execute("SELECT set_config('role', %s, true)", [project.role])  # Django's option assume_role
+        if project.schemas:  # the names of its tables are relative to these
+            path = "SELECT set_config('search_path', string_agg(quote_ident(s), ', '), true) FROM unnest(%s::text[]) s"
+            connection.execute(path, [project.schemas])
+        yield connection
+
+
 def describe(settings: str) -> Project:
     """Return the database connection, role and tables of the Django project that this process has already loaded."""
     from django.apps import apps
+    from django.conf import settings as loaded
 
     from fencewatch.workitems.conf import options
 
@@ -58,12 +89,7 @@ def describe(settings: str) -> Project:
         for model in apps.get_models(include_auto_created=True)
         if not model._meta.proxy
     }
-    role, schemas, tables = fetch_row(
-        "SELECT current_user, current_schemas(false)::text[],"
-        " ARRAY(SELECT to_regclass(n)::text FROM unnest(%s::text[]) n WHERE to_regclass(n) IS NOT NULL ORDER BY 1)",
-        [sorted(names)],
-        using=connection.alias,
-    )
+    role, database, schemas, tables, sequences = fetch_row(_FACTS, [sorted(names)], using=connection.alias)
     return Project(
         settings=settings,
         connection={
@@ -71,7 +97,11 @@ def describe(settings: str) -> Project:
         },
         role=role,
         schemas=schemas,
+        database=database,
         tables=tables,
+        sequences=sequences,
+        same_database_role=os.environ.get("FENCEWATCH_SAME_DATABASE_ROLE")
+        or getattr(loaded, "FENCEWATCH", {}).get("SAME_DATABASE_ROLE", ""),
         people=_user_options(connection),
     )
 

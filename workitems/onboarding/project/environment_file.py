@@ -2,13 +2,15 @@
 
 import os
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
 from django.core.exceptions import ImproperlyConfigured
 
 from fencewatch.workitems.conf.private_file import BadFile, read_private
+from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.onboarding.project.environment_lines import (
     HEADING,
     MAX_BYTES,
@@ -86,11 +88,12 @@ def can_hold(value: str) -> bool:
     return not re.search(r"[\n\r\0\ud800-\udfff]", value)
 
 
-def write(variables: Mapping[str, str]) -> None:
-    """Write `variables` to fencewatch.env, atomically and with mode 0600.
+def write(variables: Mapping[str, str]) -> Callable[[], None]:
+    """Write `variables` to fencewatch.env, atomically and with mode 0600. Return a function that undoes this.
 
     Comments and other programs' variables are kept. Lines whose value is unchanged are not reformatted, so that the
-    previous release can still read them. Raises ImproperlyConfigured for a value that is not one line of text.
+    previous release can still read them. Raises ImproperlyConfigured for a value that is not one line of text, and
+    FencewatchError if the file needs a change and cannot be written.
     """
     if unfit := [name for name, value in variables.items() if not can_hold(value)]:
         raise ImproperlyConfigured(f"{path()} cannot hold {unfit[0]}, which is not one line of text.")
@@ -101,14 +104,46 @@ def write(variables: Mapping[str, str]) -> None:
     # An unchanged line may depend on the earlier heading, or refer to a variable that changes.
     gentle = (_changed(one, variables, staying=staying) for one in (renewed, lines))
     text = next((one for one in gentle if _means(one, variables)), _changed(renewed, variables, staying=set()))
-    file = path()
+    file = path().resolve()  # a symbolic link stays one
+    if not file.exists():
+        _replace(file, text.encode())
+        return file.unlink
+    if text.splitlines() == _text().splitlines():
+        return lambda: None
+    before = file.read_bytes()
+    _replace(file, text.encode())
+    return lambda: _replace(file, before)
+
+
+def require_writable() -> None:
+    """Raise FencewatchError if fencewatch.env is read-only, or its folder takes no new file."""
+    file = path().resolve()
+    if not os.access(file.parent, os.W_OK | os.X_OK):
+        raise _unwritable(f"the folder {file.parent} is missing or read-only")
+    if file.exists() and not file.stat().st_mode & 0o200:
+        raise _unwritable("it is read-only")
+
+
+def _unwritable(why: object) -> FencewatchError:
+    return FencewatchError(f"{path()} cannot be written, and nothing was changed: {why}.")
+
+
+def _replace(file: Path, content: bytes) -> None:
+    require_writable()
     new = file.with_name(f"{file.name}.new")
-    new.unlink(missing_ok=True)
-    with os.fdopen(os.open(new, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w", encoding="utf-8") as opened:
-        opened.write(text)
-        opened.flush()
-        os.fsync(opened.fileno())
-    new.replace(file)
+    try:
+        new.unlink(missing_ok=True)
+        with os.fdopen(os.open(new, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as opened:
+            with suppress(FileNotFoundError, PermissionError):  # root must not take the file from its owner
+                os.fchown(opened.fileno(), file.stat().st_uid, file.stat().st_gid)
+            opened.write(content)
+            opened.flush()
+            os.fsync(opened.fileno())
+        new.replace(file)
+    except OSError as error:
+        with suppress(OSError):
+            new.unlink()
+        raise _unwritable(error.strerror) from None
 
 
 def _changed(lines: Sequence[Line], variables: Mapping[str, str], *, staying: set[str]) -> str:

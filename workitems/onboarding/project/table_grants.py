@@ -4,7 +4,31 @@ from collections.abc import Sequence
 
 from psycopg import sql
 
-from fencewatch.workitems.onboarding.project.description import Project
+from fencewatch.workitems.onboarding.project.description import Project, session
+
+_ACCESS = """
+SELECT t, coalesce(bool_and(has_table_privilege(to_regrole('fencewatch_worker'), t, may)), false),
+       bool_and(has_table_privilege(t, may || ' WITH GRANT OPTION'))
+  FROM unnest(%s::text[]) t, unnest('{SELECT,INSERT,UPDATE,DELETE}'::text[]) may
+ GROUP BY t
+ ORDER BY t
+"""
+
+
+def access(project: Project) -> tuple[list[str], list[str]]:
+    """Return two lists of the project's tables: those that workers may not use, and those that its role may grant."""
+    with session(project) as connection:
+        rows = connection.execute(_ACCESS, [project.tables]).fetchall()
+    return [table for table, is_open, _ in rows if not is_open], [table for table, _, may_grant in rows if may_grant]
+
+
+def summary(project: Project) -> str:
+    """Return what `of_workers` grants, in words."""
+    return (
+        "to fencewatch_worker: SELECT, INSERT, UPDATE, DELETE and the use of sequences, and to fencewatch_reconciler:"
+        f" SELECT, on every table that {project.role} creates later in {', '.join(project.schemas)} (default"
+        f" privileges), and on these {len(project.tables)}, users and sessions included: {', '.join(project.tables)}"
+    ).removesuffix(", and on these 0, users and sessions included: ")
 
 
 def of_workers(project: Project) -> list[str]:
@@ -16,10 +40,11 @@ def of_workers(project: Project) -> list[str]:
             f"GRANT SELECT, INSERT, UPDATE, DELETE ON {tables} TO fencewatch_worker",
             f"GRANT SELECT ON {tables} TO fencewatch_reconciler",
         ]
+    if project.sequences:
+        statements.append(f"GRANT USAGE ON SEQUENCE {', '.join(project.sequences)} TO fencewatch_worker")
     for schema in map(quoted, project.schemas):
         later = f"ALTER DEFAULT PRIVILEGES FOR ROLE {quoted(project.role)} IN SCHEMA {schema} GRANT"
         statements += [
-            f"GRANT USAGE ON ALL SEQUENCES IN SCHEMA {schema} TO fencewatch_worker",
             f"{later} SELECT, INSERT, UPDATE, DELETE ON TABLES TO fencewatch_worker",
             f"{later} SELECT ON TABLES TO fencewatch_reconciler",
             f"{later} USAGE ON SEQUENCES TO fencewatch_worker",
@@ -27,14 +52,18 @@ def of_workers(project: Project) -> list[str]:
     return statements
 
 
-def of_producers(project: Project, *, database: str) -> list[str]:
-    """Return an administrator's SQL that lets the project enqueue, and adds its schemas to the workers' search_path."""
+def of_producers(project: Project, *, database: str, keep_path: bool = False) -> list[str]:
+    """Return an administrator's SQL that lets the project enqueue, and adds its schemas to the workers' search_path.
+
+    With `keep_path`, the search_path stays as it is.
+    """
     path = ", ".join(quoted(schema) for schema in (*project.schemas, "fencewatch"))
     workers = ("fencewatch_worker", "fencewatch_reconciler")
+    paths = [f"ALTER ROLE {role} IN DATABASE {quoted(database)} SET search_path = {path}" for role in workers]
     return [
         f"GRANT fencewatch_producer TO {quoted(project.role)} WITH INHERIT TRUE, SET FALSE",
         *(f"GRANT USAGE ON SCHEMA {quoted(schema)} TO {', '.join(workers)}" for schema in project.schemas),
-        *(f"ALTER ROLE {role} IN DATABASE {quoted(database)} SET search_path = {path}" for role in workers),
+        *([] if keep_path else paths),
     ]
 
 

@@ -16,8 +16,9 @@ from psycopg.conninfo import make_conninfo
 
 from fencewatch.workitems.alerting.notifications.descriptions import EVERYWHERE
 from fencewatch.workitems.conf import environment, options
+from fencewatch.workitems.db import poolers
 from fencewatch.workitems.db.guards import drift, install, placeholder, preconditions, sql, versions
-from fencewatch.workitems.db.guards.safe_roles import VARIABLES, role_problem
+from fencewatch.workitems.db.guards.safe_roles import READERS, VARIABLES, role_problem
 from fencewatch.workitems.identifiers import pads
 from fencewatch.workitems.models import JobType
 from fencewatch.workitems.onboarding.project import database_setup, description, environment_file, host
@@ -80,6 +81,10 @@ def _database() -> Findings:
     except DatabaseError as error:
         yield _refusal("owner", error)
         return
+    with connections["owner"].cursor() as cursor:
+        if poolers.has_dropped_options(cursor):
+            yield Finding("WRONG", poolers.advice("FENCEWATCH_OWNER_DATABASE_URL"))
+            return
     preconditions.require(using="owner")
 
 
@@ -95,6 +100,9 @@ _REFUSALS = (
 
 def _refusal(alias: str, error: DatabaseError) -> Finding:
     variable = VARIABLES.get(alias, "FENCEWATCH_OWNER_DATABASE_URL")
+    if poolers.has_refused(error):
+        in_file = f"{variable}: a pooler, such as PgBouncer, refuses its role. Check the pooler's auth_file."
+        return Finding("WRONG", in_file if alias in READERS else poolers.advice(variable))
     says = str(error).strip().partition("\n")[0].removeprefix("connection failed: ").rpartition("FATAL:  ")[2]
     if re.search("password|role .* does not exist|set role", says):
         at = connections.settings[alias]
@@ -216,7 +224,7 @@ def _project() -> Findings:
         may_enqueue, closed = connection.execute(_MAY, [project.tables]).fetchone() or (False, [])
     if not may_enqueue:
         yield Finding("WRONG", f"its role {project.role} may not enqueue. This grants it:", "fencewatch setup")
-    if closed:
+    if closed and project.same_database_role != "project":
         needed = JobType.objects.using("owner").filter(target="A").exists()
         yield Finding(
             "WRONG" if needed else "note",
@@ -276,7 +284,7 @@ CHECKS = (
     Check("tables", _tables, "up to date", is_needed=True),
     Check("restore", restore, "none detected, and a high-water mark is kept"),
     Check("rules", _rules, "match this version"),
-    Check("project", _project, "may enqueue, and workers may use its tables"),
+    Check("project", _project, "may enqueue, and its jobs may use its tables"),
     Check("backup", backups, "pg_dump needs a superuser, or a role from `fencewatch backup allow`"),
     Check("workers", workers, "run, and have the code of each job type"),
     Check("job types", job_types, "each one that has items is in the code, or retired"),
