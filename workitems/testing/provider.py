@@ -142,7 +142,7 @@ class ScriptedProvider:
             raise step
         return step() if step else None
 
-    def _for_sdk(self, function: Callable[[str], Any]) -> Callable[[str], Any]:
+    def _for_sdk(self, function: Any) -> Any:
         if not callable(function) or (self._api.drops_repeats and ignores_key(function)):
             return function  # `Api` refuses it without calling it
 

@@ -230,7 +230,7 @@ def _as_in_autocommit() -> Iterator[None]:
 
 
 def _is_aborted(connection: Any) -> bool:
-    return connection.vendor == "postgresql" and connection.connection.info.transaction_status == _IN_ERROR
+    return bool(connection.vendor == "postgresql" and connection.connection.info.transaction_status == _IN_ERROR)
 
 
 def _take_hooks(connection: Any, since: int) -> list[_Hook]:

@@ -69,7 +69,8 @@ def _run(statement: str, parameters: Sequence[Any]) -> list[Any]:
     with _cursor() as cursor:
         if not _exists(cursor):
             _create(cursor)
-        _clear_with_flush(type(cursor.db.ops))
+        operations: Any = type(cursor.db.ops)
+        _clear_with_flush(operations)
         cursor.execute(statement, parameters)
         return list(cursor.fetchall())
 
