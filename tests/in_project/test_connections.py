@@ -278,7 +278,7 @@ def test_doctor_compares_the_workers_connections_with_the_limit_of_the_server(sh
     )
     for _ in range(2):
         shop.start_worker()
-    shop.wait(lambda: len(shop.sql("SELECT FROM fencewatch.worker_presence")) == 2, "both have reported")
+    shop.wait(lambda: shop.sql("SELECT count(*) FROM fencewatch.worker_presence") == [(2,)], "both have reported")
     said = shop.fencewatch("doctor", status=None, FENCEWATCH_WORKER_CONNECTIONS="40")
     assert re.search(r"note +connections: 2 workers may open 1\d\d .* Lower FENCEWATCH_WORKER_CONNECTIONS", said)
 

@@ -24,6 +24,7 @@ from fencewatch.workitems.models import JobType
 from fencewatch.workitems.onboarding.project import database_setup, description, environment_file, host
 from fencewatch.workitems.onboarding.project.table_grants import quoted
 from fencewatch.workitems.readiness.doctor.backups import backups
+from fencewatch.workitems.readiness.doctor.connections import connection_budget
 from fencewatch.workitems.readiness.doctor.findings import PLACE, Finding, Findings, ask, some
 from fencewatch.workitems.readiness.doctor.restores import restore
 from fencewatch.workitems.readiness.doctor.workers import attestations, double_effects, job_types, key_records, workers
@@ -288,6 +289,7 @@ CHECKS = (
     Check("backup", backups, "pg_dump needs a superuser, or a role from `fencewatch backup allow`"),
     Check("workers", workers, "run, and have the code of each job type"),
     Check("job types", job_types, "each one that has items is in the code, or retired"),
+    Check("connections", connection_budget, "workers leave some for other programs"),
     Check("double effects", double_effects, "none is open"),
     Check("key records", key_records, "none expires within 30 days"),
     Check("attestations", attestations, "none expires within 30 days"),
