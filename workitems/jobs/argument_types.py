@@ -140,8 +140,9 @@ def _shape(annotation: Any, names: dict[str, Any], depth: int) -> _Shape:
     if depth == 0:
         return _Shape()
     if isinstance(annotation, str | ForwardRef):
+        source = annotation if isinstance(annotation, str) else annotation.__forward_arg__
         try:  # as typing.get_type_hints does, which fails for all parameters if one name is unknown
-            return inner(eval(getattr(annotation, "__forward_arg__", annotation), names))  # noqa: S307
+            return inner(eval(source, names))  # noqa: S307
         except Exception:  # noqa: BLE001 - an annotation may be any text
             return _Shape()
     if isinstance(annotation, NewType | TypeAliasType):

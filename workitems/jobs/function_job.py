@@ -167,7 +167,7 @@ def job(
     if misplaced:
         raise BadJobType("write @job(owner=...) with brackets, and each option by its name.")
 
-    def make(function: Callable[..., Any]) -> Job:
+    def make(function: Callable[Concatenate[Any, Arguments], Any]) -> Job[Arguments]:
         named = name or _name_of(function)
         targets = {"same_database": same_database, "api": api, "harmless": harmless}
         given = [option for option, value in targets.items() if value]

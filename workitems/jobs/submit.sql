@@ -56,7 +56,8 @@ BEGIN
     RETURN QUERY SELECT w.job_type, w.payload_hash, w.payload_ref FROM fencewatch.items() w
                   WHERE w.tenant_id = of_tenant AND w.operation_id = of_operation;
     IF NOT FOUND THEN
-        RETURN QUERY SELECT b.job_type, b.payload_hash, NULL::text FROM fencewatch.tombstone_of(of_tenant, of_operation) b;
+        RETURN QUERY SELECT b.job_type, b.payload_hash, NULL::text
+                       FROM fencewatch.tombstone_of(of_tenant, of_operation) b;
     END IF;
 END $$;
 
@@ -148,7 +149,8 @@ BEGIN
         END IF;
         defaults := NULL;
         IF outcome = 'enqueued' AND bodies[place] IS NOT NULL THEN
-            INSERT INTO fencewatch.payload (tenant_id, payload_ref, body) VALUES (tenant, new_refs[place], bodies[place])
+            INSERT INTO fencewatch.payload (tenant_id, payload_ref, body)
+            VALUES (tenant, new_refs[place], bodies[place])
             -- Retention leaves a payload that is locked, also if it was there before.
             ON CONFLICT (tenant_id, payload_ref) DO UPDATE SET stored_at = excluded.stored_at;
         ELSIF outcome = 'conflict' THEN

@@ -76,6 +76,7 @@ def set_up() -> None:
     """
     ours, root = logging.getLogger("fencewatch"), logging.getLogger().handlers
     of_views = [*logging.getLogger("django.request").handlers, *logging.getLogger("django").handlers]
+    others: list[logging.Handler]
     if ours.handlers:
         others = []
     elif ours.level and root:
