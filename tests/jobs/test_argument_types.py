@@ -151,11 +151,10 @@ async def view(pk: UUID, now: datetime) -> Job:
 
 
 @pytest.mark.programs
-def test_a_type_checker_knows_the_arguments_of_enqueue():
+def test_a_type_checker_knows_the_arguments_of_enqueue(tmp_path):
     """Strict mypy also reports each `type: ignore` whose line has no such error."""
-    done = subprocess.run(
-        [sys.executable, "-m", "mypy", "-c", TYPED], cwd=ROOT, capture_output=True, text=True, check=False
-    )
+    (file := tmp_path / "typed_jobs.py").write_text(TYPED)
+    done = subprocess.run([sys.executable, "-m", "mypy", file], cwd=ROOT, capture_output=True, text=True, check=False)
     assert done.stdout.startswith("Success"), done.stdout + done.stderr
 
 

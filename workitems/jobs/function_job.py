@@ -6,7 +6,7 @@ Workers discover jobs in each app's `jobs.py`. `fencewatch.job_type` is the lowe
 from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime
 from functools import update_wrapper
-from typing import TYPE_CHECKING, Any, Concatenate, Generic, Literal, ParamSpec
+from typing import TYPE_CHECKING, Any, Concatenate, Generic, Literal, ParamSpec, Protocol
 
 from asgiref.sync import sync_to_async
 from django.apps import apps
@@ -137,6 +137,10 @@ class Job(Generic[Arguments]):  # noqa: UP046 - Python 3.12 has no syntax for th
         return body_of(self._function, with_defaults(given, defaults), name=self.definition.name)
 
 
+class _Decorator(Protocol):
+    def __call__(self, function: Callable[Concatenate[Any, Arguments], Any], /) -> Job[Arguments]: ...
+
+
 def job(
     *misplaced: object,
     owner: str = "",
@@ -147,7 +151,7 @@ def job(
     harmless: bool = False,
     lease: int = 60,
     **more: Any,
-) -> Callable[[Callable[Concatenate[Any, Arguments], Any]], Job[Arguments]]:
+) -> _Decorator:
     """Turn a function into a job. Its first parameter receives the `Work`, the others the arguments of `enqueue`.
 
     Declare where the job acts, so that it can be retried safely:

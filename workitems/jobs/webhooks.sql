@@ -36,7 +36,8 @@ LANGUAGE sql STABLE STRICT SET search_path = pg_catalog, pg_temp SET enable_seqs
 $$;
 
 -- Find a job type's operations by enqueue key or idempotency key. Their ids begin with any of the job's `names`.
--- Keys of the old form have no index, so they are compared only with claimed, unknown, pending and recently finished items.
+-- Keys of the old form have no index, so they are compared only with claimed, unknown, pending and recently finished
+-- items.
 CREATE OR REPLACE FUNCTION fencewatch.with_key(t fencewatch.tenant, of_type text, names text[], of_key text)
 RETURNS text[]
 LANGUAGE plpgsql STABLE STRICT SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
