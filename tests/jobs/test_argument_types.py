@@ -150,6 +150,7 @@ async def view(pk: UUID, now: datetime) -> Job:
 """
 
 
+@pytest.mark.long
 @pytest.mark.programs
 def test_a_type_checker_knows_the_arguments_of_enqueue(tmp_path):
     """Strict mypy also reports each `type: ignore` whose line has no such error."""

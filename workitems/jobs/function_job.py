@@ -138,7 +138,7 @@ class Job(Generic[Arguments]):  # noqa: UP046 - Python 3.12 has no syntax for th
 
 
 class _Decorator(Protocol):
-    def __call__(self, function: Callable[Concatenate[Any, Arguments], Any], /) -> Job[Arguments]: ...
+    def __call__[**P](self, function: Callable[Concatenate[Any, P], Any], /) -> Job[P]: ...
 
 
 def job(
@@ -171,7 +171,7 @@ def job(
     if misplaced:
         raise BadJobType("write @job(owner=...) with brackets, and each option by its name.")
 
-    def make(function: Callable[Concatenate[Any, Arguments], Any]) -> Job[Arguments]:
+    def make[**P](function: Callable[Concatenate[Any, P], Any], /) -> Job[P]:
         named = name or _name_of(function)
         targets = {"same_database": same_database, "api": api, "harmless": harmless}
         given = [option for option, value in targets.items() if value]
