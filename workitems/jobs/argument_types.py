@@ -105,12 +105,12 @@ def _decode(value: Any, shape: _Shape | None) -> Any:
 
 def _parse(text: str, kind: type) -> object:
     with suppress(ValueError, ArithmeticError):
-        if kind is datetime:
+        if issubclass(kind, datetime):
             moment = datetime.fromisoformat(text)
             return None if moment.tzinfo is None else moment
         if kind is Decimal:
             return number if (number := Decimal(text)).is_finite() else None
-        return date.fromisoformat(text) if kind is date else UUID(text)
+        return date.fromisoformat(text) if issubclass(kind, date) else UUID(text)
     return None
 
 
@@ -160,4 +160,9 @@ def _shape(annotation: Any, names: dict[str, Any], depth: int) -> _Shape:
         return _Shape(items=items)
     if origin in (dict, Mapping) and len(parts) == 2 and (values := inner(parts[1])).converts:
         return _Shape(values=values)
-    return _Shape(kinds=(annotation,) if annotation in (*TYPES, str) else ())
+    return _Shape(kinds=tuple(kind for kind in (*TYPES, str) if _is_same_class(annotation, kind)))
+
+
+def _is_same_class(annotation: Any, kind: type) -> bool:
+    """Compare classes without `is`: in tests, freezegun replaces `date` and `datetime` with classes that pass for them."""
+    return isinstance(annotation, type) and issubclass(annotation, kind) and issubclass(kind, annotation)
