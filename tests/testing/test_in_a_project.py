@@ -21,6 +21,10 @@ SEVERAL_DATABASES = """
     DATABASES["replica"] = {**DATABASES["default"], "TEST": {"MIRROR": "default"}}
     DATABASES["archive"] = {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}
 """
+WITH_TASKS = """
+    from shop.settings import *
+    TASKS = {"default": {"BACKEND": "fencewatch.tasks.Backend"}}
+"""
 SERIALIZED = """
     from django.test import TransactionTestCase
     from billing import tests
@@ -61,6 +65,21 @@ def test_in_parallel_beside_a_real_installation_that_stays_untouched(shop: Host)
 def test_on_sqlite_without_the_environment_file(shop: Host) -> None:
     said = shop.manage("test", "billing", "--settings", "shop.on_sqlite", FENCEWATCH_ENV_FILE="missing.env")
     assert said.count("on SQLite, tests cannot check row locks") == 1
+
+
+def test_with_fixtures_a_live_server_a_frozen_clock_and_tasks(shop: Host) -> None:
+    shutil.copy(SHOP / "surroundings.py", shop.folder / "billing")
+    shop.write("billing/fixtures/tenant.json", '[{"model": "billing.tenant", "pk": 1, "fields": {"name": "ada"}}]')
+    shop.write("shop/with_tasks.py", WITH_TASKS)
+    assert "Ran 10 tests" in shop.manage("test", "billing.surroundings", "--settings", "shop.with_tasks")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("settings", ["shop.settings", "shop.on_sqlite"])
+def test_without_the_app_an_enqueue_names_the_fix(shop: Host, settings: str) -> None:
+    shop.write("shop/no_app.py", f"from {settings} import *\nINSTALLED_APPS.remove('fencewatch')")
+    said = shop.manage("test", "billing.tests.AllDatabases.test_one", "--settings", "shop.no_app", status=1)
+    assert 'To test jobs, add "fencewatch" to INSTALLED_APPS.' in said
 
 
 @pytest.mark.long

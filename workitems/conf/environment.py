@@ -66,6 +66,11 @@ def flag(name: str, about: str = "", default: bool = False) -> bool:
     return value in {"1", "true", "yes", "on"}
 
 
+def optional_flag(name: str, about: str) -> bool | None:
+    """Parse the environment variable `name` as `flag` does. Return None if it is unset."""
+    return flag(name) if text(name, about) else None
+
+
 def number(name: str, about: str = "", default: int = 1, *, least: int = 1, most: int = 3600) -> int:
     """Parse the environment variable `name` as an integer from `least` to `most`, inclusive."""
     value = text(name, about, str(default))

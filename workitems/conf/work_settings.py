@@ -51,7 +51,10 @@ CARRY_EVERY_SECONDS = 3
 # Enqueues use a connection of the host project, with the project's own database role.
 DATABASE = environment.text("FENCEWATCH_DATABASE", "producers: database alias for enqueues", "default")
 TENANT = environment.text("FENCEWATCH_TENANT", "producers: path of a function or ContextVar with the current tenant")
-TEST_SCHEMA = environment.flag("FENCEWATCH_TEST_SCHEMA", "producers: 1 installs the real schema in a test database")
+TEST_SCHEMA = environment.optional_flag(
+    "FENCEWATCH_TEST_SCHEMA",
+    "producers: 1 gives tests the real schema, 0 a stand-in queue; unset, their imports decide",
+)
 SAME_DATABASE_ROLE = environment.text(
     "FENCEWATCH_SAME_DATABASE_ROLE",
     "workers: the database role of `same_database` jobs, `project` or `worker`; set-up writes `project`",

@@ -7,7 +7,15 @@ from django.db import connections
 from django.utils.module_loading import import_string
 
 from fencewatch.workitems.conf import options
+from fencewatch.workitems.db.imported_helpers import are_helpers_imported
+from fencewatch.workitems.db.statements import uncounted_cursor
 
+ALWAYS = 'FENCEWATCH = {"TEST_SCHEMA": False}'
+_HAS_SCHEMA = (
+    "SELECT EXISTS (SELECT FROM pg_proc p JOIN pg_namespace n ON n.oid = p.pronamespace"
+    " WHERE n.nspname = 'fencewatch' AND p.proname = 'tenant_of')"
+)
+_with_schema: set[str] = set()  # the names of the test databases in which the real schema was seen
 _configured: dict[str, str] = {}  # the name of each database in the settings, before a test runner replaced it
 
 
@@ -35,9 +43,32 @@ def in_test_database() -> bool:
     return name != _configured.get(options.DATABASE) or name == str(database["TEST"].get("NAME"))
 
 
+def is_renamed() -> bool:
+    """Return whether tests are running, in a database that has another name than the one in the settings."""
+    name = str(connections[options.DATABASE].settings_dict["NAME"])
+    return in_test_database() and name != _configured.get(options.DATABASE)
+
+
+def is_wanted() -> bool:
+    """Return whether the tests ask for the stand-in queue, by the option TEST_SCHEMA or else by importing a helper."""
+    return are_helpers_imported() if options.TEST_SCHEMA is None else not options.TEST_SCHEMA
+
+
+def has_schema() -> bool:
+    """Return whether the test database has Fencewatch's real schema."""
+    connection = connections[options.DATABASE]
+    name = str(connection.settings_dict["NAME"])
+    if connection.vendor == "postgresql" and name not in _with_schema:
+        with uncounted_cursor(options.DATABASE) as cursor:
+            cursor.execute(_HAS_SCHEMA)
+            if cursor.fetchone()[0]:
+                _with_schema.add(name)
+    return name in _with_schema
+
+
 def current() -> Any:
     """Return the stand-in queue (testing/queue.py) if it takes the enqueues of this process, and otherwise None."""
-    if not in_test_database() or options.TEST_SCHEMA:
+    if not in_test_database() or options.TEST_SCHEMA or (not is_wanted() and has_schema()):
         return None
     return import_string("fencewatch.workitems.testing.queue.queue")  # only tests pay for this import
 
@@ -52,3 +83,14 @@ def require_test_database() -> None:
         "Tests of jobs need Django's test database, and there is none. Use a TestCase or a TransactionTestCase under"
         " `manage.py test`, or the mark `django_db` of pytest-django."
     )
+
+
+def hint() -> str:
+    """Return advice for a test whose enqueue did not go to the stand-in queue and was refused, or "" outside tests."""
+    if not in_tests() or options.is_own_project():
+        return ""
+    try:
+        require_test_database()
+    except AssertionError as missing:
+        return str(missing)
+    return f"These tests use the real schema, which starts with the one tenant `test`. {ALWAYS} accepts every tenant."

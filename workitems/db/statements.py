@@ -58,6 +58,14 @@ def unpooled_cursor(alias: str) -> Iterator[Any]:
         yield cursor
 
 
+@contextmanager
+def uncounted_cursor(alias: str) -> Iterator[Any]:
+    """Open a cursor whose statements `assertNumQueries` does not count. It does not count an enqueue either."""
+    connection: Any = connections[alias]
+    with connection.cursor() as counted:
+        yield connection.make_cursor(counted.cursor)
+
+
 @cache
 def statements(path: Path) -> Mapping[str, str]:
     """Return the statements of an .sql file by name. Each begins at a `-- name:` line."""

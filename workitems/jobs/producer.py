@@ -190,7 +190,8 @@ class _Temporarily:
 def ask(statement: str, parameters: Sequence[Any], *, using: str) -> list[tuple[Any, ...]]:
     """Run a query with binary parameters, and translate known SQLSTATEs into Fencewatch's exceptions."""
     if connections[using].vendor != "postgresql":
-        raise NotSetUp(f"Outside tests, Fencewatch needs PostgreSQL, and the database {using} is of another kind.")
+        message = f"Outside tests, Fencewatch needs PostgreSQL, and the database {using} is of another kind."
+        raise NotSetUp(stand_in.hint() or message)
     try:
         with LivesElsewhere.if_told(), binary_cursor(using) as cursor:
             cursor.execute(statement, parameters)
@@ -199,7 +200,10 @@ def ask(statement: str, parameters: Sequence[Any], *, using: str) -> list[tuple[
         meant = _ERRORS.get(str(getattr(error.__cause__, "sqlstate", "")))
         if meant is None:
             raise
-        raise meant from (error if meant is NotSetUp else None)
+        refusal = meant()
+        if hint := stand_in.hint():
+            refusal.add_note(hint)
+        raise refusal from (error if meant is NotSetUp else None)
 
 
 def _of_caller() -> str | None:

@@ -7,6 +7,7 @@ from datetime import datetime
 from typing import Any
 
 from django.db import connections
+from django.utils import timezone
 
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.db import stand_in
@@ -17,6 +18,7 @@ from fencewatch.workitems.jobs.repeats import with_defaults
 from fencewatch.workitems.onboarding.project.host import job_modules
 from fencewatch.workitems.states import State
 from fencewatch.workitems.task_backend import catalogue, frameworks, payload
+from fencewatch.workitems.task_backend import options as task_options
 from fencewatch.workitems.testing.item import Item
 from fencewatch.workitems.testing.queue import queue
 
@@ -58,6 +60,11 @@ def enqueued_jobs(job: Any = None, /, **expected: Any) -> list[EnqueuedJob]:
         _refuse_unknown(definition, expected)
     names = None if job is None else names_of(job)
     found = [snapshot(item) for item in items() if names is None or item.job_type in names]
+    if not found and frameworks.of_task(job) and job.backend not in task_options.aliases():
+        raise AssertionError(
+            f"{job.module_path} uses the task backend {job.backend}, whose tasks these helpers cannot see. In the"
+            f" settings of the tests, make it {task_options.BACKEND}."
+        )
     return [one for one in found if _matches(one, expected)]
 
 
@@ -90,6 +97,11 @@ def items() -> list[Item]:
     stand_in.require_test_database()
     if options.TEST_SCHEMA:
         raise AssertionError("With the option TEST_SCHEMA, jobs go to the real tables. Turn it off for these helpers.")
+    if not stand_in.current():
+        raise AssertionError(
+            "This helper was imported after the test database had got the real schema. Import it at the top of the"
+            f" test's module, or set {stand_in.ALWAYS}."
+        )
     return queue.items()
 
 
@@ -162,6 +174,9 @@ def _arguments_of(item: Item) -> dict[str, Any]:
 def _matches(job: EnqueuedJob, expected: Mapping[str, Any]) -> bool:
     if expected.get("key") is not None and "key" not in job.arguments:  # a task's argument may have any name
         expected = {**expected, "key": str(expected["key"])}  # as `enqueue` does
+    at = expected.get("at")
+    if isinstance(at, datetime) and timezone.is_naive(at) and "at" not in job.arguments:  # `run_after` without USE_TZ
+        expected = {**expected, "at": timezone.make_aware(at, timezone.get_default_timezone())}
     has = {**{name: getattr(job, name) for name in _OF_ENQUEUE}, **job.arguments}
     return all(name in has and _as_sent(value) == has[name] for name, value in expected.items())
 

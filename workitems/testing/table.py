@@ -5,16 +5,14 @@ show in the project's migrations, dumps and permissions. It is created on first 
 """
 
 import json
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
-from functools import cache, wraps
+from collections.abc import Sequence
 from threading import Lock
 from typing import Any
 
 from django.db import connections
 
 from fencewatch.workitems.conf import options
-from fencewatch.workitems.db.statements import unpooled_cursor
+from fencewatch.workitems.db.statements import uncounted_cursor, unpooled_cursor
 
 type Key = tuple[str, str, str]  # the kind of record, its tenant and its name
 
@@ -60,27 +58,17 @@ def records(kind: str) -> list[Any]:
 def clear() -> None:
     """Delete all records, if the table exists."""
     if connections[options.DATABASE].vendor in _EXISTS:
-        with _cursor() as cursor:
+        with uncounted_cursor(options.DATABASE) as cursor:
             if _exists(cursor):
                 cursor.execute("DELETE FROM fencewatch_test_queue")
 
 
 def _run(statement: str, parameters: Sequence[Any]) -> list[Any]:
-    with _cursor() as cursor:
+    with uncounted_cursor(options.DATABASE) as cursor:
         if not _exists(cursor):
             _create(cursor)
-        operations: Any = type(cursor.db.ops)
-        _clear_with_flush(operations)
         cursor.execute(statement, parameters)
         return list(cursor.fetchall())
-
-
-@contextmanager
-def _cursor() -> Iterator[Any]:
-    """Yield a cursor whose statements `assertNumQueries` does not count. It does not count a real enqueue either."""
-    connection: Any = connections[options.DATABASE]
-    with connection.cursor() as counted:
-        yield connection.make_cursor(counted.cursor)
 
 
 def _exists(cursor: Any) -> bool:
@@ -97,17 +85,3 @@ def _create(cursor: Any) -> None:
     # Outside the test's transaction, for which other threads that enqueue would have to wait.
     with _creating, unpooled_cursor(options.DATABASE) as apart:
         apart.execute(_CREATE)
-
-
-@cache
-def _clear_with_flush(operations: Any) -> None:
-    """Make Django's flush empty this table too. With `available_apps` or `serialized_rollback` it sends no signal."""
-    flush = operations.execute_sql_flush
-
-    @wraps(flush)
-    def flush_and_clear(self: Any, statements: Sequence[str]) -> None:
-        flush(self, statements)
-        if self.connection.alias == options.DATABASE:
-            clear()
-
-    operations.execute_sql_flush = flush_and_clear

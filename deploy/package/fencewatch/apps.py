@@ -1,6 +1,7 @@
 """The Django app `fencewatch`, for a host project's INSTALLED_APPS. It has no models of its own."""
 
 from django.apps import AppConfig
+from django.db.backends.signals import connection_created
 from django.db.models.signals import post_migrate
 
 
@@ -12,8 +13,9 @@ class FencewatchConfig(AppConfig):
 
     def ready(self) -> None:
         from fencewatch.workitems.db import stand_in
-        from fencewatch.workitems.onboarding.project import checks  # noqa: F401
-        from fencewatch.workitems.onboarding.project.upgrade import after_migrate
+        from fencewatch.workitems.onboarding.project import between_tests, checks, upgrade  # noqa: F401
 
         stand_in.allow()
-        post_migrate.connect(after_migrate, sender=self)
+        post_migrate.connect(upgrade.after_migrate, sender=self)
+        post_migrate.connect(between_tests.after_migrate, sender=self)
+        connection_created.connect(between_tests.after_connect)

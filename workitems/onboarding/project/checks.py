@@ -1,6 +1,6 @@
 """Django system checks for a project that has `fencewatch` in INSTALLED_APPS."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from difflib import get_close_matches
 from functools import partial
 from importlib.util import find_spec
@@ -18,6 +18,7 @@ from fencewatch.workitems.db import stand_in
 from fencewatch.workitems.errors import BadJobType, NotSetUp, TenantNeeded, UnknownTenant
 from fencewatch.workitems.jobs import producer, registry
 from fencewatch.workitems.jobs.api_checks import gaps, unproven_look_ups
+from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.jobs.names import reused_names
 from fencewatch.workitems.jobs.orphans import orphans
 from fencewatch.workitems.onboarding.project.host import job_modules
@@ -27,10 +28,14 @@ from fencewatch.workitems.onboarding.project.host import job_modules
 def check_jobs(**ignored: Any) -> list[CheckMessage]:
     """Django system check: report job types that fail to import, are inconsistent, or have incomplete declarations."""
     try:
-        jobs = registry.load(filter(_is_ours, job_modules()) if stand_in.in_tests() else job_modules())
+        jobs = _jobs()
     except (BadJobType, ImproperlyConfigured) as error:
         return [Error(str(error), id="fencewatch.E003")]
     return [gap for job in jobs.values() for gap in gaps(job)]
+
+
+def _jobs() -> Mapping[str, JobType]:
+    return registry.load(filter(_is_ours, job_modules()) if stand_in.in_tests() else job_modules())
 
 
 def _is_ours(module: str) -> bool:
@@ -88,7 +93,7 @@ def check_names(*, databases: Sequence[str] | None = None, **ignored: Any) -> li
     if options.DATABASE not in (databases or ()) or stand_in.current():
         return []
     try:
-        jobs = list(registry.load(job_modules()).values())
+        jobs = list(_jobs().values())
         faults = list(reused_names(jobs, partial(producer.ask, using=options.DATABASE)))
     except (BadJobType, ImproperlyConfigured, NotSetUp):  # the checks above report these
         return []
@@ -101,7 +106,7 @@ def check_look_ups(*, databases: Sequence[str] | None = None, **ignored: Any) ->
     if options.DATABASE not in (databases or ()) or stand_in.current():
         return []
     try:
-        return [*unproven_look_ups(registry.load(job_modules()).values(), using=options.DATABASE)]
+        return [*unproven_look_ups(_jobs().values(), using=options.DATABASE)]
     except (BadJobType, ImproperlyConfigured, NotSetUp):  # the checks above report these
         return []
 
@@ -114,6 +119,6 @@ def check_orphans(*, databases: Sequence[str] | None = None, **ignored: Any) -> 
     if connections[options.DATABASE].vendor != "postgresql":
         return []
     try:
-        return [orphan.warning for orphan in orphans(registry.load(job_modules()), using=options.DATABASE)]
+        return [orphan.warning for orphan in orphans(_jobs(), using=options.DATABASE)]
     except (BadJobType, ImproperlyConfigured, NotSetUp):  # the checks above report these
         return []

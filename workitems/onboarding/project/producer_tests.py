@@ -77,7 +77,7 @@ class ProducerTests:
     def test_tenants_with_the_same_ids_do_not_meet(self) -> None:
         """Check that the same business id in two tenants creates two operations."""
         self._takes("tenant")
-        if OTHER_TEST_TENANT in self.tenants and options.TEST_SCHEMA:
+        if OTHER_TEST_TENANT in self.tenants and stand_in.in_test_database() and not stand_in.current():
             run_here("tenant", "add", OTHER_TEST_TENANT)  # it may be there already
         for tenant in self.tenants:
             assert {sent.answer for sent in self._sent(intent=1, tenant=tenant)} == {Answer.ENQUEUED}, (
