@@ -345,7 +345,8 @@ def test_the_role_of_another_project_can_enqueue_and_settle_and_nothing_else(
                 "job_types_without_code",
                 "unproven_look_ups",
             }
-            | {"names_of", "settle_job", "submit_calls", "lock_claims", "complete_claims", "task_result"},
+            | {"names_of", "settle_job", "submit_calls", "lock_claims", "complete_claims", "task_result"}
+            | {"enqueue", "enqueue_many", "take_in", "put_payload", "get_payload"},
             [],
         )
     finally:

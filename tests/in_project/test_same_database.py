@@ -155,6 +155,39 @@ def long_form(work):
     return "done"
 
 
+@job(same_database=True, owner="billing", max_attempts=1)
+def low_level(work, fails):
+    import fencewatch
+    from fencewatch.workitems.errors import BadItem, UnknownTenant
+    from fencewatch.workitems.jobs.backfill import NewWork, backfill
+    from fencewatch.workitems.jobs.stores import payload_store, store
+    from fencewatch.workitems.jobs.targets.same_database import cursors_of_project, fenced_transaction
+    from fencewatch.workitems.jobs.tasks import wake_on_commit
+
+    body, payloads, name = b'{"version":1}', payload_store(work.using), "billing.follow_up"
+    where = {"tenant_id": "south", "payload_ref": work.key}
+    absent = [payloads.exists(**where), payloads.get(**where)]
+    item = {**where, "payload_hash": store(**where, body=body), "job_type": name}
+    refused = []
+    for wrong in ({}, {"body": b"{}"}, {"tenant_id": "nobody"}):
+        try:
+            payloads.put(**{**where, "body": body, **wrong})
+        except (BadItem, UnknownTenant) as error:
+            refused.append(type(error).__name__)
+    with fenced_transaction([work]) as held, cursors_of_project(work.using):
+        answers = [fencewatch.enqueue(**item, operation_id=f"{work.key} 1").outcome for _ in held * 2]
+    answers += [fencewatch.enqueue_many([fencewatch.NewItem(**item, operation_id=f"{work.key} 2")])[0].outcome]
+    answers += [backfill([NewWork(tenant_id="south", operation_id=f"{work.key} 3", job_type=name, body=body)]).enqueued]
+    by_sql = f"'south', '{work.key} 4', sha256('{body.decode()}'), '{work.key}', '{name}'"
+    answers += [ask(f"SELECT outcome FROM fencewatch.enqueue({by_sql})", "worker")]
+    wake_on_commit()
+    own = payloads.get(tenant_id=work.tenant_id, payload_ref=work.claim.payload_ref) == work.claim.payload
+    present = [payloads.exists(**where), payloads.get(**where) == body, own]
+    record(work.key, found=[absent, refused, answers, present, work.references, fencewatch.database_of("south")])
+    if fails:
+        raise Terminal("refused")
+
+
 def in_own_transaction(key):
     with transaction.atomic():
         later(key)
@@ -322,3 +355,17 @@ def test_hooks_of_every_kind_of_job_enqueue_for_its_tenant(shop: Host, job: str,
     assert shop.final_states(job) == {"succeeded": 1}
     shop.wait(lambda: shop.records(key), "the hook's job ran")
     assert shop.records(key) == [{"tenant": "south"}]
+
+
+@pytest.mark.parametrize("fails", [False, True])
+def test_the_low_level_api_works_in_the_transaction_of_the_job(shop: Host, fails: bool) -> None:
+    key = f"low level {fails}"
+    submit(shop, "low_level", key, tenant="north", fails=fails)
+    shop.final_states()
+
+    answers = ["enqueued", "replay", "enqueued", 1, "enqueued"]
+    found = [[False, None], ["BadItem", "UnknownTenant"], answers, [True] * 3, [], "default"]
+    assert shop.records(key) == [{"found": found}], shop.log
+    states = [state for operation, (state, _) in shop.items("follow_up").items() if operation.startswith(key)]
+    assert states == ([] if fails else ["succeeded"] * 4)
+    assert shop.sql("SELECT count(*) FROM fencewatch.payload WHERE payload_ref = %s", key) == [(0 if fails else 1,)]

@@ -126,3 +126,19 @@ def test_a_completion_needs_a_code(tenants: tuple[str, str], project: Any, code:
 
     with pytest.raises(psycopg.Error, match="outcome code"):
         complete(project, claim, lock(project, claim), code)
+
+
+@pytest.mark.parametrize(
+    ("call", "result"), [(f"get_payload({CLAIM}, %s, 'new', 9)", None), (f"put_payload({CLAIM}, %s, 'new', 'a')", True)]
+)
+def test_only_a_running_job_reaches_payloads(tenants: tuple[str, str], project: Any, call: str, result: Any) -> None:
+    claim = claimed(tenants[0])
+
+    def ask(worker: str | None) -> Any:
+        keys = [claim.tenant_id, claim.operation_id, claim.fence, worker, None, claim.tenant_id]
+        return project.execute(f"SELECT fencewatch.{call}", keys).fetchone()[0]
+
+    for wrong in ("second", None):
+        with pytest.raises(psycopg.errors.InsufficientPrivilege, match="only a running job"):
+            ask(wrong)
+    assert ask(claim.worker) is result

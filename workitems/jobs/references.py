@@ -10,6 +10,7 @@ from fencewatch.workitems import protocol
 from fencewatch.workitems.errors import FencewatchError, OwnershipLost
 from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.protocol import Claim, Verb, Write
+from fencewatch.workitems.protocol.locks import project_lock_on
 from fencewatch.workitems.states import Target
 
 log = logging.getLogger(__name__)
@@ -30,6 +31,8 @@ class References:
 
     def read(self, *, using: str) -> tuple[str, ...]:
         """Return the provider's ids for the item's effects, from all its claims, newest first."""
+        if project_lock_on(using):  # target A has no provider, and the project's role may not read references
+            return ()
         found = protocol.references(self._claim, using=using)
         self.known.update(found)
         return found

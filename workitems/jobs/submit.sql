@@ -198,3 +198,8 @@ GRANT EXECUTE ON FUNCTION fencewatch.takes_work(text), fencewatch.holds_payload(
 GRANT EXECUTE ON FUNCTION fencewatch.tenant_of(text), fencewatch.submit_calls,
     fencewatch.submit(text, text[], bytea[], text[], timestamptz[], bytea[], text)
     TO fencewatch_producer, fencewatch_worker;
+-- For same-database handlers that call the low-level API under the project's role.
+GRANT EXECUTE ON FUNCTION fencewatch.enqueue(text, text, bytea, text, text, timestamptz, text),
+    fencewatch.enqueue_many(text[], text[], bytea[], text[], text[], timestamptz[], text[], text[], boolean, text[]),
+    fencewatch.take_in(text[], text[], bytea[], text[], text[], timestamptz[], bytea[], text[], text[], text[])
+    TO fencewatch_producer;

@@ -4,7 +4,7 @@
 connection of the host project.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from typing import Any
 
@@ -26,7 +26,16 @@ SELECT fencewatch.lock_claims({_CLAIMS}), pg_backend_pid(), current_setting('rol
        set_config('idle_in_transaction_session_timeout', %(silence)s, true)
 """
 _COMPLETE = f"SELECT fencewatch.complete_claims({_CLAIMS}, %(code)s)"
+_PUT = f"SELECT fencewatch.put_payload({_CLAIMS}, %(tenant_id)b::text, %(payload_ref)b::text, %(body)b::bytea)"
+_GET = f"SELECT fencewatch.get_payload({_CLAIMS}, %(tenant_id)b::text, %(payload_ref)b::text, %(limit)s::int)"
 _SET_ROLE = "SELECT pg_catalog.current_setting('role'), pg_catalog.set_config('role', %(role)s, true)"
+
+_open: dict[object, "ProjectLock"] = {}  # by Django's connection
+
+
+def project_lock_on(using: str) -> "ProjectLock | None":
+    """Return the lock of the job whose transaction the alias `using` has joined, if it has the project's role."""
+    return _open.get(connections[using])
 
 
 class WorkerLock:
@@ -65,7 +74,12 @@ class ProjectLock(WorkerLock):
         with self._begin():
             if not any(self._places.values()):
                 raise OwnershipLost
-            yield [self._places[claim] is not None for claim in self.claims]
+            connection = connections[self.using]
+            _open[connection] = self
+            try:
+                yield [self._places[claim] is not None for claim in self.claims]
+            finally:
+                del _open[connection]
 
     def _begin(self) -> ExitStack:
         connection, tries = connections[self.using], 0
@@ -104,6 +118,19 @@ class ProjectLock(WorkerLock):
             raise OwnershipLost
         if of_handler != self._role:  # deferred triggers and on_commit hooks are yet to run
             self._ask(_SET_ROLE, role=of_handler)
+
+    def put_payload(self, parameters: Mapping[str, Any]) -> Any:
+        """Store a `body` under `tenant_id` and `payload_ref`. Return whether these bytes are there, or None if none are."""
+        return self._ask(_PUT, **self._keys(self.held[:1]), **parameters)[0]
+
+    def get_payload(self, parameters: Mapping[str, Any]) -> Any:
+        """Return the first `limit` bytes of the payload under `tenant_id` and `payload_ref`, or None."""
+        return self._ask(_GET, **self._keys(self.held[:1]), **parameters)[0]
+
+    @property
+    def held(self) -> list[Claim]:
+        """Return the claims whose items are locked."""
+        return [claim for claim, place in self._places.items() if place]
 
     def _keys(self, claims: Sequence[Claim]) -> dict[str, list[Any]]:
         return {**keys_of(claims), "places": [self._places.get(claim) for claim in claims]}

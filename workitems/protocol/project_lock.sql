@@ -2,7 +2,7 @@
 -- That role has no privileges on the work table and cannot read a claim. The caller must know all of it: tenant,
 -- operation, fence and lease owner. The conditions are those of `lock` and `finish` in protocol.sql.
 --
--- Both functions can reach a row by its ctid. Under SERIALIZABLE, reading the primary key would take a predicate lock
+-- The lock and the completion can reach a row by its ctid. Under SERIALIZABLE, reading the primary key would take a predicate lock
 -- on an index page that neighbouring items share, and unrelated jobs would abort each other. The triggers inherit
 -- enable_seqscan = off, whose cost penalty would turn on JIT before PostgreSQL 18.
 
@@ -74,4 +74,42 @@ BEGIN
     RETURN completed;
 END $$;
 
-GRANT EXECUTE ON FUNCTION fencewatch.lock_claims, fencewatch.complete_claims TO fencewatch_producer;
+-- Raise an error unless the caller knows the whole claim of the first item. The arguments are those of lock_claims.
+CREATE OR REPLACE FUNCTION fencewatch.require_claim(
+    tenants text[], operations text[], fences bigint[], owners text[], places text[]) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF (fencewatch.lock_claims(tenants, operations, fences, owners, places))[1] IS NULL THEN
+        RAISE EXCEPTION 'only a running job may use the payload store' USING ERRCODE = 'insufficient_privilege';
+    END IF;
+END $$;
+
+-- Store a payload for a running job, and return whether the reference holds these bytes. Null: it holds none.
+CREATE OR REPLACE FUNCTION fencewatch.put_payload(
+    tenants text[], operations text[], fences bigint[], owners text[], places text[],
+    of_tenant text, of_ref text, new_body bytea) RETURNS boolean
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    PERFORM fencewatch.require_claim(tenants, operations, fences, owners, places);
+    INSERT INTO fencewatch.payload (tenant_id, payload_ref, body)
+    SELECT of_tenant, of_ref, new_body WHERE fencewatch.worker_may(of_tenant) AND fencewatch.takes_work(of_tenant)
+    ON CONFLICT (tenant_id, payload_ref) DO NOTHING;
+    IF FOUND THEN
+        RETURN true;
+    END IF;
+    RETURN fencewatch.holds_payload(of_tenant, of_ref, new_body);
+END $$;
+
+-- Return the first `bytes` of a payload to a running job, or null if there is none.
+CREATE OR REPLACE FUNCTION fencewatch.get_payload(
+    tenants text[], operations text[], fences bigint[], owners text[], places text[],
+    of_tenant text, of_ref text, bytes int) RETURNS bytea
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    PERFORM fencewatch.require_claim(tenants, operations, fences, owners, places);
+    RETURN (SELECT substring(p.body FROM 1 FOR bytes) FROM fencewatch.payload p
+             WHERE p.tenant_id = of_tenant AND p.payload_ref = of_ref AND fencewatch.worker_may(of_tenant));
+END $$;
+
+GRANT EXECUTE ON FUNCTION fencewatch.lock_claims, fencewatch.complete_claims, fencewatch.put_payload,
+    fencewatch.get_payload TO fencewatch_producer;

@@ -9,6 +9,7 @@ from fencewatch.workitems.errors import BadItem, FencewatchError, LivesElsewhere
 from fencewatch.workitems.identifiers import check_reference, check_tenant_id
 from fencewatch.workitems.jobs.payloads import LIMIT_BYTES
 from fencewatch.workitems.jobs.sql import SQL
+from fencewatch.workitems.protocol.locks import project_lock_on
 
 REPLACEMENT = "replacement/"
 """The reference prefix of payloads that operators replace. PostgreSQL stores them, in one commit with the new item."""
@@ -49,8 +50,11 @@ class PostgresPayloads:
         parameters = {"tenant_id": tenant_id, "payload_ref": payload_ref, "body": body}
         for _ in range(2):  # retention may delete the row between the two statements; the second round stores it
             with LivesElsewhere.if_told():
-                is_stored = fetch_value(SQL["put_payload"], parameters, using=self.using)
-                is_same = is_stored or fetch_value(SQL["payload_is"], parameters, using=self.using)
+                if lock := project_lock_on(self.using):
+                    is_same = lock.put_payload(parameters)
+                else:
+                    is_stored = fetch_value(SQL["put_payload"], parameters, using=self.using)
+                    is_same = is_stored or fetch_value(SQL["payload_is"], parameters, using=self.using)
             if is_same:
                 return digest
             if is_same is not None:
@@ -60,12 +64,15 @@ class PostgresPayloads:
     def get(self, *, tenant_id: str, payload_ref: str) -> bytes | None:
         """Return a payload's bytes from the table, or None. Raise django.db.Error if the database is unreachable."""
         parameters = {"tenant_id": tenant_id, "payload_ref": payload_ref, "limit": LIMIT_BYTES + 1}
-        body = fetch_value(SQL["get_payload"], parameters, using=self.using)
+        lock = project_lock_on(self.using)
+        body = lock.get_payload(parameters) if lock else fetch_value(SQL["get_payload"], parameters, using=self.using)
         return None if body is None else bytes(body)
 
     def exists(self, *, tenant_id: str, payload_ref: str) -> bool:
         """Return whether the table has the payload. See PayloadStore."""
         parameters = {"tenant_id": tenant_id, "payload_ref": payload_ref}
+        if lock := project_lock_on(self.using):
+            return lock.get_payload({**parameters, "limit": 0}) is not None
         return bool(fetch_value(SQL["payload_exists"], parameters, using=self.using))
 
 

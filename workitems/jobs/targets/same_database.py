@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from typing import Any, NoReturn
 
-from django.db import DatabaseError, OperationalError, ProgrammingError, connections
+from django.db import DatabaseError, OperationalError, ProgrammingError, connections, transaction
 from django.db.backends.postgresql.base import Cursor
 from psycopg.errors import ActiveSqlTransaction, InsufficientPrivilege
 from psycopg.pq import TransactionStatus
@@ -24,7 +24,7 @@ from fencewatch.workitems.jobs.routes import shard_of
 from fencewatch.workitems.jobs.sessions import Session, wrapped
 from fencewatch.workitems.jobs.watchdog import GRACE_SECONDS
 from fencewatch.workitems.jobs.work import BadHandler, Work
-from fencewatch.workitems.protocol.locks import ProjectLock, WorkerLock
+from fencewatch.workitems.protocol.locks import ProjectLock, WorkerLock, project_lock_on
 
 __all__ = ["cursors_of_project", "fenced_transaction"]
 
@@ -61,6 +61,10 @@ def fenced_transaction(works: Sequence[Work]) -> Iterator[list[Work]]:
 
     See docs/start/concepts.md, "Target types".
     """
+    if lock := project_lock_on(works[0].using):  # a handler calls this inside the worker's own
+        with transaction.atomic(using=lock.using):
+            yield [work for work in works if work.claim in lock.held]
+        return
     with _transaction(works, _lock(works, using=works[0].using)) as held:
         yield held
 
