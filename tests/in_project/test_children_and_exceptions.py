@@ -47,7 +47,12 @@ async def awaited_child():
     return await (await asyncio.create_subprocess_exec("sh", "-c", "exit 5")).wait()
 
 
+of_thread = threading.local()
+
+
 def children(work):
+    record("left over", found=vars(of_thread))
+    of_thread.tenant = "north"
     record(
         work.key,
         status=subprocess.run(["sh", "-c", "exit 3"]).returncode,
@@ -236,26 +241,50 @@ def test_children_of_jobs_behave_as_in_any_program(host: Host) -> None:
     assert host.sql("SELECT name FROM public.tenant") == [("fenced",)]
 
 
-def test_the_takeover_process_treats_jobs_in_the_same_way(host: Host) -> None:
-    host.write_jobs(CHILDREN)
+def take_over(host: Host, *names: str) -> str:
+    """Enqueue these jobs, let a worker die with their claims, and run the takeover process."""
     host.fencewatch("sync_job_types")
-    host.as_view("[one.enqueue(key=one.__name__) for one in (exits, plain, fenced, awaited)]")
-    claim = """
+    host.as_view(f"[globals()[name].enqueue(key=name) for name in {names}]")
+    claim = f"""
 from fencewatch.workitems.onboarding.project import environment_file, host
 environment_file.load(process="worker"), host.join("shop.settings")
 from fencewatch.workitems import protocol
-for name in ("exits", "plain", "fenced", "awaited"):
-    assert protocol.claim(job_type=f"billing.{name}", worker="died/1/aaaa")
+for name in {names}:
+    assert protocol.claim(job_type="billing." + name, worker="died/1/aaaa")
 """
     host.run("-c", claim)
     with psycopg.connect(host.url(), autocommit=True, options="-c search_path=fencewatch") as superuser:
         let_leases_run_out(superuser)
+    return host.fencewatch("worker", "--overdue")
 
-    host.fencewatch("worker", "--overdue")
+
+def test_the_takeover_process_treats_jobs_in_the_same_way(host: Host) -> None:
+    host.write_jobs(CHILDREN)
+
+    take_over(host, "exits", "plain", "fenced", "awaited")
 
     assert host.states("exits") == {"queued": 1}
     assert host.states() == {"succeeded": 3, "queued": 1}
     assert host.records("plain") == host.records("fenced") == [AS_IN_ANY_PROGRAM]
+    assert host.records("left over") == [{"found": {}}] * 2
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("kind", "state"), [("same_database", "claimed"), ("harmless", "queued")])
+def test_the_takeover_process_runs_nothing_beside_a_job_that_hangs(host: Host, kind: str, state: str) -> None:
+    host.write_jobs(f"""
+        @job({kind}=True, owner="billing", lease=5, backoff=3600)
+        def hangs(work):
+            time.sleep(3600)
+
+        @job(harmless=True, owner="billing")
+        def later(work):
+            record("ran")
+    """)
+
+    assert "in hangs" in take_over(host, "hangs", "later")
+
+    assert (host.states("hangs"), host.records("ran")) == ({state: 1}, [])
 
 
 @pytest.mark.long

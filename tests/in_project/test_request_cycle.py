@@ -30,7 +30,7 @@ from django.utils import timezone, translation
 from fencewatch import SideEffect, Target, happened, job_type
 
 current, shared, of_thread = contextvars.ContextVar("tenant", default=None), Local(), threading.local()
-request_finished.connect(lambda **_: vars(of_thread).clear(), weak=False)
+request_finished.connect(lambda **_: getattr(of_thread, "at_end", int)(), weak=False)
 post_save.connect(lambda instance, **_: record("saved", name=instance.name), sender=Tenant, weak=False)
 
 
@@ -53,12 +53,13 @@ def look_and_litter():
 
     seen = {
         "variables": [current.get(), getattr(shared, "tenant", None), getattr(of_thread, "tenant", None)],
+        "on_connection": getattr(connection, "tenant", None),
         "locale": [translation.get_language(), timezone.get_current_timezone_name(), decimal.getcontext().prec],
         "urls": [get_urlconf(), reverse(refund, args=[7])],
         "queries": sum("'litter'" in query["sql"] for query in connections["kept"].queries),
     }
     current.set("north")
-    shared.tenant = of_thread.tenant = "north"
+    shared.tenant = of_thread.tenant = connection.tenant = "north"
     translation.activate("de"), timezone.activate("Asia/Tokyo"), set_urlconf("billing.nowhere")
     decimal.getcontext().prec = 3
     ask("SELECT 'litter'", "kept")
@@ -178,6 +179,7 @@ async def leaves_a_task(work):
 KINDS = ["plain", "awaited", "own_loop", "there_and_back", "fenced", "long_form", "reconciler"]
 CLEAN = {
     "variables": [None, None, None],
+    "on_connection": None,
     "locale": ["en-us", "Europe/Berlin", 28],
     "urls": [None, "/shop/invoices/7/refund"],
     "queries": 0,
@@ -187,7 +189,7 @@ _keys = itertools.count()
 
 @pytest.fixture(scope="module")
 def shop(shared_host: Host) -> Iterator[Host]:
-    """One worker with one slot, so that the jobs of a kind follow each other in the same thread."""
+    """One worker with one slot, so that the jobs of a kind follow each other on the same connections."""
     shared_host.append("shop/settings.py", SETTINGS)
     shared_host.write_jobs(JOBS)
     for tenant in ("north", "south"):
@@ -220,6 +222,16 @@ def test_a_job_sees_nothing_of_the_one_before(shop: Host, kind: str) -> None:
     assert [run(shop, kind, "look_and_litter()", tenant=tenant) for tenant in ("north", "south")] == [CLEAN, CLEAN]
 
 
+def test_a_call_in_the_event_loops_threads_sees_nothing_of_the_one_before(shop: Host) -> None:
+    assert [run(shop, "in_thread", "look_and_litter()")["variables"] for _ in range(3)] == [CLEAN["variables"]] * 3
+
+
+@pytest.mark.parametrize("kind", ["plain", "awaited", "fenced", "reconciler"])
+def test_request_finished_is_sent_in_the_thread_of_the_job(shop: Host, kind: str) -> None:
+    run(shop, kind, f"setattr(of_thread, 'at_end', lambda: record('{kind} finished'))")
+    assert shop.records(f"{kind} finished") == [{}]
+
+
 @pytest.mark.parametrize("kind", KINDS)
 def test_a_job_enqueues_for_its_own_tenant(shop: Host, kind: str) -> None:
     before = len(shop.records("followed"))
@@ -239,6 +251,7 @@ def test_a_task_outlives_its_job_with_the_tenant_and_the_orm(shop: Host) -> None
 
 def test_connections_live_as_long_as_the_settings_say(shop: Host) -> None:
     code = "[backend('default'), backend('kept'), backend('pooled'), id(caches['default'])]"
+    run(shop, "fenced", "1")  # its connection stays open, but only for jobs of its kind
     first, second = run(shop, "plain", code), run(shop, "plain", code)
     assert [one == other for one, other in zip(first, second, strict=True)] == [False, True, True, True]
     assert run(shop, "plain", "ask('SHOW statement_timeout', 'kept')") == "77s"

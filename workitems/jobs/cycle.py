@@ -5,9 +5,10 @@ context variables start from their defaults. This module does the rest. See docs
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterator
+import time
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
-from threading import local
+from threading import get_ident, local
 from typing import Any
 
 from asgiref.sync import sync_to_async
@@ -18,7 +19,7 @@ from django.urls import set_script_prefix
 
 from fencewatch.workitems.db import stand_in
 from fencewatch.workitems.errors import BadHandler
-from fencewatch.workitems.jobs import children, job_connections
+from fencewatch.workitems.jobs import children, fresh_thread, job_connections
 from fencewatch.workitems.jobs.job_thread import JobThread
 from fencewatch.workitems.jobs.producer import tenant_is
 from fencewatch.workitems.jobs.raised import ordinary
@@ -26,25 +27,52 @@ from fencewatch.workitems.jobs.work import Work
 from fencewatch.workitems.states import Target
 
 _LEFT_OPEN = "the job returned with an open transaction on the database {}, so its writes there were rolled back."
-_of_thread = local()
+_of_thread = fresh_thread.inherited(local())
+_is_worker = False
+running: dict[int, tuple[Sequence[Work], int]] = {}
+"""The items and the CPU clock of each fresh thread, by its id. Empty on systems without such clocks."""
 
 
 def prepare_process() -> None:
     """Make the settings that hold for all jobs of this process. Call this when a worker starts."""
+    global _is_worker
+    _is_worker = True
     job_connections.check_before_use()
     children.reset_signals_at_fork()
 
 
-def run[T](function: Callable[[Work], T], work: Work) -> T:
+def run[T](function: Callable[[Work], T], work: Work, *, only_waits: bool = False) -> T:
     """Call a synchronous handler or reconciler, as a WSGI server calls a view.
+
+    `only_waits` says that the function leaves the job's code to the event loop.
 
     Raises: what the function raises; BadHandler if it returned with writes that it had not committed.
     """
-    with around(work) as rolled_back:
-        returned = children.call(function, work)
-    if rolled_back:
-        raise BadHandler(_LEFT_OPEN.format(rolled_back[0]))
-    return returned
+
+    def call() -> T:
+        with around(work) as rolled_back:
+            returned = children.call(function, work)
+        if rolled_back:
+            raise BadHandler(_LEFT_OPEN.format(rolled_back[0]))
+        return returned
+
+    return call() if only_waits else apart(call, (work,))
+
+
+def apart[T](call: Callable[[], T], works: Sequence[Work]) -> T:
+    """Call the job code of `works` in a fresh thread. Outside a worker, as in `run_one`, call it in this one."""
+    if not (_is_worker or works[0].slot):
+        return call()
+
+    def noted() -> T:
+        if hasattr(time, "pthread_getcpuclockid"):
+            running[get_ident()] = works, time.pthread_getcpuclockid(get_ident())
+        try:
+            return call()
+        finally:
+            running.pop(get_ident(), None)
+
+    return fresh_thread.call(noted)
 
 
 @contextmanager

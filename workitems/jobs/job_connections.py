@@ -2,10 +2,10 @@
 
 import re
 import select
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import cache
-from threading import local
+from threading import get_ident, local
 from typing import Any
 
 import psycopg
@@ -67,6 +67,24 @@ def used() -> list[BaseDatabaseWrapper]:
     return _thread.used
 
 
+def worth_keeping() -> list[BaseDatabaseWrapper]:
+    """Return this thread's connection objects, but not the project's closed ones, on which a job may have left values."""
+    made = connections.all(initialized_only=True)
+    return [one for one in made if one.connection is not None or NAME_KEY in one.settings_dict]
+
+
+def adopt(given: Sequence[BaseDatabaseWrapper], *, instead_of: Sequence[BaseDatabaseWrapper] = ()) -> None:
+    """Make another thread's connections this thread's. The other thread must not use them meanwhile."""
+    for connection in instead_of:
+        if connection not in given:
+            del connections[connection.alias]
+    for connection in given:
+        connection._thread_ident = get_ident()  # type: ignore[attr-defined]
+        if connection not in instead_of:
+            connections[connection.alias] = connection
+    _thread.used = list(given)
+
+
 def close_if_ended(connection: BaseDatabaseWrapper) -> None:
     """Close an idle connection if its server has ended the session. A sound connection costs no round trip."""
     if connection.connection is not None and not _is_quiet(connection) and not connection.is_usable():
@@ -83,6 +101,8 @@ def renew(*, is_fenced: bool = False) -> None:
             connection.queries_log.clear()
         if connection.connection is None:
             continue
+        if not is_fenced and connection.settings_dict["CONN_MAX_AGE"] == 0 and NAME_KEY not in connection.settings_dict:
+            connection.close_at = 0  # it was kept for jobs of target A, which reset their session
         with suppress(Error):
             connection.close_if_unusable_or_obsolete()
         _watch(connection)
@@ -121,12 +141,14 @@ def _status(connection: BaseDatabaseWrapper) -> TransactionStatus | None:
 
 
 def _is_quiet(connection: BaseDatabaseWrapper) -> bool:
-    """Return whether an idle PostgreSQL connection has nothing to read. A server that ends a session says so."""
-    if _status(connection) != TransactionStatus.IDLE:
-        return False
+    return _status(connection) == TransactionStatus.IDLE and not has_input(connection.connection)
+
+
+def has_input(session: psycopg.Connection[Any]) -> bool:
+    """Return whether an idle PostgreSQL session has something to read. A server that ends a session says so."""
     poll = select.poll()
-    poll.register(connection.connection, select.POLLIN)
-    return not poll.poll(0)
+    poll.register(session, select.POLLIN)
+    return bool(poll.poll(0))
 
 
 def _has_written(connection: BaseDatabaseWrapper) -> bool:
@@ -139,11 +161,16 @@ def _has_written(connection: BaseDatabaseWrapper) -> bool:
     return True
 
 
-def _discard(connection: BaseDatabaseWrapper) -> None:
+def end_session(connection: BaseDatabaseWrapper) -> None:
+    """Close a connection for good, even if it belongs to a pool. Raise no database error."""
     if _status(connection) is not None:
         connection.connection.close()  # otherwise Django's pool would hand the session on
     with suppress(Error):
         connection.close()
+
+
+def _discard(connection: BaseDatabaseWrapper) -> None:
+    end_session(connection)
     del connections[connection.alias]  # Django's object has state too, such as its open atomic blocks
     _thread.used = None
 

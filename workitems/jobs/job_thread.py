@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 from concurrent.futures import Executor, Future, ThreadPoolExecutor
+from contextvars import Context
 from functools import partial
 from queue import SimpleQueue
 from threading import Thread
@@ -9,7 +10,7 @@ from typing import Any, Self
 
 from asgiref.sync import SyncToAsync, ThreadSensitiveContext
 
-from fencewatch.workitems.jobs import job_connections
+from fencewatch.workitems.jobs import fresh_thread, job_connections, open_files
 from fencewatch.workitems.jobs.raised import ordinary
 
 type Inbox = SimpleQueue[tuple[Future[Any], Callable[[], Any]] | None]
@@ -62,7 +63,7 @@ class JobThread(Executor):
 
 
 class SharedThreads(ThreadPoolExecutor):
-    """The default executor of the handlers' event loop. Its threads serve all jobs, so they keep no connections."""
+    """The default executor of the handlers' event loop. It serves all jobs, so each call gets a fresh thread."""
 
     def submit[T](self, function: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
         """Queue a call, such as one of `asyncio.to_thread`."""
@@ -73,7 +74,7 @@ class SharedThreads(ThreadPoolExecutor):
             finally:
                 job_connections.close()
 
-        return super().submit(call)
+        return super().submit(Context().run, fresh_thread.call, call)
 
 
 def _serve(inbox: Inbox) -> None:
@@ -86,6 +87,7 @@ def _serve(inbox: Inbox) -> None:
             except BaseException as error:  # noqa: BLE001 - it is raised again where it is awaited
                 future.set_exception(error)
     job_connections.close()
+    open_files.after_thread()
 
 
 def _for_future[T](call: Callable[[], T]) -> T:

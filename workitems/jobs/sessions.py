@@ -4,15 +4,14 @@ import logging
 import re
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from typing import Any
 
-from django.db import Error
 from django.db.backends.signals import connection_created
 from psycopg.pq import TransactionStatus
 from psycopg.sql import Literal
 
-from fencewatch.workitems.jobs.job_connections import changes_session
+from fencewatch.workitems.jobs.job_connections import changes_session, end_session
 
 log = logging.getLogger(__name__)
 
@@ -31,7 +30,7 @@ class Session:
 
     def __init__(self, connection: Any) -> None:
         self._connection = connection
-        self._is_changed = self._has_setting = False
+        self._is_changed = self._has_residue = False
 
     @contextmanager
     def watched(self) -> Iterator[None]:
@@ -39,11 +38,21 @@ class Session:
 
         def note(execute: Callable[..., Any], sql: object, *rest: Any) -> Any:
             self._is_changed = self._is_changed or changes_session(sql)
-            self._has_setting |= bool(_DEFINES_SETTING.search(str(sql).lower()))
+            self._has_residue |= bool(_DEFINES_SETTING.search(str(sql).lower()))
             return execute(sql, *rest)
 
         with wrapped(self._connection, note):
             yield
+
+    @contextmanager
+    def in_handler(self) -> Iterator[None]:
+        """Note whether the block adds attributes to Django's connection object, as some tenant libraries do."""
+        before = set(vars(self._connection))
+        try:
+            yield
+        finally:
+            added = vars(self._connection).keys() - before
+            self._has_residue |= any(not hasattr(type(self._connection), name) for name in added)
 
     def end(self, *, may_reset: bool) -> None:
         """Reset the session, or else close the connection if the job has changed it. Never raise a database error.
@@ -57,9 +66,9 @@ class Session:
         if may_reset and connection.settings_dict["ENGINE"].startswith("django.") and reset(connection):
             is_single_use = connection.settings_dict["CONN_MAX_AGE"] == 0 and not connection.pool
             if is_single_use:
-                connection.close_at = time.monotonic() + (0 if self._has_setting else KEEP_SECONDS)
+                connection.close_at = time.monotonic() + (0 if self._has_residue else KEEP_SECONDS)
         elif self._is_changed or not _is_idle(connection):
-            _close(connection)
+            end_session(connection)
 
 
 @contextmanager
@@ -83,7 +92,7 @@ def reset(connection: Any) -> bool:
             return True
     except Exception as error:  # noqa: BLE001 - receivers are foreign code, and the job may have committed
         log.info("a connection is closed, because it could not be reset (%s)", type(error).__name__)
-    _close(connection)
+    end_session(connection)
     return False
 
 
@@ -97,13 +106,6 @@ def _reset_of(connection: Any) -> str:
         if value:
             statements.append(f"SET {name} {Literal(value).as_string(connection.connection)}")
     return "; ".join(statements)
-
-
-def _close(connection: Any) -> None:
-    if connection.connection is not None:
-        connection.connection.close()  # or a pool would hand it out again
-    with suppress(Error):
-        connection.close()
 
 
 def _is_idle(connection: Any) -> bool:

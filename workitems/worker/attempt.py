@@ -12,7 +12,7 @@ from psycopg.pq import TransactionStatus
 
 from fencewatch.workitems.errors import InDoubt, InputRefused, OwnershipLost, Terminal
 from fencewatch.workitems.identifiers import show
-from fencewatch.workitems.jobs import async_work, children, cycle, handler_errors, pauses
+from fencewatch.workitems.jobs import async_work, children, cycle, fresh_thread, handler_errors, pauses
 from fencewatch.workitems.jobs.api_call import ApiCall
 from fencewatch.workitems.jobs.payloads import NotUnderstood
 from fencewatch.workitems.jobs.raised import ordinary, unwrapped
@@ -76,9 +76,11 @@ def _run(work: Work) -> ClaimOutcome:
             _in_transaction([work])
             return ClaimOutcome.COMPLETED
         with Run((work,)):
-            returned = cycle.run(_start, work)
+            returned = cycle.run(_start, work, only_waits=work.job.is_async)
         return write(work, outcome(work, returned))
     except Exception as error:  # noqa: BLE001 - `settle` handles every kind of failure
+        if isinstance(error, StoodStill) and work.job.target == Target.A and fresh_thread.is_any_abandoned():
+            return ClaimOutcome.LEFT  # its transaction locks the item until this process exits
         return settle(error, work)
 
 
@@ -140,9 +142,13 @@ def _in_transaction(works: Sequence[Work]) -> list[Work]:
         handler: Any = works[0].job.handler
         return _code(children.call(handler, held if works[0].job.together else held[0]))
 
-    with Run(works), cycle.around(*works):
-        budget.admit()
-        held, code = run_and_complete(works, run)
+    def run_in_cycle() -> tuple[list[Work], str]:
+        with cycle.around(*works):
+            budget.admit()
+            return run_and_complete(works, run)
+
+    with Run(works):
+        held, code = cycle.apart(run_in_cycle, works)
     for work in held:
         traces.outcome(work, code)
     return held
@@ -282,7 +288,7 @@ def _run_to_the_end(work: Work) -> ClaimOutcome:
     work.call = ApiCall(found=work.call.found, stamps=work.call.stamps)
     try:
         with Run((work,)):
-            last = outcome(work, cycle.run(_call, work))
+            last = outcome(work, cycle.run(_call, work, only_waits=work.job.is_async))
     except OwnershipLost:
         raise
     except Terminal as error:

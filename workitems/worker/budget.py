@@ -25,6 +25,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from fencewatch.workitems.conf.databases import NAME_KEY
 from fencewatch.workitems.errors import FencewatchError, OwnershipLost
+from fencewatch.workitems.jobs import fresh_thread
 from fencewatch.workitems.jobs.targets.same_database import alias_of
 from fencewatch.workitems.jobs.threads import Threads
 from fencewatch.workitems.jobs.work import Work
@@ -55,8 +56,11 @@ class _OfThread(local):
     has_place = False
     own: BaseDatabaseWrapper | None = None  # the connection for which it has one of the OWN places
 
+    def __init__(self) -> None:
+        self.owner = current_thread()  # of its connections; for a job's fresh thread, the one that waits for it
 
-_thread = _OfThread()
+
+_thread = fresh_thread.inherited(_OfThread())
 
 
 class Run:
@@ -221,7 +225,7 @@ class Budget:
                 is_patient = is_of_project and (is_unexpected or not run.works[0].has_started)
                 self._retry(connection, connect, run, is_patient=is_patient)
         if is_of_project and not _thread.is_budgeted and (run is None or run.thread is not current_thread()):
-            self._extra[connection] = current_thread()
+            self._extra[connection] = _thread.owner
 
     @contextmanager
     def _waits(self, run: Run) -> Iterator[None]:

@@ -8,12 +8,12 @@ the others, still loses its lease. A paused process is not compensated, because 
 import logging
 import time
 from collections import Counter
-from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
-from threading import Event, Thread, get_ident
+from threading import Event, Thread
 
 from fencewatch.workitems.identifiers import show
+from fencewatch.workitems.jobs import cycle
 from fencewatch.workitems.jobs.async_work import event_loop
 from fencewatch.workitems.jobs.threads import RETURNED
 from fencewatch.workitems.jobs.watchdog import GRACE_SECONDS
@@ -48,7 +48,6 @@ class Delays(Thread):
         self._owed: dict[Work, float] = {}
         self._extending: set[Work] = set()
         self._interrupted: object = self  # the last blocker that was interrupted
-        self._threads: dict[int, tuple[Sequence[Work], int, float]] = {}  # items, CPU clock, and its time at the start
         self._logged: set[str] = set()
 
     @property
@@ -59,13 +58,6 @@ class Delays(Thread):
     def watch_loop(self) -> None:
         """Start watching the event loop. Call this before its first handler starts."""
         self._loop = LoopWatch(event_loop())
-
-    def note_thread(self, works: Sequence[Work]) -> None:
-        """Note that this thread now runs the handler of `works`, or none if it is empty."""
-        if works and _HAS_THREAD_CLOCKS:
-            self._threads[get_ident()] = works, time.pthread_getcpuclockid(get_ident()), time.thread_time()
-        else:
-            self._threads.pop(get_ident(), None)
 
     def stop(self) -> None:
         """End this thread, and wait for it."""
@@ -114,10 +106,10 @@ class Delays(Thread):
     def _after_stall(self, seconds: float, cpu: float) -> bool:
         """Compensate the others after one job has kept the GIL. Return whether that job is a synchronous one."""
         used: dict[int, float] = {}
-        threads = self._threads.copy()
-        for thread, (_, clock, at_start) in threads.items():
+        threads = cycle.running.copy()
+        for thread, (_, clock) in threads.items():
             with suppress(OSError):  # the thread has ended
-                used[thread] = time.clock_gettime(clock) - at_start
+                used[thread] = time.clock_gettime(clock)
         thread = max(used, key=used.__getitem__, default=0)
         hogs = threads[thread][0] if used.get(thread, 0) >= cpu / 2 else ()
         for work in tuple(self._claims.held) if _HAS_THREAD_CLOCKS else ():

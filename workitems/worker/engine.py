@@ -213,13 +213,11 @@ class Engine:
         ended, slot = [ClaimOutcome.LEFT] * len(works), next(SLOTS)
         for work in works:
             work.slot = slot
-        self._delays.note_thread(works)
         try:
             ended = carry_out_together(works) if works[0].job.together else [carry_out_in_worker(works[0])]
         except BaseException as error:  # the thread must live on
             log.error("%s of %s ended its thread", show(works[0].claim.op_digest), works[0].job.name, exc_info=error)
         finally:
-            self._delays.note_thread(())
             if works[0].job.target != Target.A:
                 connections[self._using].close()  # such handlers rarely need it
             for work, how in zip(works, ended, strict=True):

@@ -4,12 +4,13 @@ If the job's first thread kept its reservation, jobs that query in another threa
 and then all wait for a second connection.
 """
 
-import select
 from collections.abc import Callable
 from threading import Lock
 from typing import Any
 
 import psycopg
+
+from fencewatch.workitems.jobs.job_connections import has_input
 
 _reserved: dict[tuple[object, str], tuple[Any, Any]] = {}  # by job and alias: psycopg's connection, and Django's
 _lock = Lock()
@@ -32,7 +33,7 @@ def use(job: object | None, connection: Any, connect: Callable[[], None]) -> boo
         if key is None:
             return False
         session, opener = _reserved.pop(key)
-    if _has_ended(session):
+    if has_input(session):
         session.close()
         _give_back(session)
         return False
@@ -57,13 +58,6 @@ def cancel(job: object) -> None:
         sessions = [_reserved.pop(key)[0] for key in list(_reserved) if key[0] is job]
     for session in sessions:
         _give_back(session)
-
-
-def _has_ended(session: Any) -> bool:
-    """Return whether an idle session has something to read, which is the server's notice that it has ended it."""
-    poll = select.poll()
-    poll.register(session, select.POLLIN)
-    return bool(poll.poll(0))
 
 
 def _give_back(session: Any) -> None:

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 
 from fencewatch.compat.names import restore
 from fencewatch.workitems import protocol
-from fencewatch.workitems.jobs import job_type_table
+from fencewatch.workitems.jobs import fresh_thread, job_type_table
 from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.jobs.stores import PayloadStore, PostgresPayloads, payload_store
 from fencewatch.workitems.jobs.work import Work
@@ -122,7 +122,7 @@ def work_until_idle(
 def rescue(
     job_types: Iterable[JobType], *, stop: Callable[[], bool] = never, using: str = "worker"
 ) -> Counter[ClaimOutcome]:
-    """Take over the items with an expired lease, and run them one by one in this thread.
+    """Take over the items with an expired lease, and run them one by one.
 
     Run nothing else in this process meanwhile, because such an item may have crashed its previous worker.
     """
@@ -130,7 +130,8 @@ def rescue(
     jobs = job_type_table.matching({job.name: job for job in job_types}, using=using)
     while not stop():
         late = [jobs[name] for name, due in protocol.due(dict.fromkeys(jobs), using=using).items() if due.overdue]
-        runs = [ran.ended for job in late if (ran := _run_one(job, carry_out_in_worker, using=using)) is not None]
+        alone = (job for job in late if not fresh_thread.is_any_abandoned())  # the next process takes the rest
+        runs = [ran.ended for job in alone if (ran := _run_one(job, carry_out_in_worker, using=using)) is not None]
         if not runs:  # none is left, or the rest are locked
             break
         ended.update(runs)

@@ -129,7 +129,7 @@ def _transaction(works: Sequence[Work], lock: WorkerLock) -> Iterator[list[Work]
         with session.watched():
             with lock.transaction() as holds:
                 held = [work for work, is_held in zip(works, holds, strict=True) if is_held]
-                with aliases.all_mean(connection, of_worker=works[0].using), _statements(works):
+                with aliases.all_mean(connection, of_worker=works[0].using), _statements(works), session.in_handler():
                     yield held
                 if commits:  # Django would raise a hook's error as if the commit had failed
                     hooks, connection.run_on_commit = connection.run_on_commit, []
