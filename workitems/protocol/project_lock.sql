@@ -2,7 +2,7 @@
 -- That role has no privileges on the work table and cannot read a claim. The caller must know all of it: tenant,
 -- operation, fence and lease owner. The conditions are those of `lock` and `finish` in protocol.sql.
 --
--- The lock and the completion can reach a row by its ctid. Under SERIALIZABLE, reading the primary key would take a predicate lock
+-- The functions can reach a row by its ctid. Under SERIALIZABLE, reading the primary key would take a predicate lock
 -- on an index page that neighbouring items share, and unrelated jobs would abort each other. The triggers inherit
 -- enable_seqscan = off, whose cost penalty would turn on JIT before PostgreSQL 18.
 
