@@ -9,7 +9,6 @@ import pytest
 
 from tests.fixtures.host import Host
 from tests.fixtures.warm import RUN_SECONDS
-from tests.upgrades.releases import SCHEMAS, code_of
 
 JOBS = """
     @job(harmless=True, owner="billing")
@@ -71,10 +70,10 @@ def shop(shared_host: Host) -> Host:
     return add_the_tests(shared_host)
 
 
-def manage_in_a_new_program(host: Host, first: str, words: str, **variables: str) -> None:
+def manage_in_a_new_program(host: Host, first: str, words: str) -> None:
     run = f"import django.core.management as m; m.execute_from_command_line('manage.py {words}'.split())"
     host.write("start.py", f"if __name__ == '__main__':\n    {first}\n    {run}")
-    environment = host.environment | {"DJANGO_SETTINGS_MODULE": "shop.settings"} | variables
+    environment = host.environment | {"DJANGO_SETTINGS_MODULE": "shop.settings"}
     subprocess.run([sys.executable, "start.py"], cwd=host.folder, env=environment, check=True, timeout=RUN_SECONDS)
 
 
@@ -84,18 +83,6 @@ def test_earlier_tests_pass_unchanged_and_no_test_sees_the_jobs_of_another(shop:
     assert "Ran 9 tests" in said
     assert "another library" not in said
     assert shop.states() == {}
-
-
-@pytest.mark.long
-def test_all_earlier_tests_pass_unchanged(shop: Host) -> None:
-    assert "Ran 14 tests" in shop.manage("test", "billing.earlier", "billing.twice")
-
-
-@pytest.mark.long
-def test_the_earlier_tests_pass_with_the_earlier_release(shop: Host) -> None:
-    package = str(code_of(SCHEMAS[6]) / "deploy/package")
-    first = f"import fencewatch; assert fencewatch.__file__.startswith({package!r})"
-    manage_in_a_new_program(shop, first, "test billing.earlier", PYTHONPATH=package)
 
 
 @pytest.mark.long

@@ -1,4 +1,4 @@
-"""A project's tests from before the stand-in queue, which rely on the real schema. test_real_schema.py runs them."""
+"""A project's tests from before the stand-in queue, which rely on the real schema."""
 
 # ruff: noqa: F403, F405, PT027 - as a project may have written them
 
