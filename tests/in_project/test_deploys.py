@@ -64,6 +64,18 @@ def test_a_rename_without_former_names_is_named_until_the_old_name_is_retired(ho
 
 
 @pytest.mark.long
+def test_the_migration_that_upgrades_fencewatch_names_an_orphan(host: Host) -> None:
+    host.write_jobs(RENAMED % "pay_back")
+    host.as_view("pay_back.enqueue(key='7', invoice_id=7)")
+    host.write_jobs(RENAMED % "refund")
+    assert host.manage("migrate").count("fencewatch.W020") == 1
+
+    host.sql("DROP FUNCTION fencewatch.job_types_without_code")  # as in schema 6
+    host.sql("UPDATE fencewatch.installed SET fingerprint = 'earlier'")
+    assert host.manage("migrate").count("fencewatch.W020") == 1
+
+
+@pytest.mark.long
 @pytest.mark.parametrize("first", ["views", "workers"])
 def test_a_rolling_deploy_with_a_rename_and_a_new_argument_has_one_effect_for_each_operation(
     host: Host, first: str

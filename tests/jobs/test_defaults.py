@@ -1,14 +1,20 @@
 """A release may add or remove an argument with a default. A repeated call stays a replay, in old code and in new."""
 
 import json
+from datetime import timedelta
 from itertools import combinations
 
 import pytest
 
+from fencewatch import Api
 from fencewatch.workitems.jobs import producer
 from fencewatch.workitems.jobs.payloads import canonical
 from fencewatch.workitems.jobs.repeats import MAX_SPELLINGS, spellings
 from fencewatch.workitems.jobs.stores import digest_of
+from tests.factories.api_jobs import acts_and_answers
+from tests.factories.items import let_leases_run_out, row
+from tests.factories.jobs import make_due
+from tests.factories.payment_provider import answer, provider
 from tests.factories.releases import Release, conflicts, enqueue_as_schema_6, put_away
 
 NOT_JSON = object()
@@ -182,3 +188,23 @@ def test_the_search_for_spellings_is_bounded_and_starts_with_the_likely_ones(cou
     for start in ({*()}, {*names}, {*names[:5]}):
         for changed in (some for size in range(differences + 1) for some in combinations(names[:12], size)):
             assert digest_of(canonical(dict.fromkeys(start.symmetric_difference(changed), 0))) in found
+
+
+def test_a_default_that_changes_before_a_retry_makes_no_second_payment(tenants, superuser):
+    def old(work, amount=5):
+        work.post("/payments", json={"amount": amount})
+
+    def new(work, amount=6):
+        work.post("/payments", json={"amount": amount})
+
+    with provider() as bank:
+        api = Api(bank.url, remembers_keys=timedelta(days=1))
+        first = Release(tenants[0], old, api=api).start_workers()
+        first.enqueue()
+        bank.answers += [acts_and_answers(503), answer(422)]
+        first.run()
+        superuser.execute("UPDATE rate_limit SET until = clock_timestamp()")
+        let_leases_run_out(superuser)
+        make_due(superuser)
+        Release(tenants[0], new, api=api).start_workers().run()
+        assert (row(tenants[0], "shop.a/7")["state"], len(bank.effects)) == ("unknown", 1)

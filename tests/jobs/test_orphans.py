@@ -77,11 +77,13 @@ def test_job_types_of_foreign_workers_and_drills_are_no_orphans(tenants: tuple[s
     ("module", "worker_has", "is_orphan"),
     [
         (__name__, [NAME], True),  # loaded here, and the job is not in it
-        ("tests.host_project.billing.views", [], False),  # this process was told to load other modules
+        ("tests.host_project.billing.views", [NAME, "billing.other"], False),  # other workers load more modules
+        ("tests.host_project.billing.views", [], True),  # its app is no longer installed
         ("tests.deleted.jobs", [], True),
         ("tests.deleted.jobs", [NAME, "billing.other"], True),  # a worker of the old release
         ("other_project.jobs", [NAME], False),
-        (None, [NAME, "billing.other"], False),  # synced by an earlier release of Fencewatch
+        (None, [NAME, "billing.other"], True),  # synced by an earlier release of Fencewatch, whose workers still run
+        (None, [NAME], True),  # and it was the only job of its app
         (None, [], True),
     ],
 )
@@ -93,6 +95,25 @@ def test_job_types_of_other_workers_are_no_orphans(
     report({name: release(refund, name)[name] for name in worker_has}, "other")
 
     assert (NAME in found("billing.other")) is is_orphan
+
+
+def test_another_project_on_an_earlier_fencewatch_has_no_orphans(tenants: tuple[str, str], superuser: Any) -> None:
+    enqueue(tenants[0], job=define_and_sync(Target.E))
+    superuser.execute("UPDATE job_type SET module = NULL")
+    report(release(refund, NAME), "other")
+
+    assert found("shipping.label") == {}
+
+
+def test_a_module_that_is_not_loaded_is_named_only_while_items_wait(tenants: tuple[str, str], superuser: Any) -> None:
+    job = define_and_sync(Target.E)
+    enqueue(tenants[0], job=job)
+    superuser.execute("UPDATE job_type SET module = 'tests.host_project.billing.views' WHERE name = %s", [NAME])
+    (orphan,) = orphans([], using="worker")
+    assert "tests.host_project.billing.views, is not loaded here" in orphan.says
+
+    run_once(job)
+    assert found() == {}
 
 
 def test_the_old_release_names_a_new_name_only_after_a_rollback(tenants: tuple[str, str]) -> None:

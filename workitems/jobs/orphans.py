@@ -21,14 +21,23 @@ _WITHOUT_CODE = (
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Orphan:
-    """A job type without code. `has_waiting` is true if it has items that only its code can finish."""
+    """A job type without code.
+
+    `has_waiting` is true if it has items that only its code can finish. `unloaded` is its module, if that still exists.
+    """
 
     name: str
     has_waiting: bool
+    unloaded: str | None = None
 
     @property
     def says(self) -> str:
         """The problem, in a sentence or two."""
+        if self.unloaded:
+            return (
+                f"Items of the job type {self.name} are waiting, but no worker runs it, and its module,"
+                f" {self.unloaded}, is not loaded here."
+            )
         waits = ", and some of its items are waiting" if self.has_waiting else ""
         return (
             f"No code defines the job type {self.name}{waits}. If it has a new name, keys that were used under the old"
@@ -51,23 +60,25 @@ class Orphan:
 
 def orphans(known: Collection[str], *, using: str) -> list[Orphan]:
     """Return the orphaned job types of one database, given the names of the loaded job types. May raise NotSetUp."""
-    return [
-        Orphan(name=escaped(name), has_waiting=has_waiting)
-        for name, module, has_waiting, is_run, is_run_apart in ask(_WITHOUT_CODE, [list(known)], using=using)
-        if _is_gone(module, is_run=is_run, is_run_apart=is_run_apart)
-    ]
+    found = []
+    for name, module, has_waiting, is_run, is_run_apart in ask(_WITHOUT_CODE, [list(known)], using=using):
+        unloaded = None
+        # A running worker that has it is little proof of code, because during a deploy that worker has the old release.
+        if module is None:  # no worker of this Fencewatch has synced it
+            is_orphan = not is_run_apart or any(_app_of(other) == _app_of(name) for other in known)
+        elif module in sys.modules:
+            is_orphan = True
+        elif _exists(module):  # it may belong to other workers
+            is_orphan, unloaded = has_waiting and not is_run, escaped(module)
+        else:
+            is_orphan = not is_run_apart
+        if is_orphan:
+            found.append(Orphan(name=escaped(name), has_waiting=has_waiting, unloaded=unloaded))
+    return found
 
 
-def _is_gone(module: str | None, *, is_run: bool, is_run_apart: bool) -> bool:
-    """Return whether a job type that this process lacks was removed, and does not just belong to other workers.
-
-    A running worker that has it is little proof, because during a deploy that is a worker of the old release.
-    """
-    if module is None:
-        return not is_run
-    if module in sys.modules:
-        return True
-    return not (_exists(module) or is_run_apart)
+def _app_of(name: str) -> str:
+    return name.rpartition(".")[0]
 
 
 def _exists(module: str) -> bool:

@@ -14,8 +14,9 @@ from psycopg.conninfo import conninfo_to_dict
 
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.db import stand_in
-from fencewatch.workitems.db.statements import unpooled_cursor
+from fencewatch.workitems.db.statements import fetch_all, unpooled_cursor
 from fencewatch.workitems.onboarding.project import environment_file, table_grants
+from fencewatch.workitems.onboarding.project.checks import check_orphans
 from fencewatch.workitems.onboarding.project.database_setup import VARIABLES, addresses
 from fencewatch.workitems.onboarding.project.description import describe
 from fencewatch.workitems.onboarding.project.urls import OWNER
@@ -32,7 +33,17 @@ def after_migrate(*, using: str, verbosity: int = 1, **ignored: Any) -> None:
     Test databases are left to between_tests.py.
     """
     if using == options.DATABASE and not stand_in.in_test_database() and can_install():
+        was_checked = _has_orphan_check()
         install(verbosity=verbosity)
+        if verbosity and not was_checked:  # Django ran its checks before the migration, on a schema without this one
+            for warning in check_orphans(databases=[using]):
+                if not warning.is_silenced():
+                    sys.stderr.write(f"{warning}\n")
+
+
+def _has_orphan_check() -> bool:
+    query = "SELECT 1 FROM pg_catalog.pg_proc WHERE proname = 'job_types_without_code'"
+    return bool(fetch_all(query, using=options.DATABASE))
 
 
 def can_install() -> bool:
