@@ -11,9 +11,13 @@ from fencewatch import Api, job
 from fencewatch.workitems.errors import BadIdentifier, BadJobType
 from fencewatch.workitems.jobs.job_type_table import sync
 from fencewatch.workitems.jobs.registry import isolated, job_types
+from fencewatch.workitems.worker.runner import run_one
 from tests.factories import items as plain
-from tests.factories.api_jobs import pays
+from tests.factories.actions import act, seen
+from tests.factories.api_jobs import acts_and_answers, pays
+from tests.factories.jobs import make_due
 from tests.factories.payment_provider import answer, provider
+from tests.factories.people import add_person
 from tests.factories.releases import Release, conflicts, items, put_away
 from tests.fixtures.processes import wait_until
 from tests.fixtures.threads import in_thread
@@ -96,6 +100,47 @@ def test_the_key_of_a_run_stays_the_same_without_the_former_names(release, keys)
     without.enqueue("refund/7")
     without.run()
     assert keys == ["refund/7"]
+
+
+@pytest.mark.parametrize("runner", ["old", "new"])
+def test_the_key_of_a_run_stays_the_same_during_a_second_rename(release, keys, runner):
+    release(B, A).start_workers()
+    old, new = release(B).start_workers(), release(C, B)
+    new.enqueue()
+    assert run_one((old if runner == "old" else new.start_workers()).job_types[B])
+    assert keys == ["7"]
+
+
+@pytest.mark.parametrize(("key", "refusal"), [("8", "look_alike_exists"), ("9", None)])
+def test_a_replacement_under_the_new_name_cannot_repeat_a_key(release, superuser, keys, key, refusal):
+    old = release(A).start_workers()
+    old.enqueue("8")
+    old.run()
+    plain.enqueue(old.tenant, f"{A}/7", job_type=A)
+    run_one(old.job.definition)  # it has no payload
+    new = release(B, A).start_workers()
+
+    digest, person = plain.row(old.tenant, f"{A}/7")["op_digest"], add_person("ada", old.tenant, role="approver")
+    page = seen(old.tenant, f"{A}/7")
+    result = act(person, "replace", digest, page, body=b'{"version":1}', operation_id=f"{B}/{key}")
+    assert (result.because or None, new.enqueue(key)) == (refusal, "replay")
+    run_one(new.job_types[A])
+    assert keys == sorted({"8", key})
+
+
+def test_an_api_call_is_repeated_with_its_key_after_a_rename(tenants, superuser):
+    with provider() as bank:
+        api = Api(bank.url, remembers_keys=timedelta(days=1))
+        old = Release(tenants[0], pays, A, api=api).start_workers()
+        old.enqueue()
+        bank.answers.append(acts_and_answers(503))
+        old.run()
+        new = Release(tenants[0], pays, B, api=api, former_names=[A]).start_workers()
+        superuser.execute("UPDATE rate_limit SET until = clock_timestamp()")
+        plain.let_leases_run_out(superuser)
+        make_due(superuser)
+        run_one(new.job_types[A])
+        assert (plain.row(old.tenant, f"{A}/7")["state"], len(bank.requests), len(bank.effects)) == ("succeeded", 2, 1)
 
 
 @pytest.mark.parametrize("where", ["work table", "tombstone"])

@@ -53,11 +53,13 @@ class JobType:
     `runbook`: the URL of the job type's runbook, or empty.
     `only_through_work`: the author asserts that the handler calls its API only through `work`.
     `former_names`: the names that the job type had before it was renamed, oldest first.
+    `renamed_to`: the job type's present name, if this is one of its `copies`.
     `former`: the definition that hands operations to the Celery task that this job type replaces, if any.
     """
 
     name: str
     former_names: tuple[str, ...] = ()
+    renamed_to: str = ""
     target: Target
     side_effect: SideEffect
     owner: str
@@ -126,7 +128,7 @@ class JobType:
     def copies(self) -> "tuple[JobType, ...]":
         """Return this definition under each former name. Workers run the items of those names with them."""
         return tuple(
-            replace(self, name=name, former=self.former and replace(self.former, name=name))
+            replace(self, name=name, renamed_to=self.name, former=self.former and replace(self.former, name=name))
             for name in self.former_names
         )
 

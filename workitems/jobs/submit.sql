@@ -119,6 +119,7 @@ DECLARE
     size int[] := ARRAY[cardinality(new_operations)];
     operations text[] := new_operations;
     types text[] := new_types;
+    refs text[] := new_refs;
     former jsonb := former_names::jsonb;
     noted text := coalesce(current_setting('fencewatch.conflicts', true), '');
     ignored text;   -- an assignment is faster than PERFORM
@@ -131,7 +132,13 @@ BEGIN
     END IF;
     IF former IS NOT NULL
        OR EXISTS (SELECT FROM fencewatch.job_name n WHERE n.name = ANY (new_types) AND n.prefix IS NOT NULL) THEN
-        SELECT array_agg(r.operation ORDER BY c.number), array_agg(r.of_type ORDER BY c.number) INTO operations, types
+        SELECT array_agg(r.operation ORDER BY c.number), array_agg(r.of_type ORDER BY c.number),
+               -- A worker that does not list the id's prefix finds the key by the reference, so that has its name.
+               array_agg(CASE WHEN r.of_type <> c.job_type AND bodies[c.number] IS NOT NULL
+                                   AND new_refs[c.number] = c.operation AND starts_with(c.operation, c.job_type || '/')
+                              THEN r.of_type || substr(c.operation, char_length(c.job_type) + 1)
+                              ELSE new_refs[c.number] END ORDER BY c.number)
+          INTO operations, types, refs
           FROM unnest(new_operations, new_hashes, new_types) WITH ORDINALITY AS c (operation, hash, job_type, number)
          CROSS JOIN LATERAL fencewatch.renamed_call(tenant, c.hash,
                                                     ARRAY(SELECT jsonb_array_elements_text(former -> c.job_type)),
@@ -141,7 +148,7 @@ BEGIN
     ignored := set_config('fencewatch.conflicts', '1000000', true);
     FOR place, outcome, state, outcome_code, op_digest IN
         SELECT e.place, e.outcome, e.state, e.outcome_code, e.op_digest
-          FROM fencewatch.enqueue_many(array_fill(tenant, size), operations, new_hashes, new_refs, types, not_before,
+          FROM fencewatch.enqueue_many(array_fill(tenant, size), operations, new_hashes, refs, types, not_before,
                                        traces => CASE WHEN trace IS NOT NULL THEN array_fill(trace, size) END) e
     LOOP
         IF place = 1 THEN
@@ -150,7 +157,7 @@ BEGIN
         defaults := NULL;
         IF outcome = 'enqueued' AND bodies[place] IS NOT NULL THEN
             INSERT INTO fencewatch.payload (tenant_id, payload_ref, body)
-            VALUES (tenant, new_refs[place], bodies[place])
+            VALUES (tenant, refs[place], bodies[place])
             -- Retention leaves a payload that is locked, also if it was there before.
             ON CONFLICT (tenant_id, payload_ref) DO UPDATE SET stored_at = excluded.stored_at;
         ELSIF outcome = 'conflict' THEN

@@ -97,8 +97,9 @@ class Work(BaseWork):
         name, slash, key = self.claim.operation_id.partition("/")
         # The id of a renamed job keeps an earlier name, which the code may no longer list. The payload's reference has
         # the name under which the item was enqueued. In a drill, `claim.job_type` is a copy.
-        reference = self.claim.payload_ref
-        is_ours = name in self.job.names or f"{self.job.name}/{key}" in (reference, reference.rpartition("#")[0])
+        names = [*self.job.names, self.job.renamed_to or self.job.name]
+        references = (self.claim.payload_ref, self.claim.payload_ref.rpartition("#")[0])
+        is_ours = name in names or any(f"{one}/{key}" in references for one in names)
         return key if slash and is_ours else self.claim.operation_id
 
     @property

@@ -136,8 +136,8 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
 $$;
 
 -- True if the tenant has or had a different operation id that looks like this one: in another Unicode normal form, with
--- other hyphens or spaces, in quotes, or with an invisible character at one end. Removed operations leave only a
--- digest, so each spelling is looked up. SECURITY DEFINER, to read the digest keys.
+-- other hyphens or spaces, in quotes, with an invisible character at one end, or under another name of a renamed job.
+-- Removed operations leave only a digest, so each spelling is looked up. SECURITY DEFINER, to read the digest keys.
 CREATE OR REPLACE FUNCTION fencewatch.look_alike_exists(of_item bytea, operation text) RETURNS boolean
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -156,6 +156,10 @@ BEGIN
           FROM (SELECT unnest(ARRAY[bare, normalize(bare, NFC), normalize(bare, NFD), normalize(bare, NFKC),
                                     replace(bare, ' ', chr(0xA0)), '"' || bare || '"',
                                     chr(0x202A) || bare || chr(0x202C)])
+                 UNION
+                SELECT n || substr(bare, char_length(split_part(bare, '/', 1)) + 1)
+                  FROM unnest(fencewatch.names_of(split_part(bare, '/', 1))) n
+                 WHERE strpos(bare, '/') > 0
                  UNION
                 SELECT replace(bare, '-', chr(c)) FROM unnest(ARRAY[0x2010, 0x2011, 0x2012, 0x2013, 0x2014, 0x2212]) c
                  UNION
