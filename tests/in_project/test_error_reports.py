@@ -100,3 +100,31 @@ def test_admins_get_mail_if_the_project_has_only_set_a_level(host, root):
     host.stop(worker)
     assert mails(host).count("Subject: [Django] ERROR") == 1
     assert host.log.count("of billing.mail is unknown") == 1
+
+
+def test_a_slow_mail_server_holds_up_no_job(host):
+    host.append("shop/settings.py", MAIL)
+    host.append("shop/settings.py", 'EMAIL_BACKEND = "billing.slow_mail.Backend"')
+    host.write(
+        "billing/slow_mail.py",
+        """
+        import os, time
+        from django.core.mail.backends.filebased import EmailBackend
+
+        class Backend(EmailBackend):
+            def send_messages(self, messages):
+                while not os.path.exists("answers"):
+                    time.sleep(0.01)
+                return super().send_messages(messages)
+        """,
+    )
+    host.write_jobs(JOBS)
+    host.as_view("for key in range(12): text.enqueue(key=str(key), to='zoe.kranz')")  # more than the loop has threads
+    worker = host.start_worker()
+    host.final_states()
+    assert list(host.items().values()) == [("unknown", "ambiguous:TimeoutError")] * 12
+
+    worker.terminate()
+    host.write("answers", "")
+    worker.wait()
+    assert mails(host).count("Subject: [Django] ERROR") == 12

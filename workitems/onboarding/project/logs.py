@@ -3,20 +3,30 @@
 Errors also go to the handlers that get the errors of views, such as `mail_admins`, with the whole exception.
 """
 
+import atexit
 import logging
 import re
 import sys
 import time
 import traceback
+from collections.abc import Callable
+from contextlib import suppress
+from contextvars import copy_context
+from functools import partial
 from importlib import import_module
 from pathlib import PurePath
+from queue import Queue
+from threading import Event, Thread
 from typing import Any
 
+from django.db import connections
 from django.utils.log import AdminEmailHandler
 
 from fencewatch.workitems.text.control_characters import escaped
 
 REPEAT_SECONDS = 600
+BACKLOG = 1_000  # records that wait for one handler
+EXIT_SECONDS = 10
 
 
 class WithoutMessages(logging.Formatter):
@@ -68,6 +78,45 @@ class ToProject(logging.Handler):
         return True
 
 
+class InBackground(logging.Handler):
+    """A handler that calls another in a thread of its own.
+
+    Otherwise failed jobs would keep their threads while a mail server is slow, and the leases of others would expire.
+    """
+
+    def __init__(self, handler: logging.Handler) -> None:
+        super().__init__(handler.level)
+        self._handler = handler
+        self._steps: Queue[Callable[[], object]] = Queue()
+        self._thread: Thread | None = None
+
+    def emit(self, record: logging.LogRecord) -> None:
+        """Queue the record, or drop it if BACKLOG records are waiting."""
+        if self._thread is None:
+            self._thread = Thread(target=self._serve, name="error reports", daemon=True)
+            self._thread.start()
+            atexit.register(self._drain)
+        if self._steps.qsize() < BACKLOG:
+            self._steps.put(partial(copy_context().run, self._pass_on, record))
+
+    def _serve(self) -> None:
+        while True:
+            self._steps.get()()
+
+    def _pass_on(self, record: logging.LogRecord) -> None:
+        try:
+            self._handler.handle(record)
+        except Exception:  # noqa: BLE001 - the next record may get through
+            self.handleError(record)
+        with suppress(Exception):
+            connections.close_all()  # a report shows local variables, and that runs their querysets
+
+    def _drain(self) -> None:
+        drained = Event()
+        self._steps.put(drained.set)
+        drained.wait(EXIT_SECONDS)
+
+
 def set_up() -> None:
     """Send Fencewatch's log to standard error, and its errors to the handlers that get the errors of views.
 
@@ -90,7 +139,12 @@ def set_up() -> None:
         ours.propagate = False
     others += _for_sentry([*others, *ours.handlers, *(root if ours.propagate else ())])
     if others:
-        ours.addHandler(ToProject(list(dict.fromkeys(others))))
+        ours.addHandler(ToProject([InBackground(one) if _may_block(one) else one for one in dict.fromkeys(others)]))
+
+
+def _may_block(handler: logging.Handler) -> bool:
+    """Return whether a handler may wait for a server. Sentry's have their own thread."""
+    return not (isinstance(handler, logging.StreamHandler) or type(handler).__module__.startswith("sentry_sdk."))
 
 
 def _for_sentry(present: list[logging.Handler]) -> list[logging.Handler]:
