@@ -6,6 +6,7 @@ import subprocess
 import sys
 from datetime import UTC, date, datetime
 from decimal import Decimal
+from functools import partial
 from typing import Annotated, NewType, Optional
 from uuid import UUID
 from zoneinfo import ZoneInfo
@@ -177,3 +178,27 @@ def test_the_example_of_the_guide_runs_later_with_its_headers(tenants, superuser
         bank.answers.append(answer)
         run_one(example["pay_seller"].definition)
     assert sent == [("Bearer s3cret", {"to": ID.hex, "cents": 1050, "text": "Sales of 01 Mar"})]
+
+
+def test_the_log_masks_a_typed_argument_as_python_shows_it(tenants, caplog):
+    def greet(work, customer: UUID, born: list[date]):
+        raise LookupError(customer.hex, born)
+
+    made = job(harmless=True, owner="billing")(greet)
+    sync(job_types())
+    made.enqueue(tenant=tenants[0], key="1", customer=ID, born=[date(1987, 3, 1)])
+    run_one(made.definition)
+    (message,) = (text for text in caplog.messages if "LookupError" in text)
+    assert "LookupError: ('[masked]', [datetime.date([masked])])" in message
+
+
+def test_a_partial_has_the_annotations_of_its_function(tenants):
+    def take(got, work, value: "InvoiceId"):
+        got.append(value)
+
+    got = []
+    made = job(harmless=True, owner="billing", name="shop.take")(partial(take, got))
+    sync(job_types())
+    made.enqueue(tenant=tenants[0], key="1", value=ID)
+    run_one(made.definition)
+    assert got == [ID]

@@ -7,11 +7,12 @@ import decimal
 import inspect
 import sys
 import uuid
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, date, datetime
 from decimal import Decimal
+from functools import partial
 from types import UnionType
 from typing import Annotated, Any, ForwardRef, NewType, TypeAliasType, Union, get_args, get_origin
 from uuid import UUID
@@ -62,6 +63,19 @@ def from_json(function: Callable[..., Any], arguments: dict[str, Any]) -> dict[s
     if not shapes:
         return arguments
     return {name: _decode(value, shapes.get(name, shapes.get(_OTHERS))) for name, value in arguments.items()}
+
+
+def other_texts(function: Callable[..., Any], payload: Mapping[str, Any]) -> Iterator[str]:
+    """Yield the ways in which an error may quote a payload's typed values, other than their strings in the payload."""
+    values = [*from_json(function, dict(payload)).values()] if _shapes(function) else []
+    while values:
+        value = values.pop()
+        if isinstance(value, list | dict):
+            values.extend(value.values() if isinstance(value, dict) else value)
+        elif isinstance(value, UUID):
+            yield value.hex
+        elif isinstance(value, date):
+            yield from (str(value), repr(value).partition("(")[2].partition(", tzinfo")[0].rstrip(")"))
 
 
 def _encode(value: Any, shape: _Shape | None) -> Any:
@@ -122,7 +136,10 @@ def _shapes(function: Callable[..., Any]) -> dict[str, _Shape]:
 
 def _read_shapes(function: Callable[..., Any]) -> dict[str, _Shape]:
     """Return the shape of each parameter by name, or nothing if no annotation names one of TYPES."""
-    module = sys.modules.get(getattr(inspect.unwrap(function), "__module__", ""))
+    inner = inspect.unwrap(function)
+    while isinstance(inner, partial):
+        inner = inspect.unwrap(inner.func)
+    module = sys.modules.get(getattr(inner, "__module__", ""))
     names = {**_NAMES, **(vars(module) if module else {})}
     shapes = {
         _OTHERS if parameter.kind == parameter.VAR_KEYWORD else name: _shape(parameter.annotation, names, _DEPTH)

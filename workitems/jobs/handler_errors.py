@@ -22,6 +22,7 @@ from django.db import DatabaseError, InterfaceError
 
 from fencewatch.workitems import protocol
 from fencewatch.workitems.identifiers import show
+from fencewatch.workitems.jobs.argument_types import other_texts
 from fencewatch.workitems.jobs.work import Work, kind_of
 from fencewatch.workitems.text.control_characters import escaped
 
@@ -93,7 +94,9 @@ def masked(texts: Sequence[str], secrets: Iterable[str]) -> list[str]:
 
 def _for_log(chain: Sequence[Raised], work: Work) -> str:
     try:
-        texts = masked([raised.text for raised in chain], work.secrets())
+        function = getattr(work.job.handler, "function", None)
+        typed = () if function is None else other_texts(function, work.payload)
+        texts = masked([raised.text for raised in chain], [*work.secrets(), *typed])
     except Exception:  # noqa: BLE001 - without the payload, it is not known what to mask
         return f"{chain[0].kind}, whose message may quote a payload that cannot be read now"
     return text_of([replace(raised, text=text) for raised, text in zip(chain, texts, strict=True)])
