@@ -11,9 +11,11 @@ from asgiref.sync import async_to_sync, sync_to_async
 from fencewatch import Terminal, job
 from fencewatch.workitems.jobs.job_type_table import sync
 from fencewatch.workitems.jobs.registry import job_types
+from fencewatch.workitems.states import Target
 from fencewatch.workitems.worker.runner import work_until_idle
 from tests.factories.api_jobs import pays_async
 from tests.factories.items import row
+from tests.factories.jobs import define_and_sync, enqueue, run_once
 from tests.factories.payment_provider import provider
 
 ran = []
@@ -175,3 +177,12 @@ def test_a_sync_job_does_not_succeed_by_an_async_sdk(shop):
     shop.define(lambda work: work.call_sdk(lambda key: unawaited))
     assert (shop.run()[0], ran) == ("unknown", [])
     unawaited.close()
+
+
+@pytest.mark.parametrize("function", [without_work, generator])
+def test_a_long_form_handler_that_returns_its_work_is_told_why_it_is_refused(tenants, caplog, function):
+    made = define_and_sync(Target.E, passing(function), max_attempts=1)
+    enqueue(tenants[0], "op-1", job=made)
+    run_once(made)
+    assert (row(tenants[0], "op-1")["state"], ran) == ("failed_terminal", [])
+    assert "has not run" in caplog.text

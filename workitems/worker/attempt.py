@@ -1,7 +1,7 @@
 """One attempt at a claimed item: reconcile if needed, validate its payload, run its handler, and write its outcome."""
 
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Generator, Sequence
 from contextlib import suppress
 from contextvars import Context
 from typing import Any
@@ -186,6 +186,13 @@ def outcome(work: Work, returned: object) -> Write:
 def _code(code: object) -> str:
     if is_code(code):
         return str(code)
+    if isinstance(code, Awaitable | Generator | AsyncGenerator):
+        if isinstance(code, Coroutine):
+            code.close()
+        raise BadHandler(
+            "the handler returned an awaitable or a generator, whose code has not run. Return an outcome code; a"
+            " decorator over `async def` must be `async def` too."
+        )
     raise BadHandler("an outcome code is 1 to 100 characters of A-Z, a-z, 0-9 and _.:-, and names no person or item.")
 
 
