@@ -23,10 +23,11 @@ class Neighbours:
 
     def __init__(self, tenant, superuser):
         self.tenant, self.superuser = tenant, superuser
-        self.begun, self.is_released = [], False
+        self.begun, self.works, self.is_released = [], [], False
 
         async def neighbour(work):
             await work.begin()
+            self.works.append(work)
             self.begun.append(time.monotonic())
             while not self.is_released:
                 await asyncio.sleep(0.01)
@@ -197,6 +198,8 @@ def test_a_job_that_keeps_the_gil_is_logged_and_the_others_get_their_time_back(n
             before, size = time.monotonic(), size * 8
             sum(range(size))
         sleeps(lambda: not neighbours.expired())
+        # The database may have got only the extension for an earlier, shorter call so far.
+        sleeps(lambda: all(one.seconds_left() > 0 for one in neighbours.works))
         sleeps(lambda: time.monotonic() - before > LEASE + 1)
         neighbours.is_released = True
         return "done"
