@@ -101,7 +101,24 @@ class AsyncCallable:
         return await coroutine(work)
 
 
+def awaiting(function):
+    @wraps(function)
+    async def call(work):
+        return await function(work)
+
+    return call
+
+
+def not_awaiting(function):
+    @wraps(function)
+    async def call(*args, **kwargs):
+        function(*args, **kwargs).close()
+
+    return call
+
+
 RUN = {
+    "async decorator": (awaiting(coroutine), "sent"),
     "decorated coroutine": (passing(coroutine), "sent"),
     "two decorators": (passing(passing(coroutine)), "sent"),
     "decorator without wraps": (lambda work: coroutine(work), "sent"),
@@ -146,6 +163,7 @@ def test_an_error_of_the_returned_work_decides_the_outcome(run, is_async):
 
 
 REFUSED = {
+    "coroutine dropped by an async decorator": (awaiting(not_awaiting(coroutine)), "without running"),
     "dropped coroutine": (dropping(coroutine), "without running"),
     "dropped generator": (dropping(generator), "without running"),
     "context manager": (contextmanager(generator), "context manager"),
@@ -161,6 +179,13 @@ def test_a_function_that_did_not_run_is_refused(run, caplog, function, reason):
 
 def test_a_decorator_may_skip_a_coroutine_with_an_outcome_code(run):
     assert run(decorator(lambda call: "skipped")(coroutine)) == ("succeeded", "skipped")
+
+
+def test_an_async_decorator_may_skip_its_function(run):
+    @wraps(coroutine)
+    async def skips(work): ...
+
+    assert (run(skips), ran) == (("succeeded", "done"), [])
 
 
 def test_a_same_database_job_may_be_a_generator(run):

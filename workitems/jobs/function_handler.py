@@ -10,7 +10,7 @@ from fencewatch.workitems.jobs.arguments import arguments_of
 from fencewatch.workitems.jobs.classification.classifier import classify
 from fencewatch.workitems.jobs.classification.sdk import http_reply, reply_of_result
 from fencewatch.workitems.jobs.http_request import error_of, is_plainly_no_success, judge
-from fencewatch.workitems.jobs.lazy_results import finish_async, finishing, is_async
+from fencewatch.workitems.jobs.lazy_results import finishing, is_async
 from fencewatch.workitems.jobs.producer import tenant_is
 from fencewatch.workitems.jobs.work import BadHandler, is_code
 from fencewatch.workitems.states import Target
@@ -33,9 +33,9 @@ def handler_of(function: Callable[..., Any], target: Target) -> Callable[[Any], 
     async def handle_async(work: Any) -> str:
         with tenant_is(work.tenant_id):
             if not begins:
-                return _end(work.sync, await finish_async(function(work, **arguments_of(function, work))))
+                return _end(work.sync, await call(work, **arguments_of(function, work)))
             async with work.effect():
-                return _end(work.sync, await finish_async(function(work, **arguments_of(function, work))))
+                return _end(work.sync, await call(work, **arguments_of(function, work)))
 
     chosen: Any = handle_async if is_async(function) else handle
     update_wrapper(chosen, function)

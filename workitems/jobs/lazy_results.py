@@ -5,26 +5,20 @@ A decorator can hide that a function is `async def`, so the return value decides
 
 import asyncio
 import inspect
-import sys
 import threading
-from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator
 from concurrent.futures import Future
 from contextlib import AsyncContextDecorator, ContextDecorator, contextmanager
 from functools import partial
-from types import AsyncGeneratorType, CodeType, GeneratorType
+from types import AsyncGeneratorType, GeneratorType
 from typing import Any
 
 from fencewatch.workitems.errors import BadHandler
-from fencewatch.workitems.jobs import async_work
-from fencewatch.workitems.jobs.codes import is_code
+from fencewatch.workitems.jobs import async_work, dropped_calls
 from fencewatch.workitems.states import Target
 
 _BLOCKING = (GeneratorType, map, filter, Future)
 _AWAITED = ("_call_api", "begin", "heartbeat", "effect", "refer_to")  # the methods in which AsyncWork differs from Work
-_LAZY_CODE = inspect.CO_COROUTINE | inspect.CO_GENERATOR | inspect.CO_ASYNC_GENERATOR
-_TOOL = "fencewatch"
-_starts: Counter[CodeType] = Counter()
 
 
 def is_async(function: object) -> bool:
@@ -131,40 +125,22 @@ def _acting_as(awaited: async_work.AsyncWork, work: Any) -> Iterator[None]:
 
 
 def finishing(function: Callable[..., Any]) -> Callable[..., Any]:
-    """Return a function that calls the synchronous job `function` and finishes its result.
-
-    A decorator may call an `async def` function or a generator function and drop the result. Only the start of the
-    inner function shows that it ran, so its starts are counted.
-    """
-    inner = getattr(inspect.unwrap(function), "__code__", None)
-    is_hidden = inner is not None and inner.co_flags & _LAZY_CODE and inner is not getattr(function, "__code__", None)
-    counted = inner if inner and is_hidden and _count_starts(inner) else None
+    """Return a function that calls the job `function` and finishes its result. It is awaitable if the job is async."""
+    watch = dropped_calls.watch(function)
 
     def call(work: Any, /, **arguments: Any) -> Any:
-        if counted is None:
-            return finish(function(work, **arguments), work)
-        before = _starts[counted]
+        check = watch() if watch else None
         result = finish(function(work, **arguments), work)
-        if _starts[counted] == before and not is_code(result):
-            raise BadHandler(
-                "a decorator returned without running the async function or generator under it. Let it return the"
-                " function's result, or an outcome code such as 'skipped'."
-            )
-        return result
+        return check(result) if check else result
 
+    def call_async(work: Any, /, **arguments: Any) -> Awaitable[Any]:
+        return finish_async(function(work, **arguments))
+
+    async def call_async_watched(work: Any, /, **arguments: Any) -> Any:
+        assert watch is not None
+        check = watch()
+        return check(await call_async(work, **arguments))
+
+    if is_async(function):
+        return call_async_watched if watch else call_async
     return call
-
-
-def _count_starts(code: CodeType) -> bool:
-    """Count the starts of `code` in `_starts` from now on. Return False if Python has no free monitoring slot."""
-    monitoring = sys.monitoring
-    tool = next(
-        (tool for tool in (3, 4) if monitoring.get_tool(tool) in (None, _TOOL)), None
-    )  # the others are reserved
-    if tool is None:
-        return False
-    if monitoring.get_tool(tool) is None:
-        monitoring.use_tool_id(tool, _TOOL)
-        monitoring.register_callback(tool, monitoring.events.PY_START, lambda started, _: _starts.update([started]))
-    monitoring.set_local_events(tool, code, monitoring.events.PY_START)
-    return True
