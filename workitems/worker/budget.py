@@ -135,7 +135,7 @@ class Budget:
             if work.slot and not self._take_place(run):
                 raise OwnershipLost if work.is_lost else NoPlace
             if work.job.target != Target.A:  # whose transaction connects before the handler starts
-                wanted = [connections[alias] for alias in run.need.aliases]
+                wanted = [connections[alias] for alias in run.need.aliases(work.using)]
                 for connection in wanted:
                     connection.close_if_health_check_failed()
                 new = [connection for connection in wanted if connection.connection is None]

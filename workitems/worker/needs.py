@@ -5,9 +5,10 @@ from collections.abc import Set
 from django.db import connections
 
 from fencewatch.workitems.conf import options
-from fencewatch.workitems.conf.databases import NAME_KEY
+from fencewatch.workitems.conf.databases import MAIN, NAME_KEY
 from fencewatch.workitems.jobs.analysis.database_use import Use, database_use
 from fencewatch.workitems.jobs.definition import JobType
+from fencewatch.workitems.jobs.routes import shard_of
 from fencewatch.workitems.states import Target
 
 QUIET_RUNS = 10  # after so many runs without a query, code that cannot be analysed is taken to need no connection
@@ -26,12 +27,13 @@ class Need:
         self._always: Set[str] | None = None  # the aliases common to all runs that used any
         self.is_expected = self._use != Use.NONE
 
-    @property
-    def aliases(self) -> list[str]:
-        """Return the aliases of the project's databases to connect to before a job begins."""
-        if self._always is None:
-            return [] if options.is_own_project() else [options.DATABASE]
-        return sorted(self._always)
+    def aliases(self, using: str) -> list[str]:
+        """Return the aliases of the project's databases to connect to before a job begins that `using` has claimed."""
+        if self._always is not None:
+            return sorted(self._always)
+        shard = shard_of(connections[using])  # another shard's outage must not hold the job up
+        alias = options.DATABASE if shard == MAIN else f"{options.DATABASE}@{shard}"
+        return [alias] if alias in connections.settings and not options.is_own_project() else []
 
     def confirm(self) -> None:
         """Note that a job of this type uses a database."""
