@@ -24,7 +24,7 @@ from tests.factories.items import let_leases_run_out, row
 from tests.factories.jobs import make_due
 from tests.factories.payment_provider import answer, hang_up
 
-pytestmark = pytest.mark.usefixtures("own_job_types")
+pytestmark = pytest.mark.usefixtures("no_running_loop", "own_job_types")
 
 LOST = "lost"
 PAID, PENDING = (200, {"id": "re_1", "status": "succeeded"}), (200, {"id": "re_1", "status": "pending"})

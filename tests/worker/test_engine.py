@@ -106,10 +106,14 @@ def test_every_kind_of_ending_reaches_its_own_item(tenants: tuple[str, str], is_
 
 
 def test_the_outcome_of_an_async_handler_outlives_its_connection(tenants: tuple[str, str], superuser: Any) -> None:
+    (started,) = superuser.execute("SELECT clock_timestamp()").fetchone()
+
     def end_connection() -> None:
         wait_until(lambda: row(tenants[0], "op-0")["state"] == "succeeded", what="an outcome was written before")
         ended = superuser.execute(
-            "SELECT pg_terminate_backend(pid, 30000) FROM pg_stat_activity WHERE query LIKE '-- End claims%'"
+            "SELECT pg_terminate_backend(pid, 30000) FROM pg_stat_activity"
+            " WHERE query LIKE '-- End claims%%' AND backend_start > %s",  # earlier tests may have left sessions
+            [started],
         ).fetchall()
         assert ended == [(True,)]
         connections["worker"].close()  # this thread serves later tests too

@@ -3,6 +3,8 @@ Outages of the payload store, the database or the code: an item that never reach
 attempts.
 """
 
+import asyncio
+from threading import Thread
 from typing import Any
 
 import pytest
@@ -185,3 +187,24 @@ def test_missing_access_to_one_tenants_payloads_does_not_delay_another_tenant(te
     enqueue(tenants[1], job=job)
     work_until_idle([job], seconds=60, store=UnreachableForOneTenant(StoreUnreachable("access denied")))  # type: ignore[arg-type]
     assert row(tenants[1])["state"] == "succeeded"
+
+
+def test_under_a_running_event_loop_a_handler_gets_the_connection_of_its_caller(
+    tenants: tuple[str, str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """As in a notebook. A connection for each attempt would never be closed."""
+    monkeypatch.setenv("DJANGO_ALLOW_ASYNC_UNSAFE", "1")
+    seen = []
+    job = define_and_sync(Target.C, lambda work: seen.append(connections[work.using]) or "paid")
+    enqueue(tenants[0], job=job)
+
+    async def notebook() -> None:
+        run_one(job)
+        seen.append(connections["worker"])
+        connections.close_all()
+
+    thread = Thread(target=asyncio.run, args=(notebook(),))
+    thread.start()
+    thread.join()
+    of_handler, of_caller = seen
+    assert of_handler is of_caller

@@ -1,9 +1,11 @@
 """The database connections of a thread that runs job code: renewed before each job, and discarded if it changed them."""
 
+import asyncio
 import re
 import select
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from contextvars import Context
 from functools import cache
 from threading import get_ident, local
 from typing import Any
@@ -83,6 +85,19 @@ def adopt(given: Sequence[BaseDatabaseWrapper], *, instead_of: Sequence[BaseData
         if connection not in instead_of:
             connections[connection.alias] = connection
     _thread.used = list(given)
+
+
+def in_empty_context[T](function: Callable[..., T], *arguments: Any) -> T:
+    """Call `function` in an empty `contextvars.Context`, with this thread's connections."""
+    context = Context()
+    if asyncio._get_running_loop() is None:
+        return context.run(function, *arguments)
+    # In a thread with a running event loop, such as a notebook's, Django stores the connections in the context.
+    context.run(adopt, connections.all(initialized_only=True))
+    try:
+        return context.run(function, *arguments)
+    finally:
+        adopt(context.run(connections.all, initialized_only=True), instead_of=connections.all(initialized_only=True))
 
 
 def close_if_ended(connection: BaseDatabaseWrapper) -> None:

@@ -4,7 +4,6 @@ import logging
 import sys
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
-from contextvars import Context
 from datetime import datetime
 from functools import cache
 from typing import Any
@@ -19,6 +18,7 @@ from fencewatch.workitems.errors import InDoubt
 from fencewatch.workitems.jobs import aliases, async_work
 from fencewatch.workitems.jobs.async_work import AsyncWork
 from fencewatch.workitems.jobs.cycle import apply_script_name
+from fencewatch.workitems.jobs.job_connections import in_empty_context
 from fencewatch.workitems.jobs.payloads import canonical
 from fencewatch.workitems.jobs.producer import tenant_is
 from fencewatch.workitems.jobs.raised import Aborted, ordinary
@@ -124,7 +124,7 @@ def _run(item: Item, *, raises: bool) -> BaseException | None:
     try:
         with no_network(job.api), connected(work), mock.patch.object(async_work, "run", _run_async):
             # As in a worker, the job sees nothing of the caller's language, time zone or other context variables.
-            error = _own(Context().run(_attempt, work))
+            error = _own(in_empty_context(_attempt_connected, work))
             item.save()
             if work.observer is not None:
                 work.observer.ended()
@@ -174,6 +174,11 @@ def _attempt(work: InlineWork) -> Exception | None:
 def _call(work: Work) -> object:
     handler: Any = work.job.handler
     return _run_async(handler, work) if work.job.is_async else handler([work] if work.job.together else work)
+
+
+def _attempt_connected(work: InlineWork) -> Any:
+    with connected(work):  # again, because under a running event loop an alias belongs to one context
+        return _attempt(work)
 
 
 def _run_async(handler: Any, work: Work) -> Any:

@@ -3,7 +3,6 @@
 import logging
 from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Generator, Sequence
 from contextlib import suppress
-from contextvars import Context
 from typing import Any
 
 import psycopg
@@ -14,6 +13,7 @@ from fencewatch.workitems.errors import InDoubt, InputRefused, OwnershipLost, Te
 from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.jobs import async_work, children, cycle, fresh_thread, handler_errors, pauses
 from fencewatch.workitems.jobs.api_call import ApiCall
+from fencewatch.workitems.jobs.job_connections import in_empty_context
 from fencewatch.workitems.jobs.payloads import NotUnderstood
 from fencewatch.workitems.jobs.raised import ordinary, unwrapped
 from fencewatch.workitems.jobs.reconcile import ask, clearance_holds, earlier_effect_possible, may_send_again
@@ -39,12 +39,12 @@ def carry_out(work: Work) -> ClaimOutcome:
     On SystemExit or KeyboardInterrupt no outcome is written. The lease then expires and, if the handler had called
     `begin`, the next worker reconciles first. A watchdog timeout is handled like any other exception.
     """
-    return Context().run(_attempt, work, _run)
+    return in_empty_context(_attempt, work, _run)
 
 
 def carry_out_in_worker(work: Work) -> ClaimOutcome:
     """Do what `carry_out` does, but let SystemExit and the like end only the item, as any other exception does."""
-    return Context().run(_attempt, work, _run_in_worker)
+    return in_empty_context(_attempt, work, _run_in_worker)
 
 
 def _run_in_worker(work: Work) -> ClaimOutcome:
@@ -118,7 +118,7 @@ def carry_out_together(works: Sequence[Work]) -> list[ClaimOutcome]:
         for work in eligible:
             traces.start(work)
         try:
-            ended = dict.fromkeys(Context().run(_in_transaction, eligible), ClaimOutcome.COMPLETED)
+            ended = dict.fromkeys(in_empty_context(_in_transaction, eligible), ClaimOutcome.COMPLETED)
         except BaseException as error:  # noqa: BLE001 - each item then handles its own error
             _reset_connection(eligible[0].using)
             log.info("%d items of %s run one by one (%s)", len(eligible), eligible[0].job.name, type(error).__name__)

@@ -10,7 +10,6 @@ import json
 import logging
 import time
 from collections.abc import Callable, Collection, Mapping
-from contextvars import Context
 from dataclasses import dataclass
 from enum import StrEnum
 from functools import partial
@@ -24,6 +23,7 @@ from fencewatch.workitems.errors import JobTypesDiffer, OwnershipLost
 from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.jobs import job_type_table, pauses
 from fencewatch.workitems.jobs.definition import JobType
+from fencewatch.workitems.jobs.job_connections import in_empty_context
 from fencewatch.workitems.jobs.reconcile import Answer, answer_of, cannot_tell
 from fencewatch.workitems.jobs.stores import PayloadStore, payload_store
 from fencewatch.workitems.jobs.watchdog import watchdog
@@ -107,7 +107,7 @@ def carry_out(run: Run, job: JobType, *, store: PayloadStore | None = None, usin
     """
     work = Work(run.claim, job, store=store or payload_store(using), using=using)
     work.call.only_asks = True
-    return Context().run(_carry_out, run, work)
+    return in_empty_context(_carry_out, run, work)
 
 
 def _carry_out(run: Run, work: Work) -> Landed:
