@@ -1,4 +1,4 @@
-"""What a task's result says after errors, lost claims, operators' decisions, retention and moves."""
+"""The status of a task result after errors, lost claims, operators' decisions, retention and moves."""
 
 from collections.abc import Iterator
 from typing import Any
