@@ -1,0 +1,74 @@
+"""The kinds of exceptions among audit entries, which a review shows first and the log offers as presets.
+
+An entry is of one kind at most. `check_audit.py` repeats these rules in `kind_of`, because it runs on its own.
+"""
+
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True, kw_only=True)
+class Kind:
+    """One kind of exception. `condition` is SQL on the audit entry `e`, without placeholders, and is never null."""
+
+    code: str
+    label: str
+    meaning: str
+    condition: str
+
+
+def _applied(*verbs: str, also: str = "true") -> str:
+    listed = ", ".join(f"'{verb}'" for verb in verbs)
+    return f"(e.verb IN ({listed}) AND e.outcome = 'applied' AND ({also}) IS TRUE)"
+
+
+_KINDS = (
+    Kind(code="refusals", label="Refusals", meaning="Actions that were refused", condition="(e.outcome = 'refused')"),
+    Kind(
+        code="reveals",
+        label="Reveals",
+        meaning="Ids or payloads shown, exported or searched for, and exports of this log",
+        condition=_applied("reveal", "export_keys", "search", "export_audit"),
+    ),
+    Kind(
+        code="overrides",
+        label="Overrides",
+        meaning="Forced cut-overs, unread payloads approved, failovers declared lossless, safeguards lifted",
+        condition=_applied(
+            *("cut_over", "approve", "confirm_lossless", "end_resend_period", "lift_legal_hold"),
+            also="CASE e.verb WHEN 'cut_over' THEN e.subject ? 'missing' WHEN 'approve' THEN e.subject ? 'payload'"
+            " ELSE true END",
+        ),
+    ),
+    Kind(
+        code="verdicts",
+        label="Verdicts against the system",
+        meaning="A person’s verdict after the other system had answered “did not happen”",
+        # Entries of earlier releases lack `against_system`. There, only the second approver hints at it.
+        condition=_applied(
+            "verdict",
+            also="coalesce(e.subject -> 'against_system' = 'true',"
+            " e.second_person IS NOT NULL AND e.subject ->> 'verdict' <> 'did_not_happen')",
+        ),
+    ),
+    Kind(
+        code="rights",
+        label="Changes of rights",
+        meaning="Roles, teams, permissions, workers’ tenants and producers’ tokens",
+        condition=_applied(
+            *("member_add", "member_remove", "member_change", "team_add", "team_remove", "team_change"),
+            *("right_give", "right_take", "right_change", "rights_limit"),
+            *("worker_allow", "worker_withdraw", "worker_change", "producer_add", "producer_revoke", "producer_change"),
+        ),
+    ),
+    Kind(
+        code="doubles",
+        label="Double effects",
+        meaning="Operations found to have happened twice, and their closing",
+        condition=_applied("double_effect", "close_double"),
+    ),
+)
+KINDS = {kind.code: kind for kind in _KINDS}
+"""The kinds by code, in the order in which pages show them."""
+
+KIND_OF = "CASE " + " ".join(f"WHEN {kind.condition} THEN '{kind.code}'" for kind in _KINDS) + " END"
+"""SQL for the code of the kind of the audit entry `e`, or null for a routine entry."""
