@@ -115,6 +115,7 @@ MAY_CALL: dict[str, set[str]] = {
         *READ_CONTEXT,
         *TIMELINES,
         *("begin_export", "end_export", "inclusion_paths", "may_somewhere", "seal_status", "restore_entries"),
+        "rights_record",
         *("confirm_lossless", "propose_lossless", "withdraw_lossless", "search"),
         *("preview_erasure", "add_to_erasure", "start_erasure", "agree_to_erasure", "cancel_erasure"),
         "erasures_to_decide",

@@ -287,7 +287,13 @@ def test_a_superusers_own_change_is_audited_too(database: Any, superuser: Any, r
     superuser.execute("INSERT INTO verb_right VALUES ('viewer', 'revoke')")
     superuser.execute("DELETE FROM membership")
     found = all_entries(superuser)[1:]
-    assert [entry[0] for entry in found] == ["member_change", "job_type_put", "right_give", "member_remove"]
+    assert [entry[0] for entry in found] == [
+        "member_remove",
+        "member_add",
+        "job_type_put",
+        "right_give",
+        "member_remove",
+    ]
     assert {entry[4] for entry in found} == {"postgres"}
     for table in TABLES:
         with pytest.raises(psycopg.Error, match="never removed"):

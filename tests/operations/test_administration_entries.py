@@ -13,9 +13,9 @@ CHANGES: list[tuple[str, str, dict[str, Any] | None, dict[str, Any] | None]] = [
     ("INSERT INTO verb_right VALUES ('viewer', 'revoke')", "right_give", None, {"role": "viewer", "verb": "revoke"}),
     (
         "UPDATE verb_right SET verb = 'redrive' WHERE role = 'viewer' AND verb = 'revoke'",
-        "right_change",
-        {"verb": "revoke"},
-        {"verb": "redrive"},
+        "right_give",  # after a `right_take`
+        None,
+        {"role": "viewer", "verb": "redrive"},
     ),
     (
         "DELETE FROM verb_right WHERE role = 'viewer' AND verb = 'redrive'",

@@ -271,6 +271,16 @@ BEGIN
     IF TG_TABLE_NAME IN ('membership', 'worker_scope', 'producer_token') THEN
         of_tenant := coalesce(NEW.tenant_digest, OLD.tenant_digest);
     END IF;
+    -- An UPDATE of a right ends one and grants another. The history of rights needs both in full.
+    IF TG_OP = 'UPDATE' AND TG_TABLE_NAME IN ('membership', 'team_member', 'verb_right')
+       AND to_jsonb(OLD) - 'created_at' <> to_jsonb(NEW) - 'created_at' THEN
+        PERFORM fencewatch.enter(fencewatch.administration_verb(TG_TABLE_NAME, c.operation, NULL, NULL), 'applied',
+                                 of_tenant => (c.whole ->> 'tenant_digest')::bytea, why => fencewatch.reason_given(),
+                                 of_subject => jsonb_build_object('of', NULL, 'was', c.before, 'is', c.after))
+           FROM (VALUES ('DELETE', to_jsonb(OLD), was, NULL), ('INSERT', to_jsonb(NEW), NULL, now_is))
+                c (operation, whole, before, after);
+        RETURN NULL;
+    END IF;
     PERFORM fencewatch.enter(
         fencewatch.administration_verb(TG_TABLE_NAME, TG_OP, was, now_is), 'applied', of_tenant => of_tenant,
         of_subject => jsonb_build_object('of', fencewatch.name_of_row(coalesce(now_is, was)),

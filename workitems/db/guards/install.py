@@ -49,6 +49,7 @@ FILES = (
     "alerting/notifications/notifier.sql",
     "alerting/notifications/health.sql",
     "operations/administration.sql",
+    "audit/rights_history.sql",
     "retention/rounds.sql",
     "operations/failovers.sql",
     "operations/rotation.sql",
