@@ -51,6 +51,7 @@ let askedAt = lastAnswer;
 let busyRest = 0;
 let restAfterAnswer = 0;
 let isAsking = false;
+let isLeaving = false; // a boosted link or form waits for the next page; see boost.js
 let isWanted = false; // the user asked for the next update, so it skips the backoff
 
 const isAway = () => performance.now() - lastTouch > AWAY_AFTER;
@@ -142,7 +143,7 @@ document.addEventListener("htmx:config:request", (event) => {
   const { ctx } = event.detail;
   if (!ctx.sourceElement.matches("[data-region]")) return;
   const rests = !isWanted && performance.now() - askedAt < rest() - 1_000; // timers are not exact
-  if (paused || signedOut || document.hidden || rests || isAsking) {
+  if (paused || signedOut || document.hidden || rests || isAsking || isLeaving) {
     event.preventDefault();
     return;
   }
@@ -155,6 +156,7 @@ document.addEventListener("htmx:config:request", (event) => {
 document.addEventListener("htmx:after:request", (event) => {
   const { ctx } = event.detail;
   if (ctx.response.status === 401) signedOut = true;
+  if (ctx.sourceElement !== region()) return;
   showToDecide(ctx.response.headers.get("Fencewatch-To-Decide"));
   const version = ctx.response.headers.get("Fencewatch-Version");
   if (version && version !== document.body.dataset.version) byId("updated").hidden = false;
@@ -170,7 +172,7 @@ document.addEventListener("htmx:after:request", (event) => {
   showLive();
 });
 
-document.addEventListener("htmx:error", () => pace());
+document.addEventListener("htmx:error", (event) => event.detail.ctx?.sourceElement === region() && pace());
 document.addEventListener("htmx:finally:request", () => (isAsking = false)); // also after an aborted request
 
 // After a 304 the content stays, and counts as current at the time of that response.
@@ -210,7 +212,8 @@ function showToDecide(count) {
   badge.querySelector("b").textContent = count;
 }
 
-document.addEventListener("htmx:after:swap", () => {
+document.addEventListener("htmx:after:swap", (event) => {
+  if (event.detail.ctx.target === document.body) return;
   tick();
   showAge();
 });
@@ -285,8 +288,8 @@ document.addEventListener("htmx:after:swap", showStale);
 // not by their position in the list.
 const DRAFT = "fencewatch.draft.";
 const SENT = "fencewatch.sent";
-const MINE = `${DRAFT}${document.body.dataset.person} `;
-const draftOf = (form) => `${MINE}${new URL(form.action).pathname} ${form.dataset.draft}`;
+const mine = () => `${DRAFT}${document.body.dataset.person} `;
+const draftOf = (form) => `${mine()}${new URL(form.action).pathname} ${form.dataset.draft}`;
 
 function keepDraft(form) {
   const values = {};
@@ -327,7 +330,7 @@ function removeOtherDrafts() {
   if (!document.body.dataset.person) return;
   try {
     for (const key of Object.keys(sessionStorage)) {
-      if (key.startsWith(DRAFT) && !key.startsWith(MINE)) sessionStorage.removeItem(key);
+      if (key.startsWith(DRAFT) && !key.startsWith(mine())) sessionStorage.removeItem(key);
     }
   } catch {
     // storage is blocked
@@ -389,9 +392,9 @@ function noteSelected(form) {
   );
 }
 
-document.addEventListener("htmx:after:swap", () => {
+document.addEventListener("htmx:after:swap", (event) => {
   const form = byId("many");
-  if (!form) return;
+  if (!form || event.detail.ctx.target === document.body) return;
   for (const field of form.querySelectorAll("[data-gone]")) field.remove();
   const boxes = new Map([...form.elements].filter((field) => field.name === "item").map((box) => [digestOf(box), box]));
   for (const digest of selected) {
@@ -483,7 +486,7 @@ document.addEventListener("change", (event) => {
 
 // Leave empty fields out of the URL, so that shared links are short.
 document.addEventListener("submit", (event) => {
-  if (!event.target.matches?.("form[data-at-once]")) return;
+  if (event.defaultPrevented || !event.target.matches?.("form[data-at-once]")) return;
   for (const field of event.target.elements) if (field.name && field.value === "") field.disabled = true;
 });
 
@@ -533,21 +536,30 @@ document.addEventListener("keydown", (event) => {
   keys[event.key]();
 });
 
-// On small screens, fold the filters unless one is set.
-const folded = document.querySelector(".more-filters");
-if (folded && matchMedia("(max-width: 56rem)").matches && !folded.querySelector(".set")) folded.open = false;
+// A new page ---------------------------------------------------------------------------------------------------------
+// This event comes after loading, and whenever a boosted link or form has replaced the page.
+document.addEventListener("fencewatch:page", () => {
+  lastAnswer = shownAt = checkedAt = performance.now();
+  selected = new Set();
 
-// Give the response to a POST the URL of the form's page, so that reloading does not resubmit the form.
-if (document.body.dataset.ownAddress) history.replaceState(null, "", document.body.dataset.ownAddress);
-removeOtherDrafts();
-removeSentDraft();
-restoreSearch();
-readPause();
-for (const form of document.querySelectorAll("form[data-draft]")) restoreDraft(form);
-freeze();
-showAge();
-showTheme();
-showLive();
+  // On small screens, fold the filters unless one is set.
+  const folded = document.querySelector(".more-filters");
+  if (folded && matchMedia("(max-width: 56rem)").matches && !folded.querySelector(".set")) folded.open = false;
+
+  // Give the response to a POST the URL of the form's page, so that reloading does not resubmit the form.
+  if (document.body.dataset.ownAddress) history.replaceState(history.state, "", document.body.dataset.ownAddress);
+  removeOtherDrafts();
+  removeSentDraft();
+  restoreSearch();
+  readPause();
+  for (const form of document.querySelectorAll("form[data-draft]")) restoreDraft(form);
+  freeze();
+  showAge();
+  showTheme();
+  showLive();
+});
+
+document.addEventListener("DOMContentLoaded", () => document.dispatchEvent(new Event("fencewatch:page")));
 setInterval(() => {
   tick();
   showAge();

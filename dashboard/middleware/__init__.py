@@ -19,18 +19,12 @@ from django_structlog.signals import bind_extra_request_metadata
 from fencewatch.dashboard.pages.common.database_errors import FAULT_HEADER, TOO_SLOW
 from fencewatch.dashboard.people.access import TooSlow
 from fencewatch.dashboard.people.sessions import ACTED_AT
-from fencewatch.dashboard.people.signed_out import is_htmx
+from fencewatch.dashboard.people.signed_out import is_poll
 from fencewatch.version import __version__
 
-POLL_HEADER = "X-Fencewatch-Poll"  # marks the requests with which a page refreshes itself
 SIGNED_IN_AT = "fencewatch_signed_in_at"
 SEEN_AT = "fencewatch_seen_at"
 TOUCH_SECONDS = 30  # limits session writes, so the idle timeout can come this much too early
-
-
-def is_poll(request: HttpRequest) -> bool:
-    """Return whether this request is a page's automatic refresh (a poll) rather than something that the user did."""
-    return POLL_HEADER in request.headers
 
 
 @receiver(bind_extra_request_metadata)
@@ -80,13 +74,13 @@ class SessionLimits(Middleware):
 
 
 class NoStore(Middleware):
-    """Middleware that forbids caching by default, and varies responses on cookies and on htmx's request header."""
+    """Middleware that forbids caching by default, and varies responses on cookies and on htmx's request headers."""
 
     def __call__(self, request: HttpRequest) -> HttpResponseBase:
         response = self.get_response(request)
         if not response.has_header("Cache-Control"):
             response.headers["Cache-Control"] = "no-store"
-        patch_vary_headers(response, ["HX-Request", "Cookie"])
+        patch_vary_headers(response, ["HX-Request", "HX-Boosted", "Cookie"])
         return response
 
 
@@ -106,6 +100,6 @@ class SlowQueries(Middleware):
     def process_exception(self, request: HttpRequest, exception: Exception) -> HttpResponse | None:
         if not isinstance(exception, TooSlow):
             return None
-        template = "dashboard/_too_slow.html" if is_htmx(request) else "dashboard/too_slow.html"
+        template = "dashboard/_too_slow.html" if is_poll(request) else "dashboard/too_slow.html"
         body = render_to_string(template, {"message": str(exception)}, request)
         return HttpResponse(body, status=503, headers={FAULT_HEADER: TOO_SLOW.title})

@@ -23,7 +23,7 @@ from psycopg_pool import PoolTimeout
 from structlog.contextvars import get_contextvars
 
 from fencewatch.dashboard.people import high_water, sources
-from fencewatch.dashboard.people.signed_out import is_htmx, signed_out
+from fencewatch.dashboard.people.signed_out import is_poll, signed_out
 from fencewatch.version import __version__
 from fencewatch.workitems.accounts import host_users
 from fencewatch.workitems.conf.databases import DASHBOARD
@@ -289,7 +289,7 @@ def operator_view[**P](
     def answer(request: HttpRequest, /, *args: P.args, **kwargs: P.kwargs) -> HttpResponseBase:
         if not request.user.is_authenticated:
             return signed_out(request)
-        with request_context(request, writes=request.method == "POST", is_poll=is_htmx(request)):
+        with request_context(request, writes=request.method == "POST", is_poll=is_poll(request)):
             response = view(request, *args, **kwargs)  # type: ignore[arg-type]
             if isinstance(response, StreamingHttpResponse):
                 raise TypeError("open operator_context inside the generator of a streaming response")

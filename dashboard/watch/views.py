@@ -13,7 +13,7 @@ from django.views.decorators.http import require_safe
 from fencewatch.dashboard.middleware import Middleware
 from fencewatch.dashboard.pages.common.rendering import live, page, watch_status
 from fencewatch.dashboard.people.access import PersonRequest, operator_view
-from fencewatch.dashboard.people.signed_out import is_htmx
+from fencewatch.dashboard.people.signed_out import is_poll
 from fencewatch.workitems.onboarding.watch.status import status
 from fencewatch.workitems.queries import overview
 from fencewatch.workitems.queries.cause_labels import NO_CODE
@@ -75,7 +75,7 @@ class ReadOnlyRoutes(Middleware):
     def __call__(self, request: HttpRequest) -> HttpResponseBase:
         response = self.get_response(request)
         if (
-            is_htmx(request)
+            is_poll(request)
             and isinstance(response, HttpResponse)
             and response.status_code == 200
             and "ETag" in response

@@ -7,6 +7,7 @@ from uuid import UUID
 from django.http import HttpRequest, HttpResponse, HttpResponseBase, StreamingHttpResponse
 from django.urls import reverse
 from django.views.decorators.http import require_safe
+from django_htmx.http import HttpResponseClientRefresh
 
 from fencewatch.dashboard.pages.common.action_forms import (
     ActionForm,
@@ -22,7 +23,7 @@ from fencewatch.dashboard.pages.common.known_filters import accepts_filters
 from fencewatch.dashboard.pages.common.rendering import SeeOther, live, missing, page, status_of
 from fencewatch.dashboard.people.access import PersonRequest, operator_view, request_context
 from fencewatch.dashboard.people.names import names_of
-from fencewatch.dashboard.people.signed_out import is_htmx, signed_out
+from fencewatch.dashboard.people.signed_out import is_poll, signed_out
 from fencewatch.dashboard.routing.actions import post_only
 from fencewatch.dashboard.sharding.fan_out import Parts, fans_out
 from fencewatch.dashboard.templatetags.batches import became, kind_word, will_be
@@ -72,8 +73,8 @@ def batch(request: PersonRequest, batch_id: UUID) -> HttpResponse:
         return missing(request)
     context = _context(request, found)
     if found.batch.stage == "ended" or (found.batch.stage == "preview" and not found.unexamined):
-        if is_htmx(request):  # the stage has changed more than the live region, so reload the whole page
-            return HttpResponse(headers={"HX-Refresh": "true"})
+        if is_poll(request):  # the stage has changed more than the live region, so reload the whole page
+            return HttpResponseClientRefresh()
         return page(request, "batch", context)
     return live(request, "batch", context, stamp=found.stamp)
 

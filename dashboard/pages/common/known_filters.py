@@ -13,6 +13,10 @@ from fencewatch.dashboard.people.access import PersonRequest
 type View[**P] = Callable[Concatenate[PersonRequest, P], HttpResponse]
 
 
+class UnknownFilter(Exception):
+    """A query parameter has a value that the view does not know. The argument is the parameter's name."""
+
+
 def accepts_filters[**P](*names: str) -> Callable[[View[P]], View[P]]:
     """Decorate a list view to accept only the given query parameters.
 
@@ -23,9 +27,12 @@ def accepts_filters[**P](*names: str) -> Callable[[View[P]], View[P]]:
         @functools.wraps(view)
         def inner(request: PersonRequest, /, *args: P.args, **kwargs: P.kwargs) -> HttpResponse:
             unknown = [name for name in request.GET if name not in names]
-            if not unknown:
-                return view(request, *args, **kwargs)
-            query = urlencode([pair for pair in request.GET.lists() if pair[0] in names], doseq=True)
+            try:
+                if not unknown:
+                    return view(request, *args, **kwargs)
+            except UnknownFilter as error:
+                unknown = list(error.args)
+            query = urlencode([pair for pair in request.GET.lists() if pair[0] not in unknown], doseq=True)
             context = {"unknown": unknown, "known": names, "address": f"{request.path}?{query}".rstrip("?")}
             return page(request, "unknown_filter", context, status=400)
 

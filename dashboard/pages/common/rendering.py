@@ -9,10 +9,9 @@ from django.conf import settings
 from django.http import HttpRequest, HttpResponse, HttpResponseNotModified, HttpResponseRedirect
 from django.shortcuts import render
 from django.template.loader import render_to_string
-from django.utils.cache import patch_vary_headers
 
 from fencewatch.dashboard.people.access import PersonRequest
-from fencewatch.dashboard.people.signed_out import is_htmx
+from fencewatch.dashboard.people.signed_out import is_poll
 from fencewatch.dashboard.routing.actions import page_of_form
 from fencewatch.dashboard.sharding.request_state import shard_state_of
 from fencewatch.version import __version__
@@ -30,7 +29,7 @@ def page(request: HttpRequest, name: str, context: dict[str, Any], status: int =
 
 def is_unchanged(request: PersonRequest, stamp: str) -> bool:
     """Return whether the request is an automatic refresh whose ETag matches `stamp`, the version of the page's data."""
-    return is_htmx(request) and request.headers.get("If-None-Match") == _tag(request, stamp)
+    return is_poll(request) and request.headers.get("If-None-Match") == _tag(request, stamp)
 
 
 def not_modified(request: PersonRequest, stamp: str, *, at: datetime.datetime | None) -> HttpResponse:
@@ -47,9 +46,9 @@ def live(request: PersonRequest, name: str, context: dict[str, Any], *, stamp: s
     if is_unchanged(request, stamp):
         return not_modified(request, stamp, at=context.get("at"))
     context = frame(request, name) | context | {"tag": _tag(request, stamp), "polls": True, "age": _age(request)}
-    template = f"dashboard/_{name}.html" if is_htmx(request) else f"dashboard/{name}.html"
+    template = f"dashboard/_{name}.html" if is_poll(request) else f"dashboard/{name}.html"
     response = render(request, template, context)
-    if is_htmx(request):  # the banner lies outside the region
+    if is_poll(request):  # the banner lies outside the region
         response.write(_banner(request) or '<div id="suspended" hx-swap-oob="outerMorph" hidden></div>')
     return _as_live(request, response, stamp)
 
@@ -67,7 +66,7 @@ def _banner(request: HttpRequest) -> str:
     }
     if not problems:
         return ""
-    return render_to_string("dashboard/_suspended.html", {"problems": problems, "is_update": is_htmx(request)})
+    return render_to_string("dashboard/_suspended.html", {"problems": problems, "is_update": is_poll(request)})
 
 
 def _tag(request: PersonRequest, stamp: str) -> str:
@@ -101,7 +100,6 @@ def _as_live(request: PersonRequest, response: HttpResponse, stamp: str) -> Http
     response["Fencewatch-Version"] = __version__
     to_decide = _to_decide(request)
     response["Fencewatch-To-Decide"] = "?" if to_decide is None else str(to_decide)
-    patch_vary_headers(response, ["HX-Request"])
     return response
 
 

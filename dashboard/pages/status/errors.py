@@ -7,7 +7,7 @@ from django.shortcuts import render
 
 from fencewatch.dashboard.pages.common.database_errors import FAULT_HEADER, RELOAD_SECONDS, database_problem
 from fencewatch.dashboard.pages.reports.views import is_too_large, refuse_large
-from fencewatch.dashboard.people.signed_out import is_htmx
+from fencewatch.dashboard.people.signed_out import is_poll
 from fencewatch.version import __version__
 
 
@@ -27,7 +27,7 @@ def csrf_failure(request: HttpRequest, reason: str = "") -> HttpResponseBase:
     """Respond to an invalid CSRF token with 403, or with 413 if it is missing because an upload was too large."""
     if is_too_large(request):
         return refuse_large(request)
-    if is_htmx(request):
+    if is_poll(request):
         return HttpResponse(
             "Nothing was done. This page is out of date. Reload it.\n", status=403, content_type="text/plain"
         )

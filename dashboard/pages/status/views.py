@@ -3,7 +3,9 @@
 from django.http import HttpResponse
 from django.views.decorators.http import require_safe
 
+from fencewatch.dashboard.pages.common.known_filters import accepts_filters
 from fencewatch.dashboard.pages.common.rendering import live
+from fencewatch.dashboard.pages.status.tables import ForeignWorkersTable, WorkersTable
 from fencewatch.dashboard.people.access import PersonRequest, operator_view
 from fencewatch.workitems.onboarding.shadow.overview import applications
 from fencewatch.workitems.queries import workers
@@ -12,11 +14,18 @@ from fencewatch.workitems.queries.reading import database_clock, stamp_of
 
 @require_safe
 @operator_view
+@accepts_filters("sort", "foreign_sort")
 def workers_page(request: PersonRequest) -> HttpResponse:
     """Show the running workers and the items that they have claimed."""
     seen = workers.workers(request.person.scope)
     stamp = stamp_of(seen.at, seen.listed, seen.foreign, seen.elsewhere, seen.left_out)
-    return live(request, "workers", {"workers": seen, "at": seen.at}, stamp=stamp)
+    context = {
+        "workers": seen,
+        "at": seen.at,
+        "own_table": WorkersTable(seen.listed).sorted_for(request),
+        "foreign_table": ForeignWorkersTable(seen.foreign).sorted_for(request),
+    }
+    return live(request, "workers", context, stamp=stamp)
 
 
 @require_safe

@@ -47,7 +47,7 @@ def ask(port: int, address: str, *, session: str, tag: str = "") -> Answer:
     """Load a page; or, with the tag of an earlier answer, ask for news. Raises: Void, unless the answer is whole."""
     headers = {"Host": "localhost", "Cookie": f"fencewatch_session={session}"}
     if tag:
-        headers |= {"HX-Request": "true", "X-Fencewatch-Poll": "1", "If-None-Match": tag}
+        headers |= {"HX-Request": "true", "If-None-Match": tag}
     connection = HTTPConnection("127.0.0.1", port, timeout=60)
     try:
         connection.connect()

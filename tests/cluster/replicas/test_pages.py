@@ -36,7 +36,7 @@ from tests.fixtures.cluster import TEMPLATE, Database
 from tests.fixtures.processes import wait_until
 
 pytestmark = [pytest.mark.programs, pytest.mark.xdist_group("replica")]
-POLL = {"HX-Request": "true", "X-Fencewatch-Poll": "1"}
+POLL = {"HX-Request": "true"}
 
 
 def test_every_page_is_read_from_the_replica_and_each_form_has_its_position(

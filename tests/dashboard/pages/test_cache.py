@@ -150,7 +150,7 @@ def test_an_unchanged_poll_reads_no_item_and_logs_nothing(north: str, caplog: py
     ada = signed_in(add_person("ada", north))
     caplog.set_level("INFO")
     for address in ("/", "/work/", "/inbox/", f"/work/{digest_of(north)}/"):
-        poll = {"HX-Request": "true", "X-Fencewatch-Poll": "1"}
+        poll = {"HX-Request": "true"}
         tag = ada.get(address, headers=poll)["ETag"]
         assert "request_finished" in caplog.text
         caplog.clear()

@@ -7,12 +7,12 @@ from django.http import HttpRequest, HttpResponse
 from django.test import Client, override_settings
 from django.urls import path
 
-from fencewatch.dashboard.middleware import POLL_HEADER, SEEN_AT, SIGNED_IN_AT, TOUCH_SECONDS
+from fencewatch.dashboard.middleware import SEEN_AT, SIGNED_IN_AT, TOUCH_SECONDS
 from fencewatch.dashboard.people.access import PersonRequest, TooSlow, operator_view
 
 MINUTE, HOUR = 60, 3_600
-REGION = {"HX-Request": "true"}
-POLL = {**REGION, POLL_HEADER: "1"}
+POLL = {"HX-Request": "true"}
+BOOSTED = {**POLL, "HX-Boosted": "true"}
 
 
 @operator_view
@@ -93,7 +93,7 @@ def test_a_poll_never_extends_a_session(client: Client) -> None:
 
 def test_a_person_at_the_page_extends_it_without_a_write_for_every_request(client: Client) -> None:
     before = back_date(client, seen=TOUCH_SECONDS + 1)
-    client.get("/", headers=REGION)
+    client.get("/", headers=BOOSTED)
     touched = client.session[SEEN_AT]
     assert touched > before[SEEN_AT]
     client.get("/")
@@ -123,7 +123,7 @@ def test_pages_are_kept_by_nobody_and_regions_never_taken_for_pages(client: Clie
     assert client.get("/public/")["Cache-Control"] == "max-age=60"
 
 
-@pytest.mark.parametrize("headers", [{}, REGION])
+@pytest.mark.parametrize("headers", [{}, POLL])
 def test_a_slow_read_answers_503_with_the_next_step(client: Client, headers: dict[str, str]) -> None:
     answer = client.get("/slow/", headers=headers)
     assert answer.status_code == 503

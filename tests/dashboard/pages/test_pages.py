@@ -23,7 +23,7 @@ from tests.fixtures.processes import Pages
 
 CANARY = "canary-7f3a-operation"
 HOSTILE = "<script>alert(1)</script>\"'&{{ 1 }}"
-POLL = {"HX-Request": "true", "X-Fencewatch-Poll": "1"}
+POLL = {"HX-Request": "true"}
 
 
 @pytest.fixture

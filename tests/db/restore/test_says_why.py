@@ -21,7 +21,7 @@ from tests.factories.worker_reports import report, wait_minutes
 from tests.fixtures.backups import site
 
 TITLE = "The database is suspended"
-POLL = {"HX-Request": "true", "X-Fencewatch-Poll": "1"}
+POLL = {"HX-Request": "true"}
 
 
 @pytest.fixture

@@ -1,0 +1,39 @@
+"""The tables of the Workers page."""
+
+import django_tables2 as tables
+
+from fencewatch.dashboard.pages.common.tables import Cell, Table
+
+
+class WorkersTable(Table):
+    """Fencewatch's own workers."""
+
+    caption = "Workers"
+    cells = "dashboard/tables/workers.html"
+    row_header = "host"
+
+    host = tables.Column(verbose_name="Host", orderable=True)
+    process = Cell("Process")
+    report = Cell("Last report", order_by="seen_at")
+    started = Cell("Started", order_by="started_at")
+    slots = Cell("Slots", order_by="slots")
+    rate = Cell("Ended per second", order_by="rate")
+    holds = Cell("Holds")
+
+    class Meta(Table.Meta):
+        row_attrs = {"id": lambda record: f"p-{record.host}-{record.process}"}
+
+
+class ForeignWorkersTable(Table):
+    """Workers of other programs."""
+
+    caption = "Workers of other programs"
+    cells = WorkersTable.cells
+    row_header = "name"
+
+    name = Cell("Lease owner", order_by="name")
+    seen = Cell("Last seen", order_by="seen_at")
+    holds = Cell("Holds")
+
+    class Meta(Table.Meta):
+        prefix = "foreign_"
