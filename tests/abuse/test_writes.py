@@ -111,7 +111,7 @@ CHECK_IN = {"this_run", "check_in", "suspension"}
 MAY_CALL: dict[str, set[str]] = {
     "web": {
         *CHECK_IN,
-        *("pauses", "seconds_waited"),
+        *("pauses", "seconds_waited", "assignees"),
         *READ_CONTEXT,
         *TIMELINES,
         *("begin_export", "end_export", "inclusion_paths", "may_somewhere", "seal_status", "restore_entries"),
@@ -187,7 +187,7 @@ MAY_CALL: dict[str, set[str]] = {
             "scoped_tenants",
             "worker_tenants",
         ),
-        *("scoped_roles", "take_checks", "keep_checks", "drill_results"),
+        *("scoped_roles", "take_checks", "keep_checks", "drill_results", "report_task"),
         "begin_probe",  # nothing that it makes can be committed
     },
     "reconciler": {
@@ -202,6 +202,7 @@ MAY_CALL: dict[str, set[str]] = {
         "land_check",
         "schedule_checks",
         "take_check",
+        "report_task",
     },
     "keeper": {
         *("lost_seals", "why_seal_is_missing", "enter_lost_seals"),
@@ -211,7 +212,7 @@ MAY_CALL: dict[str, set[str]] = {
         *("archive", "keep_publication", "retire", "seal", "seal_numbered", "sweep"),
         *("close_notice", "keep_channels", "notice_channels", "open_notice", "waiting_work", "forget"),
         "run_batch",
-        "take_turn",
+        *("take_turn", "report_task", "take_hand_overs", "close_hand_over"),
         "ended_batches",
         *("is_foreign", "foreign_workers", "assign_job_types", "forget_deleted"),
         *("common_troubles", "report_worker", "report_end", "doubles_to_tell", "troubles_to_tell", "forget_reports"),

@@ -7,7 +7,7 @@ a task are also safe.
 import logging
 from collections.abc import Callable
 from dataclasses import KW_ONLY, dataclass
-from functools import wraps
+from functools import cache, wraps
 from typing import Literal
 
 from django.db import connections
@@ -16,6 +16,7 @@ from django.utils.module_loading import import_string
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.db import shards
 from fencewatch.workitems.db.restore import marks
+from fencewatch.workitems.maintenance.task_runs import RecordedTask
 
 log = logging.getLogger(__name__)
 
@@ -24,6 +25,7 @@ type Process = Literal["keeper", "worker", "embedded worker"]
 
 _NEEDS_JOB_CODE: tuple[Process, ...] = ("worker", "embedded worker")
 _NEEDS_WEB_EXTRA: tuple[Process, ...] = ("keeper", "worker")
+_recorded = cache(RecordedTask)
 
 
 @dataclass(frozen=True)
@@ -41,13 +43,13 @@ class PeriodicTask:
     cross_shard: bool = False  # skipped without sharding; runs even if this process's shard is unreachable
 
     def load(self) -> Callable[[], None]:
-        """Import this periodic task's function, and wrap it so that a call is skipped while the task may not run."""
+        """Import this periodic task's function, and wrap it to record its runs, or to skip them while it may not run."""
         function = import_string(f"fencewatch.workitems.{self.function}")
 
         @wraps(function)
         def run() -> None:
             if self._may_run():
-                function()
+                _recorded(self.name, using=self.role).run(function, every=self.interval())
 
         return run
 
@@ -60,10 +62,18 @@ class PeriodicTask:
             return False
         try:
             connections[self.role].close_if_unusable_or_obsolete()
-            return marks.check_in(using=self.role) is None or self.while_suspended
+            if marks.check_in(using=self.role) is None or self.while_suspended:
+                return True
+            self._report_skipped(None)  # so that it does not count as late once the suspension ends
+            return False
         except Exception as error:  # not raised, because Celery would print the message
             log.error("%s ended early", self.name, exc_info=error)
+            if connections[self.role].connection is not None:  # otherwise the report would wait to connect, too
+                self._report_skipped(type(error).__name__)
             return self.cross_shard
+
+    def _report_skipped(self, error: str | None) -> None:
+        _recorded(self.name, using=self.role).report_end(error, every=self.interval())
 
 
 TASKS = (

@@ -117,7 +117,7 @@ BEGIN
         named := decode(press.given ->> 'tenant', 'hex');
         press.tenant := CASE WHEN fencewatch.context_sees(named) THEN named END;
         press.job_type := press.subject;
-    ELSIF press.verb IN ('take', 'leave') AND NOT fencewatch.person_may(press.verb, NULL) THEN
+    ELSIF press.verb IN ('take', 'assign', 'leave') AND NOT fencewatch.person_may(press.verb, NULL) THEN
         press.tenant := (fencewatch.tenants_open_to(press.verb))[1];   -- one right is enough; the log names this tenant
     END IF;
     IF press.item IS NOT NULL THEN

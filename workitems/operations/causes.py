@@ -26,9 +26,25 @@ def take(
     return submit_action("take", subject=job_type, given=given, reason=None, token=token, using=using)
 
 
+def assign(
+    job_type: str,
+    *,
+    state: str,
+    because: str,
+    fault: str,
+    assignee: str,
+    note: str,
+    token: UUID | None,
+    using: str = DASHBOARD,
+) -> ActionResult:
+    """Hand a cause over to the colleague with the user id `assignee`. The keeper then notifies the colleague."""
+    given = {"state": state, "because": because, "fault": fault, "assignee": assignee, "note": note}
+    return submit_action("assign", subject=job_type, given=given, reason=None, token=token, using=using)
+
+
 def leave(
     job_type: str, *, state: str, because: str, fault: str, token: UUID | None, using: str = DASHBOARD
 ) -> ActionResult:
-    """Undo `take`: record that this user no longer handles this cause (a group of items with the same problem)."""
+    """Undo `take` or `assign`: end this user's assignment to a cause, and any hand-over from or to this user."""
     given = {"state": state, "because": because, "fault": fault}
     return submit_action("leave", subject=job_type, given=given, reason=None, token=token, using=using)

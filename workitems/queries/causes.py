@@ -19,6 +19,7 @@ from fencewatch.workitems.db import shards
 from fencewatch.workitems.db.statements import fetch_all, statements
 from fencewatch.workitems.queries.cause_history import (
     Assignment,
+    Key,
     LastBatch,
     OpenBatch,
     active_assignments,
@@ -79,10 +80,12 @@ class Cause:
     @property
     def filters(self) -> Mapping[str, str]:
         """The filters of the dashboard's item list that select exactly the items with this problem."""
-        if self.state == STALLED:
-            return {"stalled": "yes", "type": self.facts.name}
-        named = {"state": self.state, "type": self.facts.name, "because": self.because, "fault": self.fault}
-        return {name: value for name, value in named.items() if value}
+        return filters_of(*self.identity)
+
+    @property
+    def identity(self) -> Key:
+        """The state, job type, outcome code and payload error."""
+        return self.state, self.facts.name, self.because, self.fault
 
     @property
     def key(self) -> str:
@@ -145,8 +148,13 @@ class Waiting(Cause):
 
     @property
     def people(self) -> list[int]:
-        """The ids of the users who are assigned to this group of items or run a batch on it."""
-        return [*(mark.person for mark in self.marks), *([self.open_batch.made_by] if self.open_batch else [])]
+        """The ids of the users who are assigned to this group of items, have assigned it or run a batch on it."""
+        named = [person for mark in self.marks for person in (mark.person, mark.assigned_by) if person is not None]
+        return [*named, *([self.open_batch.made_by] if self.open_batch else [])]
+
+    def is_assigned_to(self, person: int | None) -> bool:
+        """Return whether this user has taken the cause, or a colleague has handed it over to this user."""
+        return any(mark.person == person and not mark.is_replaced for mark in self.marks)
 
     @property
     def next_owner(self) -> str:
@@ -186,8 +194,8 @@ def causes(
     return tuple(parts.read("batches", lambda: _with_batches(scheduled)) or scheduled)
 
 
-def for_person(found: Sequence[Waiting]) -> tuple[Waiting, ...]:
-    """Flag the overview's item groups on which this user may act, and sort them first. Snoozed groups stay last."""
+def for_person(found: Sequence[Waiting], person: int | None = None) -> tuple[Waiting, ...]:
+    """Flag the causes on which this user may act, and sort them after those assigned to `person`. Snoozed ones are last."""
 
     def right(cause: Cause) -> tuple[str, str]:
         """Return the action and job type to check permission for. The type is empty if no team limits the action."""
@@ -198,13 +206,21 @@ def for_person(found: Sequence[Waiting]) -> tuple[Waiting, ...]:
     open_to = {(verb, name): tenants for verb, name, tenants in (_query("open_to", params) if asked else [])}
 
     def is_mine(cause: Waiting) -> bool:
-        if not cause.verb or cause.urgency == _BY_ITSELF:
+        if not cause.verb or (cause.urgency == _BY_ITSELF and not cause.is_assigned_to(person)):
             return False
         tenants = open_to[right(cause)]
         return tenants is None or not cause.of_tenants.isdisjoint(tenants)
 
     own = [replace(cause, is_mine=True) if is_mine(cause) else cause for cause in found]
-    return tuple(sorted(own, key=lambda one: (one.is_later, not one.is_mine)))
+    return tuple(sorted(own, key=lambda one: (one.is_later, not one.is_assigned_to(person), not one.is_mine)))
+
+
+def filters_of(state: str, job_type: str, because: str, fault: str) -> dict[str, str]:
+    """Return the filters of the work list that select a cause's items. They also name the cause's own page."""
+    if state == STALLED:
+        return {"stalled": "yes", "type": job_type}
+    named = {"state": state, "type": job_type, "because": because, "fault": fault}
+    return {name: value for name, value in named.items() if value}
 
 
 def cause_of(filters: Filters) -> Cause | None:
@@ -233,7 +249,8 @@ def _waiting(
     since = min(tally.since for tally in tallies)
     if cause.state == STALLED and at - since < _SOON:
         urgency = _BY_ITSELF
-    valid, is_later = active_assignments(taken, since=since, at=at)
+    tenants = frozenset(tenant for tally in tallies for tenant in tally.tenants)
+    valid, is_later = active_assignments(taken, tenants=tenants, since=since, at=at)
     return Waiting(
         **vars(cause),
         count=sum(tally.count for tally in tallies),
@@ -241,7 +258,7 @@ def _waiting(
         since=since,
         latest=max(tally.latest for tally in tallies),
         begun=sum(tally.begun for tally in tallies),
-        of_tenants=frozenset(tenant for tally in tallies for tenant in tally.tenants),
+        of_tenants=tenants,
         oldest=tuple(item for tally in tallies for item in tally.oldest)[:FEW],
         kinds=_kinds(cause, tallies),
         urgency=urgency,

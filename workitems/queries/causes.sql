@@ -13,14 +13,18 @@ SELECT v.verb, v.job_type,
 SELECT n.item, n.due_at, n.number, n.at_most FROM fencewatch.next_asks(%(items)s::bytea[]) n;
 
 -- name: taken
--- The assignments to causes that this user may see, newest first. The last column is true if the assignment covers
--- every tenant that this user sees.
-SELECT t.job_type, t.state, t.because, t.fault, t.person, t.taken_at, t.later_until, t.note,
-       t.tenants IS NULL
-       OR NOT (SELECT fencewatch.context_sees_all()) AND t.tenants @> (SELECT fencewatch.context_tenants())
+-- The assignments to causes that this user may see, newest first.
+SELECT t.job_type, t.state, t.because, t.fault, t.tenants, coalesce(t.assignee, t.person), t.taken_at, t.later_until,
+       t.note, CASE WHEN t.assignee IS NOT NULL THEN t.person END, t.notified, t.notify_at IS NOT NULL, t.notify_failure
   FROM fencewatch.taken_cause t
  ORDER BY t.taken_at DESC
  LIMIT 1000;
+
+-- name: assignees
+-- Whether this user may assign causes, to whom this one, and whether a keeper has notification channels. Always one row.
+SELECT fencewatch.may_somewhere('assign'),
+       ARRAY(SELECT fencewatch.assignees(%(job_type)s, %(state)s, %(because)s, %(fault)s)),
+       EXISTS (SELECT c.channel FROM fencewatch.notice_channel c);
 
 -- name: open_batches
 -- The newest started, unfinished batch of each item list.

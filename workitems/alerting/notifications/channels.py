@@ -68,6 +68,11 @@ class Channel:
         return subscribed and (not job_type or any(fnmatchcase(job_type, pattern) for pattern in self.job_types))
 
     @property
+    def mail_urls(self) -> tuple[str, ...]:
+        """The delivery URLs that name an SMTP server."""
+        return tuple(url for url in self.urls if _scheme(url) in ("mailto", "mailtos"))
+
+    @property
     def schemes(self) -> dict[str, int]:
         """How many of this channel's delivery URLs use each scheme, such as `mailto` or `slack`."""
         kinds = [_scheme(url) for url in self.urls]
@@ -81,6 +86,7 @@ class Message:
     channel: Channel
     title: str
     body: str
+    to: str = ""  # a mail address that replaces the recipients of the channel's mail URLs
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -231,6 +237,8 @@ def _deliver(url: str, message: Message) -> str | None:
         service: Any = apprise.Apprise.instantiate(url, asset=_ASSET)
         service.socket_connect_timeout = min(service.socket_connect_timeout, CONNECT_SECONDS)
         service.socket_read_timeout = min(service.socket_read_timeout, READ_SECONDS)
+        if message.to:
+            service.targets, service.cc, service.bcc = [(False, message.to)], set(), set()
         service.notify_format = apprise.NotifyFormat.TEXT
         # For services with a length limit, truncate the text instead of letting the service reject it.
         if service.overflow_mode == apprise.OverflowMode.UPSTREAM:

@@ -15,6 +15,7 @@ from django.db import connections
 
 from fencewatch.workitems.alerting.notifications.channels import ATTESTATION, BATCH, Channel, Message, Sent, send
 from fencewatch.workitems.alerting.notifications.descriptions import EVERYWHERE, UNREACHABLE
+from fencewatch.workitems.alerting.notifications.hand_overs import notify_assignees
 from fencewatch.workitems.alerting.notifications.health import HealthProblem, problems_to_notify
 from fencewatch.workitems.alerting.notifications.lines import (
     WORDS,
@@ -53,7 +54,7 @@ _NO_OWNER = "On-call: this job type is not registered"
 
 
 def notify(channels: Sequence[Channel], *, using: str = "keeper", sending: Callable[..., list[Sent]] = send) -> int:
-    """Send each channel its due notifications in one message. Return the number of messages delivered.
+    """Send each channel its due notifications in one message, then announce hand-overs. Count the messages delivered.
 
     A message counts as delivered if at least one of its channel's URLs accepted it. A failed delivery is recorded, and
     retried by a later run. Database errors propagate.
@@ -82,7 +83,7 @@ def notify(channels: Sequence[Channel], *, using: str = "keeper", sending: Calla
     results = sending([message for _, _, message in taken]) if taken else []
     for (fence, lines, message), sent in zip(taken, results, strict=True):
         _close(message.channel, fence, lines, sent, using=using)
-    return sum(bool(sent.took) for sent in results)
+    return sum(bool(sent.took) for sent in results) + notify_assignees(channels, using=using, sending=sending)
 
 
 def _unreachable_shards() -> tuple[list[HealthProblem], list[str]]:

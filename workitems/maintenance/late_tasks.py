@@ -1,0 +1,91 @@
+"""The periodic tasks that are late or fail, each with its cause. task_runs.py records what this reads."""
+
+import datetime
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, replace
+
+from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.db.statements import fetch_all
+from fencewatch.workitems.maintenance.periodic_tasks import TASKS, PeriodicTask
+
+NO_KEEPER = "no keeper runs"
+GRACE = datetime.timedelta(seconds=20)  # a failure counts once it has lasted for more than one report
+LONG_RUN = datetime.timedelta(minutes=2)
+GIVEN_UP = datetime.timedelta(days=1)  # an optional task that nobody has run for this long was switched off
+
+_RUNS = "SELECT task, every_seconds, seen_at, resumed_at, running_since, failing_since, error FROM fencewatch.task_run"
+
+
+@dataclass(frozen=True, kw_only=True)
+class LateTasks:
+    """The periodic tasks that are late or fail for one cause. `since` is None if they have never run."""
+
+    names: tuple[str, ...]
+    cause: str
+    since: datetime.datetime | None
+
+
+@dataclass(frozen=True)
+class _Run:
+    every_seconds: float
+    seen_at: datetime.datetime
+    resumed_at: datetime.datetime
+    running_since: datetime.datetime | None
+    failing_since: datetime.datetime | None
+    error: str | None
+
+    def is_recent(self, at: datetime.datetime) -> bool:
+        return at - self.seen_at <= _patience(self.every_seconds)
+
+
+def late_tasks(*, at: datetime.datetime) -> tuple[LateTasks, ...]:
+    """Return the periodic tasks that are late or fail at database time `at`, grouped by cause."""
+    runs = {name: _Run(*rest) for name, *rest in fetch_all(_RUNS, using=DASHBOARD)}
+    if not runs:  # a new installation, or its processes are of a release that reports no runs
+        return ()
+    return _by_cause(late for task in TASKS if (late := _late(task, runs, at=at)))
+
+
+def cause_of_delay(name: str, late: Iterable[LateTasks]) -> str:
+    """Return why the figures that the periodic task `name` maintains are out of date."""
+    cause = next((one.cause for one in late if name in one.names), NO_KEEPER)
+    return cause if cause == NO_KEEPER else f"task {name} {cause}"
+
+
+def _late(task: PeriodicTask, runs: Mapping[str, _Run], *, at: datetime.datetime) -> LateTasks | None:
+    run = runs.get(task.name)
+    if run and run.is_recent(at):
+        if run.running_since and at - run.running_since > LONG_RUN:
+            return LateTasks(names=(task.name,), cause="has been running", since=run.running_since)
+        if run.failing_since and at - run.failing_since > GRACE:
+            return LateTasks(names=(task.name,), cause=f"fails with {run.error}", since=run.failing_since)
+        return None
+    # Workers of other programs leave nobody to run the tasks that need job code.
+    is_optional = task.setting or task.cross_shard or "keeper" not in task.processes
+    if is_optional and (run is None or at - run.seen_at > GIVEN_UP):
+        return None
+    # A process that has just started waits a whole interval before it runs a task.
+    back_since = min((one.resumed_at for one in runs.values() if one.is_recent(at)), default=None)
+    if back_since and at - back_since <= _patience(run.every_seconds if run else task.interval()):
+        return None
+    if "keeper" not in task.processes:
+        cause = "no worker runs"
+    else:
+        cause = f"no keeper has FENCEWATCH_{task.setting}" if task.setting and back_since else NO_KEEPER
+    return LateTasks(names=(task.name,), cause=cause, since=run.seen_at if run else None)
+
+
+def _patience(every_seconds: float) -> datetime.timedelta:
+    """Return the time without a report after which a task is late, as in `fencewatch.report_task`."""
+    return datetime.timedelta(seconds=2 * every_seconds + 60)
+
+
+def _by_cause(found: Iterable[LateTasks]) -> tuple[LateTasks, ...]:
+    groups: dict[str, LateTasks] = {}
+    for one in found:
+        if same := groups.get(one.cause):
+            since = max(filter(None, (same.since, one.since)), default=None)
+            groups[one.cause] = replace(same, names=same.names + one.names, since=since)
+        else:
+            groups[one.cause] = one
+    return tuple(groups.values())
