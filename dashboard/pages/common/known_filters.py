@@ -18,9 +18,10 @@ class UnknownFilter(Exception):
 
 
 def accepts_filters[**P](*names: str) -> Callable[[View[P]], View[P]]:
-    """Decorate a list view to accept only the given query parameters.
+    """Decorate a view to accept only the given query parameters.
 
-    Any other parameter gives a 400 page that links to the same list without that parameter.
+    Any other parameter gives a 400 page that links to the same page without that parameter. So does an
+    `UnknownFilter` that the view raises.
     """
 
     def decorate(view: View[P]) -> View[P]:
@@ -33,7 +34,8 @@ def accepts_filters[**P](*names: str) -> Callable[[View[P]], View[P]]:
             except UnknownFilter as error:
                 unknown = list(error.args)
             query = urlencode([pair for pair in request.GET.lists() if pair[0] not in unknown], doseq=True)
-            context = {"unknown": unknown, "known": names, "address": f"{request.path}?{query}".rstrip("?")}
+            address = f"{request.path}?{query}".rstrip("?")
+            context = {"unknown": unknown, "known": names, "has_value": unknown[0] in names, "address": address}
             return page(request, "unknown_filter", context, status=400)
 
         return inner

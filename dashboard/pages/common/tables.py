@@ -57,7 +57,7 @@ class Table(tables.Table):
 
         Raises: UnknownFilter if `sort` names no sortable column.
         """
-        if asked := request.GET.get(self.prefixed_order_by_field):
+        if request.method != "POST" and (asked := request.GET.get(self.prefixed_order_by_field)):
             if asked.removeprefix("-") not in [column.name for column in self.columns.iterall() if column.orderable]:
                 raise UnknownFilter(self.prefixed_order_by_field)
             self.order_by = asked

@@ -17,6 +17,7 @@ from fencewatch.dashboard.pages.common.action_forms import (
     token_for,
 )
 from fencewatch.dashboard.pages.common.cross_shard import decided_in_main
+from fencewatch.dashboard.pages.common.known_filters import accepts_filters
 from fencewatch.dashboard.pages.common.rendering import SeeOther, page, status_of
 from fencewatch.dashboard.people.access import PersonRequest, operator_view
 from fencewatch.dashboard.routing.actions import post_only
@@ -35,6 +36,7 @@ class Entry:
 
 @require_safe
 @operator_view
+@accepts_filters()
 def cut_overs(request: PersonRequest) -> HttpResponse:
     """Show all jobs that replace a Celery task."""
     return _page(request, {})

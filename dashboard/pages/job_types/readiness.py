@@ -11,7 +11,9 @@ from django.views.decorators.http import require_safe
 
 from fencewatch.dashboard.pages.common.action_forms import posted_token, token_for
 from fencewatch.dashboard.pages.common.cross_shard import decided_in_main
+from fencewatch.dashboard.pages.common.known_filters import accepts_filters
 from fencewatch.dashboard.pages.common.rendering import SeeOther, live, missing, page, status_of
+from fencewatch.dashboard.pages.job_types.tables import BoardTable
 from fencewatch.dashboard.people.access import PersonRequest, operator_view
 from fencewatch.dashboard.people.names import names_of
 from fencewatch.dashboard.routing.actions import post_only
@@ -21,7 +23,7 @@ from fencewatch.workitems.operations.messages import refusal_message
 from fencewatch.workitems.queries.reading import database_clock, stamp_of
 from fencewatch.workitems.readiness import attestations, board
 from fencewatch.workitems.readiness.attestations import REVIEW, TERMS, USUAL_TERM, Attestation, FormField
-from fencewatch.workitems.readiness.controls import ATTESTATIONS, CONTROLS
+from fencewatch.workitems.readiness.controls import ATTESTATIONS
 from fencewatch.workitems.verbs import VERBS
 
 MAX_FIELDS = 2_000  # bounds the work for a forged form
@@ -46,6 +48,7 @@ class ConfirmForm:
 
 @require_safe
 @operator_view
+@accepts_filters("type", "sort")
 def board_page(request: PersonRequest) -> HttpResponse:
     """Show which production requirements (controls) each job type meets, or the evidence for one job type."""
     return _page(request, _plain(request.GET.get("type", "")))
@@ -121,7 +124,7 @@ def _page(request: PersonRequest, name: str, *, because: str = "", status: int =
     context = {
         "listed": listed,
         "one": listed[0] if name else None,
-        "controls": CONTROLS,
+        "table": BoardTable(listed).sorted_for(request),
         "standings": tuple(board.Standing),
         "means": board.MEANS,
         "means_not": board.MEANS_NOT,

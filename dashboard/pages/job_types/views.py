@@ -19,6 +19,7 @@ from fencewatch.dashboard.pages.common.action_forms import (
     token_for,
 )
 from fencewatch.dashboard.pages.common.cross_shard import synced
+from fencewatch.dashboard.pages.common.known_filters import accepts_filters
 from fencewatch.dashboard.pages.common.rendering import SeeOther, page, status_of
 from fencewatch.dashboard.people.access import PersonRequest, operator_view
 from fencewatch.dashboard.people.names import names_of
@@ -47,6 +48,7 @@ class Entry:
 
 @require_safe
 @operator_view
+@accepts_filters()
 def job_types(request: PersonRequest) -> HttpResponse:
     """Show all job types."""
     return _page(request, {})
@@ -54,6 +56,7 @@ def job_types(request: PersonRequest) -> HttpResponse:
 
 @require_safe
 @operator_view
+@accepts_filters()
 def export(request: PersonRequest) -> HttpResponse:
     """Send the job type inventory as CSV, for auditors and others without an account."""
     at = database_clock()

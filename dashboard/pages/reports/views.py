@@ -15,10 +15,12 @@ from django.http import HttpRequest, HttpResponse, HttpResponseBase, StreamingHt
 from django.urls import reverse
 from django.views.decorators.http import require_http_methods, require_safe
 
+from fencewatch.dashboard.pages.common.known_filters import accepts_filters
 from fencewatch.dashboard.pages.common.rendering import SeeOther, missing, page
 from fencewatch.dashboard.pages.reports.findings import FINDINGS, findings_of, list_of
 from fencewatch.dashboard.pages.reports.forms import ORDER_NEEDED, ColumnsForm, FileForm, sent_form
 from fencewatch.dashboard.pages.reports.preview import first_lines, reading_of, skipped_of, why_not_absent
+from fencewatch.dashboard.pages.reports.tables import SampleTable, UnderstoodTable
 from fencewatch.dashboard.people.access import Person, PersonRequest, operator_context, operator_view
 from fencewatch.dashboard.people.signed_out import signed_out
 from fencewatch.dashboard.processes.request_buffer import MAX_FILE_BYTES
@@ -166,6 +168,7 @@ def _choose(request: HttpRequest, report: UUID) -> HttpResponseBase:
 
 
 @operator_view
+@accepts_filters("type", "tenant", "encoding")
 def _files(request: PersonRequest, form: FileForm | None = None, fault: str = "", status: int = 200) -> HttpResponse:
     if form is None:
         form = _file_form(request.person, None, None, initial=request.GET.dict())
@@ -187,12 +190,13 @@ def _file(
     if form is None and found.basis is not None and "columns" not in request.GET:
         found_so = findings_of(report)
         context |= {"findings": found_so, "proven": sum(one.proven for one in found_so)}
-        context |= {"reading": reading_of(found, described), "first_lines": first_lines(found, described)}
+        context |= {"reading": reading_of(found, described), "table": UnderstoodTable(first_lines(found, described))}
         return page(request, "report", context | {"doubts": why_not_absent(found, described)}, status=status)
     if form is None:
         columns = comparison.remembered(found.job_type, described)
         form = ColumnsForm(described, columns or guessed(described), is_guess=columns is None)
-    return page(request, "report_columns", context | {"form": form}, status=status)
+    context |= {"form": form, "table": SampleTable(described.headings, described.sample)}
+    return page(request, "report_columns", context, status=status)
 
 
 @operator_view

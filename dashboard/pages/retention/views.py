@@ -11,7 +11,9 @@ from django.urls import reverse
 from django.views.decorators.http import require_http_methods, require_safe
 
 from fencewatch.dashboard.pages.common.action_forms import texts_of
+from fencewatch.dashboard.pages.common.known_filters import accepts_filters
 from fencewatch.dashboard.pages.common.rendering import SeeOther, live, missing, page
+from fencewatch.dashboard.pages.retention.tables import FinishedWorkTable, OtherDataTable
 from fencewatch.dashboard.people.access import PersonRequest, Tenant, operator_view
 from fencewatch.dashboard.people.names import names_of
 from fencewatch.dashboard.routing.actions import post_only
@@ -30,6 +32,7 @@ STATUSES = {"applied": 200, "changed": 409, "refused": 422}
 
 @require_safe
 @operator_view
+@accepts_filters("sort")
 def data(request: PersonRequest) -> HttpResponse:
     """Show retention periods with their owners, legal holds and recent erasures."""
     return _data(request, {})
@@ -147,8 +150,11 @@ def _data(request: PersonRequest, context: dict[str, Any], status: int = 200) ->
     holds = list(LegalHold.objects.filter(lifted_at=None).order_by("-hold_id")[:LISTED])
     made = list(Erasure.objects.exclude(stage="preview").order_by("-made_at")[:LISTED])
     labels = request.person.labels([*(hold.tenant_digest for hold in holds), *(one.tenant_digest for one in made)])
+    finished = FinishedWorkTable(found.job_types, exclude=() if found.counted_at else ("kept", "due"))
     shown = {
         "kept": found,
+        "finished": finished.sorted_for(request),
+        "other": OtherDataTable(found.beside),
         "at": found.at,
         "holds": [(hold, labels.get(bytes(hold.tenant_digest), ERASED)) for hold in holds],
         "erasures": [(one, labels.get(bytes(one.tenant_digest), ERASED)) for one in made],

@@ -10,6 +10,7 @@ from django.utils.safestring import SafeString, mark_safe
 from django.views.decorators.http import require_safe
 from markdown_it import MarkdownIt
 
+from fencewatch.dashboard.pages.common.known_filters import accepts_filters
 from fencewatch.dashboard.pages.common.rendering import page
 from fencewatch.dashboard.people.access import PersonRequest, operator_view
 from fencewatch.workitems.alerting.runbooks import INDEX, runbooks, title_of
@@ -33,6 +34,7 @@ _OTHER_RUNBOOK = re.compile(r"\]\(([\w-]+)\.md(#[\w-]+)?\)")
 
 @require_safe
 @operator_view
+@accepts_filters("type")
 def index(request: PersonRequest) -> HttpResponse:
     """Show the runbook index, which lists all alerts."""
     return _page(request, INDEX)

@@ -1,4 +1,4 @@
-"""The tables of the Workers page."""
+"""The tables of the Workers page, and of the page of observed Celery applications."""
 
 import django_tables2 as tables
 
@@ -37,3 +37,33 @@ class ForeignWorkersTable(Table):
 
     class Meta(Table.Meta):
         prefix = "foreign_"
+
+
+class TasksTable(Table):
+    """The observed tasks of one Celery application."""
+
+    caption = "Tasks"
+    cells = "dashboard/tables/shadow.html"
+    row_header = "task"
+
+    task = Cell("Task", order_by="seen__task")
+    clean = Cell("Clean for")
+    runs = Cell("Runs", order_by="seen__runs")
+    longest = Cell("Longest run", order_by="seen__longest_run")
+    last = Cell("Last run", order_by="seen__last_run_at")
+
+
+class RunsTable(Table):
+    """The runs of one Celery task id, as bars on a timeline."""
+
+    caption = "Runs"
+    cells = TasksTable.cells
+    row_header = "worker"
+
+    worker = tables.Column(verbose_name="Worker")
+    began = Cell("Began")
+    picture = Cell("Picture")
+    took = Cell("Took")
+
+    class Meta(Table.Meta):
+        attrs = {"class": "bars", "thead": {"class": "visually-hidden"}}

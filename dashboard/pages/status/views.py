@@ -5,7 +5,7 @@ from django.views.decorators.http import require_safe
 
 from fencewatch.dashboard.pages.common.known_filters import accepts_filters
 from fencewatch.dashboard.pages.common.rendering import live
-from fencewatch.dashboard.pages.status.tables import ForeignWorkersTable, WorkersTable
+from fencewatch.dashboard.pages.status.tables import ForeignWorkersTable, RunsTable, TasksTable, WorkersTable
 from fencewatch.dashboard.people.access import PersonRequest, operator_view
 from fencewatch.workitems.onboarding.shadow.overview import applications
 from fencewatch.workitems.queries import workers
@@ -30,6 +30,7 @@ def workers_page(request: PersonRequest) -> HttpResponse:
 
 @require_safe
 @operator_view
+@accepts_filters("sort")
 def shadow(request: PersonRequest) -> HttpResponse:
     """Show each observed Celery task with its duplicate and lost runs."""
     at = database_clock()
@@ -37,4 +38,12 @@ def shadow(request: PersonRequest) -> HttpResponse:
     stamp = stamp_of(
         at, [(one.name, one.watched_since, one.facts, [task.seen.runs for task in one.tasks]) for one in seen]
     )
-    return live(request, "shadow", {"applications": seen, "at": at}, stamp=stamp)
+    shown = [
+        (
+            one,
+            TasksTable(one.tasks).sorted_for(request),
+            [(task, [(found, RunsTable(found.bars)) for found in task.happened]) for task in one.wrong],
+        )
+        for one in seen
+    ]
+    return live(request, "shadow", {"applications": shown, "at": at}, stamp=stamp)

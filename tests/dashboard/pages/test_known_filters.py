@@ -15,7 +15,7 @@ from tests.factories.people import add_person, signed_in
         ),
         ("/audit/?verb=hold", "from, to, actor, verb, outcome, tenant, item, batch, cursor"),
         ("/requests/?", "did"),
-        ("/inbox/?", "This list has no filter"),
+        ("/inbox/?", "This page has no filter"),
         ("/inbox/items/?type=test.job", "type, because, fault, first"),
     ],
 )

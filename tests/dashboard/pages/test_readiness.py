@@ -159,7 +159,9 @@ def test_the_overview_says_in_one_line_what_must_be_confirmed_again(omar: Client
 
 def check_now(client: Client, address: str) -> dict[str, str]:
     """The fields of the button "Check now"."""
-    (found,) = re.findall(r'action="/readiness/prove/">(.*?)</form>', client.get(address).content.decode(), re.DOTALL)
+    (found,) = re.findall(
+        r'action="/readiness/prove/"[^>]*>(.*?)</form>', client.get(address).content.decode(), re.DOTALL
+    )
     return dict(re.findall(r'name="(token|job_type)" value="([^"]*)"', found))
 
 
