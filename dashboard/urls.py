@@ -15,6 +15,7 @@ from fencewatch.dashboard.pages.retention import urls as retention
 from fencewatch.dashboard.pages.sign_in import urls as sign_in
 from fencewatch.dashboard.pages.status import urls as status
 from fencewatch.dashboard.pages.status.errors import server_error
+from fencewatch.dashboard.pages.trends import urls as trends
 from fencewatch.dashboard.pages.work import urls as work
 from fencewatch.dashboard.pages.work.views import work as work_list
 
@@ -22,6 +23,7 @@ urlpatterns = [
     *routes.patterns(),  # deprecated routes come first, because `reverse` takes the last route of a name
     path("work/", routes.with_old_filters(work_list), name="work"),
     *overview.urlpatterns,
+    *trends.urlpatterns,
     *status.urlpatterns,
     *work.urlpatterns,
     *inbox.urlpatterns,

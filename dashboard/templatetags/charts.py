@@ -18,7 +18,8 @@ type Samples = Sequence[float | None]
 HEIGHT = 100
 UNITS: dict[str, Callable[[float], str]] = {
     "count": lambda value: number(round(value)),
-    "seconds": duration,
+    "rate": lambda value: f"{round(value, 2):g}" if value < 10 else number(round(value)),
+    "seconds": lambda value: f"{round(value, 2):g} s" if value < 10 else duration(value),
     "share": percent,
 }
 
@@ -33,7 +34,7 @@ def measure(value: float | None, unit: str) -> str:
 def sparkline(values: Samples, label: str, unit: str = "count", limit: float | None = None) -> SafeString:
     """Render evenly spaced samples, oldest first, as a line that has a gap for each None.
 
-    `unit` is `count`, `seconds` or `share`. The axis starts at zero. `limit` is drawn once the samples reach half of it.
+    `unit` is a key of `UNITS`. The axis starts at zero. `limit` is drawn once the samples reach half of it.
     """
     top = _highest(values)
     rule = ""

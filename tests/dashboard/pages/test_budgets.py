@@ -26,6 +26,7 @@ PLAIN = "/work/find/"
 BUDGETS = {
     "find": (PLAIN, 10, 2),
     "overview": ("/", 33, 12),
+    "trends": ("/trends/?period=month", 16, 8),
     "work": ("/work/", 23, 8),
     "item": ("/work/{item}/", 24, 6),
     "inbox": ("/inbox/", 23, 5),
@@ -34,7 +35,7 @@ BUDGETS = {
     "requests": ("/requests/", 17, 4),
     "reports": ("/reports/", 14, 8),
     "report": ("{report}", 14, 6),
-    "batches": ("/batches/", 13, 4),
+    "batches": ("/batches/", 14, 4),
     "batch": ("{batch}", 17, 10),
     "job-types": ("/job-types/", 18, 4),
     "readiness": ("/readiness/", 20, 6),

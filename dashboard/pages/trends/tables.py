@@ -1,0 +1,63 @@
+"""The figures of the charts as a table, for readers without script and for exact values."""
+
+import datetime
+from typing import Any
+
+import django_tables2 as tables
+from django.utils.html import format_html
+
+from fencewatch.dashboard.pages.common.tables import Table
+from fencewatch.dashboard.pages.trends.charts import CHARTS, Chart, WorkLinks
+from fencewatch.dashboard.templatetags.charts import measure
+from fencewatch.workitems.queries.trends import Point, Trends
+
+
+class Figure(tables.Column):
+    """The column of one chart. A figure other than zero links to the items behind it."""
+
+    def __init__(self, chart: Chart) -> None:
+        self.chart = chart
+        # Missing samples sort below zero.
+        order = f"{chart.measure}_rank"
+        super().__init__(chart.title, orderable=True, order_by=order, attrs={"th": {"title": chart.meaning}})
+
+    def render(self, value: float, record: dict[str, Any], table: "TrendsTable") -> str:
+        text = measure(value, self.chart.unit)
+        if not value:
+            return text
+        url = table.links.behind([Point(record["since"], record["until"], value)], self.chart.selections[0])
+        return format_html('<a href="{}">{}</a>', url, text)
+
+
+class TrendsTable(Table):
+    """One row for each step of the period, newest first."""
+
+    caption = "The figures of each step of the period"
+    row_header = "since"
+
+    since = tables.Column("From (UTC)", orderable=True)
+
+    class Meta(Table.Meta):
+        attrs = {"class": "work trends-table"}
+
+    def __init__(self, found: Trends, links: WorkLinks) -> None:
+        self.links = links
+        figures = [(chart.measure, Figure(chart)) for chart in CHARTS]
+        changes = ("changes", tables.Column("Changes", orderable=False, empty_values=()))
+        super().__init__(_rows(found), extra_columns=[*figures, changes], order_by="-since")
+
+    def render_since(self, value: datetime.datetime, record: dict[str, Any]) -> str:
+        url = self.links.to(value, record["until"])
+        return format_html('<a href="{}" data-row>{}</a>', url, f"{value.astimezone(datetime.UTC):%d %b %H:%M}")
+
+
+def _rows(found: Trends) -> list[dict[str, Any]]:
+    rows = []
+    for points in zip(*(found.series(chart.measure) for chart in CHARTS), strict=True):
+        since, until = points[0].since, points[0].until
+        changes = ", ".join(marker.label for marker in found.markers if since <= marker.at < until)
+        row: dict[str, Any] = {"since": since, "until": until, "changes": changes}
+        for chart, point in zip(CHARTS, points, strict=True):
+            row |= {chart.measure: point.value, f"{chart.measure}_rank": -1 if point.value is None else point.value}
+        rows.append(row)
+    return rows
