@@ -52,6 +52,25 @@ def test_an_auditor_narrows_the_log_opens_an_entry_and_takes_its_proof(
     assert download.value.suggested_filename.startswith("audit-entry-")
 
 
+def test_presets_and_filters_add_up_in_the_url_without_a_reload(page: Page, enter_auditor: Enter, pages: Pages) -> None:
+    enter_auditor(page)
+    page.goto(f"{pages.url}/audit/")
+    page.evaluate("window.isSamePage = true")
+    page.click("#preset-rights")
+    expect(page.locator("#preset-rights")).to_have_attribute("aria-current", "true")
+    page.fill("input[name=id]", "#1,")
+    page.keyboard.press("Enter")
+    expect(page.locator(".chip", has_text="Entry 1")).to_be_visible()
+    expect(page).to_have_url(f"{pages.url}/audit/?kind=rights&entry=1")
+    assert page.evaluate("window.isSamePage")
+    page.click(".tabs >> text=Rights")
+    page.click("#permissions >> text=read_audit")
+    expect(page.locator("#roles tbody th")).to_have_text(["udo"])
+    with page.expect_download() as download:
+        page.click("text=Download CSV")
+    assert "read_audit" in download.value.path().read_text()
+
+
 def test_an_export_by_clicks_is_a_zip_that_holds_what_was_listed(
     page: Page, enter_auditor: Enter, tmp_path: Path
 ) -> None:
@@ -85,7 +104,7 @@ def test_the_log_fits_every_width_in_both_themes_and_has_no_serious_fault(
 ) -> None:
     complaints.expect("40[04]")
     enter_auditor(page)
-    for place in ("/audit/", "/audit/1/", "/audit/?verb=none", "/audit/?from=never", "/audit/999/"):
+    for place in ("/audit/", "/audit/1/", "/audit/?verb=none", "/audit/?from=never", "/audit/999/", "/audit/rights/"):
         page.goto(pages.url + place)
         page.evaluate("for (const one of document.querySelectorAll('main details')) one.open = true")
         assert_fits_and_is_readable(page)

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
+from fencewatch.workitems.audit.presets import PRESETS
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db import shards
 from fencewatch.workitems.db.statements import fetch_all, fetch_row
@@ -19,7 +20,7 @@ from fencewatch.workitems.queries.scope import BadFilter, Scope
 OUTCOMES = ("applied", "changed", "refused", "busy")
 COMMAND = "command"  # the `actor` filter's value for entries written by a command instead of a user
 
-_SUMMARY = ("of", "role", "verb", "format", "rows", "version", "failover")  # the subject's keys that lists show
+_SUMMARY = ("of", "role", "verb", "team", "format", "rows", "version", "failover")  # the subject's keys that lists show
 _COLUMNS = (
     "e.entry_id, e.at, e.actor, e.actor_rights, e.os_user, e.db_role, e.verb, e.outcome, e.outcome_reason,"
     " e.tenant_digest, coalesce(tn.label, '') AS tenant_label, e.op_digest,"
@@ -39,7 +40,10 @@ _JOINS = (
 
 @dataclass(frozen=True, kw_only=True)
 class EntryFilters:
-    """The filters of an audit log listing. `until` is exclusive; `actor` is a user id, or 0 for commands."""
+    """The filters of an audit log listing. `until` is exclusive; `actor` is a user id, or 0 for commands.
+
+    `kind` is the code of a preset. `people` leaves out the entries that no signed-in user made.
+    """
 
     since: datetime.datetime | None = None
     until: datetime.datetime | None = None
@@ -49,6 +53,10 @@ class EntryFilters:
     tenant: bytes | None = None
     item: bytes | None = None
     batch: uuid.UUID | None = None
+    request: str = ""
+    entry: int | None = None
+    kind: str = ""
+    people: bool = False
 
     def __post_init__(self) -> None:
         if self.since and self.until and self.since >= self.until:
@@ -66,6 +74,10 @@ class EntryFilters:
             "tenant": full(self.tenant) if self.tenant else "",
             "item": full(self.item) if self.item else "",
             "batch": str(self.batch or ""),
+            "request": self.request,
+            "entry": "" if self.entry is None else str(self.entry),
+            "kind": self.kind,
+            "people": "yes" if self.people else "",
         }
         return {name: text for name, text in texts.items() if text}
 
@@ -86,13 +98,17 @@ class EntryFilters:
             "e.outcome = %(outcome)s": self.outcome or None,
             "e.op_digest = %(item)s": self.item,
             "e.batch = %(batch)s": self.batch,
+            'e.request_id COLLATE "C" = %(request)s': self.request or None,
+            "e.entry_id = %(entry)s": self.entry,
+            "e.actor IS NOT NULL": self.people or None,
         }
-        return [condition for condition, value in wanted.items() if value is not None]
+        preset = [PRESETS[self.kind].condition] if self.kind else []
+        return [*(condition for condition, value in wanted.items() if value is not None), *preset]
 
     @property
     def params(self) -> dict[str, Any]:
         """The query parameters for `conditions`."""
-        names = ("since", "until", "actor", "verb", "outcome", "item", "batch")
+        names = ("since", "until", "actor", "verb", "outcome", "item", "batch", "request", "entry")
         return {name: getattr(self, name) for name in names}
 
 
@@ -154,13 +170,6 @@ class Entry:
         return self.text_hash is not None and self.reason is None
 
     @property
-    def has_change(self) -> bool:
-        """True if this audit entry includes the state or the fence of a work item."""
-        return any(
-            value is not None for value in (self.state_before, self.state_after, self.fence_before, self.fence_after)
-        )
-
-    @property
     def about(self) -> str:
         """A short name for this audit entry's subject, such as a job type or role. Empty for an item or a user."""
         facts = self._facts
@@ -174,7 +183,7 @@ class Entry:
 
     @property
     def about_person(self) -> int | None:
-        """The id of the user whose role this audit entry changed, or None."""
+        """The id of the user whose role or account this audit entry changed, or None."""
         person = self._facts.get("user_id")
         return person if isinstance(person, int) else None
 
@@ -199,12 +208,12 @@ class Entry:
 
 @dataclass(frozen=True, kw_only=True)
 class EntryPage:
-    """One page of the audit log, newest first. `at` is the database time at which it was read."""
+    """One page of the audit log, with the cursors of its neighbours. `at` is the database time at which it was read."""
 
     rows: tuple[Entry, ...]
     at: datetime.datetime
-    older: str | None
-    newer: str | None
+    onward: str | None
+    backward: str | None
 
 
 def audit_scope() -> Scope:
@@ -215,24 +224,32 @@ def audit_scope() -> Scope:
     return Scope(sees_all=True) if every else Scope(tenants=tuple(bytes(digest) for digest in tenants))
 
 
-def entries(scope: Scope, filters: EntryFilters, cursor: str | None = None, size: int = 50) -> EntryPage:
+def list_name(filters: EntryFilters, *, oldest_first: bool) -> str:
+    """Return the name that ties a pagination cursor to these filters and this order."""
+    return filters.name + ("-oldest" if oldest_first else "")
+
+
+def entries(
+    scope: Scope, filters: EntryFilters, cursor: str | None = None, size: int = 50, *, oldest_first: bool = False
+) -> EntryPage:
     """Return one page of the entries in `scope` that match `filters`.
 
     Raises BadCursor if the cursor was altered or belongs to other filters.
     """
-    position = None if not cursor else unseal(cursor, of_list=filters.name)
+    of_list = list_name(filters, oldest_first=oldest_first)
+    position = None if not cursor else unseal(cursor, of_list=of_list)
     back = position is not None and position.back
     at = database_clock()
-    found = keys(scope, filters, position, take=size + 1, ascending=back)
+    found = keys(scope, filters, position, take=size + 1, ascending=back != oldest_first)
     more, found = len(found) > size, found[:size]
     if back:
         found.reverse()
-    older, newer = (True, more) if back else (more, position is not None)
+    onward, backward = (True, more) if back else (more, position is not None)
     return EntryPage(
         rows=rows_of([entry_id for _, entry_id in found]),
         at=at,
-        older=_cursor(found[-1], filters, back=False) if found and older else None,
-        newer=_cursor(found[0], filters, back=True) if found and newer else None,
+        onward=seal(position_of(found[-1]), of_list=of_list) if found and onward else None,
+        backward=seal(position_of(found[0], back=True), of_list=of_list) if found and backward else None,
     )
 
 
@@ -304,7 +321,3 @@ def position_of(key: tuple[datetime.datetime, int], *, back: bool = False) -> Po
 
 def _entry(values: dict[str, Any]) -> Entry:
     return Entry(**values | {"subject": json.loads(values["subject"]) if values["subject"] else None})
-
-
-def _cursor(key: tuple[datetime.datetime, int], filters: EntryFilters, *, back: bool) -> str:
-    return seal(position_of(key, back=back), of_list=filters.name)

@@ -12,6 +12,7 @@ from typing import NamedTuple
 from fencewatch.workitems.audit.entries import audit_scope
 from fencewatch.workitems.audit.seal_status import seal_status
 from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.db import shards
 from fencewatch.workitems.db.statements import fetch_all
 from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.text.spreadsheets import csv_lines
@@ -222,6 +223,8 @@ def _gaps(facts: Sequence[_Fact], since: datetime.datetime, until: datetime.date
     for fact in facts:
         if fact.kind in sentences and fact.at and fact.at > since:
             yield sentences[fact.kind].format(at=_written(fact.at), entry=fact.entry_id)
+    if shards.current_shard() != shards.MAIN:
+        yield "This database copies the rights from main, which records when and by whom they were changed."
     for restore in seal_status().restores if facts else ():
         if restore.since and restore.lost_until and restore.since < until and restore.lost_until > since:
             yield f"A restore lost the changes from {_written(restore.since)} to {_written(restore.lost_until)}."

@@ -1,15 +1,24 @@
 """Views of the audit log. Exports are themselves audited, at their start and end."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
-from django.http import HttpRequest, HttpResponse, HttpResponseBase, JsonResponse, StreamingHttpResponse
+from django.http import (
+    HttpRequest,
+    HttpResponse,
+    HttpResponseBase,
+    HttpResponseRedirect,
+    JsonResponse,
+    StreamingHttpResponse,
+)
+from django.urls import reverse
 from django.views.decorators.http import require_safe
 
 from fencewatch.dashboard.pages.audit.export import ExportFile, take_slot
 from fencewatch.dashboard.pages.audit.forms import FIELDS, SUGGESTED, EntryFilterForm, kept, query
+from fencewatch.dashboard.pages.audit.tables import ChangesTable, EntriesTable
 from fencewatch.dashboard.pages.common.action_forms import posted_text
-from fencewatch.dashboard.pages.common.known_filters import accepts_filters
+from fencewatch.dashboard.pages.common.known_filters import UnknownFilter, accepts_filters
 from fencewatch.dashboard.pages.common.rendering import missing, page
 from fencewatch.dashboard.people.access import Person, PersonRequest, Tenant, operator_view, request_context
 from fencewatch.dashboard.people.names import names_of
@@ -18,10 +27,21 @@ from fencewatch.dashboard.people.signed_out import signed_out
 from fencewatch.dashboard.routing.actions import post_only
 from fencewatch.dashboard.sharding.fan_out import Parts, fans_out
 from fencewatch.workitems.audit import exports
-from fencewatch.workitems.audit.entries import Entry, EntryPage, audit_scope, entries, entry, position_of
+from fencewatch.workitems.audit.entries import (
+    Entry,
+    EntryFilters,
+    EntryPage,
+    audit_scope,
+    entries,
+    entry,
+    list_name,
+    position_of,
+)
+from fencewatch.workitems.audit.presets import PRESETS
 from fencewatch.workitems.audit.proofs import TooFar, prove
 from fencewatch.workitems.audit.restores import REDO
 from fencewatch.workitems.audit.seal_status import SealStatus, seal_status
+from fencewatch.workitems.audit.short_ids import Match
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db import shards
 from fencewatch.workitems.queries import merging
@@ -51,57 +71,80 @@ class _Read:
     scope: Scope
     form: EntryFilterForm
     status: SealStatus
-    found: EntryPage | BadFilter | BadCursor
+    found: EntryPage | BadFilter | BadCursor | None = None
+    looked_up: tuple[str, set[Match]] | None = None  # instead of entries, if an id is incomplete
 
 
 def _read(request: PersonRequest) -> _Read | None:
     scope = audit_scope()
     if scope.is_empty:
         return None
-    form = EntryFilterForm(request.GET, tenants=_tenants(request.person, scope))
-    status = seal_status()
+    form = EntryFilterForm(request.GET, tenants=tenants_in(request.person, scope))
+    read = _Read(scope=scope, form=form, status=seal_status(), looked_up=form.looked_up())
+    if read.looked_up:
+        return read
     try:
-        found = entries(scope, form.filters(), request.GET.get("cursor") or None)
+        found = entries(scope, form.filters(), request.GET.get("cursor") or None, oldest_first=_oldest_first(request))
     except (BadFilter, BadCursor) as error:
-        return _Read(scope=scope, form=form, status=status, found=error)
-    return _Read(scope=scope, form=form, status=status, found=found)
+        return replace(read, found=error)
+    return replace(read, found=found)
+
+
+def _oldest_first(request: HttpRequest) -> bool:
+    return request.GET.get("sort") == "when"
 
 
 @require_safe
 @fans_out(_read)
-@accepts_filters(*FIELDS, "cursor")
+@accepts_filters(*FIELDS, "sort", "cursor")
 def log(request: PersonRequest, parts: Parts[_Read | None]) -> HttpResponse:
-    """Show the audit entries, newest first."""
+    """Show the audit entries, newest first. A short id that has one match redirects to the filter that it stands for."""
     read = {name: part for name, part in parts.items() if part}
     if not read:
-        return _forbidden(request, "read_audit")
+        return forbidden(request)
+    order = request.GET.get("sort") or "-when"
+    if order.removeprefix("-") != "when":
+        raise UnknownFilter("sort")
     first = next(iter(read.values()))
-    scope, form = first.scope, first.form
+    scope, form, asked = first.scope, first.form, request.GET
     # Sign-ins belong to no tenant, so only users who see all tenants may see them.
     failed = latest_failures(most=FAILURES_SHOWN) if scope.sees_all else []
     context = {
         "form": form,
         "verbs": SUGGESTED,
-        "filtered": bool(query(request.GET)),
+        "presets": [
+            (one, query(asked, kind=None if code == asked.get("kind") else code)) for code, one in PRESETS.items()
+        ],
+        "people_link": query(asked, people=None if asked.get("people") else "yes"),
+        "ids": [(one, query(asked, **{one.name: None})) for one in form.ids],
+        "filtered": bool(kept(asked)),
         "statuses": {name: part.status for name, part in read.items()},
         "at": first.status.at,
         "sees_all": scope.sees_all,
+        "scope": form.tenants,
         "redo": REDO,
     }
     context |= {"failed": failed, "failed_names": names_of(failure.user_id for failure in failed)}
+    if first.looked_up:
+        name = first.looked_up[0]
+        matches = sorted({one for part in read.values() if part.looked_up for one in part.looked_up[1]})
+        choices = [(one, query(asked, **{name: None} | {one.name: one.value})) for one in matches]
+        if len(choices) == 1:
+            return HttpResponseRedirect(f"{reverse('audit')}?{choices[0][1]}")
+        return page(request, "audit", context | {"choices": choices})
     pages = [part.found for part in read.values() if isinstance(part.found, EntryPage)]
     if not pages:
         return page(request, "audit", context | {"refused": first.found}, status=400)
-    found = pages[0] if len(pages) == 1 else _merged(pages, request.GET.get("cursor") or None, form.filters().name)
+    found = pages[0] if len(pages) == 1 else _merged(request, pages, form.filters())
     context |= {
         "page": found,
+        "table": EntriesTable(list(found.rows), order_by=order),
         "at": found.at,
         "names": _names(*found.rows),
-        "kept": kept(request.GET),
-        "onward": query(request.GET, cursor=found.older) if found.older else "",
-        "backward": query(request.GET, cursor=found.newer) if found.newer else "",
-        "every": scope.sees_all,
-        "scope": _tenants(request.person, scope),
+        "kept": kept(asked),
+        "oldest_first": _oldest_first(request),
+        "onward": query(asked, cursor=found.onward) if found.onward else "",
+        "backward": query(asked, cursor=found.backward) if found.backward else "",
     }
     return page(request, "audit", context)
 
@@ -112,13 +155,13 @@ def entry_page(request: PersonRequest, entry_id: int) -> HttpResponse:
     """Show one audit entry. Hidden and nonexistent entries get the same 404."""
     scope = audit_scope()
     if scope.is_empty:
-        return _forbidden(request, "read_audit")
+        return forbidden(request)
     found = entry(scope, entry_id)
     if found is None:
         return missing(request)
     status = seal_status()
     context = {"entry": found, "names": _names(found), "status": status, "at": status.at, "redo": REDO}
-    return page(request, "entry", context)
+    return page(request, "entry", context | {"changes": ChangesTable.of(found)})
 
 
 @require_safe
@@ -127,7 +170,7 @@ def proof(request: PersonRequest, entry_id: int) -> HttpResponse:
     """Send a JSON file with the Merkle proof that an audit entry is in the log, for offline verification."""
     scope = audit_scope()
     if scope.is_empty:
-        return _forbidden(request, "read_audit")
+        return forbidden(request)
     if entry(scope, entry_id) is None:
         return missing(request)
     try:
@@ -149,9 +192,9 @@ def export(request: HttpRequest) -> HttpResponseBase:
     with request_context(request, writes=True) as person:
         scope = audit_scope()
         if scope.is_empty:
-            return _forbidden(request, "read_audit")
+            return forbidden(request)
         try:
-            filters = EntryFilterForm(request.POST, tenants=_tenants(person, scope)).filters()
+            filters = EntryFilterForm(request.POST, tenants=tenants_in(person, scope)).filters()
         except BadFilter as error:
             return _refused(request, 400, str(error), back="")
         asked = {name: posted_text(request.POST, field) for name, field in _EXPORT_FIELDS.items()}
@@ -168,19 +211,20 @@ def export(request: HttpRequest) -> HttpResponseBase:
     return answer
 
 
-def _merged(pages: list[EntryPage], cursor: str | None, of_list: str) -> EntryPage:
-    rows, older, newer = merging.one_page(
+def _merged(request: HttpRequest, pages: list[EntryPage], filters: EntryFilters) -> EntryPage:
+    rows, onward, backward = merging.one_page(
         [row for one in pages for row in one.rows],
-        [(one.older, one.newer) for one in pages],
+        [(one.onward, one.backward) for one in pages],
         place=lambda row: position_of((row.at, row.entry_id)),
-        newest_first=True,
-        cursor=cursor,
-        of_list=of_list,
+        newest_first=not _oldest_first(request),
+        cursor=request.GET.get("cursor") or None,
+        of_list=list_name(filters, oldest_first=_oldest_first(request)),
     )
-    return EntryPage(rows=rows, at=max(one.at for one in pages), older=older, newer=newer)
+    return EntryPage(rows=rows, at=max(one.at for one in pages), onward=onward, backward=backward)
 
 
-def _tenants(person: Person, scope: Scope) -> tuple[Tenant, ...]:
+def tenants_in(person: Person, scope: Scope) -> tuple[Tenant, ...]:
+    """Return the tenants that the user audits."""
     return tuple(tenant for tenant in person.tenants if scope.sees_all or tenant.digest in scope.tenants)
 
 
@@ -188,8 +232,9 @@ def _names(*rows: Entry) -> dict[int, str]:
     return dict(names_of([person for row in rows for person in (row.actor, row.second_person, row.about_person)]))
 
 
-def _forbidden(request: HttpRequest, right: str) -> HttpResponse:
-    return page(request, "forbidden", {"right": right, "at": database_clock()}, status=403)
+def forbidden(request: HttpRequest) -> HttpResponse:
+    """Render the 403 page for a user who audits no tenant."""
+    return page(request, "forbidden", {"right": "read_audit", "at": database_clock()}, status=403)
 
 
 def _refused(request: HttpRequest, status: int, sentence: str, *, back: str, **more: Any) -> HttpResponse:
@@ -200,5 +245,5 @@ def _refused(request: HttpRequest, status: int, sentence: str, *, back: str, **m
 def _not_exported(request: HttpRequest, because: str, asked: dict[str, str]) -> HttpResponse:
     """Render the error page for a refused audit log export. `because` is the refusal code, `asked` the form's input."""
     status, sentence = NOT_EXPORTED[because]
-    again = {"kept": kept(request.POST), "filtered": bool(query(request.POST)), "asked_export": asked}
+    again = {"kept": kept(request.POST), "filtered": bool(kept(request.POST)), "asked_export": asked}
     return _refused(request, status, sentence, back=f"?{query(request.POST)}", **again)

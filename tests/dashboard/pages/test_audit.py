@@ -246,7 +246,8 @@ def test_filters_narrow_the_list(people: People, enter: Enter, tenants: tuple[st
     "query",
     [
         "from=yesterday", "to=2026-13-01", "from=1", "to=%00", "from=2026-12-02&to=2026-12-01", "from=0001-01-01T00:00%2B14:00",
-        "verb=two%20words", "outcome=maybe", "tenant=short", "item=op_ABCD", "batch=7", "cursor=forged",
+        "verb=two%20words", "outcome=maybe", "tenant=short", "item=op_", "batch=7", "cursor=forged",
+        "kind=odd", "people=no", "id=what%3F", "id=%00", "entry=-1x", "request=%C3%A9",
     ],
 )  # fmt: skip
 def test_a_filter_that_is_not_understood_is_refused_and_never_widened(
