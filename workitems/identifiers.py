@@ -147,6 +147,17 @@ def show(digest: bytes, *, prefix: str = "op") -> str:
     return f"{prefix}_" + "-".join(short[i : i + 4] for i in range(0, 16, 4))
 
 
+def show_fence(fence: int) -> str:
+    """Format a fencing token for display as `timeline:number`, such as `1:7` for 4294967303."""
+    timeline, number = divmod(fence, 1 << 32)
+    return f"{timeline}:{number}" if timeline else str(fence)
+
+
+def fence_cell(fence: int | None) -> str:
+    """Format a fencing token for an export, as `fence 1:7`. Without the word, a spreadsheet would read a time of day."""
+    return "" if fence is None else f"fence {show_fence(fence)}"
+
+
 def full(digest: bytes) -> str:
     """Format a digest for URLs, as 64 hexadecimal digits."""
     return bytes(digest).hex()

@@ -51,12 +51,12 @@ class Caller:
         except RightsExpired as error:
             raise CommandError(metadata_sync.about({shards.current_shard(): "expired"})) from error
 
-    def query_each[Found](self, reads: Callable[[Person], Found]) -> dict[str, Found]:
+    def query_each[Found](self, reads: Callable[[Person], Found], *, writes: bool = False) -> dict[str, Found]:
         """Call the function `reads` on each reachable shard as the command's user, and return the results by shard."""
 
         def read() -> list[Found]:
             try:
-                with operator_context(self._user.pk, username=self._user.get_username()) as person:
+                with operator_context(self._user.pk, username=self._user.get_username(), writes=writes) as person:
                     return [reads(person)]
             except TooSlow as error:
                 raise CommandError(str(error)) from None

@@ -182,7 +182,7 @@ def _tabs(request: HttpRequest, match: ResolverMatch) -> list[tuple[str, str]]:
     """Return (shard, URL) pairs for the tabs that show the requested page on each shard, or [] if it has no tabs."""
     name = match.url_name or ""
     is_form = name in PAGE_OF_FORM and name != "reports"
-    if match.kwargs or is_form or name in UNSHARDED_ROUTES | {"find", "batch-new", "metrics"}:
+    if match.kwargs or is_form or name in UNSHARDED_ROUTES | {"find", "export-ids", "batch-new", "metrics"}:
         return []
     query = request.GET.copy()
     query.pop("cursor", None)

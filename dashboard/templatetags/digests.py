@@ -34,8 +34,7 @@ def fence_badge(fence: int) -> SafeString:
 @register.filter
 def fence_number(fence: int) -> str:
     """Format a fencing token as `timeline:number`, such as `1:7` for 4294967303."""
-    timeline, number = divmod(fence, 1 << 32)
-    return f"{timeline}:{number}" if timeline else str(fence)
+    return identifiers.show_fence(fence)
 
 
 @register.filter

@@ -156,7 +156,7 @@ def test_without_a_context_nothing_is_found(database: Any, digests: tuple[bytes,
     assert (answer.outcome, answer.because) == ("refused", "not_permitted")
 
 
-@pytest.mark.parametrize("masked", [[], [b""] * 9, None])
+@pytest.mark.parametrize("masked", [[], [b""] * 17, None])
 def test_a_search_with_invalid_arguments_is_refused(ada: Any, masked: Any) -> None:
     with operator_context(ada.pk, writes=True), connection.cursor() as cursor:
         cursor.execute("SELECT outcome, because FROM fencewatch.search(%s::bytea[], %s)", [masked, b"\x00" * 16])

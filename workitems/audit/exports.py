@@ -11,9 +11,9 @@ from fencewatch.workitems.audit.entries import Entry, EntryFilters
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.statements import fetch_all, fetch_row, fetch_value
 from fencewatch.workitems.errors import FencewatchError
-from fencewatch.workitems.identifiers import full
+from fencewatch.workitems.identifiers import fence_cell, full
 from fencewatch.workitems.queries.scope import Scope
-from fencewatch.workitems.text.spreadsheets import csv_lines
+from fencewatch.workitems.text.spreadsheets import as_text, csv_lines
 
 MANIFEST = "fencewatch-export 1"
 FORMATS = ("csv", "jsonl")
@@ -45,6 +45,10 @@ _COLUMNS: dict[str, Callable[[Entry, Names], Any]] = {
     "evidence": lambda e, _: e.evidence,
     "seal": lambda e, _: e.seal_id,
     "place": lambda e, _: e.place,
+    "item_shown": lambda e, _: e.item_short,
+    "tenant_shown": lambda e, _: as_text(e.tenant) if e.tenant_digest else None,
+    "fence_before_shown": lambda e, _: fence_cell(e.fence_before),
+    "fence_after_shown": lambda e, _: fence_cell(e.fence_after),
 }
 HEADINGS = tuple(_COLUMNS)
 

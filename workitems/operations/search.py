@@ -1,4 +1,4 @@
-"""Search for items by real operation id. The id is sent encrypted to the database, which alone can compute digests."""
+"""Search for items by real operation id, idempotency key or provider reference. The text is sent encrypted."""
 
 import datetime
 import hmac
@@ -11,16 +11,18 @@ from fencewatch.workitems.db.statements import fetch_row
 from fencewatch.workitems.errors import BadIdentifier
 from fencewatch.workitems.identifiers import check_operation_id
 from fencewatch.workitems.text.invisible import plain, visible
+from fencewatch.workitems.text.pasted import trimmed
 
 LABEL = b"fencewatch/search/1"
 MOST = 20
 _BLOCK = 32  # bytes of keystream from one HMAC-SHA256
 _NONCE = 16
+_FORMS = 8  # `fencewatch.search` takes this many spellings as typed, and as many without punctuation
 
 
 @dataclass(frozen=True, kw_only=True)
 class Searched:
-    """The result of a search for items by operation id, with the digests of up to `MOST` matches.
+    """The result of a search for items by a real id, with the digests of up to `MOST` matches.
 
     `outcome` is `applied`, `refused` or `busy`, and `because` is a reason code. `ended_state` and `ended_at` are set if
     the item was found but retention has already removed it.
@@ -35,14 +37,17 @@ class Searched:
 
 
 def search(text: str, *, key: bytes, using: str = DASHBOARD) -> Searched:
-    """Find items by a pasted operation id, trying each spelling from `forms_of`.
+    """Find items by a pasted id, key or reference. Try each spelling from `forms_of`, then those from `trimmed`.
 
     `key`, the dashboard's signing key, encrypts the id on its way to the database. Call inside
     `operator_context(writes=True)`, because the search is audited. Raises BadIdentifier, without echoing the text, if
     it cannot be an operation id.
     """
     nonce = secrets.token_bytes(_NONCE)
-    masked = [mask(form, key=key, nonce=nonce, place=place) for place, form in enumerate(forms_of(text), start=1)]
+    typed = forms_of(text)
+    others = [form for form in trimmed(text) if form not in typed]
+    forms = [*typed, *[""] * (_FORMS - len(typed)), *others[:_FORMS]]
+    masked = [mask(form, key=key, nonce=nonce, place=place) or None for place, form in enumerate(forms, start=1)]
     sql = "SELECT outcome, because, hits, ended_state, ended_at FROM fencewatch.search(%s::bytea[], %s)"
     outcome, because, hits, ended_state, ended_at = fetch_row(sql, [masked, nonce], using=using)
     return Searched(

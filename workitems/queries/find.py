@@ -1,9 +1,10 @@
-"""Lookup of items by a pasted digest. A full digest identifies one item; a short one is a prefix search."""
+"""Lookup of items by a pasted digest or link. A full digest identifies one item; a short one is a prefix search."""
 
 import datetime
 import re
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from urllib.parse import unquote
 
 from fencewatch.workitems.models import FormerDigest, ItemKey
 from fencewatch.workitems.models.querysets import TenantQuerySet
@@ -11,12 +12,17 @@ from fencewatch.workitems.queries.reading import database_clock
 from fencewatch.workitems.queries.rows import Row, rows_of
 from fencewatch.workitems.queries.scope import Scope
 from fencewatch.workitems.text.invisible import plain
+from fencewatch.workitems.text.pasted import bare_of
 
 MOST = 20
 _ALPHABET = "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567"
 _BITS = 256
 _SHORT = re.compile(r"(?:OP_)?([A-Z2-7]{4,16})")
 _FULL = re.compile(r"[0-9a-fA-F]{64}")
+_LINK = re.compile(r"(?:\bwork/|[?&;](?:item|q)=)([0-9a-f]{64})(?![0-9a-f])", re.IGNORECASE)
+_SEARCH_LINK = re.compile(r"/\?(?:q|item)=(op_[a-z2-7-]{4,19})", re.IGNORECASE)
+_AMONG_WORDS = re.compile(r"(?<![a-z0-9])op_[a-z2-7]{4}(?:-?[a-z2-7]{4}){3}(?![a-z0-9])", re.IGNORECASE)
+_WHOLE = len("op_AAAA-AAAA-AAAA-AAAA")
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -49,7 +55,24 @@ class Found:
 
 
 def read(text: str) -> DigestQuery | None:
-    """Parse a pasted digest, ignoring spaces, hyphens and invisible characters. Return None if it is not a digest."""
+    """Parse a pasted digest or a link to an item, with any punctuation around it. Return None if it is neither.
+
+    A digest among other words, or part of one beside punctuation, may belong to a real id, so it lacks `has_prefix`.
+    """
+    if exact := _digest(text):
+        return exact
+    decoded = unquote(unquote(plain(text)))  # sign-in pages and mail scanners wrap a link in another one
+    if link := _LINK.search(decoded) or _SEARCH_LINK.search(decoded):
+        return _digest(link[1])
+    if (inner := _digest(bare_of(text))) and (inner.full or len(inner.short) == _WHOLE):
+        return inner
+    if not (inner and inner.has_prefix):
+        among = _AMONG_WORDS.search(decoded)
+        inner = _digest(among[0]) if among else None
+    return replace(inner, has_prefix=False) if inner else None
+
+
+def _digest(text: str) -> DigestQuery | None:
     bare = re.sub(r"[\s-]", "", plain(text))
     if _FULL.fullmatch(bare):
         return DigestQuery(full=bare.lower())

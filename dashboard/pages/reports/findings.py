@@ -5,9 +5,9 @@ from dataclasses import dataclass, replace
 from uuid import UUID
 
 from fencewatch.dashboard.people.access import operator_context
-from fencewatch.workitems.identifiers import full
+from fencewatch.workitems.identifiers import full, show
 from fencewatch.workitems.operations.reports import comparison
-from fencewatch.workitems.text.spreadsheets import csv_lines
+from fencewatch.workitems.text.spreadsheets import as_text, csv_lines
 
 ITEMS_AT_A_TIME = 5_000
 
@@ -84,13 +84,16 @@ def findings_of(report: UUID) -> tuple[Finding, ...]:
 
 def list_of(report: UUID, finding: str, *, user_id: int) -> Iterator[str]:
     """Yield the items in one result category of a report as CSV, without real ids, one transaction per chunk."""
-    yield csv_lines([("item", "tenant", "lines", "finding")])
+    yield csv_lines([("item", "tenant", "lines", "finding", "item_shown", "tenant_shown")])
     after = b""
     while True:
-        with operator_context(user_id):
+        with operator_context(user_id) as person:
             items = comparison.items(report, finding, after=after, take=ITEMS_AT_A_TIME)
+            labels = person.labels(one.tenant_digest for one in items)
+        rows = ((bytes(one.op_digest), bytes(one.tenant_digest), one) for one in items)
         yield csv_lines(
-            [(full(bytes(one.op_digest)), full(bytes(one.tenant_digest)), one.lines, one.finding) for one in items]
+            (full(item), full(tenant), one.lines, one.finding, show(item), as_text(labels.get(tenant, "")))
+            for item, tenant, one in rows
         )
         if len(items) < ITEMS_AT_A_TIME:
             return

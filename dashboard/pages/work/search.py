@@ -1,4 +1,4 @@
-"""Item search by digest or operation id."""
+"""Item search by digest, link, operation id, idempotency key or provider reference."""
 
 from dataclasses import dataclass
 
@@ -17,13 +17,13 @@ from fencewatch.workitems.identifiers import full
 from fencewatch.workitems.operations.search import Searched, search
 from fencewatch.workitems.queries import find, merging
 
-NO_DIGEST = "This is not a digest. Search for four characters or more of a digest (op_…), or for a whole operation id."
+NO_DIGEST = "This is not a digest. Search for four characters or more of a digest (op_…), or use the search box."
 # The HTTP status and message for each refusal code.
 NOT_SEARCHED = {
     "too_many": (429, "You searched thirty times within a minute. Try again in a minute."),
     "one_at_a_time": (409, "Your previous search is still running. Try again."),
-    "not_permitted": (403, "You may not search by operation id. Enter a digest (op_…), or ask an administrator."),
-    "not_understood": (400, "This is not a valid search. Enter one digest or one operation id."),
+    "not_permitted": (403, "You may not search by real ids. Enter a digest (op_…) or a link, or ask an administrator."),
+    "not_understood": (400, "This is not a valid search. Enter one digest, link, id, key or reference."),
 }
 
 
@@ -45,10 +45,10 @@ def _asked(request: PersonRequest) -> str:
 def _read(request: PersonRequest) -> _Read:
     scope, wanted = request.person.scope, find.read(_asked(request))
     begins = find.find(scope, wanted) if wanted and wanted.short else None
-    if request.method != "POST" or (wanted and wanted.has_prefix and begins and begins.rows):
-        return _Read(begins=begins)
     if wanted and wanted.full and (known := find.current(scope, bytes.fromhex(wanted.full))):
         return _Read(known=known)
+    if request.method != "POST" or (wanted and wanted.has_prefix and begins and begins.rows):
+        return _Read(begins=begins)
     try:
         answer = search(_asked(request), key=settings.CONTEXT_KEY or b"")
     except BadIdentifier as error:
@@ -62,15 +62,15 @@ def _read(request: PersonRequest) -> _Read:
 @require_http_methods(["GET", "HEAD", "POST"])
 @fans_out(_read)
 def search_page(request: PersonRequest, parts: Parts[_Read]) -> HttpResponse:
-    """Find items by digest or operation id. The search box uses POST to keep operation ids out of access logs."""
+    """Find items by digest, link or real id. The search box uses POST to keep real ids out of access logs."""
     read, wanted = list(parts.values()), find.read(_asked(request))
     begins = _together([one.begins for one in read])
+    if known := next((one.known for one in read if one.known), None):
+        return redirect("item", digest=full(known))
     if request.method != "POST":
         if begins is None or wanted is None:
             return page(request, "find", {"refused": NO_DIGEST}, status=400)
         return page(request, "find", {"asked": wanted.short, "found": begins, "at": begins.at})
-    if known := next((one.known for one in read if one.known), None):
-        return redirect("item", digest=full(known))
     if wanted and wanted.has_prefix and begins and begins.rows:
         return redirect(f"{reverse('find')}?q={wanted.short}")
     return _by_operation_id(request, read, begins)

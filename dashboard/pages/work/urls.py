@@ -1,9 +1,10 @@
 from django.urls import path
 
-from fencewatch.dashboard.pages.work import actions, search, views
+from fencewatch.dashboard.pages.work import actions, id_export, search, views
 
 urlpatterns = [
     path("work/find/", search.search_page, name="find"),
+    path("work/ids/", id_export.export_ids, name="export-ids"),
     path("work/<digest:digest>/", views.item, name="item"),
     path("work/<digest:digest>/<verb:verb>/", actions.act, name="act"),
     path("work/<digest:digest>/close-double/", actions.close_double, name="close-double"),

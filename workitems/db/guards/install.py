@@ -61,6 +61,7 @@ FILES = (
     "operations/actions.sql",
     "operations/reconcile.sql",
     "operations/reveal.sql",
+    "audit/id_export.sql",
     "operations/holds.sql",
     "operations/cut_over.sql",
     "operations/causes.sql",

@@ -1,0 +1,148 @@
+"""The form that exports the ids of a list, of ticked items or of a batch, and its download."""
+
+import hashlib
+from collections.abc import Callable, Collection
+from urllib.parse import urlencode
+from uuid import UUID
+
+from django.http import HttpRequest, HttpResponse, HttpResponseBase, QueryDict
+from django.urls import reverse
+from django.utils import timezone
+from django.views.decorators.http import require_http_methods
+
+from fencewatch.dashboard.pages.common.action_forms import posted_text, read_token, token_for
+from fencewatch.dashboard.pages.common.known_filters import accepts_filters
+from fencewatch.dashboard.pages.common.rendering import missing, page
+from fencewatch.dashboard.pages.work.filters import FIELDS, FilterForm
+from fencewatch.dashboard.people.access import CONTEXT_SECONDS, PersonRequest, request_context
+from fencewatch.dashboard.routing.shards import shard_url
+from fencewatch.dashboard.sharding.fan_out import Parts, fans_out, query_shards
+from fencewatch.dashboard.sharding.request_state import shard_state_of
+from fencewatch.workitems.audit import id_export
+from fencewatch.workitems.audit.id_export import ExportRefused, Part, Selection
+from fencewatch.workitems.audit.id_files import FORMATS
+from fencewatch.workitems.db import shards
+from fencewatch.workitems.errors import BadIdentifier
+from fencewatch.workitems.identifiers import parse_full
+from fencewatch.workitems.queries.scope import BadFilter, Scope
+
+VERB = "export_ids"
+CHOOSING = (*FIELDS, "item", "batch")
+_OF_FORMS = ("csrfmiddlewaretoken", "position", "verb", "token", "reason", "format")
+_STATUS = {"not_permitted": 403, "token_reused": 409, "expired": 409, "too_many_exports": 429, "not_all_seen": 503}
+
+
+@require_http_methods(["GET", "HEAD", "POST"])
+def export_ids(request: HttpRequest) -> HttpResponseBase:
+    """Show the export's form. If that form was submitted, audit the export and send the file."""
+    if not (request.user.is_authenticated and request.POST.get("format") in FORMATS):
+        return _form(request)
+    try:
+        selection = _selection(request.POST)
+        token = read_token(
+            request.POST.get("token", ""),
+            user_id=request.user.pk,
+            verb=VERB,
+            subject=_subject(request.POST),
+            state="",
+            fence=None,
+        )
+        rows = id_export.export(
+            selection,
+            reason=posted_text(request.POST, "reason"),
+            token=token,
+            each=lambda step: _on_each_shard(request, step),
+            shard_count=_shard_count(request),
+        )
+    except BadFilter:
+        return _form(request)
+    except ExportRefused as refused:
+        return _form(request, tried=refused.because)
+    suffix = request.POST["format"]
+    response = HttpResponse(FORMATS[suffix].write(rows), content_type=FORMATS[suffix].content_type)
+    response["Content-Disposition"] = f'attachment; filename="ids-{timezone.now():%Y-%m-%d}-{str(token)[:8]}.{suffix}"'
+    return response
+
+
+def _form(request: HttpRequest, *, tried: str = "") -> HttpResponseBase:
+    """Render the form with the number of items. `tried` is the code for which the last submission was refused."""
+    data = request.POST if request.method == "POST" else request.GET
+
+    def read(own: PersonRequest) -> Part | BadFilter:
+        try:
+            return id_export.part_of(_selection(data), own.person.scope)
+        except BadFilter as error:
+            return error
+
+    @fans_out(read)
+    @accepts_filters(*CHOOSING)
+    def show(own: PersonRequest, found: Parts[Part | BadFilter]) -> HttpResponse:
+        parts = [part for part in found.values() if isinstance(part, Part)]
+        if not parts:
+            context = {"barred": next(iter(found.values())), "back": reverse("work")}
+            return page(own, "export_ids", context, status=400)
+        selection, sharding = _selection(data), shard_state_of(request)
+        barred = id_export.refusal_of(selection, parts, shard_count=_shard_count(request))
+        if selection.batch and barred == "no_items":
+            return missing(own)
+        query = urlencode([pair for pair in _chosen(data) if pair[0] in FIELDS])
+        listed = f"{shard_url(sharding.only if sharding else '', 'work')}?{query}".rstrip("?")
+        count = id_export.count_of(parts)
+        context = {
+            "selection": selection,
+            "count": count,
+            "gone": count - len({digest for part in parts for digest in part.found}),
+            "chosen": _chosen(data),
+            "back": reverse("batch", args=[selection.batch]) if selection.batch else listed,
+            "barred": id_export.REFUSALS.get(barred or ""),
+            "fault": id_export.REFUSALS.get(tried),
+            "token": token_for(own.person.user_id, VERB, _subject(data)),
+            "formats": FORMATS,
+            "format": data.get("format", "xlsx"),
+            "reason": "" if tried == "reason_names_the_item" else posted_text(data, "reason"),
+        }
+        because = tried or (barred if barred != "no_items" else None)
+        return page(own, "export_ids", context, status=_STATUS.get(because, 422) if because else 200)
+
+    return show(request)
+
+
+def _selection(data: QueryDict) -> Selection:
+    """Read the items to export from a form: ticked items, else a batch, else the list. Raise BadFilter."""
+    if unknown := [name for name in data if name not in (*CHOOSING, *_OF_FORMS)]:
+        raise BadFilter(f"there is no filter “{unknown[0][:60]}”. Go back to the list, and choose the items there.")
+    try:
+        if ticked := data.getlist("item"):
+            return Selection(text="selected items", digests=tuple(parse_full(one.partition(":")[0]) for one in ticked))
+        if "batch" in data:
+            return Selection(text=f"batch {UUID(data.get('batch', ''))}", batch=UUID(data.get("batch", "")))
+    except (BadIdentifier, ValueError):
+        raise BadFilter("the address names no valid item or batch. Go back, and choose the items again.") from None
+    # Only the filters' names are logged: a text filter may hold a real id, and the entry lists the items anyway.
+    names = ", ".join(name for name in FIELDS if any(data.getlist(name)) and name not in ("order", "sort"))
+    return Selection(text=f"list by {names}" if names else "list", filters=FilterForm(data).filters())
+
+
+def _chosen(data: QueryDict) -> list[tuple[str, str]]:
+    return [(name, value) for name in CHOOSING for value in data.getlist(name) if value]
+
+
+def _subject(data: QueryDict) -> str:
+    """Return what the form's token is bound to, so that it serves no other selection."""
+    return hashlib.sha256(urlencode(_chosen(data)).encode()).hexdigest()
+
+
+def _shard_count(request: HttpRequest) -> int:
+    sharding = shard_state_of(request)
+    return len(shards.names()) if sharding and not sharding.only else 1
+
+
+def _on_each_shard[Found](request: HttpRequest, step: Callable[[Scope], Found]) -> Collection[Found]:
+    sharding = shard_state_of(request)
+    if sharding is None or sharding.only:
+        with request_context(request, writes=True) as person:
+            return [step(person.scope)]
+    found = query_shards(
+        request, sharding, lambda own: step(own.person.scope), is_for_page=True, seconds=CONTEXT_SECONDS
+    )
+    return found.values()
